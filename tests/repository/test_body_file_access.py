@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import re
 
-from support.paths import ROOT
+from support.source_rules import Source, apply_rule, list_sources
 
 _FOLDER = re.compile(r"""/ ["']bodies["']|Path, \w+, "bodies"|BODIES_FOLDER|bodies\.folder|body_file\.folder""")
 MAY_NAME_THE_FOLDER = {
@@ -21,8 +21,11 @@ MAY_NAME_THE_FOLDER = {
 """They lock or move the folder, or hand it to `BodyFile` and `BodyFiles`."""
 
 
+def find_folder(source: Source) -> list[str]:
+    return _FOLDER.findall(source.text)
+
+
 def test_only_the_store_knows_where_the_files_of_bodies_are() -> None:
-    sources = [path for folder in ("esb", "plugins") for path in (ROOT / folder).rglob("*.py")]
-    naming = {path.relative_to(ROOT).as_posix() for path in sources if _FOLDER.search(path.read_text())}
+    naming = set(apply_rule(find_folder, list_sources()))
     assert "esb/engine/store/sqlite/body_file.py" in naming
     assert naming - MAY_NAME_THE_FOLDER == set()

@@ -8,6 +8,7 @@ from functools import cache
 
 import pytest
 from support.paths import ROOT
+from support.source_rules import Source, apply_rule, read_source
 
 from esb.plugin.extras import EXTRAS
 
@@ -25,27 +26,29 @@ BY_NAME = re.compile(
 
 
 @cache
-def texts() -> dict[str, str]:
+def sources() -> list[Source]:
     paths = [*ROOT.iterdir(), *(path for folder in FOLDERS for path in (ROOT / folder).rglob("*"))]
-    files = [path for path in paths if path.is_file() and path.suffix not in (".pyc", ".png", ".db")]
-    return {str(path.relative_to(ROOT)): path.read_text("latin-1").replace("\\\n", " ") for path in files}
+    return [read_source(path) for path in paths if path.suffix not in (".pyc", ".png", ".db") and path.is_file()]
 
 
-@pytest.mark.slow
+def find_bare_names(source: Source) -> list[str]:
+    return [found[0] for found in BY_NAME.finditer(source.text.replace("\\\n", " "))]
+
+
 def test_no_page_hint_template_or_script_installs_esb_by_its_name() -> None:
-    assert {"Dockerfile", "README.md", "esb/cli/plugin_templates/target.txt"} <= texts().keys()
-    assert [(name, found[0]) for name, text in texts().items() for found in BY_NAME.finditer(text)] == []
+    assert {"Dockerfile", "README.md", "esb/cli/plugin_templates/target.txt"} <= {source.name for source in sources()}
+    assert apply_rule(find_bare_names, sources()) == {}
 
 
 def test_esb_does_not_depend_on_its_own_name() -> None:
-    project = tomllib.loads(texts()["pyproject.toml"])["project"]
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
     groups = [project["dependencies"], *project["optional-dependencies"].values()]
     assert [item for group in groups for item in group if re.match(NAME, item)] == []
 
 
 def test_every_library_of_an_extra_is_named_with_its_present_bound() -> None:
     present = {item.partition(">")[0]: item for items in EXTRAS.values() for item in items}
-    named = [found for text in texts().values() for found in re.findall(r"'(([\w-]+)>=[\d.]+)'", text)]
+    named = [found for source in sources() for found in re.findall(r"'(([\w-]+)>=[\d.]+)'", source.text)]
     assert len(named) > len(present)
     assert [item for item, library in named if present.get(library, item) != item] == []
 

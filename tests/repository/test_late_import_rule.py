@@ -2,7 +2,7 @@
 
 import ast
 
-from support.paths import ROOT
+from support.source_rules import Source, apply_rule, list_sources
 
 BY_TEXT = {"import_module", "__import__", "resolve_name", "lazy_peer", "LazyLoader"}
 CATALOGS = {
@@ -14,10 +14,10 @@ CATALOGS = {
 }
 
 
-def imports_by_text(source: str) -> bool:
-    """Whether the code calls a function that imports a module named by a text."""
-    tree = ast.parse(source)
-    imports = (node for node in ast.walk(tree) if isinstance(node, ast.ImportFrom))
+def imports_by_text(source: Source) -> list[int]:
+    """The lines that name a function which imports a module named by a text."""
+    nodes = source.nodes if any(word in source.text for word in BY_TEXT) else []
+    imports = (node for node in nodes if isinstance(node, ast.ImportFrom))
     known = {
         item.asname or item.name
         for node in imports
@@ -25,25 +25,20 @@ def imports_by_text(source: str) -> bool:
         for item in node.names
         if item.name in BY_TEXT
     }
-    return any(
-        (isinstance(node, ast.Name) and node.id in {*known, "__import__"})
+    return [
+        node.lineno
+        for node in nodes
+        if (isinstance(node, ast.Name) and node.id in {*known, "__import__"})
         or (isinstance(node, ast.Attribute) and node.attr in BY_TEXT)
-        for node in ast.walk(tree)
-    )
+    ]
 
 
 def test_only_the_catalogs_of_plugins_and_commands_import_a_module_by_a_text():
-    sources = {
-        str(path.relative_to(ROOT)): path.read_text()
-        for top in ("esb", "plugins")
-        for path in (ROOT / top).rglob("*.py")
-    }
-    found = {name for name, text in sources.items() if any(word in text for word in BY_TEXT) and imports_by_text(text)}
-    assert found == set(CATALOGS)
+    assert set(apply_rule(imports_by_text, list_sources())) == set(CATALOGS)
 
 
 def test_the_rule_finds_each_form():
-    assert imports_by_text("from importlib import import_module as load\nopen = lambda: load('a').open()")
-    assert imports_by_text("import pkgutil\npkgutil.resolve_name('a:b')")
-    assert imports_by_text("from esb import lazy_peer\nlazy_peer('a:b')")
-    assert not imports_by_text("def open():\n    from a import b")
+    assert imports_by_text(Source("from importlib import import_module as load\nopen = lambda: load('a').open()"))
+    assert imports_by_text(Source("import pkgutil\npkgutil.resolve_name('a:b')"))
+    assert imports_by_text(Source("from esb import lazy_peer\nlazy_peer('a:b')"))
+    assert not imports_by_text(Source("def open():\n    from a import b"))

@@ -5,14 +5,16 @@
 
 import ast
 import re
+from collections.abc import Iterator
 from functools import cache
 from graphlib import CycleError, TopologicalSorter
 from importlib import import_module
-from pathlib import Path
+from itertools import starmap
+from typing import NamedTuple
 
 import pytest
 from support.paths import ROOT
-from support.source_trees import parse_source, walk_statements
+from support.source_rules import Source, apply_rule, list_sources, walk_statements
 
 from esb.hooks import list_features
 
@@ -36,6 +38,7 @@ LAYER = {name: number for number, names in enumerate(LAYERS) for name in names.s
 ENGINE_LAYERS = ("store", "routing", "ingress delivery")
 """The packages of the engine, likewise. `staged/` has a part in each, and the files beside them put them together."""
 MAX_ENGINE_LINES = 22_000
+"""Only an issue raises this limit: see CONTRIBUTING.md."""
 
 PAGE = (ROOT / "docs" / "concepts" / "architecture.md").read_text()
 PACKAGES = PAGE.split("## Packages")[1].split("## ")[0]
@@ -70,17 +73,40 @@ IMPORTED_LATE = (
 """They load a large library or many modules, and so are imported when a configuration needs them."""
 
 
-def module_name(path: Path) -> str:
+class Import(NamedTuple):
+    name: str
+    """A module, or a name in it."""
+    line: int
+    function: str
+    """The function in which it is imported, or ""."""
+    is_at_once: bool
+    """Whether the statement is in no block."""
+
+
+def module_name(file: str) -> str:
     """`esb/engine/store/writer.py` is `esb.engine.store.writer`, `plugins/steps/__init__.py` is `esb_plugins.steps`."""
-    parts = path.relative_to(ROOT).with_suffix("").parts
-    parts = ("esb_plugins", *parts[1:]) if parts[0] == "plugins" else parts
-    return ".".join(parts[:-1] if parts[-1] == "__init__" else parts)
+    name = file.removesuffix(".py").removesuffix("/__init__").replace("/", ".")
+    return f"esb_{name}" if name.startswith("plugins") else name
+
+
+def find_imports(source: Source) -> Iterator[tuple[str, int, str, bool]]:
+    statements = list(walk_statements(source.tree))
+    functions = [node for node in statements if isinstance(node, (ast.FunctionDef, ast.AsyncFunctionDef))]
+    owners = {inner: function.name for function in functions for inner in walk_statements(function)}
+    for node in statements:
+        if isinstance(node, ast.Import) or (isinstance(node, ast.ImportFrom) and node.module):
+            prefix = f"{node.module}." if isinstance(node, ast.ImportFrom) else ""
+            for alias in node.names:
+                yield prefix + alias.name, node.lineno, owners.get(node, ""), node in source.tree.body
 
 
 @cache
-def trees_of(prefix: str = "") -> dict[str, ast.Module]:
-    """The trees of the modules whose names begin so."""
-    return {name: tree for path, tree in parse_source().items() if (name := module_name(path)).startswith(prefix)}
+def imports_of(prefix: str = "") -> dict[str, list[Import]]:
+    """The imports of each module whose name begins so."""
+    if prefix:
+        return {name: imports for name, imports in imports_of().items() if name.startswith(prefix)}
+    found = apply_rule(find_imports, list_sources())
+    return {module_name(file.name): list(starmap(Import, found.get(file.name, ()))) for file in list_sources()}
 
 
 FEATURES = sorted(path.parent.name for path in (ROOT / "esb" / "features").glob("*/__init__.py"))
@@ -88,28 +114,16 @@ JOINING = {"esb.hooks", "esb.admin", *(f"esb.features.{name}" for name in FEATUR
 """The hooks and their implementations. Every command may load them, so they import only types before they are called."""
 
 
-@cache
-def imports(tree: ast.AST) -> list[tuple[str, int]]:
-    """Every imported module of ours, or name in it, with its line."""
-    found = []
-    for node in walk_statements(tree):
-        if isinstance(node, ast.Import):
-            found += [(alias.name, node.lineno) for alias in node.names]
-        elif isinstance(node, ast.ImportFrom) and node.module:
-            found += [(f"{node.module}.{alias.name}", node.lineno) for alias in node.names]
-    return found
-
-
-def imported_modules(tree: ast.AST, known: set[str]) -> set[str]:
+def imported_modules(imports: list[Import], known: set[str]) -> set[str]:
     """The modules that an import needs: `from esb.clock import Clock` needs `esb.clock`."""
-    return {name if name in known else name.rpartition(".")[0] for name, _ in imports(tree)} & known
+    return {name if name in known else name.rpartition(".")[0] for name, *_ in imports} & known
 
 
-def upward(module: str, tree: ast.AST) -> list[str]:
+def upward(module: str, imports: list[Import]) -> list[str]:
     """Every import of a higher layer, and of the public interface `esb`."""
     own = LAYER[module.split(".")[1]]
     faults = []
-    for name, line in imports(tree):
+    for name, line, *_ in imports:
         parts = name.split(".")
         if parts[0] == "esb" and (len(parts) == 1 or parts[1] not in LAYER):
             faults.append(f"{module}:{line} imports the public interface")
@@ -126,21 +140,20 @@ def feature_of(name: str) -> str:
     return name.split(".")[2] if name.startswith("esb.features.") else ""
 
 
-def inside_functions(module: str, tree: ast.AST) -> list[str]:
+def inside_functions(module: str, imports: list[Import]) -> list[str]:
     """Every import of esb inside a function. The command line may import late, so that it starts quickly."""
-    functions = [node for node in walk_statements(tree) if isinstance(node, (ast.FunctionDef, ast.AsyncFunctionDef))]
     return [
-        f"{module}:{line} imports {name} inside {function.name}"
-        for function in functions
-        for name, line in imports(function)
+        f"{module}:{line} imports {name} inside {function}"
+        for name, line, function, _ in imports
+        if function
         if name.split(".")[0] == "esb" and not may_import_late(module) and not name.startswith(IMPORTED_LATE)
     ]
 
 
-def circle(trees: dict[str, ast.AST]) -> list[str]:
+def circle(modules: dict[str, list[Import]]) -> list[str]:
     """One circle of modules that import each other, [] when there is none."""
-    known = set(trees)
-    graph = {name: imported_modules(tree, known) - {name} for name, tree in trees.items()}
+    known = set(modules)
+    graph = {name: imported_modules(imports, known) - {name} for name, imports in modules.items()}
     try:
         TopologicalSorter(graph).prepare()
     except CycleError as error:
@@ -149,30 +162,30 @@ def circle(trees: dict[str, ast.AST]) -> list[str]:
 
 
 def test_every_package_has_a_layer():
-    assert {name.split(".")[1] for name in trees_of("esb.")} == set(LAYER)
+    assert {name.split(".")[1] for name in imports_of("esb.")} == set(LAYER)
 
 
 def test_no_module_imports_esb_inside_a_function():
-    assert [fault for name, tree in trees_of("esb.").items() for fault in inside_functions(name, tree)] == []
+    assert [fault for name, imports in imports_of("esb.").items() for fault in inside_functions(name, imports)] == []
 
 
 def test_no_module_imports_a_higher_layer():
     assert [
-        fault for name, tree in trees_of("esb.").items() if name != "esb.hooks" for fault in upward(name, tree)
+        fault for name, imports in imports_of("esb.").items() if name != "esb.hooks" for fault in upward(name, imports)
     ] == []
 
 
 def test_no_modules_import_each_other_in_a_circle():
-    assert circle({name: tree for name, tree in trees_of("esb.").items() if name not in JOINING}) == []
-    assert circle({name: tree for name, tree in trees_of().items() if name not in trees_of("esb.")}) == []
+    assert circle({name: imports for name, imports in imports_of("esb.").items() if name not in JOINING}) == []
+    assert circle({name: imports for name, imports in imports_of().items() if name not in imports_of("esb.")}) == []
 
 
 def test_the_packages_of_the_engine_import_only_lower_ones():
     layer = {f"esb.engine.{name}": at for at, names in enumerate(ENGINE_LAYERS) for name in names.split()}
     faults = [
         f"{name}:{line} imports {imported}"
-        for name, tree in trees_of("esb.").items()
-        for imported, line in imports(tree)
+        for name, imports in imports_of("esb.").items()
+        for imported, line, *_ in imports
         if layer.get(".".join(imported.split(".")[:3]), 0) > layer.get(".".join(name.split(".")[:3]), len(layer))
     ]
     assert faults == []
@@ -190,25 +203,24 @@ def test_every_folder_of_features_is_loaded_and_has_its_tests():
 
 def test_a_feature_imports_exactly_the_features_that_it_needs_and_never_in_a_circle():
     used = {name: set() for name in FEATURES}
-    for name, tree in trees_of("esb.").items():
+    for name, imports in imports_of("esb.").items():
         if own := feature_of(name):
-            used[own] |= {feature_of(imported) for imported, _ in imports(tree)} - {"", own}
+            used[own] |= {feature_of(imported) for imported, *_ in imports} - {"", own}
     assert used == {name: set(getattr(import_module(f"esb.features.{name}"), "NEEDS", ())) for name in FEATURES}
     TopologicalSorter(used).prepare()
 
 
 @pytest.mark.parametrize("name", sorted(JOINING))
 def test_a_file_with_hooks_imports_nothing_of_esb_before_a_hook_is_called(name):
-    at_once = [node for node in trees_of("esb.")[name].body if isinstance(node, (ast.Import, ast.ImportFrom))]
-    ours = [imported for node in at_once for imported, _ in imports(node) if imported.startswith("esb")]
+    ours = [item.name for item in imports_of("esb.")[name] if item.is_at_once and item.name.startswith("esb")]
     assert [imported for imported in ours if not imported.startswith("esb.hooks.")] == []
 
 
 def test_the_engine_calls_hooks_only_when_a_bus_is_built_or_changed():
     callers = {
         name
-        for name, tree in trees_of("esb.").items()
-        if any(item.startswith("esb.hooks.") for item, _ in imports(tree))
+        for name, imports in imports_of("esb.").items()
+        if any(item.startswith("esb.hooks.") for item, *_ in imports)
     }
     assert {name for name in callers if name.startswith("esb.engine")} == {"esb.engine.bus", "esb.engine.reload"}
 
@@ -217,8 +229,8 @@ def test_the_engine_calls_hooks_only_when_a_bus_is_built_or_changed():
 def test_one_package_uses_a_heavy_library(library):
     users = {
         name
-        for name, tree in trees_of("esb.").items()
-        for imported, _ in imports(tree)
+        for name, imports in imports_of("esb.").items()
+        for imported, *_ in imports
         if imported.split(".")[0] == library
     }
     assert [name for name in users if not name.startswith(LIBRARY_OWNERS[library])] == []
@@ -227,9 +239,9 @@ def test_one_package_uses_a_heavy_library(library):
 def test_plugins_import_only_the_public_interface():
     faults = [
         f"{name}:{line} imports {imported}"
-        for name, tree in trees_of().items()
+        for name, imports in imports_of().items()
         if name.startswith("esb_plugins")
-        for imported, line in imports(tree)
+        for imported, line, *_ in imports
         if imported.startswith("esb.") and imported.count(".") > 1
     ]
     assert faults == []
@@ -240,9 +252,9 @@ def test_the_packages_of_plugins_import_only_lower_ones():
     order = ["formats", "cloudevents", "steps", "file_kit", "adapters"]
     faults = [
         f"{name}:{line} imports {imported}"
-        for name, tree in trees_of().items()
+        for name, imports in imports_of().items()
         if name.startswith("esb_plugins.")
-        for imported, line in imports(tree)
+        for imported, line, *_ in imports
         if imported.startswith("esb_plugins.") and order.index(imported.split(".")[1]) > order.index(name.split(".")[1])
     ]
     assert faults == []
@@ -253,36 +265,42 @@ def test_the_adapters_for_local_and_remote_files_share_only_the_kit():
     faults = [
         f"{name}:{line} imports {imported}"
         for own, other in (sides, sides[::-1])
-        for name, tree in trees_of().items()
-        for imported, line in imports(tree)
+        for name, imports in imports_of().items()
+        for imported, line, *_ in imports
         if name.startswith(own) and imported.startswith(other)
     ]
     assert faults == []
 
 
+def find_loggers_by_module(source: Source) -> list[int]:
+    calls = [node for node in source.nodes if isinstance(node, ast.Call)] if "getLogger" in source.text else []
+    return [call.lineno for call in calls if ast.unparse(call) == "logging.getLogger(__name__)"]
+
+
 def test_loggers_are_named_by_subject():
     """A filter for `esb.delivery` goes on working when a module moves."""
-    trees = [tree for path, tree in parse_source().items() if "getLogger" in path.read_text()]
-    calls = [node for tree in trees for node in ast.walk(tree) if isinstance(node, ast.Call)]
-    named = [call.args[0] for call in calls if ast.unparse(call.func) == "logging.getLogger" and call.args]
-    assert named
-    assert [name.id for name in named if isinstance(name, ast.Name) and name.id == "__name__"] == []
+    assert apply_rule(find_loggers_by_module, list_sources()) == {}
+
+
+def find_components_in_log_lines(source: Source) -> list[int]:
+    keywords = [node for node in source.nodes if isinstance(node, ast.keyword)]
+    return [node.lineno for node in keywords if node.arg == "extra" and "component" in ast.unparse(node)]
 
 
 def test_no_adapter_names_its_component_in_a_log_line_by_hand():
     """`context.logger` does that."""
-    adapters = {name: tree for name, tree in trees_of().items() if name.startswith("esb_plugins.adapters")}
-    extras = [
-        (name, node) for name, tree in adapters.items() for node in ast.walk(tree) if isinstance(node, ast.keyword)
-    ]
-    assert [name for name, node in extras if node.arg == "extra" and "component" in ast.unparse(node)] == []
+    assert apply_rule(find_components_in_log_lines, list_sources("plugins/adapters")) == {}
 
 
 def test_the_rules_find_what_they_forbid():
-    tree = ast.parse("import esb\nfrom esb.engine.bus import Bus\ndef f():\n    from esb.engine import tasks\n")
-    assert len(upward("esb.config.retry", tree)) == 3
-    assert len(inside_functions("esb.config.retry", tree)) == 1
-    assert circle({"a": ast.parse("import b"), "b": ast.parse("from a import c")}) == ["a", "b", "a"]
+    def read(code):
+        return list(starmap(Import, find_imports(Source(code))))
+
+    imports = read("import esb\nfrom esb.engine.bus import Bus\ndef f():\n    from esb.engine import tasks\n")
+    assert len(upward("esb.config.retry", imports)) == 3
+    assert len(inside_functions("esb.config.retry", imports)) == 1
+    assert circle({"a": read("import b"), "b": read("from a import c")}) == ["a", "b", "a"]
+    assert find_loggers_by_module(Source("log = logging.getLogger(__name__)")) == [1]
 
 
 def test_the_table_lists_the_packages_in_the_order_of_their_layers():

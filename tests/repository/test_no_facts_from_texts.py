@@ -7,12 +7,11 @@ from __future__ import annotations
 
 import ast
 import re
-from collections.abc import Iterator
-from pathlib import Path
+from collections.abc import Iterable, Iterator
+from pathlib import PurePath
 
 import pytest
-
-ROOT = Path(__file__).parents[2]
+from support.source_rules import Source, apply_rule, list_sources
 
 NAMES = r"(?:\w+_)?(?:reason|why|note|error|exc|problem|title|object|what|do)"
 TEXT = re.compile(
@@ -75,16 +74,17 @@ def find_readers(statements: list[ast.stmt], prefix: str = "") -> Iterator[str]:
             yield prefix + (item.name if is_function else re.split(r"\W", ast.unparse(item))[0])
 
 
-def sources(pattern: str) -> Iterator[tuple[Path, str]]:
-    for folder in ("esb", "plugins"):
-        yield from ((file.relative_to(ROOT), file.read_text()) for file in (ROOT / folder).rglob(pattern))
+def find_searches(source: Source) -> Iterable[str]:
+    """The readers of a module, or the name of a template or SQL file that is one."""
+    name = PurePath(source.name)
+    if name.suffix == ".py":
+        return find_readers(source.tree.body)
+    return [name.name] if (IN_SQL if name.suffix == ".sql" else IN_TEMPLATE).search(source.text) else []
 
 
-@pytest.mark.slow
 def test_only_the_listed_places_search_such_a_text() -> None:
-    found = [(name, file) for file, text in sources("*.py") for name in find_readers(ast.parse(text).body)]
-    found += [(file.name, file) for file, text in sources("*.html") if IN_TEMPLATE.search(text)]
-    found += [(file.name, file) for file, text in sources("*.sql") if IN_SQL.search(text)]
+    sources = [source for pattern in ("*.py", "*.html", "*.sql") for source in list_sources(pattern=pattern)]
+    found = [(name, file) for file, names in apply_rule(find_searches, sources).items() for name in names]
     allowed = " ".join(EXCEPTIONS.values()).split()
     assert [f"{file}: {name}" for name, file in found if name not in allowed] == []
     assert sorted(name for name, _ in found) == sorted(allowed)
@@ -110,7 +110,7 @@ def test_a_read_of_a_text_is_found(code: str) -> None:
 def test_a_statement_that_replaces_a_reason_replaces_its_cause() -> None:
     keeps_cause = ("reason = ? ", "error = ?1, fingerprint = iif(fingerprint IS NULL, NULL, ?2) ")  # a note; an erasure
     pattern = re.compile(r'UPDATE (?:message|delivery) SET (.*?)(?:WHERE|""")', re.DOTALL)
-    cells = [found for _, text in sources("*.py") for found in pattern.findall(text)]
+    cells = [found for source in list_sources() for found in pattern.findall(source.text)]
     with_reason = [item for item in cells if re.search(r"\b(reason|error) = ", item)]
     assert len(with_reason) > 10
     assert [item for item in with_reason if "cause = " not in item and item not in keeps_cause] == []

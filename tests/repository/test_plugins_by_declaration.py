@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from functools import cache
 
 import pytest
-from support.paths import ROOT
+from support.source_rules import Source, apply_rule, list_sources
 
 from esb.plugin.registry import load_plugins
 
@@ -24,19 +24,20 @@ FORMAT_HOLDERS = (".format", "'format', '')", '"format", "")')
 
 @cache
 def sources() -> dict[str, str]:
-    return {path.relative_to(ROOT).as_posix(): path.read_text() for path in (ROOT / "esb").rglob("*.py")}
+    return {source.name: source.text for source in list_sources("esb")}
 
 
 @cache
-def shipped_names(*kinds: str) -> frozenset[str]:
-    return frozenset(name for kind, name in load_plugins().components if kind in kinds)
+def shipped_names(*kinds: str) -> list[str]:
+    """Without `cases`, which is also the key of a route's own cases."""
+    return sorted({name for kind, name in load_plugins().components if kind in kinds} - {"cases"})
 
 
-def name_tests(text: str, holders: tuple[str, ...], names: frozenset[str]) -> Iterator[int]:
+def name_tests(source: Source, holders: tuple[str, ...], names: list[str]) -> Iterator[int]:
     """The lines that compare a holder with one of the names or look it up among them, directly or through variables."""
-    if not any(holder in text for holder in holders):
+    if not any(holder in source.text for holder in holders):
         return
-    nodes = list(ast.walk(ast.parse(text)))
+    nodes = source.nodes
     values: dict[str, list[ast.AST]] = {}
     for node in nodes:
         if isinstance(node, ast.Assign | ast.AnnAssign) and node.value is not None:
@@ -81,20 +82,18 @@ def name_tests(text: str, holders: tuple[str, ...], names: frozenset[str]) -> It
     ],
 )
 def test_the_scan_finds_each_way_of_knowing_a_name(code: str) -> None:
-    assert list(name_tests(code, NAME_HOLDERS, frozenset({"map"})))
+    assert list(name_tests(Source(code), NAME_HOLDERS, ["map"]))
 
 
-@pytest.mark.slow
 def test_no_module_compares_a_component_with_the_name_of_a_shipped_one() -> None:
-    names = shipped_names("source", "target", "step", "codec") - {"cases"}  # also the key of a route's own cases
-    found = [f"{file}:{line}" for file, text in sources().items() for line in name_tests(text, NAME_HOLDERS, names)]
+    found = apply_rule(
+        name_tests, list_sources("esb"), NAME_HOLDERS, shipped_names("source", "target", "step", "codec")
+    )
     assert not found, "declare it in the Component: effect, traits or trusted"
 
 
-@pytest.mark.slow
 def test_no_module_asks_a_message_for_its_format_by_its_name() -> None:
-    names = shipped_names("codec")
-    found = {file for file, text in sources().items() if any(name_tests(text, FORMAT_HOLDERS, names))}
+    found = apply_rule(name_tests, list_sources("esb"), FORMAT_HOLDERS, shipped_names("codec"))
     assert {file for file in found if not file.startswith(OF_SAMPLES)} == BY_MEDIA_TYPE
 
 

@@ -11,7 +11,7 @@ import re
 from collections.abc import Iterator
 
 import pytest
-from support.paths import ROOT
+from support.source_rules import Source, apply_rule, list_sources
 
 INSERTED = "%s"
 TOKEN = re.compile(
@@ -49,15 +49,14 @@ def has_unsafe_repeat(pattern: str) -> bool:
     return False
 
 
-def unsafe_patterns(source: str) -> list[str]:
-    return [text for text in texts_in(ast.parse(source)) if has_unsafe_repeat(text)]
+def unsafe_patterns(source: Source) -> list[str]:
+    return [text for text in texts_in(source.tree) if has_unsafe_repeat(text)]
 
 
 def test_every_possessive_group_is_atomic() -> None:
-    paths = [path for folder in ("esb", "plugins", "examples") for path in (ROOT / folder).rglob("*.py")]
-    sources = {path: text for path in paths if re.search(r"[*+?}]\+", text := path.read_text())}
-    assert ROOT / "plugins/formats/edi/scanner.py" in sources
-    assert [(path.name, text) for path, source in sources.items() for text in unsafe_patterns(source)] == []
+    sources = [source for source in list_sources("esb", "plugins", "examples") if re.search(r"[*+?}]\+", source.text)]
+    assert "plugins/formats/edi/scanner.py" in [source.name for source in sources]
+    assert apply_rule(unsafe_patterns, sources) == {}
 
 
 @pytest.mark.parametrize(
@@ -78,9 +77,9 @@ def test_every_possessive_group_is_atomic() -> None:
     ],
 )
 def test_a_possessive_group_is_found_however_its_pattern_is_built(source: str) -> None:
-    assert unsafe_patterns(source)
+    assert unsafe_patterns(Source(source))
 
 
 @pytest.mark.parametrize("source", ['"(?>a(?:b|c))*+"', r'r"\)*+"', '"[)*+]"', 'f"[^{end}]*+"', r'r"(\d++)"'])
 def test_an_atomic_group_and_a_single_character_may_repeat_possessively(source: str) -> None:
-    assert not unsafe_patterns(source)
+    assert not unsafe_patterns(Source(source))

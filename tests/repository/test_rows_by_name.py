@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import ast
-import re
 
 import pytest
-from support.paths import ROOT
+from support.source_rules import Source, apply_rule, list_sources
 
-_HAS_SQL = re.compile(r"sqlite3|\.execute\(|outbox\.rows import")
+_OF_SQL = ("sqlite3", ".execute(", "outbox.rows import")
 _GIVE_ROWS = {"execute", "fetchall", "select_rows", "read_stored"}
 _OF_DRAFTS = {"messages", "deliveries", "bodies"}
 ROW, ROWS = 1, 2
@@ -56,10 +55,10 @@ def is_number(node: ast.expr | None) -> bool:
     return isinstance(node, ast.UnaryOp) or (isinstance(node, ast.Constant) and isinstance(node.value, int))
 
 
-def find_numbered(source: str) -> list[str]:
+def find_numbered(source: Source) -> list[str]:
     """The reads by number. `fetchone()[0]` is allowed: it is the usual way to the only value of a query."""
     found = []
-    for function in ast.walk(ast.parse(source)):
+    for function in source.nodes:
         if isinstance(function, ast.FunctionDef | ast.AsyncFunctionDef):
             nodes = list(ast.walk(function))
             reads = [node for node in nodes if isinstance(node, ast.Subscript) and is_number(node.slice)]
@@ -69,9 +68,9 @@ def find_numbered(source: str) -> list[str]:
 
 
 def test_no_row_is_read_by_the_number_of_a_column() -> None:
-    sources = {path: text for path in (ROOT / "esb").rglob("*.py") if _HAS_SQL.search(text := path.read_text())}
+    sources = [source for source in list_sources("esb") if any(word in source.text for word in _OF_SQL)]
     assert len(sources) > 50
-    assert [f"{path.name}: {read}" for path, text in sources.items() for read in find_numbered(text)] == []
+    assert apply_rule(find_numbered, sources) == {}
 
 
 @pytest.mark.parametrize(
@@ -85,4 +84,4 @@ def test_no_row_is_read_by_the_number_of_a_column() -> None:
     ],
 )
 def test_a_read_by_number_is_found(body: str) -> None:
-    assert len(find_numbered(f"def read(db, draft, given: Row): {body}")) == 1
+    assert len(find_numbered(Source(f"def read(db, draft, given: Row): {body}"))) == 1

@@ -7,27 +7,25 @@ from importlib.metadata import version
 
 import aiosqlite
 from support.paths import ROOT
+from support.source_rules import Source, apply_rule, list_sources
 
-SOURCES = {
-    str(path.relative_to(ROOT)): path.read_text() for top in ("esb", "plugins") for path in (ROOT / top).rglob("*.py")
-}
+
+def find_cursor_statements(source: Source) -> list[str]:
+    return re.findall(r"\b(?:FROM|INTO|UPDATE|JOIN)\s+cursor\b|BulkInsert\(\s*\"+cursor\b", source.text)
 
 
 def test_one_module_has_all_sql_on_the_table_cursor() -> None:
-    statement = re.compile(r"\b(FROM|INTO|UPDATE|JOIN)\s+cursor\b|BulkInsert\(\s*\"+cursor\b")
-    assert [name for name, text in SOURCES.items() if statement.search(text)] == [
-        "esb/engine/store/sqlite/cursor_table.py"
-    ]
+    assert list(apply_rule(find_cursor_statements, list_sources())) == ["esb/engine/store/sqlite/cursor_table.py"]
 
 
 async def test_two_private_members_of_aiosqlite_are_used_in_one_module() -> None:
     async with aiosqlite.connect(":memory:") as connection:
         private = {name for name in dir(connection) if re.match("_[a-z]", name)}
     used = {
-        (name, node.attr)
-        for name, text in SOURCES.items()
-        if "aiosqlite" in text
-        for node in ast.walk(ast.parse(text))
+        (source.name, node.attr)
+        for source in list_sources()
+        if "aiosqlite" in source.text
+        for node in source.nodes
         if isinstance(node, ast.Attribute) and node.attr in private and ast.unparse(node.value) != "self"
     }
     assert used == {

@@ -2,28 +2,26 @@
 
 import ast
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from importlib import import_module
-from pathlib import Path
 from typing import get_args, get_type_hints, is_typeddict
 
 import pytest
+from support.source_rules import Source, apply_rule, list_sources
 
-import esb
 from esb.admin.endpoints import list_endpoints
 
-ROOT = Path(esb.__file__).parent
 CLIENT_CALLS = ("call_api", "call_http", "_call", "read_message")
 """The last two pass a path on to `call_api`."""
-DOORS = {"cli/client.py", "cli/offline_store.py", "features/page/visit.py"}
+DOORS = {"esb/cli/client.py", "esb/cli/offline_store.py", "esb/features/page/visit.py"}
 RESPONSE_WORDS = r"response|result|found|status|traffic|item|row|message|letter|plan|report|group|target|route|draft"
-TREES = {
-    name: ast.parse(path.read_text())
-    for path in sorted([*ROOT.glob("cli/*.py"), *ROOT.glob("features/*/*.py")])
-    if (name := str(path.relative_to(ROOT))) not in DOORS
-    if re.search(r"^cli/|/page/|(commands|pages|output)\.py", name)
-    or re.search(r"call_(api|http)\(|visit\.", path.read_text())
-}
+CALLERS = [
+    source
+    for source in list_sources("esb")
+    if re.fullmatch(r"esb/(cli|features/\w+)/\w+\.py", source.name) and source.name not in DOORS
+    if re.search(r"^esb/cli/|/page/|(commands|pages|output)\.py", source.name)
+    or re.search(r"call_(api|http)\(|visit\.", source.text)
+]
 
 
 def functions(tree: ast.AST) -> list[ast.FunctionDef | ast.AsyncFunctionDef]:
@@ -57,28 +55,36 @@ def pattern(node: ast.expr) -> str:
     return re.escape(node.value) if isinstance(node, ast.Constant) else ".+"
 
 
-def fits(name: str, file: str, tree: ast.AST, responses: list[type]) -> bool:
+def describe_calls(source: Source) -> Iterator[tuple[int, str, dict[str, str]]]:
+    """Line and request of each call, and each named type with the module that it is imported from."""
+    imports = [node for node in source.nodes if isinstance(node, ast.ImportFrom)]
+    origins = {item.name: node.module for node in reversed(imports) for item in node.names}
+    for method, path, named in calls(source.tree):
+        if ast.unparse(path) != "LINK_PATH":
+            types = {name: origins.get(name, "") for name in named.split(" | ")}
+            yield path.lineno, f"{pattern(method)} {pattern(path)}", types
+
+
+def fits(name: str, origin: str, file: str, responses: list[type]) -> bool:
     """A module that may not import the type declares the fields that it reads."""
-    for node in ast.walk(tree):
-        if isinstance(node, ast.ImportFrom) and name in (item.name for item in node.names):
-            return getattr(import_module(node.module), name) in responses
-    own = getattr(import_module(f"esb.{file.removesuffix('.py').replace('/', '.')}"), name, None)
+    if origin:
+        return getattr(import_module(origin), name) in responses
+    own = getattr(import_module(file.removesuffix(".py").replace("/", ".")), name, None)
     return is_typeddict(own) and any(get_type_hints(own).items() <= get_type_hints(item).items() for item in responses)
 
 
-def wrong_calls(file: str, tree: ast.AST) -> Iterator[str]:
-    for method, path, named in calls(tree):
-        wanted = re.compile(f"{pattern(method)} {pattern(path)}")
-        kinds = [item.response for item in list_endpoints() if wanted.fullmatch(f"{item.method} {item.path}")]
+def wrong_calls(file: str, described: Iterable[tuple[int, str, dict[str, str]]]) -> Iterator[str]:
+    for line, request, types in described:
+        kinds = [item.response for item in list_endpoints() if re.fullmatch(request, f"{item.method} {item.path}")]
         responses = [choice for kind in kinds for choice in get_args(kind) or [kind]]
-        is_endpoint = ast.unparse(path) != "LINK_PATH"
-        if is_endpoint and not all(fits(name, file, tree, responses) for name in named.split(" | ")):
-            yield f"{file}:{path.lineno} names {named} for {ast.unparse(path)}"
+        if not all(fits(name, origin, file, responses) for name, origin in types.items()):
+            yield f"{file}:{line} names {' | '.join(types)} for {request}"
 
 
 def test_the_type_named_at_a_call_is_that_of_its_endpoint() -> None:
-    assert sum(1 for tree in TREES.values() for _ in calls(tree)) > 150
-    assert [fault for file, tree in TREES.items() for fault in wrong_calls(file, tree)] == []
+    found = apply_rule(describe_calls, CALLERS)
+    assert sum(map(len, found.values())) > 150
+    assert [fault for file, described in found.items() for fault in wrong_calls(file, described)] == []
 
 
 @pytest.mark.parametrize(
@@ -91,17 +97,19 @@ def test_the_type_named_at_a_call_is_that_of_its_endpoint() -> None:
     ],
 )
 def test_a_missing_or_wrong_type_is_found(line: str) -> None:
-    tree = ast.parse(f"from esb.admin.monitoring.health import Health\n{line}")
-    assert len(list(wrong_calls("cli/status.py", tree))) == 1
+    source = Source(f"from esb.admin.monitoring.health import Health\n{line}")
+    assert len(list(wrong_calls("esb/cli/status.py", describe_calls(source)))) == 1
 
 
-def test_no_command_or_page_takes_a_response_as_any() -> None:
-    loose = [
-        f"{file}:{item.lineno} {function.name}({item.arg})"
-        for file, tree in TREES.items()
-        for function in functions(tree)
+def find_loose_arguments(source: Source) -> list[str]:
+    return [
+        f"{item.lineno} {function.name}({item.arg})"
+        for function in functions(source.tree)
         for item in (*function.args.posonlyargs, *function.args.args, *function.args.kwonlyargs)
         if item.annotation and re.search(r"\bAny\b", ast.unparse(item.annotation).replace("list[list[Any]]", "cells"))
         if re.fullmatch(f"({RESPONSE_WORDS})s?", item.arg) or function.name.lstrip("_").startswith("print")
     ]
-    assert loose == []
+
+
+def test_no_command_or_page_takes_a_response_as_any() -> None:
+    assert apply_rule(find_loose_arguments, CALLERS) == {}

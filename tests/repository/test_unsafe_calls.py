@@ -3,12 +3,8 @@
 from __future__ import annotations
 
 import ast
-from pathlib import Path
 
-import pytest
-from support.paths import ROOT
-
-pytestmark = pytest.mark.slow
+from support.source_rules import Source, apply_rule, list_sources
 
 BUILDERS = {"pickle", "cPickle", "dill", "marshal", "shelve", "yaml", "jsonpickle"}
 RUNNERS = {"eval", "exec", "compile", "__import__"}
@@ -26,9 +22,9 @@ importer of plugins runs the bytes whose owner and hash it has checked. Of YAML'
 library only events are used, which build nothing. The XML writer only compares the bytes of `marshal.dumps`."""
 
 
-def dangers(path: Path) -> set[str]:
+def dangers(source: Source) -> set[str]:
     found: set[str] = set()
-    for node in ast.walk(ast.parse(path.read_text())):
+    for node in source.nodes:
         if isinstance(node, ast.Import):
             found |= {item.name for item in node.names} & BUILDERS
         elif isinstance(node, ast.ImportFrom) and node.module is not None:
@@ -38,9 +34,6 @@ def dangers(path: Path) -> set[str]:
     return found
 
 
-@pytest.mark.parametrize("folder", ["esb", "plugins"])
-def test_no_module_makes_code_or_objects_of_data(folder: str) -> None:
-    found = {
-        (str(path.relative_to(ROOT)), word) for path in (ROOT / folder).rglob("*.py") for word in sorted(dangers(path))
-    }
+def test_no_module_makes_code_or_objects_of_data() -> None:
+    found = {(file, word) for file, words in apply_rule(dangers, list_sources()).items() for word in words}
     assert found - ALLOWED == set()

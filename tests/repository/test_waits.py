@@ -4,15 +4,14 @@ from __future__ import annotations
 
 import ast
 import re
-from collections.abc import Iterator
-from pathlib import Path
+from collections.abc import Iterable, Iterator
 
 import pytest
+from support.source_rules import Source, apply_rule, list_sources
 
-TESTS = Path(__file__).parents[1]
 SLEEPS = {"time.sleep", "asyncio.sleep", "sleep"}
 # The named waits themselves, and programs that run in a process where `support` cannot be imported.
-EXEMPT = {"support/waiting.py", "support/faulty_plugin.py", "support/store_on_a_bad_disk.py"}
+EXEMPT = {"tests/support/waiting.py", "tests/support/faulty_plugin.py", "tests/support/store_on_a_bad_disk.py"}
 
 
 def is_fixed_wait(node: ast.AST) -> bool:
@@ -43,15 +42,12 @@ def fixed_waits(node: ast.AST) -> Iterator[int]:
             yield from fixed_waits(child)
 
 
-@pytest.mark.slow
+def find_fixed_waits(source: Source) -> Iterable[int]:
+    return fixed_waits(source.tree) if "sleep(" in source.text or "wait_for_timeout(" in source.text else ()
+
+
 def test_no_test_sleeps_for_a_fixed_time() -> None:
-    texts = {path.relative_to(TESTS).as_posix(): path.read_text() for path in TESTS.rglob("*.py")}
-    found = [
-        f"tests/{name}:{line}"
-        for name, text in texts.items()
-        if name not in EXEMPT and ("sleep(" in text or "wait_for_timeout(" in text)
-        for line in fixed_waits(ast.parse(text))
-    ]
+    found = apply_rule(find_fixed_waits, [source for source in list_sources("tests") if source.name not in EXEMPT])
     assert not found, "use `until` of support/waiting.py, or one of its named pauses where time is the subject"
 
 
