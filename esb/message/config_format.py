@@ -281,6 +281,14 @@ DIFFERENCES: Final[Mapping[str, Difference]] = {
         "counts only for a person without `memberOf`",
         "counts",
     ),
+    # -- tests
+    "text_in_tests": Difference(
+        "Tests",
+        "a text in `bodies` or in the `body` of `reply`, for a result with other line ends, another encoding, or "
+        "another order of columns or fields",
+        "the test fails; `{ file = NAME }` compares by content",
+        "the test passes; `{ file = NAME, exact = true }` compares every byte",
+    ),
     # -- defaults
     "packed_request": Difference(
         "Defaults",

@@ -21,9 +21,11 @@ ORDER = '<o:Order xmlns:o="urn:o" id="7"><o:Name>Müller</o:Name><o:Line>1</o:Li
 RESULT = "MSH|^~\\&|A|B|C|D|20260101||ORU^R01|1|P|2.5\rPID|1||7||DOE^JANE\rOBR|1\rOBX|1|ST|K||4\rNTE|1||late\r"
 
 
-async def failures(folder: Path, steps: str, given: str, *wanted: bytes | str, target: str = "") -> list[list[str]]:
+async def failures(
+    folder: Path, steps: str, given: str, *wanted: bytes | str, target: str = "", version: int = 2
+) -> list[list[str]]:
     """The lines of the failure for each wanted body. Bytes are the content of a file, and a text is TOML."""
-    text = f'esb = 2\n[defaults]\nowner = "a@example.org"\n[target.erp]\nmemory = "erp"\n{target}\n'
+    text = f'esb = {version}\n[defaults]\nowner = "a@example.org"\n[target.erp]\nmemory = "erp"\n{target}\n'
     text += f'[route.orders]\nfrom = {{ memory = "in" }}\ndo = [{steps}]\nto = ["erp"]\n'
     for number, item in enumerate(wanted):
         if isinstance(item, bytes):
@@ -142,6 +144,50 @@ async def test_exact_compares_every_byte(tmp_path):
         tmp_path, "", '{"a":1}', *(f'{{ file = "{name}", exact = true }}' for name in ("same", "spaced"))
     )
     assert found == [[], ["the same content in another spelling, from byte 6 on"]]
+
+
+@pytest.mark.parametrize(
+    ("steps", "given", "same", "respelled"),
+    [
+        ('{ read = "json" }, { write = "csv" }', '[{"b": "007", "a": "1"}]', "b,a\r\n007,1\r\n", "a,b\r\n1,007\r\n"),
+        ('{ read = "json" }, { write = "csv" }', '[{"a": "1"}]', "a\r\n1\r\n", "a\n1\n"),
+        ("", '{"a":1.50,"b":2}', '{"a":1.50,"b":2}', '{"b": 2, "a": 1.5}'),
+        ("", "<o><a>1</a><b>2</b></o>", "<o><a>1</a><b>2</b></o>", "<o><b>2</b><a>1</a></o>"),
+        ('{ read = "hl7" }', RESULT, RESULT, RESULT.replace("\r", "\n")),
+        ("", "one", "one", "one\n"),
+        ("", "\ufeffone", "\ufeffone", "one"),
+    ],
+)
+async def test_in_format_1_a_text_is_compared_exactly_and_a_file_by_content(tmp_path, steps, given, same, respelled):
+    wanted = json.dumps(same), respelled.encode(), json.dumps(respelled), json.dumps([respelled])
+    exact, file, text, listed = await failures(tmp_path, steps, given, *wanted, version=1)
+    assert exact == file == []
+    assert text == listed
+    spelling, got, remedy = text
+    assert spelling.startswith("the same content in another spelling, from byte ")
+    assert got == f"it was {json.dumps(same, ensure_ascii=False)}"
+    assert "{ file = " in remedy and "esb = 2" in remedy
+    assert await failures(tmp_path, steps, given, *wanted) == [[]] * 4
+
+
+async def test_in_format_1_a_text_does_not_match_a_body_in_another_encoding(tmp_path):
+    [lines] = await failures(tmp_path, CSV, ROWS, json.dumps("id;name\r\n7;Müller\r\n8;Roe\r\n"), version=1)
+    assert lines[0] == "the same content in another spelling, from byte 13 on"
+
+
+async def test_in_format_1_other_content_is_named_by_its_path_without_a_remedy(tmp_path):
+    assert await failures(tmp_path, "", '{"a":1}', json.dumps('{"a":2}'), version=1) == [["a: expected 2, it was 1"]]
+
+
+@pytest.mark.parametrize(("version", "passed"), [(1, [True, False]), (2, [True, True])])
+async def test_the_text_of_a_reply_is_compared_like_that_of_a_delivery(tmp_path, version, passed):
+    text = f'esb = {version}\n[defaults]\nowner = "a@example.org"\n[target.erp]\nhttp = "POST http://127.0.0.1:9/"\n'
+    text += '[route.orders]\nfrom = { http = "POST /orders", reply = "from:erp" }\nto = ["erp"]\n'
+    for number, wanted in enumerate(['{"a":1}', '{"a": 1}']):
+        text += f'[[test]]\nname = "{number}"\nroute = "orders"\ngiven = {{ text = "x" }}\n'
+        text += f"""answers.erp = [{{ text = '{{"a":1}}' }}]\nexpect.reply.body = '{wanted}'\n"""
+    results = await run_tests(load(written(tmp_path, text), registry(), include_tests=True), registry())
+    assert [result.passed for result in results] == passed
 
 
 async def test_fields_are_compared_in_the_format_of_the_target_and_bytes_are_shown_as_text(tmp_path):

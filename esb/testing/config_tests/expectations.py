@@ -28,6 +28,10 @@ MAX_DIFFERENCES: Final = 20
 """Differences of one body that are listed."""
 ACCEPTED_ONLY_KEYS: Final = frozenset({"case", "state", "dropped", "parts", "ends"})
 """Keys of `expect` that only an accepted message can fulfil."""
+_EXACT_TEXT_HINT: Final = (
+    'format 1 compares a text exactly; to compare by content, save the text and write { file = "NAME" }, '
+    "or move to esb = 2"
+)
 
 
 def check_expectations(spec: ScenarioSpec, outcome: MessageOutcome, services: BusServices) -> list[str]:
@@ -159,10 +163,14 @@ def _compare_document(wanted: bytes, body: bytes, format: DocumentFormat, *, exa
     except MessageError as error:
         return [f"{error.code} {error}"]
     if exact and not lines and wanted != body:
-        at = next(at for at, (one, other) in enumerate(zip_longest(wanted, body)) if one != other)
-        return [f"the same content in another spelling, from byte {at + 1} on"]
+        return [_describe_spelling(wanted, body)]
     more = [f"and {counted(len(lines) - MAX_DIFFERENCES, 'more difference')}"] if len(lines) > MAX_DIFFERENCES else []
     return [*lines[:MAX_DIFFERENCES], *more]
+
+
+def _describe_spelling(wanted: bytes, body: bytes) -> str:
+    at = next(at for at, (one, other) in enumerate(zip_longest(wanted, body)) if one != other)
+    return f"the same content in another spelling, from byte {at + 1} on"
 
 
 def decode_body(services: BusServices, body: bytes, media: str = "") -> Any:
@@ -195,7 +203,7 @@ class DeliveryReader:
             return []
         format = find_result_format(services.config, services.codec, self._route, target, body, media)
         if isinstance(fields, bytes):
-            return _compare_document(fields, body, format)
+            return self._compare_text(fields, body, format)
         if content is not None:
             return _compare_document(content, body, format, exact=fields.get("exact", False))
         if format.decode is not None and not TreeRules.of(format.name).xml:
@@ -203,6 +211,13 @@ class DeliveryReader:
         if differences and names_file(fields):
             return [f"file not found: {fields['file']}", f"as a field, {differences[0]}"]
         return [str(difference) for difference in differences]
+
+    def _compare_text(self, wanted: bytes, body: bytes, format: DocumentFormat) -> list[str]:
+        """The differences from a text that is not equal to the body. In format 1 its spelling counts too."""
+        lines = _compare_document(wanted, body, format)
+        if lines or self._services.format.applies("text_in_tests"):
+            return lines
+        return [_describe_spelling(wanted, body), f"it was {format_value(body)}", _EXACT_TEXT_HINT]
 
     def decode(self, received: Received) -> Any:
         """The body as a tree."""
