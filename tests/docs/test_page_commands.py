@@ -524,7 +524,7 @@ def test_the_page_of_backups(reader: Reader) -> None:
     def in_the_shop() -> None:
         reader.folder = reader.folder / "shop"
 
-    walk(DOCS / "tasks" / "backup-and-upgrade.md", reader, {2: in_the_shop})
+    walk(DOCS / "tasks" / "backup-and-restore.md", reader, {2: in_the_shop})
 
 
 def test_the_page_of_plans(reader: Reader) -> None:

@@ -29,7 +29,7 @@ def write_manual(folder: Path, pages: dict[str, str]) -> Path:
     return folder
 
 
-@pytest.mark.parametrize(("questions", "least"), [(EVERYDAY_QUESTIONS, 12), (OTHER_QUESTIONS, 21)])
+@pytest.mark.parametrize(("questions", "least"), [(EVERYDAY_QUESTIONS, 12), (OTHER_QUESTIONS, 22)])
 def test_one_of_the_first_three_hits_answers_a_question(questions: dict[str, str], least: int) -> None:
     hits = {question: find(question)[:3] for question in questions}
     missed = {key: hits[key] for key in hits if not any(re.search(questions[key], hit) for hit in hits[key])}
@@ -73,9 +73,22 @@ def test_every_key_function_command_and_code_is_a_name() -> None:
 def test_tasks_come_before_the_reference_and_error_codes_and_upgrade_notes_come_last(tmp_path: Path) -> None:
     text = "# Page\n\n## {}\n\nA quorum decides.\n"
     pages = dict.fromkeys(("reference/errors/E100.md", "reference/a.md", "tasks/z.md"), text.format("One"))
-    hits = find("quorum", write_manual(tmp_path, pages | {"tasks/upgrade.md": text.format("From 0.1 to 0.2")}))
+    hits = find("quorum", write_manual(tmp_path, pages | {"tasks/upgrade.md": text.format("Databases")}))
     assert hits[:2] == ["tasks/z.md#one", "reference/a.md#one"]
     assert len(hits) == 4
+
+
+@pytest.mark.parametrize(
+    ("topic", "pages"),
+    [
+        ("backup-and-upgrade", {"tasks/backup-and-restore.md", "tasks/upgrade.md"}),
+        ("backup-and-upgrade#restore", {"tasks/backup-and-restore.md"}),
+        ("backup-and-upgrade#from-03-to-04", {"tasks/upgrade.md"}),
+    ],
+)
+def test_a_topic_of_an_earlier_release_finds_the_pages_that_have_its_text(topic: str, pages: set[str]) -> None:
+    """`esb docs` searches for a name that is no topic."""
+    assert {hit.partition("#")[0] for hit in find(topic)[: len(pages)]} == pages
 
 
 def test_any_word_its_beginning_or_a_usual_word_of_the_glossary_finds_a_page(tmp_path: Path) -> None:
