@@ -4,7 +4,7 @@ PY      := $(VENV)/bin/python
 RUN     := $(VENV)/.run
 DEV     := $(VENV)/.dev
 TYPES   := .build/types/esb_plugins
-PYTEST  := $(PY) -m pytest
+PYTEST   = $(PY) -m pytest --continue-on-collection-errors $(PYTEST_ARGS)
 PROCESSES := 3
 SPREAD   = -q --processes $(PROCESSES)
 DEV_LOCK := .ci/requirements-dev.lock
@@ -13,8 +13,9 @@ PACKAGES := $(or $(PYTHON),python3) tests/support/servers/catalog.py
 # Without bytecode every process of the tests would compile esb and its libraries again.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: demo demo-rabbit test test-slow test-servers test-all test-rest test-rabbitmq-4 test-newest-python servers
-.PHONY: test-engine test-lowest server-packages check fix bench docs site soak wheel wheelhouse sbom lock clean
+.PHONY: demo demo-rabbit test test-page test-slow test-servers test-all test-rest test-rabbitmq-4 test-newest-python
+.PHONY: test-engine test-lowest servers server-packages check lint layout types rules fix bench docs site
+.PHONY: soak soak-tests soak-versions soak-rabbitmq-4 wheel wheelhouse sbom lock clean
 
 demo: $(RUN)
 	@$(PY) examples/demo/demo.py $(if $(KEEP),--keep)
@@ -23,9 +24,15 @@ demo-rabbit: $(RUN)
 	.ci/packages rabbitmq-server
 	@$(PY) examples/demo/demo.py --rabbit $(if $(KEEP),--keep)
 
-# Python alone: no root, no server. OF names folders of tests, here and in the targets that call this one.
+# Python alone: no root, no server. OF names folders or files of tests, and adds their slow tests.
+# PYTEST_ARGS has further options of pytest, here and in all targets that run it.
+test: TIERS = quick $(if $(OF),slow)
 test: $(DEV)
-	$(PYTEST) $(SPREAD) --tier quick $(OF)
+	$(PYTEST) $(SPREAD) $(TIERS:%=--tier %) $(OF)
+
+# The commands and examples of one page of the manual, and the rules for all pages: PAGE=docs/tasks/dates.md.
+test-page: $(DEV)
+	$(PYTEST) $(SPREAD) --page=$(or $(PAGE),$(error name the page: make test-page PAGE=docs/...))
 
 # The engine needs no feature: with this path no process can import one.
 test-engine: TIERS := quick slow
@@ -33,7 +40,7 @@ test-engine: $(DEV)
 	PYTHONPATH=$(CURDIR)/tests/support/without_features $(PYTEST) $(SPREAD) $(TIERS:%=--tier %) tests/engine
 
 test-slow: $(DEV)
-	$(PYTEST) $(SPREAD) --tier slow
+	$(PYTEST) $(SPREAD) --tier slow $(OF)
 
 # All servers that are installed, or NEEDS="postgres mariadb". The names: tests/support/servers/catalog.py.
 test-servers: $(DEV)
@@ -50,7 +57,7 @@ test-rest: PROCESSES := 5
 test-rest: $(DEV)
 	$(PYTEST) $(SPREAD) --tier slow --tier server
 
-# The crash runs are repeated on RabbitMQ 4 in `make soak`.
+# Without the crash runs, which `make soak-rabbitmq-4` has.
 # These tests mostly wait, and one process needs the fewest brokers.
 test-rabbitmq-4: OF := tests/plugins tests/admin tests/features/cluster/rabbitmq tests/features/cluster/nodes
 test-rabbitmq-4: $(DEV)
@@ -64,7 +71,7 @@ test-newest-python:
 # With the lowest versions of the libraries that pyproject.toml allows.
 test-lowest: OF := tests/plugins/adapters tests/plugins/formats
 test-lowest:
-	$(MAKE) --no-print-directory test OF="$(OF)" VENV=.build/lowest-venv DEV_LOCK=.ci/requirements-lowest.lock
+	$(MAKE) --no-print-directory test TIERS=quick OF="$(OF)" VENV=.build/lowest-venv DEV_LOCK=.ci/requirements-lowest.lock
 
 # The only step that needs root.
 server-packages:
@@ -74,10 +81,21 @@ server-packages:
 servers: server-packages $(DEV)
 	.ci/download $$($(PACKAGES) --downloads $(NEEDS))
 
-check: $(DEV) $(TYPES)
+# Reports the faults of all four parts.
+check: $(DEV)
+	@$(MAKE) --no-print-directory --keep-going lint layout types rules
+
+lint: $(DEV)
 	$(VENV)/bin/ruff check .
+
+layout: $(DEV)
 	$(VENV)/bin/ruff format --check .
+
+types: $(DEV) $(TYPES)
 	MYPYPATH=.build/types $(VENV)/bin/mypy
+
+rules: $(DEV)
+	$(PYTEST) -q --durations-min=10 tests/repository
 
 fix: $(DEV)
 	$(VENV)/bin/ruff check --fix .
@@ -115,11 +133,24 @@ docs: $(DEV)
 site: $(DEV)
 	$(PY) docs/site/build.py docs .build/site
 
-soak: servers test-newest-python
+# All that CI leaves out. Each part also runs alone.
+soak:
+	@$(MAKE) --no-print-directory --keep-going soak-tests soak-versions soak-rabbitmq-4
+
+soak-tests: PROCESSES := 2
+soak-tests: servers
 	.ci/packages openssl
 	.ci/download keycloak
-	ESB_TEST_FORK=0 $(PYTEST) -q --tier soak --timeout=0
-	ESB_TEST_FORK=0 .ci/rabbitmq-4 $(PYTEST) -q -m rabbitmq
+	ESB_TEST_FORK=0 $(PYTEST) $(SPREAD) --tier soak --timeout=0 $(OF)
+
+# CI repeats this part while the lock files are not those that have passed it.
+soak-versions:
+	@$(MAKE) --no-print-directory --keep-going test-newest-python test-lowest
+	sha256sum .ci/requirements-dev.lock .ci/requirements-lowest.lock >.ci/tested-locks
+
+soak-rabbitmq-4: PROCESSES := 2
+soak-rabbitmq-4: $(DEV)
+	ESB_TEST_FORK=0 .ci/rabbitmq-4 $(PYTEST) $(SPREAD) -m rabbitmq $(OF)
 
 wheel: $(DEV)
 	$(PY) -m build --no-isolation --wheel --outdir dist . --quiet

@@ -31,7 +31,7 @@ from esb.plugin.registry import load_plugins
 
 pytest_plugins = [
     "support.tiers", "support.processor_time", "support.empty_store", "support.installed_wheel",
-    "support.parallel", "support.servers.chromium",
+    "support.parallel", "support.page_choice", "support.servers.chromium",
 ]  # fmt: skip
 
 MEMORY_FOLDER, MIN_FREE_BYTES = "/dev/shm", 3_000_000_000

@@ -50,16 +50,24 @@ def tiers_of(*targets: str) -> list[list[str]]:
     return [tiers for line in lines.splitlines() if (tiers := re.findall(r"--tier (\w+)", line))]
 
 
-@pytest.mark.parametrize("targets", ["test test-slow test-servers soak", "test test-rest soak"])
+@pytest.mark.parametrize("targets", ["test test-slow test-servers soak-tests", "test test-rest soak-tests"])
 def test_each_collected_test_is_in_exactly_one_tier(targets: str, pytestconfig: pytest.Config) -> None:
     whole, runs = pytestconfig.stash[COLLECTED], tiers_of(*targets.split())
     assert sorted(tier for tiers in runs for tier in tiers) == ["quick", "server", "slow", "soak"]
     assert Counter(item for tiers in runs for item in in_tiers(whole, tiers)) == Counter(whole)
 
 
+def test_the_tests_of_a_named_folder_include_its_slow_ones() -> None:
+    assert tiers_of("test", "OF=tests/engine") == [["quick", "slow"]]
+
+
+def test_soak_has_the_tests_that_ci_leaves_out() -> None:
+    assert tiers_of("soak") == [["soak"], ["quick"]]
+
+
 def test_ci_checks_then_runs_the_quick_tier_then_the_rest() -> None:
     script = (ROOT / ".ci" / "run").read_text()
-    assert "--require-servers" in script
+    assert "--require-servers" in (ROOT / ".ci" / "stages").read_text()
     assert {"check", "test", "test-rest", "test-rabbitmq-4", "test-newest-python", "test-lowest"} <= set(
         re.findall(r'" make ([\w-]+)', script)
     )
