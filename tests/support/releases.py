@@ -22,16 +22,17 @@ ARCHIVES_WITHOUT_CHAIN = [
 """The releases whose audit journal has no chain, so that a start adds it."""
 
 
-def unpack_stores(archive: Path, folder: Path) -> list[Path]:
-    """The stores of the buses that are not encrypted. `.ci/compat` opens the others with their keys."""
+def unpack_stores(archive: Path, folder: Path) -> dict[Path, list[str]]:
+    """The stores of all buses, each with its keys. A plain store has none."""
     with tarfile.open(archive) as tar:
         for member in tar:
-            is_wanted = "/var/" in member.name or member.name.endswith("/routes.toml")
+            is_wanted = "/var/" in member.name or member.name.endswith(("/routes.toml", "/secrets/store.key"))
             if member.isfile() and is_wanted and not member.name.endswith("/reserve"):
                 (folder / member.name).parent.mkdir(parents=True, exist_ok=True)
                 (folder / member.name).write_bytes(tar.extractfile(member).read())
-    plain = [data for data in folder.glob("baseline/*/var") if not _is_encrypted(data.parent / "routes.toml")]
-    return [store for data in plain for store in find_stores(data).values()]
+    return {
+        store: _read_keys(data.parent) for data in folder.glob("baseline/*/var") for store in find_stores(data).values()
+    }
 
 
 def unpack_source(commit: str, folder: Path) -> Path:
@@ -44,5 +45,6 @@ def unpack_source(commit: str, folder: Path) -> Path:
     return folder
 
 
-def _is_encrypted(routes: Path) -> bool:
-    return "encrypt" in tomllib.loads(routes.read_text()).get("bus", {})
+def _read_keys(bus: Path) -> list[str]:
+    is_encrypted = "encrypt" in tomllib.loads((bus / "routes.toml").read_text()).get("bus", {})
+    return (bus / "secrets/store.key").read_text().split() if is_encrypted else []

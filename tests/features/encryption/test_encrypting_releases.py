@@ -1,11 +1,13 @@
-"""The stores that earlier releases have written can be encrypted. `.ci/compat` runs them without encryption."""
+"""The stores that earlier releases have written can be encrypted, or get another key. `.ci/compat` runs them as they
+are."""
 
 from __future__ import annotations
 
+from functools import partial
 from pathlib import Path
 
 import pytest
-from support.encryption import OLD_KEY, cipher_of
+from support.encryption import NEW_KEY, cipher_of
 from support.releases import RELEASE_ARCHIVES, unpack_stores
 
 from esb.admin.store import message_queries
@@ -34,14 +36,16 @@ def files_with_value(folder: Path) -> list[Path]:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("archive", RELEASE_ARCHIVES, ids=lambda archive: archive.name)
-async def test_a_store_of_an_earlier_release_is_encrypted_and_keeps_all(tmp_path: Path, archive: Path) -> None:
+async def test_a_store_of_an_earlier_release_gets_a_new_key_and_keeps_all(tmp_path: Path, archive: Path) -> None:
     stores = unpack_stores(archive, tmp_path)
-    assert len(stores) >= 2 and files_with_value(tmp_path)
-    for folder in stores:
-        async with open_store(folder, clock=SystemClock(), durable=False) as store:
+    assert stores and (all(stores.values()) or files_with_value(tmp_path))
+    for folder, keys in stores.items():
+        opened = partial(open_store, folder, clock=SystemClock(), durable=False)
+        async with opened(cipher=cipher_of(*keys) if keys else None) as store:
             before = await contents(store)
-        async with open_store(folder, clock=SystemClock(), durable=False, cipher=cipher_of(OLD_KEY)) as store:
+        async with opened(cipher=cipher_of(NEW_KEY, *keys)) as store:
             await Conversion(store).run_once()
+        async with opened(cipher=cipher_of(NEW_KEY)) as store:
             assert await contents(store) == before
             assert (await store.query(check_accounting_now)).balanced
     assert files_with_value(tmp_path) == []
