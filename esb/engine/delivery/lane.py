@@ -22,11 +22,11 @@ from esb.engine.delivery.flow_control import FlowControl, TokenBucket
 from esb.engine.delivery.grouping import Batch, Grouping
 from esb.engine.delivery.lane_context import DeliveryQueue, LaneContext
 from esb.engine.delivery.outcomes import OutcomeWriter
-from esb.engine.delivery.sender import Result, SendWrapper
+from esb.engine.delivery.sender import NotAttempted, Result, SendWrapper
 from esb.engine.delivery.target_limits import UnlimitedSlots
 from esb.engine.store.records import StoredDelivery
 from esb.engine.store.sqlite.inflight_journal import MAX_CRASHES
-from esb.errors import DeliveryError, MaybeSent, Unavailable, describe
+from esb.errors import DeliveryError, MaybeSent, StoreError, Unavailable, describe
 from esb.plugin.targets import Receipt
 
 log = logging.getLogger("esb.delivery")
@@ -225,7 +225,13 @@ class Lane:
                 if any(row.crashes >= MAX_CRASHES - 1 for row in batch.rows):
                     send = self._send_watched
                 break
-        outcomes.begin(batch.rows)
+        try:
+            outcomes.begin(batch.rows)
+            if send == self._send_watched:
+                self._context.store.inflight.reserve(len(batch.rows))
+        except StoreError as error:
+            self._grouping.failed(batch, NotAttempted(describe(error)), started, outcomes)
+            return
         self._under_way += 1
         try:
             results = await send(batch, task)

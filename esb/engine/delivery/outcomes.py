@@ -133,7 +133,7 @@ class OutcomeWriter:
 
     def begin(self, rows: Sequence[StoredDelivery]) -> None:
         """Records that the deliveries are under way. A record stands until the outcome is on disk: after a crash the
-        next start knows by it that the target may have the delivery."""
+        next start knows by it that the target may have the delivery. Raises StoreError: they must not be sent."""
         for place, slot in enumerate(self._context.outcomes.begin(rows)):
             self._inflight_slots[rows[place].row] = slot
 

@@ -20,7 +20,7 @@ from esb.engine.delivery.sender import NotAttempted
 from esb.engine.store.journeys import read_attempts
 from esb.engine.store.records import AttemptRecord, StoredDelivery
 from esb.engine.store.store import Store
-from esb.errors import DeliveryError, MaybeSent
+from esb.errors import DeliveryError, MaybeSent, StoreError, describe
 from esb.plugin.targets import Receipt
 
 MEMBER_FAILURES: Final[frozenset[ErrorClass]] = frozenset({"transient", "throttled", "auth"})
@@ -74,12 +74,10 @@ class TargetGroup:
         """Sends to the first member that can be tried. Raises NotAttempted when there is none."""
         inflight = self._store.inflight
         member = self._lanes[await self._choose(row)]
-        slot = inflight.enter("member", _inflight_name(row, member.name))
-        if not slot:
-            raise self._not_attempted(
-                row, "too many deliveries are in progress to tell them apart after a crash", NO_MEMBER
-            )
-        self._inflight_slots[row.id] = slot
+        try:
+            self._inflight_slots[row.id] = inflight.enter("member", _inflight_name(row, member.name))
+        except StoreError as error:
+            raise self._not_attempted(row, describe(error), NO_MEMBER) from error
         try:
             receipt = await member.send_for_group(row, task)
         except DeliveryError as error:

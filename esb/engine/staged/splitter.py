@@ -123,6 +123,7 @@ class ChunkWriter:
         """Sends the chunk before its commit. Until the commit has succeeded, the journal marks it as possibly sent."""
         context, store = self._context, self._context.store
         with store.unsaved.open(progress.made, context.clock.now()) as chunk:
+            store.inflight.reserve(1)
             if not chunk.send(context.send_unsaved):
                 await self.commit(progress)
                 return

@@ -71,7 +71,7 @@ async def open_store(
         await asyncio.to_thread(create_database, folder, node)
         with disk_errors(folder):
             move_misplaced_files(folder)
-            journal = InflightJournal(folder / "inflight")
+            journal = InflightJournal(folder / "inflight", space.release)
         stack.callback(journal.close)
         connection = Connection(folder / DATABASE_NAME, durable=durable, cipher=cipher)
         stack.push_async_callback(connection.close)

@@ -475,15 +475,14 @@ async def test_claims_and_bodies_under_way_at_a_crash_are_counted_r15(tmp_path: 
         assert store.crashes.count("body", b"\x01" * 32) == 0
 
 
-def test_the_crash_journal_survives_the_process_and_keeps_to_its_size(tmp_path: Path) -> None:
+def test_the_crash_journal_survives_the_process_also_when_it_has_grown(tmp_path: Path) -> None:
     ring = InflightJournal(tmp_path / "ring")
     ring.reset()
     slots = [ring.enter("delivery", number) for number in range(1, 10_000)]
-    assert 0 in slots
     for slot in slots[:8000]:
         ring.leave(slot)
     again = InflightJournal(tmp_path / "ring")
-    assert {decode_row(mark) for _, mark in again.left_over} == set(range(8001, 8193))
+    assert {decode_row(mark) for _, mark in again.left_over} == set(range(8001, 10_000))
     for slot in slots[8000:]:
         ring.leave(slot)
     ring.close()
@@ -565,7 +564,7 @@ def test_deliveries_that_begin_together_are_in_the_journal_until_they_end(tmp_pa
     journal = InflightJournal(tmp_path / "ring")
     journal.reset()
     slots = journal.enter_deliveries(range(1, SLOTS + 3))
-    assert slots[SLOTS:] == [0, 0], "a full journal records no more"
+    assert journal.is_inflight("delivery", SLOTS + 2)
     journal.leave_all(slots[2:])
     journal.enter_deliveries([2**62])
     assert [journal.is_inflight("delivery", row) for row in (1, 2, 3, 2**62)] == [True, True, False, True]

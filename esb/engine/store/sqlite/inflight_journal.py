@@ -2,10 +2,14 @@
 
 A killed process leaves it in the page cache, so that the next start knows the work that was in progress. Each item has
 a slot. The head has the last committed row numbers, by which a store that lost its newest transactions is recognised.
+
+The file grows when all slots are in use, so no target can take the slots of another. Work that gets no slot must not
+begin: each method that records raises StoreError then.
 """
 
 from __future__ import annotations
 
+import errno
 import hashlib
 import logging
 import mmap
@@ -15,6 +19,7 @@ from collections.abc import Awaitable, Callable, Iterable, Sequence
 from pathlib import Path
 from typing import TypeVar
 
+from esb.config.durable_write import as_disk_error
 from esb.plugin.activity import Activity, record_fatal_signal
 
 log = logging.getLogger("esb.store")
@@ -25,7 +30,7 @@ _SLOT = struct.Struct("<B7x16s8x")
 _ROW_SLOT = struct.Struct("<B7xQ16x")
 _MAGIC = b"esbring1"
 SLOTS = 8192
-"""Things in progress at once that are recorded. More than that are not: that costs a crash count, never a message."""
+"""The slots of the file at the start, and those by which it grows."""
 MAX_CRASHES = 3
 """A message or delivery is set aside when the process has died this often while it was in progress."""
 MAX_UNEXPLAINED_CRASHES = 20
@@ -35,6 +40,7 @@ KINDS = ("", "delivery", "claim", "body", "member", "active")
 _KIND_NUMBERS = {name: number for number, name in enumerate(KINDS)}
 _SLOT_BYTES = _SLOT.size
 _EMPTY = b"\0" * _SLOT_BYTES
+_FIRST_BYTES = _HEAD.size + SLOTS * _SLOT_BYTES
 
 Under = tuple[str, str]
 
@@ -54,19 +60,20 @@ def encode_entry(kind: str, key: int | str | bytes) -> bytes:
 
 class InflightJournal:
     """The journal. `left_over` are the slots that were in use when it was opened, as (kind, key). Raises OSError on a
-    full disk."""
+    full disk. `make_room` frees space when the file cannot grow, and returns whether it did."""
 
-    def __init__(self, path: Path) -> None:
-        size = _HEAD.size + SLOTS * _SLOT.size
-        file = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+    def __init__(self, path: Path, make_room: Callable[[], bool] = lambda: False) -> None:
+        self._path, self._make_room = path, make_room
+        self._file = file = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
         try:
-            has_slots = os.fstat(file).st_size == size
-            os.ftruncate(file, 0 if not has_slots else size)
-            os.ftruncate(file, size)
+            found = os.fstat(file).st_size
+            has_slots, size = found >= _FIRST_BYTES, max(found, _FIRST_BYTES)
+            os.ftruncate(file, size if has_slots else 0)
             os.posix_fallocate(file, 0, size)  # on a full disk a write to a page without room would kill the process
             self._map = mmap.mmap(file, size)
-        finally:
+        except OSError:
             os.close(file)
+            raise
         self.fault_file = path.with_name("last-fault")
         self._has_fault = self.fault_file.exists() and self.fault_file.stat().st_size > 0
         self.left_over: list[tuple[str, bytes]] = []
@@ -80,16 +87,32 @@ class InflightJournal:
     def reset(self) -> None:
         """Clears all slots, after the left-over ones have been counted on disk."""
         _HEAD.pack_into(self._map, 0, _MAGIC, *self.committed)
+        self._map.resize(_FIRST_BYTES)
         self._map[_HEAD.size :] = bytes(SLOTS * _SLOT.size)
         if self._has_fault:
             log.error("the last process was ended by a fault:\n%s", self.fault_file.read_text(errors="replace"))
             self.fault_file.unlink()
-        self._free = [_HEAD.size + number * _SLOT.size for number in range(SLOTS - 1, -1, -1)]
+        self._free = list(reversed(range(_HEAD.size, _FIRST_BYTES, _SLOT_BYTES)))
+
+    def reserve(self, count: int) -> None:
+        """Grows until so many slots are free, so that all of several items can be recorded, or none."""
+        while len(self._free) < count:
+            try:
+                self._grow()
+            except OSError as error:
+                if error.errno not in (errno.ENOSPC, errno.EDQUOT) or not self._make_room():
+                    raise as_disk_error(error, f"{self._path} cannot record more work in progress") from error
+
+    def _grow(self) -> None:
+        end, added = len(self._map), SLOTS * _SLOT_BYTES
+        os.posix_fallocate(self._file, end, added)
+        self._map.resize(end + added)
+        self._free += reversed(range(end, end + added, _SLOT_BYTES))
 
     def _read(self) -> list[tuple[str, bytes]]:
         found = []
-        for number in range(SLOTS):
-            kind, mark = _SLOT.unpack_from(self._map, _HEAD.size + number * _SLOT.size)
+        for slot in range(_HEAD.size, len(self._map) - _SLOT_BYTES + 1, _SLOT_BYTES):
+            kind, mark = _SLOT.unpack_from(self._map, slot)
             if 0 < kind < len(KINDS):
                 found.append((KINDS[kind], mark))
         if self._has_fault:  # the code of a delivery may run in a thread that nobody watches
@@ -97,13 +120,13 @@ class InflightJournal:
         return found
 
     def enter(self, kind: str, key: int | str | bytes) -> int:
-        """Records that something begins; returns the slot for `leave`. Takes a microsecond, no system call."""
+        """Records that something begins; returns the slot for `leave`. Takes a microsecond, unless the file grows."""
         return self.enter_encoded(encode_entry(kind, key))
 
     def enter_encoded(self, entry: bytes) -> int:
         """`enter` for the result of `encode_entry`: for work that pauses, and begins again."""
         if not self._free:
-            return 0
+            self.reserve(1)
         slot = self._free.pop()
         self._map[slot : slot + _SLOT_BYTES] = entry
         return slot
@@ -117,11 +140,12 @@ class InflightJournal:
     def enter_deliveries(self, rows: Sequence[int]) -> list[int]:
         """`enter` for the deliveries with these row numbers."""
         free, mapped, kind, pack = self._free, self._map, _KIND_NUMBERS["delivery"], _ROW_SLOT.pack_into
+        if len(free) < len(rows):
+            self.reserve(len(rows))
         slots = []
         for row in rows:
-            slot = free.pop() if free else 0
-            if slot:
-                pack(mapped, slot, kind, row)
+            slot = free.pop()
+            pack(mapped, slot, kind, row)
             slots.append(slot)
         return slots
 
@@ -144,12 +168,12 @@ class InflightJournal:
     async def watch(self, keys: Sequence[int | str], attempt: Callable[[], Awaitable[R]]) -> R:
         """Runs an attempt, and records its deliveries as `active` whenever they do more than wait."""
         entries = [encode_entry("active", key) for key in keys]
+        self.reserve(len(keys))
         slots = [self.enter_encoded(_EMPTY) for _ in keys]
 
         def report(is_active: bool) -> None:
             for slot, entry in zip(slots, entries, strict=True):
-                if slot:
-                    self._map[slot : slot + _SLOT_BYTES] = entry if is_active else _EMPTY
+                self._map[slot : slot + _SLOT_BYTES] = entry if is_active else _EMPTY
 
         record_fatal_signal(self.fault_file)
         try:
@@ -167,7 +191,9 @@ class InflightJournal:
     def close(self) -> None:
         """Closes the file and leaves the slots in use: their outcomes could not be written, and the next start must
         know."""
-        self._map.close()
+        if not self._map.closed:
+            self._map.close()
+            os.close(self._file)
 
 
 class InflightBlock:

@@ -425,6 +425,7 @@ class DeliveryConsumer:
     def begin(self, rows: Sequence[StoredDelivery]) -> Sequence[int]:
         """Marks deliveries as started, so that a crash of this process is counted: local deliveries by row, deliveries
         from the broker by id."""
+        self._store.inflight.reserve(len(rows))
         enter = self._store.inflight.enter
         return [enter("delivery", row.row) if row.row > 0 else enter("claim", row.id) for row in rows]
 

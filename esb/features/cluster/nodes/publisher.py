@@ -269,17 +269,19 @@ class Publisher:
     async def _send(self, frame: OutgoingFrame) -> bool:
         """Publishes one frame. Returns whether the broker has it; otherwise its deliveries are sent again, or
         parked."""
+        inflight = self._store.inflight
         for row in frame.rows:
             self._sent_deliveries.mark_sent(row, frame.queue)
         # If this process dies before the outbox has recorded the sending, they must not be sent again.
-        slots = [self._store.inflight.enter("delivery", row.row) for row in frame.rows if self._needs_begin_record(row)]
+        slots: Sequence[int] = ()
         try:
+            slots = inflight.enter_deliveries([row.row for row in frame.rows if self._needs_begin_record(row)])
             await self._broker.publish(
                 frame.queue,
                 self._frames.encode_deliveries(self._store.node, self._target, frame.deliveries),
                 DELIVERIES,
             )
-        except (Rejected, Unconfirmed, Disconnected) as error:
+        except (Rejected, Unconfirmed, Disconnected, StoreError) as error:
             log.info(
                 "a frame of %d deliveries for %s is sent again: %s",
                 len(frame.rows),
@@ -288,7 +290,7 @@ class Publisher:
                 extra={"target": self._target},
             )
             await self._restore(frame, unsure=isinstance(error, Unconfirmed))
-            self._clear_inflight(slots)
+            inflight.leave_all(slots)
             return False
         self._mark_forwarded(frame, slots)
         return True
@@ -299,7 +301,7 @@ class Publisher:
 
         def on_written(done: asyncio.Future[None]) -> None:
             if not done.cancelled():
-                self._clear_inflight(slots)
+                self._store.inflight.leave_all(slots)
 
         def mark(transaction: Transaction) -> None:
             broker_sent.mark_forwarded(transaction, frame.queue, frame.heads)
@@ -307,10 +309,6 @@ class Publisher:
         write_until_done(partial(self._store.write, mark), "the list of forwarded deliveries").add_done_callback(
             on_written
         )
-
-    def _clear_inflight(self, slots: Sequence[int]) -> None:
-        for slot in slots:
-            self._store.inflight.leave(slot)
 
     async def _park(self, row: StoredDelivery) -> None:
         """Parks a delivery for an operator. An outcome that arrives later still counts."""

@@ -508,3 +508,22 @@ async def test_the_requests_of_a_message_are_made_by_the_node_that_stores_it_r20
         taken = [*one.targets["erp"].taken, *two.targets["erp"].taken]
         assert sorted(item.body for item in taken) == sorted(b'{"n":%d,"who":"ACME"}' % n for n in range(20))
         assert await one.balanced()
+
+
+@pytest.mark.parametrize("method", ["enter_deliveries", "reserve"], ids=["publisher", "consumer"])
+async def test_a_delivery_that_cannot_be_recorded_waits_and_is_sent_once_r16(
+    broker: Rabbit, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, method: str
+) -> None:
+    careful = '[retry.careful]\nunknown = {{ as = "park" }}\ntransient = {{ first = "50ms" }}\n'
+    text = PLAIN.replace('memory = "erp"', 'memory = "erp"\nretry = "careful"') + careful
+    async with node(tmp_path, broker.url, text, group()) as one:
+        received_before: list[int] = []
+
+        def refuse_once(*_: object) -> None:
+            received_before.append(len(one.targets["erp"].received))
+            monkeypatch.undo()
+            raise StoreError("the journal cannot grow")
+
+        monkeypatch.setattr(one.bus.store.inflight, method, refuse_once)
+        await settled(one, (await one.send("{}")).id)
+        assert (received_before, len(one.targets["erp"].received)) == ([0], 1)
