@@ -52,7 +52,21 @@ def loaded(folder: Path, version: int, text: str = PLAIN) -> Config:
 def test_the_page_of_the_formats_is_made_from_the_table() -> None:
     page = (ROOT / "docs" / "reference" / "format-2.md").read_text()
     assert page == build_page(), "make docs"
-    assert page.count("\n| ") == len(DIFFERENCES) + 2 * page.count("\n### ")
+    tables = page.partition("\n## Differences\n")[2]
+    assert tables.count("\n| ") == len(DIFFERENCES) + 2 * tables.count("\n### ")
+
+
+@pytest.mark.parametrize(("version", "editor", "codes"), [(1, "Ann", ["W651"]), (1, "ann", []), (2, "Ann", [])])
+def test_format_1_warns_of_capitals_in_the_name_of_an_editor(
+    tmp_path: Path, version: int, editor: str, codes: list[str]
+) -> None:
+    text = (
+        f'esb = {version}\n[auth.corp]\nldap = "ldaps://dc.example.org"\nbase = "DC=example,DC=org"\n'
+        '[group.sales]\nname = "CN=Sales,DC=example,DC=org"\n'
+        f'[template.partner]\nroute = {{}}\neditors = ["{editor}@corp"]\n'
+    )
+    _, problems = load_with_problems(write_config(tmp_path, text, {}), REGISTRY, {})
+    assert [problem.code for problem in problems if problem.code.startswith(("E", "W65"))] == codes
 
 
 def test_each_difference_is_used_and_each_used_name_is_a_difference() -> None:

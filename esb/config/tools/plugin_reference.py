@@ -76,7 +76,8 @@ def list_members(kind: type) -> dict[str, str]:
         function = member.fget if isinstance(member, property) else member
         if inspect.isfunction(function) and not name.startswith("_"):
             members[name] = function.__annotations__["return"] if function is not member else _signature(function)
-    return {name: text for name, text in members.items() if name not in OLD_NAMES.get(kind, ()) and name[0] != "_"}
+    hidden = {*OLD_NAMES.get(kind, ()), "defaults_in_format_1"}  # format_reference.md describes that one
+    return {name: text for name, text in members.items() if name not in hidden and name[0] != "_"}
 
 
 def _signature(function: Any) -> str:
@@ -136,7 +137,7 @@ def _error_lines(words: Mapping[str, list[str]]) -> Iterator[str]:
 
 
 def _old_name_lines() -> Iterator[str]:
-    about = "These names of earlier versions still work, also in a plugin that implements or overrides them."
+    about = "These names still work, also in a plugin that implements or overrides them."
     yield from ("", "## Old names", "", about, "", _row("old", "now"), _row("---", "---"))
     yield from (_row(f"`{old}`", f"`{new}`") for old, new in OLD_EXPORTS.items())
     for kind in sorted(OLD_NAMES, key=lambda kind: kind.__name__):
