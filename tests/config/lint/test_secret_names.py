@@ -7,9 +7,10 @@ from types import UnionType
 from typing import get_args, get_origin
 
 import pytest
-from msgspec.structs import fields
+from msgspec.structs import fields, replace
 from support.small_configs import find_problems, found, registry, written
 
+from esb.config.loader import load_with_problems
 from esb.config.toml.writer import format_value
 from esb.plugin.option_types import DurationTemplate, Encoding, Expression, NumberTemplate, Secret
 
@@ -99,3 +100,13 @@ def test_every_text_option_of_every_source_and_target_names_the_secret():
         assert sum(problem.code == "W530" for problem in problems) == len(options), (kind, name, problems)
         tried += len(options)
     assert tried > 100
+
+
+def test_a_plain_option_of_the_plugin_of_another_author_gets_only_a_warning(tmp_path):
+    shipped = registry()
+    foreign = replace(shipped.components["target", "memory"], trusted=False)
+    plugins = replace(shipped, components={**shipped.components, ("target", "memory"): foreign})
+    file = written(tmp_path, HEAD.format(2) + '[target.t]\nmemory = "secret:shop"')
+    for loaded, code in ((shipped, "E530"), (plugins, "W530")):
+        _, problems = load_with_problems(file, loaded, {})
+        assert [problem.code for problem in problems if problem.code[1:] == "530"] == [code]
