@@ -32,6 +32,7 @@ LAYERS = (
     "admin",
     "cli",
     "features",
+    "public_names",
 )
 """The packages and files directly in `esb/`, from the lowest layer to the highest."""
 LAYER = {name: number for number, names in enumerate(LAYERS) for name in names.split()}

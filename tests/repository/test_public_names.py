@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import subprocess
+import sys
 import tomllib
 
+import pytest
 from support.paths import ROOT
 
 import esb
@@ -39,3 +42,15 @@ def test_every_package_is_shipped() -> None:
 
 def test_shipped_plugins_are_never_refused() -> None:
     assert [plugin.name for plugin in load_plugins().plugins if plugin.refused] == []
+
+
+@pytest.mark.slow
+def test_the_public_names_are_listed_before_their_first_use_and_imported_by_it() -> None:
+    code = """
+import sys, esb
+assert set(esb.__all__) <= set(dir(esb)) and not hasattr(esb, "Missing")
+assert [name for name in sys.modules if name.startswith("esb")] == ["esb"]
+from esb import *
+assert set(esb.__all__) <= set(globals()) and Message is sys.modules["esb.message.message"].Message
+"""
+    subprocess.run([sys.executable, "-c", code], check=True)

@@ -1,0 +1,146 @@
+"""Imports the names of `esb.__all__`. Only `esb/__init__.py` imports this module."""
+
+# mypy: implicit-reexport
+# ruff: noqa: F401
+
+from esb.clock import Clock
+from esb.config.tables.csv_cells import CellType, Mark, cell_number, cell_value
+from esb.errors import (
+    Busy,
+    Closing,
+    ConfigError,
+    Conflict,
+    DecodeError,
+    DeliveryError,
+    EncodeError,
+    EsbError,
+    ExpressionError,
+    Invalid,
+    MaybeSent,
+    MessageError,
+    MissingField,
+    NoCredentials,
+    NotReady,
+    OptionError,
+    OverLimit,
+    Problem,
+    Refusal,
+    Rejected,
+    ScopeMissing,
+    SecretMissing,
+    StoreError,
+    Throttled,
+    TooManyRefusals,
+    Unauthorized,
+    Unavailable,
+    Unroutable,
+    describe,
+)
+from esb.expressions.values import Optional
+from esb.keys import Key, Keys
+from esb.message.chunk_reader import file_of
+from esb.message.compression import Decompressor
+from esb.message.config_format import ConfigFormat
+from esb.message.content_type import ContentType
+from esb.message.csv_reader import CsvDialect, CsvReader, CsvRecord
+from esb.message.element_text import element_text, key_text
+from esb.message.encoding import LineEncoding, as_declared, refuse_other_format
+from esb.message.message import (
+    BadPart,
+    CaselessHeaders,
+    Copy,
+    Decoded,
+    Delivery,
+    Headers,
+    Message,
+    Part,
+    ReplyMark,
+    Told,
+)
+from esb.message.passed_headers import HeaderFilter, HeaderType, PassedHeader, PassedHeaders, with_header_names
+from esb.message.path_choice import PathChoice
+from esb.message.proto_compiler import compile_proto
+from esb.message.scalar_format import read_moment, spell_moment, spell_number
+from esb.message.schemas import Schema
+from esb.message.sent_secrets import SentSecrets
+from esb.message.tree import levels_of, rows_of, spell_tree
+from esb.message.tree_path import TreePath
+from esb.message.tree_rules import TreeRules
+from esb.message.value_rules import has_no_value, key_of
+from esb.message.xml_doctype import split_doctype
+from esb.message.xml_order import ElementOrder
+from esb.message.xml_threads import prepare_lxml
+from esb.network.addresses import split_address
+from esb.network.broker_session import BrokerSession
+from esb.network.client_pool import ClientPool
+from esb.network.components import pool_target, port_source
+from esb.network.connection import Connection
+from esb.network.consumer import Consumer
+from esb.network.dialing import connect, unreachable
+from esb.network.egress import check_egress
+from esb.network.frames import BrokenFrame, FrameBuffer, Frames, LengthPrefix
+from esb.network.ldap_connection import open_ldap
+from esb.network.options import PoolOptions, PortOptions
+from esb.network.peer_servers import serve_program, serve_stand_in
+from esb.network.peers import framed_source_peer, framed_target_peer, serve_streams
+from esb.network.pool import ConnectionPool, Heartbeat
+from esb.network.registry_framing import RegistryFraming, RegistryOptions
+from esb.network.server_tls import ServerTls
+from esb.network.serving import dial_connections, dial_frames, serve_connections, serve_frames
+from esb.network.tls import Tls
+from esb.network.tokens import access_token
+from esb.plugin.callers import Caller, Credentials
+from esb.plugin.codecs import Codec, Envelope, EnvelopeCodec, HeadedCodec
+from esb.plugin.component import Component, Trait
+from esb.plugin.context import Auth, Context, Program, Text, TextFormat, ValueWriter
+from esb.plugin.effects import StepEffect
+from esb.plugin.extras import install_hint
+from esb.plugin.hookspecs import blocking, hook
+from esb.plugin.location import Location
+from esb.plugin.members import AdapterMembers, CodecMembers, FoldMembers, StepMembers
+from esb.plugin.miss_log import MissLog
+from esb.plugin.numbering import Acknowledgement, Awaited, Numbering
+from esb.plugin.option_types import (
+    ChoiceTemplate,
+    DateFormat,
+    Duration,
+    DurationTemplate,
+    Encoding,
+    Expression,
+    FilterTemplate,
+    HeaderTemplate,
+    HtmlTemplate,
+    NameTemplate,
+    NumberTemplate,
+    Percent,
+    Rate,
+    Secret,
+    Size,
+    Template,
+    TopicTemplate,
+    UrlTemplate,
+)
+from esb.plugin.reach import Reach
+from esb.plugin.remote import Remote
+from esb.plugin.remote_steps import Answer, Question, RemoteStep, SerialStep
+from esb.plugin.reply_headers import ReplyHeaders
+from esb.plugin.samples import Move, PeerServer, Sample, Script, SourcePeer, Verdict, lazy_peer
+from esb.plugin.sources import (
+    Accept,
+    Accepted,
+    AcceptedFormat,
+    Events,
+    Incoming,
+    Lag,
+    Outcome,
+    PipelinedAccept,
+    PlanResult,
+    Position,
+    Seek,
+    Share,
+    Source,
+    Version,
+)
+from esb.plugin.steps import Block, Dropped, Fold, Folded, Inner, Parked, Run, Step, instead, value_for_missing
+from esb.plugin.targets import BatchTarget, Receipt, Reply, Target
+from esb.redaction import is_login_header, is_secret, one_line, quoted, shown
