@@ -5,18 +5,17 @@ from __future__ import annotations
 import re
 import shlex
 from collections.abc import Iterable, Mapping
-from datetime import UTC
 from typing import Any, Final
 
-import msgspec
-
 from esb.admin.request_types import Action, ActionWithReason, Continued, Limited, SelectingAll
+from esb.admin.request_values import BadRequest as BadRequest
+from esb.admin.request_values import check_unicode as check_unicode
+from esb.admin.request_values import parse_time as parse_time
 from esb.admin.store.dead_letter_queries import Selection
 from esb.admin.store.message_queries import QUEUE_STATES, HeldQueue
 from esb.config.toml.diagnostics import suggest_word
 from esb.engine.store.journal_chain import OperatorAction
 from esb.errors import EsbError
-from esb.message.scalar_format import read_moment
 
 KINDS: tuple[HeldQueue, ...] = tuple(QUEUE_STATES)
 ONLY_ROUTES: Final = "only_routes"
@@ -24,11 +23,6 @@ ONLY_ROUTES: Final = "only_routes"
 WITHHELD: Final = "payloads_withheld"
 """The field in which a limited response says that it has no payloads."""
 
-_EPOCH_SECONDS = re.compile(r"0(\.0)?|\d{9,11}(\.\d*)?", re.ASCII)
-_TIME = re.compile(
-    r"(\d{4}-\d\d-\d\d|\d{8})([Tt ](\d\d:\d\d(:\d\d([.,]\d+)?)?|\d{4}(\d\d([.,]\d+)?)?)([Zz]|[+-]\d\d(:?\d\d)?)?)?",
-    re.ASCII,
-)
 SELECTION_OPTIONS: Final = ("route", "target", "group", "since", "until", "table")
 """The fields of a request that are options of a command too."""
 
@@ -80,13 +74,6 @@ class Forbidden(EsbError):
 
     code = "C403"
     admin_status = 403
-
-
-class BadRequest(EsbError):
-    """The request is not valid."""
-
-    code = "C400"
-    admin_status = 400
 
 
 def parse_kind(request: Mapping[str, Any]) -> HeldQueue:
@@ -154,34 +141,6 @@ def parse_limit(request: Limited, default: int) -> int:
     if not 1 <= limit <= 10_000:
         raise BadRequest("limit must be 1 to 10000")
     return limit
-
-
-def check_unicode(request: Mapping[str, Any]) -> None:
-    """Raises BadRequest for a text that could be neither stored nor shown, as from a terminal in Latin-1."""
-    for name, value in request.items():
-        try:
-            msgspec.json.encode(value, enc_hook=str)
-        except UnicodeEncodeError:
-            raise BadRequest(f"{name} is not UTF-8; check the encoding of the terminal or the script") from None
-
-
-def parse_time(value: Any) -> float | None:
-    """Seconds since the epoch, from RFC 3339, a date or a number of at least nine digits; None when it is missing. A
-    shorter number is a date (`20261224`) or a mistake. Raises BadRequest."""
-    if value in (None, ""):
-        return None
-    text = str(value).strip()
-    try:
-        if _EPOCH_SECONDS.fullmatch(text):
-            return float(text)
-        if _TIME.fullmatch(text) is None:
-            raise ValueError
-        moment = read_moment(text)
-        return (moment if moment.tzinfo else moment.replace(tzinfo=UTC)).timestamp()
-    except (ValueError, OverflowError):
-        raise BadRequest(
-            f'{value!r:.40} is not a time; write 2026-03-01, "2026-03-01 02:10" or 2026-03-01T02:10:00+01:00'
-        ) from None
 
 
 def parse_cursor(request: Continued, node: str) -> tuple[int, int] | None:

@@ -5,12 +5,15 @@ from __future__ import annotations
 
 import base64
 from collections.abc import Mapping
-from datetime import UTC, datetime
 from typing import Annotated, Any, NotRequired, Protocol, TypedDict
 
 import msgspec
 
 from esb.admin.api.merge_rules import Earliest, Identity, Latest, Listed
+from esb.admin.plain_values import BodyJson as BodyJson
+from esb.admin.plain_values import body_bytes as body_bytes
+from esb.admin.plain_values import format_time as format_time
+from esb.admin.plain_values import to_plain as to_plain
 from esb.admin.store import dead_letter_queries
 from esb.engine.store.journeys import AttemptRow, DeliveryRow, MessageRow
 from esb.engine.store.records import QUESTION_CLASS
@@ -81,18 +84,6 @@ class ProblemJson(TypedDict):
     command: NotRequired[str]
     at: NotRequired[Listed[str]]
     """The workers and nodes that have the problem."""
-
-
-class BodyJson(TypedDict):
-    """Either `text` or `base64`. `size` counts the whole body; `cut` marks a body with only its beginning."""
-
-    text: NotRequired[str]
-    base64: NotRequired[str]
-    size: int
-    media: NotRequired[str]
-    cut: NotRequired[bool]
-    masked: NotRequired[bool]
-    withheld: NotRequired[bool]
 
 
 class Contacts(TypedDict):
@@ -169,11 +160,6 @@ class DeliveryJson(TypedDict):
     node: str | None
     note: str
     history: list[AttemptJson]
-
-
-def format_time(seconds: float) -> str:
-    """A stored time with its offset."""
-    return datetime.fromtimestamp(seconds, UTC).isoformat(timespec="milliseconds")
 
 
 def group_json(item: dead_letter_queries.DeadLetterGroup, redactor: TextRedactor) -> GroupJson:
@@ -267,13 +253,3 @@ def with_media(view: BodyJson, media: str) -> BodyJson:
 def with_whole_size(view: BodyJson | None, size: int) -> BodyJson | None:
     """A body in JSON that was made of the beginning of a body of this size."""
     return view if view is None or view["size"] >= size else {**view, "size": size, "cut": True}
-
-
-def body_bytes(body: BodyJson) -> bytes:
-    """The bytes of a body in a response."""
-    return str(body["text"]).encode() if "text" in body else base64.b64decode(body["base64"])
-
-
-def to_plain(value: Any) -> Any:
-    """The value as plain JSON types."""
-    return msgspec.json.decode(msgspec.json.encode(value, enc_hook=str))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from datetime import datetime, tzinfo
 
-from esb.admin.request_parsing import BadRequest, parse_time
+from esb.admin.request_values import BadRequest, parse_time
 from esb.message.scalar_format import read_moment
 
 

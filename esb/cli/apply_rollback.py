@@ -10,9 +10,8 @@ from typing import TYPE_CHECKING
 
 import click
 
-from esb.admin.messages.next_steps import release_command
+from esb.admin.messages.message_words import release_command
 from esb.cli.client import call_api
-from esb.cli.config_files import load_config
 from esb.cli.local_time import with_local_times
 from esb.cli.options import config_option, json_option, table_options
 from esb.cli.output import CommandError, format_next, print_next, print_response, print_table
@@ -63,6 +62,7 @@ def apply(
 
 def _show_plan(file: Path | None, moves: tuple[str, ...], as_json: bool) -> ShownPlan:
     """Prints the plan, and returns it. Ends with 3 when the bus is stopped."""
+    from esb.cli.config_files import load_config
     from esb.cli.plan import make_plan, print_plan
 
     call_api(load_config(file)[0], "GET", "/status", local=False)
@@ -103,7 +103,7 @@ def approve(plan: str, moves: tuple[str, ...], why: str | None, file: Path | Non
     key = os.environ.get("ESB_KEY") or (click.prompt("key", hide_input=True) if os.isatty(0) else "")
     if not key:
         raise CommandError("the key is missing: set ESB_KEY", 2)
-    request = {"plan": plan, "moved": _parse_moves(moves), "key": key, "reason": why}
+    request = {"plan": plan, "moved": _parse_moves(moves), "key": key, "reason": why, "actor": None}
     response: Approved = call_api(file, "POST", "/approve", request, local=False)
     print_response(response, as_json, lambda result: print_line(f"signed by {', '.join(result['signed'])}"))
     print_next(response)

@@ -15,13 +15,14 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb.admin.serializers import format_time
-from esb.cli.client import call_api, load_reachable_config
+from esb.admin.plain_values import format_time
+from esb.cli.bus_config import find_bus, load_reachable_config
+from esb.cli.client import call_api
+from esb.cli.connection import BusConfig
 from esb.cli.options import config_option, json_option, table_options
 from esb.cli.output import CommandError, print_response, print_table
 from esb.cli.terminal import print_json, print_line
 from esb.config.durable_write import write_whole
-from esb.config.model import Config
 from esb.errors import SecretMissing, counted
 from esb.keys import Key, Keys, parse_keys
 from esb.redaction import Secrets
@@ -46,6 +47,7 @@ _FILTERS = {
 
 if TYPE_CHECKING:
     from esb.admin.monitoring.audit import RecordJson, Records, Verified, VerifiedStore
+    from esb.config.model import Config
 
     class StoreRecord(RecordJson):
         store: str
@@ -138,7 +140,7 @@ def _filter_options(command: Callable[..., None]) -> Callable[..., None]:
 @table_options
 def list_records(limit: int, file: Path | None, as_json: bool, **filters: str | None) -> None:
     """List the records of all stores, each with its number in the chain of its store."""
-    config = load_reachable_config(file)[0]
+    config = find_bus(file)[0]
     records = list(_read_records(config, {**filters, "newest": True}, limit))
     records.sort(key=lambda record: (record["at"], record["number"]), reverse=True)
     print_response({"records": records[:limit]}, as_json, _print_records)
@@ -160,14 +162,14 @@ def export(form: str, file: Path | None, **filters: str | None) -> None:
     """Print the records with their hashes, one in a line, the oldest of each store first.
 
     Exits with 1 when a worker or node is missing."""
-    for record in _read_records(load_reachable_config(file)[0], filters):
+    for record in _read_records(find_bus(file)[0], filters):
         if form == "json":
             print_json(record)
         else:
             print_line(format_syslog(record))
 
 
-def _read_records(config: Config, request: Mapping[str, object], most: int | None = None) -> Iterator[StoreRecord]:
+def _read_records(config: BusConfig, request: Mapping[str, object], most: int | None = None) -> Iterator[StoreRecord]:
     """The records of all stores; at least `most` of each. Without `most` it ends with 1 when a store is missing."""
     positions: dict[str, str] = {}
     counts: dict[str, int] = {}
@@ -203,13 +205,13 @@ def verify(head: Path | None, save_head: Path | None, file: Path | None, as_json
     """Verify the chain of each store, and name the first record that was changed or removed.
 
     Exits with 1 when a chain is broken, or a worker or node is missing."""
-    config = load_reachable_config(file)[0]
     if head is None and save_head is not None and save_head.is_file():
         head = save_head  # a new head must not replace the proof that the chain was rewritten
-    keys = None if head is None and save_head is None else signing_keys(config)
+    signing = None if head is None and save_head is None else load_reachable_config(file)[0]
+    keys = None if signing is None else signing_keys(signing)
     saved = {} if head is None or keys is None else read_heads(head, keys)
     response: Verified = call_api(
-        config, "GET", "/audit/verify", {"heads": [f"{name}:{link}" for name, link in saved.items()]}
+        signing or file, "GET", "/audit/verify", {"heads": [f"{name}:{link}" for name, link in saved.items()]}
     )
     stores = list({(store["id"], store["folder"]): store for store in response["stores"]}.values())
     missing = sorted(saved.keys() - {store["id"] for store in stores})

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import shutil
+import time
 from datetime import UTC, datetime
 from itertools import count
 from pathlib import Path
@@ -12,21 +13,16 @@ from typing import TYPE_CHECKING, Final
 import click
 import msgspec
 
-from esb.admin.store.backup import Restored
-from esb.admin.store.backup import restore as restore_store
-from esb.admin.store.data_folder import check_bus_keys, read_worker_count
 from esb.cli.cli_part import require_workers
 from esb.cli.client import call_api
-from esb.cli.config_files import load_config
 from esb.cli.options import config_option, json_option
 from esb.cli.output import CommandError, print_next, print_response
 from esb.cli.terminal import print_line
-from esb.clock import SystemClock
-from esb.engine.store.sqlite.locations import find_stores
 from esb.errors import StoreError
 
 if TYPE_CHECKING:
     from esb.admin.operation.backup import BackedUp
+    from esb.admin.store.backup import Restored
 
 
 _NAME: Final = re.compile(r"esb-\d{4}-\d\d-\d\dT\d{6}Z")
@@ -58,7 +54,7 @@ def backup(place: Path, keep: int | None, file: Path | None, as_json: bool) -> N
     bus continues to run and writes the copy itself, so it needs write permission there. The store of a stopped bus can
     be copied too.
     """
-    place = place if keep is None else dated_place(place, SystemClock().now())
+    place = place if keep is None else dated_place(place, time.time())
     response: BackedUp = call_api(file, "POST", "/backup", {"place": str(place.absolute())})
     print_response(response, as_json, lambda result: print_line(f"{result['backup']}: {result['bytes']} bytes"))
     try:
@@ -78,6 +74,10 @@ def restore(place: Path, file: Path | None, as_json: bool) -> None:
     store. After the next start all targets are paused, and esb says how many deliveries may be repeated; `esb resume
     bus` continues. Exits with 3 when the backup cannot be restored.
     """
+    from esb.admin.store.data_folder import check_bus_keys, read_worker_count
+    from esb.cli.config_files import load_config
+    from esb.clock import SystemClock
+
     config, _ = load_config(file)
     try:
         check_bus_keys(place, config.data_folder)
@@ -96,6 +96,9 @@ def restore(place: Path, file: Path | None, as_json: bool) -> None:
 
 
 def _restore_stores(place: Path, data: Path, now: float) -> Restored:
+    from esb.admin.store.backup import restore as restore_store
+    from esb.engine.store.sqlite.locations import find_stores
+
     if set(find_stores(place)) - {0} or (data / "workers").exists():
         return require_workers().restore(place, data, now)
     restored = restore_store(place, data, now)

@@ -15,12 +15,12 @@ from esb.cli.options import config_option, json_option
 from esb.cli.output import CommandError
 from esb.cli.terminal import print_document, print_json, print_line, print_text
 from esb.clock import SystemClock
+from esb.config.file_paths import find_config
+from esb.config.head import bus_time_zone
 from esb.config.lint.review_days import check_review_days, check_source_sunsets
 from esb.config.loader import load_with_problems
-from esb.config.locations import find_config
 from esb.config.model import Config
 from esb.config.rules import check_rules, find_rules
-from esb.config.sections.expressions import bus_time_zone
 from esb.config.sections.waivers import apply_waivers
 from esb.errors import ConfigError, Problem, counted, problems_as_dicts
 from esb.plugin.registry import Registry

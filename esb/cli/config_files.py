@@ -8,8 +8,8 @@ from pathlib import Path
 import click
 
 from esb.cli.output import CommandError
+from esb.config.file_paths import find_config
 from esb.config.loader import load
-from esb.config.locations import find_config
 from esb.config.model import Config
 from esb.config.with_plugins import load_config_plugins as load_config_plugins
 from esb.config.with_plugins import load_last_good as load_last_good

@@ -14,7 +14,7 @@ from esb.config.contracts import openapi
 from esb.config.contracts.folder import ContractFolder
 from esb.config.contracts.review import find_incompatibilities
 from esb.config.contracts.versions import sort_versions
-from esb.config.locations import find_config
+from esb.config.file_paths import find_config
 from esb.config.toml.diagnostics import suggest_name
 from esb.errors import ConfigError
 

@@ -9,8 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from esb.admin.messages.message_words import format_failure
-from esb.admin.messages.next_steps import next_list_command
+from esb.admin.messages.message_words import format_failure, next_list_command
 from esb.cli.cli_part import add_verbs
 from esb.cli.client import call_api
 from esb.cli.export_edit import body_text, edit_command, export_command

@@ -21,7 +21,7 @@ from esb.cli.config_files import load_config, load_last_good
 from esb.cli.options import config_option, table_options
 from esb.cli.output import CommandError, print_response, print_table
 from esb.cli.safety_checklist import RULES, find_gaps
-from esb.config.locations import find_config
+from esb.config.file_paths import find_config
 from esb.config.model import Config
 from esb.config.rules import find_rules
 from esb.engine.store.outbox.accounting import check_accounting_now

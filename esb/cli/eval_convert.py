@@ -23,7 +23,8 @@ from esb.cli.options import config_option, headers_option, parse_headers
 from esb.cli.output import CommandError
 from esb.cli.terminal import print_document, print_json, print_line, print_text
 from esb.clock import SystemClock
-from esb.config.locations import find_config, read_format_and_zone
+from esb.config.file_paths import find_config
+from esb.config.locations import read_format_and_zone
 from esb.config.model import BusSettings, Config, Defaults
 from esb.engine.routing.component_services import BusServices
 from esb.errors import ConfigError, EncodeError, EsbError

@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-import asyncio
 import os
-from collections.abc import AsyncIterator, Coroutine
-from contextlib import ExitStack, asynccontextmanager
+from collections.abc import AsyncIterator, Collection, Coroutine
+from contextlib import ExitStack, asynccontextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, cast
 
@@ -13,21 +12,20 @@ import click
 from msgspec import to_builtins
 
 from esb.cli.client import call_api
-from esb.cli.config_files import load_config
 from esb.cli.local_time import read_typed_time
 from esb.cli.options import config_option, headers_option, json_option, parse_headers, unmask_option
 from esb.cli.output import CommandError, print_explanation, print_response
 from esb.cli.sent import print_steps
 from esb.cli.terminal import print_line
-from esb.cli.watching import repeat_on_save
-from esb.config.locations import find_config
-from esb.config.model import Config
+from esb.config.file_paths import find_config
 from esb.errors import ConfigError, EsbError
-from esb.plugin.registry import Registry
 
 if TYPE_CHECKING:
     from esb.admin.messages.message_trace import MessageExplanation
     from esb.admin.messages.step_view import ExplanationJson
+    from esb.admin.monitoring.status import BusStatus
+    from esb.config.model import Config
+    from esb.plugin.registry import Registry
 
 
 @click.command(epilog="Example: esb explain orders order.xml --output erp --watch; esb explain ID")
@@ -71,6 +69,9 @@ def explain(
             "steps": "1" if steps else None,
         }
         raise SystemExit(_print_explanation(_explain_stored(file, name, request), as_json))
+    from esb.cli.config_files import load_config
+    from esb.cli.watching import repeat_on_save
+
     sample, parsed = Path(getattr(body, "name", "")), parse_headers(headers)
 
     def show(data: bytes) -> int:
@@ -102,9 +103,18 @@ def _explain_stored(file: Path | None, name: str, request: dict[str, str | None]
     try:
         return cast("MessageExplanation", call_api(file, "GET", "/explain/{id}", request))
     except CommandError as failed:
-        if name in load_config(file)[0].routes:
+        if name in _list_routes(file):
             raise CommandError(f"{name} is a route; the message is missing: esb explain {name} FILE", 2) from failed
         raise
+
+
+def _list_routes(file: Path | None) -> Collection[str]:
+    """The routes of the running bus, or else those on disk."""
+    with suppress(CommandError):
+        return [route["name"] for route in cast("BusStatus", call_api(file, "GET", "/status", local=False))["routes"]]
+    from esb.cli.config_files import load_config
+
+    return load_config(file)[0].routes
 
 
 def _print_explanation(response: ExplanationJson, as_json: bool) -> int:
@@ -124,6 +134,8 @@ def _print_with_steps(response: ExplanationJson) -> None:
 
 
 def _run_explanation(work: Coroutine[Any, Any, object]) -> ExplanationJson:
+    import asyncio
+
     try:
         return cast("ExplanationJson", to_builtins(asyncio.run(work)))
     except EsbError as error:

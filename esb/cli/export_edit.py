@@ -12,7 +12,7 @@ import click
 import msgspec
 
 from esb.admin.held.body_editing import readable_text, release_body
-from esb.admin.serializers import body_bytes
+from esb.admin.plain_values import body_bytes
 from esb.cli.client import call_api
 from esb.cli.options import config_option, json_option, unmask_option
 from esb.cli.output import CommandError, print_next, print_response

@@ -11,7 +11,7 @@ from esb.cli.options import config_option
 from esb.cli.output import CommandError
 from esb.cli.terminal import print_line
 from esb.config.durable_write import write_whole
-from esb.config.locations import find_config
+from esb.config.file_paths import find_config
 from esb.config.sections.config_files import ConfigFiles
 from esb.config.toml.diagnostics import Diagnostics, SourceMap
 from esb.config.toml.formatter import format_toml

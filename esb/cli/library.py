@@ -12,7 +12,8 @@ import click
 from esb.cli.options import config_option, table_options
 from esb.cli.output import CommandError, format_next, print_response, print_table
 from esb.cli.terminal import print_line, print_text
-from esb.config.locations import find_config, library_folders, plugins_folder
+from esb.config.file_paths import find_config, plugins_folder
+from esb.config.locations import library_folders
 from esb.config.sections.shared_library import SharedFile, SharedLibrary
 from esb.errors import ConfigError
 

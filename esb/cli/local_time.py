@@ -7,13 +7,15 @@ import time
 from collections.abc import Mapping
 from contextlib import suppress
 from datetime import UTC, datetime, tzinfo
-from typing import Any, Final, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 
 import click
 
 from esb.cli.terminal import print_line
-from esb.config.model import Config
-from esb.config.sections.expressions import bus_time_zone
+from esb.config.head import bus_time_zone
+
+if TYPE_CHECKING:
+    from esb.cli.connection import BusConfig
 
 _API_TIME: Final = re.compile(r"[12]\d{3}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}\+00:00")
 _TIME_FIELDS: Final = frozenset(
@@ -24,7 +26,7 @@ _SENDER_FIELDS: Final = frozenset(("keys", "headers", "source", "trace", "decisi
 T = TypeVar("T")
 
 
-def read_typed_times(request: Mapping[str, Any], config: Config) -> dict[str, Any]:
+def read_typed_times(request: Mapping[str, Any], config: BusConfig) -> dict[str, Any]:
     """The request with an offset for each typed time. Also sets the zone in which the current command prints times."""
     if (context := click.get_current_context(silent=True)) is not None:
         context.meta.setdefault("esb.zone", bus_time_zone(config))
@@ -32,10 +34,10 @@ def read_typed_times(request: Mapping[str, Any], config: Config) -> dict[str, An
     return {**request, **{name: read_typed_time(request[name], config) for name in typed}}
 
 
-def read_typed_time(text: str, config: Config) -> str:
+def read_typed_time(text: str, config: BusConfig) -> str:
     """Adds the offset that `[bus] typed_times` gives a time without one, and says so once. Any other text stays. Ends
     with 2 for a local time that the clocks skip or repeat."""
-    from esb.admin.request_parsing import BadRequest
+    from esb.admin.request_values import BadRequest
     from esb.admin.typed_times import parse_wall_time, place_in_zone
 
     if (wall := parse_wall_time(text)) is None:

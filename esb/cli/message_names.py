@@ -10,13 +10,17 @@ from typing import TYPE_CHECKING, Any, cast
 import click
 from msgspec import Struct
 
-from esb.admin.messages.message_words import batch_ids, format_name
+from esb.admin.changes.impact_words import MAX_SHOWN, describe_impact
+from esb.admin.messages.message_words import MAX_QUERY_CHARS, batch_ids, format_name, single_hit
 from esb.cli.client import call_api
+from esb.cli.connection import BusConfig
 from esb.cli.output import CommandError, is_interactive, print_table
-from esb.config.model import Config
-from esb.errors import EsbError
+from esb.cli.terminal import print_line
+from esb.errors import EsbError, counted
+from esb.redaction import printable
 
 if TYPE_CHECKING:
+    from esb.admin.changes.impact_view import ImpactJson
     from esb.admin.messages.message_names import MessageNames
     from esb.admin.messages.search import SearchResult
 
@@ -34,7 +38,7 @@ class Names(Struct, frozen=True):
         return f"{name} ({id})" if (name := self.known.get(id[:36])) else id
 
 
-def read_names(file: Path | Config | None, ids: Iterable[str], *, always: bool = False) -> Names:
+def read_names(file: Path | BusConfig | None, ids: Iterable[str], *, always: bool = False) -> Names:
     """Asks the bus; for a pipe only with `always`. A failure leaves the ids without names: the command has
     its result already."""
     known: dict[str, str] = {}
@@ -50,7 +54,7 @@ def typed_file() -> Path | None:
     return Path(context.meta["esb.file"][1]) if context is not None and "esb.file" in context.meta else None
 
 
-def print_with_names(file: Path | Config | None, rows: list[list[Any]], headers: list[str], column: str) -> None:
+def print_with_names(file: Path | BusConfig | None, rows: list[list[Any]], headers: list[str], column: str) -> None:
     """Prints a table. If the messages in `column` have names, a column "key" follows it."""
     at = headers.index(column) + 1
     if known := read_names(file, [row[at - 1] for row in rows]).known:
@@ -65,8 +69,6 @@ def read_message(file: Path | None, path: str, request: Mapping[str, Any]) -> An
     try:
         return call_api(file, "GET", path, request)
     except CommandError as error:
-        from esb.admin.messages.search import MAX_QUERY_CHARS, single_hit
-
         is_unknown = isinstance(error.__cause__, EsbError) and error.__cause__.code == "C404"
         if not is_unknown or not 0 < len(request["id"].strip()) <= MAX_QUERY_CHARS:
             raise
@@ -79,3 +81,20 @@ def read_message(file: Path | None, path: str, request: Mapping[str, Any]) -> An
         lines += ["  and more: esb messages search lists them"] if response["before"] else []
         head = f"C404 {request['id']!r:.60} does not name one message; it can mean:"
         raise CommandError("\n".join([head, *lines]), 1) from error
+
+
+def print_impact(impact: ImpactJson) -> None:
+    """Prints the summary, then each group with examples. An example has its business key, or else its id."""
+    for line in describe_impact(impact):
+        print_line(line)
+    groups = sorted(impact["groups"], key=lambda group: -group["count"])
+    names = read_names(typed_file(), [uid for group in groups[:MAX_SHOWN] for uid in group["examples"]], always=True)
+    for group in groups[:MAX_SHOWN]:
+        effect = printable(group["effect"] or f"change: {group['what']}")
+        print_line(f"route {group['route']} ({group['owner']}): {counted(group['count'], 'message')} would {effect}")
+        for line in group["details"]:
+            print_line(f"    {line}")
+        examples = dict.fromkeys(names.known.get(uid, uid) for uid in group["examples"])
+        print_line(f"    for example {'; '.join(examples)}")
+    if len(groups) > MAX_SHOWN:
+        print_line(f"and {len(groups) - MAX_SHOWN} more groups; --json shows all")

@@ -98,7 +98,7 @@ def search_messages(context: click.Context, /, file: Path | None, as_json: bool,
     answer to a failed attempt. If one message has the ID, key or file name, its trace is printed.
 
     Exits with 1 when the search ran out of time, so that messages may be missing."""
-    from esb.admin.messages.search import single_hit
+    from esb.admin.messages.message_words import single_hit
 
     response: SearchResult = call_api(
         file or context.obj, "GET", "/search", {**criteria, "bodies": "1" if criteria["bodies"] else None}

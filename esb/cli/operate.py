@@ -8,7 +8,8 @@ from typing import TYPE_CHECKING, Any, cast
 import click
 
 from esb.admin.changes.waiting_report import list_unreached
-from esb.cli.client import call_api, load_reachable_config
+from esb.cli.bus_config import find_bus
+from esb.cli.client import call_api
 from esb.cli.options import config_option, json_option
 from esb.cli.output import CommandError, print_next, print_response
 from esb.cli.terminal import print_line
@@ -76,11 +77,11 @@ def resume(scope: str, name: str, update: bool | None, file: Path | None, as_jso
     would make differently. Also: `esb resume clock` after a jump of the clock, `esb resume bus` after a restore."""
     if update and scope != "target":
         raise click.UsageError("--update needs a target: esb resume target NAME --update")
-    config, _ = load_reachable_config(file)
+    config, _ = find_bus(file)
     targets = [name] if scope == "target" else []
     if scope == "bus":
         rows = cast("BusStatus", call_api(config, "GET", "/status", local=False))["targets"]
-        targets = [row["name"] for row in rows if row["paused"] and row["name"] in config.targets]
+        targets = [row["name"] for row in rows if row["paused"] and not row["gone"] and not row["stopped"]]
     reports = offer_update(config, targets, update, resumes=True)
     if any(report["is_update"] and list_unreached(report) for report in reports):
         raise CommandError("not resumed, because the update is incomplete: try again, or use --no-update", 1)
@@ -113,7 +114,7 @@ def probe(target: str, file: Path | None, as_json: bool) -> None:
     """Connect to a target and log in, without sending a message. An HTTP target gets a HEAD request (OPTIONS if it is
     called with GET). Exits with 1 when the target does not answer, refuses the login, or fails. A kind of
     target without a probe is reported as not tested, with exit code 0."""
-    response: Probed = call_api(file, "POST", "/probe", {"target": target}, local=False)
+    response: Probed = call_api(file, "POST", "/probe", {"target": target, "actor": None}, local=False)
     print_response(
         response, as_json, lambda result: print_line(f"{result['target']}: {printable(str(result['said']))}")
     )

@@ -9,7 +9,7 @@ from typing import Any, TypeVar
 
 import click
 
-from esb.config.sections.environments import ENVIRONMENT_VARIABLE
+from esb.config.file_paths import ENVIRONMENT_VARIABLE
 from esb.message.header_lines import parse_header_lines
 
 F = TypeVar("F", bound=Callable[..., Any])

@@ -12,25 +12,21 @@ import click
 from esb.admin.changes.config_plan import (
     DEFAULT_LAST,
     EFFECT_WORDS,
-    MAX_SHOWN,
     BadMove,
     PlanJson,
     build_plan,
-    describe_impact,
     describe_warnings,
     parse_moves,
 )
-from esb.admin.changes.impact_view import ImpactJson
 from esb.cli.client import record_view
 from esb.cli.config_files import load_config
-from esb.cli.message_names import read_names, typed_file
+from esb.cli.message_names import print_impact
 from esb.cli.offline_store import read_other_nodes
 from esb.cli.options import config_option, table_options
 from esb.cli.output import CommandError, print_next, print_other_nodes, print_outdated, print_response, print_table
 from esb.cli.running_config import open_running_config
 from esb.cli.terminal import print_line
-from esb.errors import ConfigError, StoreError, counted
-from esb.redaction import printable
+from esb.errors import ConfigError, StoreError
 
 
 class ShownPlan(PlanJson):
@@ -107,20 +103,3 @@ def print_plan(response: ShownPlan) -> None:
     print_impact(response["impact"])
     print_outdated(response["as_planned"], when=" after esb apply")
     print_other_nodes(response["others"], "esb plan")
-
-
-def print_impact(impact: ImpactJson) -> None:
-    """Prints the summary, then each group with examples. An example has its business key, or else its id."""
-    for line in describe_impact(impact):
-        print_line(line)
-    groups = sorted(impact["groups"], key=lambda group: -group["count"])
-    names = read_names(typed_file(), [uid for group in groups[:MAX_SHOWN] for uid in group["examples"]], always=True)
-    for group in groups[:MAX_SHOWN]:
-        effect = printable(group["effect"] or f"change: {group['what']}")
-        print_line(f"route {group['route']} ({group['owner']}): {counted(group['count'], 'message')} would {effect}")
-        for line in group["details"]:
-            print_line(f"    {line}")
-        examples = dict.fromkeys(names.known.get(uid, uid) for uid in group["examples"])
-        print_line(f"    for example {'; '.join(examples)}")
-    if len(groups) > MAX_SHOWN:
-        print_line(f"and {len(groups) - MAX_SHOWN} more groups; --json shows all")

@@ -14,7 +14,7 @@ from esb.cli.options import config_option, json_option, table_options
 from esb.cli.output import CommandError, print_paths, print_response, print_table
 from esb.cli.plugin_templates import PACKAGE_KIND, PLUGIN_KINDS, render_plugin
 from esb.cli.terminal import print_line
-from esb.config.locations import find_config
+from esb.config.file_paths import find_config
 from esb.config.tools.plugin_usage import PluginUsage, describe_plugin, find_plugin_usage
 from esb.errors import ConfigError
 from esb.plugin.component import Kind

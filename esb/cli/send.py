@@ -10,17 +10,16 @@ from typing import TYPE_CHECKING, Any, BinaryIO, TypedDict
 import click
 
 from esb.cli.client import call_api
-from esb.cli.config_files import load_config
 from esb.cli.export_edit import body_text
 from esb.cli.options import config_option, headers_option, json_option, parse_headers
 from esb.cli.output import CommandError, print_next, print_response
 from esb.cli.terminal import print_line, print_text
-from esb.config.model import Config, TestSpec
 from esb.redaction import printable
 
 if TYPE_CHECKING:
     from esb.admin.messages.inject import Injected
     from esb.admin.serializers import BodyJson
+    from esb.config.model import Config, TestSpec
 
 
 START_TIMEOUT_S = 15.0
@@ -84,6 +83,8 @@ def _print_accepted(response: Injected) -> None:
 
 def dry_run_spec(config: Config, route: str, headers: dict[str, str], file_name: str) -> TestSpec:
     """A test that sends a file and expects nothing. Ends with 2 for an unknown route."""
+    from esb.config.model import TestSpec
+
     if route not in config.routes:
         raise CommandError(f"there is no route {route}; there is {', '.join(config.routes)}", 2)
     given = {"header": headers, "source": {"name": file_name}}
@@ -93,6 +94,7 @@ def dry_run_spec(config: Config, route: str, headers: dict[str, str], file_name:
 def _dry_run(file: Path | None, route: str, body: BinaryIO, headers: dict[str, str]) -> DryRun:
     """The outcome of a message in a bus in memory, whose targets accept everything."""
     from esb.admin.serializers import body_json
+    from esb.cli.config_files import load_config
     from esb.cli.test import run_in_memory
     from esb.testing.config_tests import dry_run_message
 

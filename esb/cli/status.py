@@ -5,12 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterator
 from datetime import datetime
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 import click
 
 from esb.admin.monitoring.backlog_forecast import PaceJson, forecast_end
 from esb.admin.monitoring.incidents import restore_reasons
+from esb.cli.bus_config import find_bus
 from esb.cli.client import call_api
 from esb.cli.local_time import format_age, format_span, with_local_times
 from esb.cli.options import config_option, table_options
@@ -26,6 +27,9 @@ if TYPE_CHECKING:
     from esb.admin.monitoring.part_status import RouteStatus, TargetStatus
     from esb.admin.monitoring.status import Accounting, BusStatus
 
+HEALTH_CHECK_WAIT_S: Final = 1.0
+"""How long `--running` waits while the bus checks changed files. A health check has a time limit."""
+
 
 @click.command(epilog="Example: esb status --json")
 @config_option
@@ -37,7 +41,8 @@ if TYPE_CHECKING:
 )
 def status(file: Path | None, as_json: bool, html: bool, running: bool, fail_if_any: bool) -> None:
     """Show routes, targets, waiting deliveries and problems."""
-    response: BusStatus = call_api(file, "GET", "/status", local=not running)
+    config = find_bus(file, wait_s=HEALTH_CHECK_WAIT_S)[0] if running else file
+    response: BusStatus = call_api(config, "GET", "/status", local=not running)
     if html:
         print_text(_render_html(file, response))
     else:

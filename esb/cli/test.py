@@ -196,6 +196,7 @@ def _run_live_test(file: Path | None, config: Config, spec: TestSpec, stand_ins:
         ).decode(),
         "expect": _encode_json(with_wanted_files(config, spec).expect).decode(),
         "to": stand_ins,
+        "actor": None,
     }
     return {**result, **cast("TestResult", call_api(file, "POST", "/try", request, local=False))}
 

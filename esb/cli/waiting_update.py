@@ -9,11 +9,12 @@ from pathlib import Path
 import click
 
 from esb.admin.changes.waiting_report import UpdateReport, add_report, count_updatable, describe_report, update_command
-from esb.cli.client import call_api, load_reachable_config
+from esb.cli.bus_config import find_bus
+from esb.cli.client import call_api
+from esb.cli.connection import BusConfig
 from esb.cli.local_time import with_local_times
 from esb.cli.output import CommandError
 from esb.cli.terminal import print_line
-from esb.config.model import Config
 from esb.redaction import printable
 
 update_option = click.option(
@@ -25,14 +26,14 @@ update_option = click.option(
 
 
 def offer_update(
-    file: Path | Config | None, targets: Iterable[str], update: bool | None, why: str | None = None, *,
+    file: Path | BusConfig | None, targets: Iterable[str], update: bool | None, why: str | None = None, *,
     resumes: bool = False,
 ) -> list[UpdateReport]:  # fmt: skip
     """Updates the waiting deliveries of each target, or says how many are outdated. With None a person at a terminal
     is asked; a mere warning does not wait for the comparison of a whole backlog. Prints to standard error only."""
     reports, asks = [], update is None and can_ask()
     for target in targets:
-        file = file if isinstance(file, Config) else load_reachable_config(file)[0]
+        file = find_bus(file)[0] if file is None or isinstance(file, Path) else file
         try:
             report = request_report(file, target, bool(update), why, whole=update or asks)
         except CommandError as error:
@@ -63,7 +64,9 @@ def _describe_consequence(report: UpdateReport, resumes: bool) -> str:
     return f"they are sent with their old content{when}; to update them: {update_command(report['target'])}"
 
 
-def request_report(config: Config, target: str, update: bool, why: str | None, *, whole: bool = True) -> UpdateReport:
+def request_report(
+    config: BusConfig, target: str, update: bool, why: str | None, *, whole: bool = True
+) -> UpdateReport:
     """Compares or updates the waiting deliveries of a target, or only the oldest, on all workers and nodes."""
     method, path = ("POST", "/waiting/update") if update else ("GET", "/waiting/outdated")
     report: UpdateReport | None = None

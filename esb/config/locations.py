@@ -1,44 +1,44 @@
-"""Finds the configuration and its data on disk, reads the keys that are needed before loading, and keeps snapshots of
-configurations that ran."""
+"""Compares a configuration with its files on disk, and keeps snapshots of configurations that ran."""
 
 from __future__ import annotations
 
 import hashlib
-import re
 import shutil
 from collections.abc import Callable, Mapping
-from functools import lru_cache
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 import msgspec
 from msgspec import Struct
 
 from esb.config.durable_write import fsync_folder, fsync_tree, write_whole
-from esb.config.model import BusSettings, Config
-from esb.config.sections.config_files import (
+from esb.config.file_paths import (
     COMPANION_FOLDERS,
+    ENVIRONMENT_FILE,
+    LAST_GOOD_FOLDER,
+    OUTSIDE_FOLDER,
     companion_files,
-    compute_hashes,
-    files_matching,
-    is_format,
+    current_environment,
+    data_folder,
+    included_files,
+    overlay_path,
+    plugins_folder,
+    read_bus_section,
+    read_head,
     relative_name,
+    snapshot_name,
 )
-from esb.config.sections.environments import ENVIRONMENT_FILE, current_environment, overlay_path
+from esb.config.model import BusSettings, Config
+from esb.config.sections.config_files import compute_hashes, is_format
 from esb.config.stored_tables import read_stored_tables
 from esb.config.toml import syntax
-from esb.errors import ConfigError, Problem
+from esb.errors import ConfigError
 from esb.message.config_format import LATEST_FORMAT
 from esb.plugin.local_files import folder_files
 from esb.plugin.registry import Registry, is_unchanged
 
-SYSTEM_WIDE: Final = Path("/etc/esb/routes.toml")
-_LAST_GOOD_FOLDER: Final = "last-good"
 _REJECTED_FILE: Final = "rolled-back"
 """Holds the hash of the files on disk at a rollback, and its reason."""
-_OUTSIDE_FOLDER: Final = "absolute"
-"""The folder of a snapshot for included files that lie outside of the main file's folder."""
-_DATA_KEY: Final = re.compile(r"""^\s*data\s*=\s*(?:"([^"\n]+)"|'([^'\n]+)')""", re.MULTILINE)
 
 
 def bus_data_folder(data: Path) -> Path:
@@ -53,82 +53,23 @@ def former_shared_folder(data: Path) -> Path | None:
     """The folder in which earlier versions kept the shared files of a bus whose data folder lies in a folder named
     `workers`. None for other buses, and when that is the data folder of another bus."""
     former = data.parent.parent
-    is_in_use = (former / _LAST_GOOD_FOLDER).exists() or bus_data_folder(data) != data
+    is_in_use = (former / LAST_GOOD_FOLDER).exists() or bus_data_folder(data) != data
     return former if data.parent.name == "workers" and not is_in_use else None
-
-
-def find_config(given: Path | None, environ: Mapping[str, str]) -> Path:
-    """Returns the main file: `-f`, else `$ESB_CONFIG` (or its older name `$ESB_TABLE`), else `./routes.toml`, else
-    `/etc/esb/routes.toml`. A folder stands for the routes.toml in it. Raises ConfigError when there is none."""
-    variable = next((name for name in ("ESB_CONFIG", "ESB_TABLE") if environ.get(name)), None)
-    named = given if given is not None else Path(environ[variable]) if variable else None
-    if named is not None:
-        place = named / "routes.toml" if named.is_dir() else named
-        if place.is_file():
-            return place
-        hint = f"this is the path from {'-f' if given is not None else variable}"
-        raise ConfigError(Problem("E103", f"configuration not found: {place}", hint))
-    for place in (Path("routes.toml"), SYSTEM_WIDE):
-        if place.is_file():
-            return place
-    hint = f"name one with -f or ESB_CONFIG, or create one with esb init shop; {SYSTEM_WIDE} does not exist either"
-    raise ConfigError(Problem("E103", "there is no routes.toml here", hint))
-
-
-def plugins_folder(file: Path, text: str | None = None) -> Path | None:
-    """The folder of plugins that the configuration names. Plugins are loaded before the configuration. None when it
-    names none, or is not valid TOML. `text` replaces the text of the file."""
-    named = _read_bus_section(file, text).get("plugins")
-    return file.parent / named if isinstance(named, str) and named else None
 
 
 def library_folders(file: Path) -> list[Path]:
     """The shared folders that the configuration names; [] when it names none, or is not valid TOML."""
-    named = _read_bus_section(file).get("library")
+    named = read_bus_section(file).get("library")
     return [file.parent / folder for folder in named if isinstance(folder, str)] if isinstance(named, list) else []
 
 
 def read_format_and_zone(file: Path) -> tuple[int, str]:
     """The format and `[bus] time_zone` of a configuration, which may have errors. The file of the environment may name
     another zone."""
-    environment, version = current_environment(), _read_head(file).get("esb")
-    overlay = _read_bus_section(overlay_path(file, environment)) if environment else {}
-    zone = {**_read_bus_section(file), **overlay}.get("time_zone", BusSettings().time_zone)
+    environment, version = current_environment(), read_head(file).get("esb")
+    overlay = read_bus_section(overlay_path(file, environment)) if environment else {}
+    zone = {**read_bus_section(file), **overlay}.get("time_zone", BusSettings().time_zone)
     return version if is_format(version) else LATEST_FORMAT, str(zone)
-
-
-def _read_bus_section(file: Path, text: str | None = None) -> Mapping[str, Any]:
-    """The section `[bus]`; {} when the file cannot be read."""
-    found = _read_head(file, text).get("bus", {})
-    return found if isinstance(found, Mapping) else {}
-
-
-def _read_head(file: Path, text: str | None = None) -> Mapping[str, Any]:
-    """The keys `esb`, `bus` and `include`; {} when the file cannot be read."""
-    try:
-        return _parse_head(syntax.decode(file.read_bytes(), str(file)) if text is None else text)
-    except (OSError, ConfigError):
-        return {}
-
-
-@lru_cache(4)
-def _parse_head(text: str) -> Mapping[str, Any]:
-    """Parses and caches these keys. Each status asks for them, and parsing a large file takes longer than the rest of a
-    status."""
-    return {key: value for key, value in syntax.parse(text, "").items() if key in ("esb", "bus", "include")}
-
-
-def data_folder(file: Path) -> Path:
-    """The folder of the store. It is also found in a file that is not valid TOML."""
-    environment = current_environment()
-    named = _read_bus_section(overlay_path(file, environment)).get("data") if environment else None
-    if named is None:
-        named = _read_bus_section(file).get("data")
-    if named is None:
-        text = file.read_bytes().decode("utf-8", "replace") if file.is_file() else ""
-        found = _DATA_KEY.search(text)
-        named = (found[1] or found[2]) if found else BusSettings().data
-    return file.parent / str(named)
 
 
 def hash_files(file: Path) -> str:
@@ -143,7 +84,7 @@ def list_config_files(file: Path) -> list[Path]:
     local = [] if plugins is None else folder_files(plugins)
     environment = current_environment()
     overlays = [overlay_path(file, environment)] if environment else []
-    return [file, *_included_files(file), *overlays, *companion_files(file.parent), *local]
+    return [file, *included_files(file), *overlays, *companion_files(file.parent), *local]
 
 
 def _hash_files(file: Path, name_of: Callable[[Path], str], replaced: Mapping[Path, bytes] = {}) -> str:
@@ -157,19 +98,12 @@ def _hash_files(file: Path, name_of: Callable[[Path], str], replaced: Mapping[Pa
     return digest.hexdigest()
 
 
-def _included_files(file: Path) -> list[Path]:
-    """The included files; [] when the main file cannot be parsed."""
-    patterns = _read_head(file).get("include", [])
-    named = [str(item) for item in patterns] if isinstance(patterns, list) else [str(patterns)]
-    return [path for pattern in named for path in files_matching(file.parent, pattern)]
-
-
 def read_disk_texts(file: Path) -> dict[str, str]:
     """The texts of the main file, its includes and the environment, by the names that `Config.file_texts` has. Raises
     OSError and ConfigError."""
     overlays = [overlay_path(file, name)] if (name := current_environment()) else []
     paths: dict[Path, Path] = {}
-    for path in (file, *overlays, *_included_files(file)):
+    for path in (file, *overlays, *included_files(file)):
         paths.setdefault(path.resolve(), path)
     return {relative_name(path, file.parent): syntax.decode(path.read_bytes(), str(path)) for path in paths.values()}
 
@@ -185,7 +119,7 @@ def differs_from_disk(config: Config, registry: Registry) -> bool:
         found, _, _ = compute_hashes(config.file, folder, texts, registry, stored)
     except (OSError, ConfigError):
         return True
-    return found != config.hash or any(path.resolve() not in known for path in _included_files(config.file))
+    return found != config.hash or any(path.resolve() not in known for path in included_files(config.file))
 
 
 class FilesNotice(Struct, frozen=True):
@@ -225,7 +159,7 @@ def extend_rejection(config: Config, replaced: Mapping[Path, bytes]) -> None:
 
 def copy_worker_snapshot(data: Path, worker_data: Path) -> None:
     """Copies the last good configuration and the rejection of one worker to the folder of the whole bus."""
-    for name in (_LAST_GOOD_FOLDER, _REJECTED_FILE):
+    for name in (LAST_GOOD_FOLDER, _REJECTED_FILE):
         last_good, partial = data / name, data / f".{name}.part"
         shutil.rmtree(partial, ignore_errors=True)
         if (worker_data / name).is_dir():
@@ -256,11 +190,11 @@ class ConfigSnapshot(Struct, frozen=True):
 def save_last_good(config: Config) -> None:
     """Saves the running configuration with its companion files in data/last-good. The former copy is replaced only
     when the new one is complete."""
-    last_good, partial = config.data_folder / _LAST_GOOD_FOLDER, config.data_folder / f".{_LAST_GOOD_FOLDER}.part"
+    last_good, partial = config.data_folder / LAST_GOOD_FOLDER, config.data_folder / f".{LAST_GOOD_FOLDER}.part"
     shutil.rmtree(partial, ignore_errors=True)
     partial.mkdir(parents=True)
     for name, text in config.file_texts.items():
-        path = partial / _snapshot_name(name)
+        path = partial / snapshot_name(name)
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_bytes(text.encode())
     (partial / ENVIRONMENT_FILE).write_text(config.environment)
@@ -331,17 +265,12 @@ def restore_config(content: bytes, folder: Path) -> ConfigSnapshot:
     return ConfigSnapshot(definition.texts, folder)
 
 
-def _snapshot_name(name: str) -> str:
-    path = Path(name)
-    return str(Path(_OUTSIDE_FOLDER, *path.parts[1:])) if path.is_absolute() else name
-
-
 def last_good_files(data: Path) -> list[str]:
     """The name of the main file of the configuration that ran last with this data folder. No name when none has run,
     several when the snapshot does not show which file it was."""
-    folder = data / _LAST_GOOD_FOLDER
+    folder = data / LAST_GOOD_FOLDER
     files, environment = sorted(folder.glob("*.toml")), current_environment(folder)
-    parts = {part for file in files for part in _included_files(file) if part != file}
+    parts = {part for file in files for part in included_files(file) if part != file}
     parts |= {overlay_path(file, environment) for file in files}
     return [file.name for file in files if file not in parts]
 
@@ -349,7 +278,7 @@ def last_good_files(data: Path) -> list[str]:
 def read_last_good(file: Path) -> ConfigSnapshot | None:
     """The configuration that ran last from this file, or None. Load it with `load(file, registry,
     text_overrides=.texts, snapshot_folder=.folder)`."""
-    folder = data_folder(file) / _LAST_GOOD_FOLDER
+    folder = data_folder(file) / LAST_GOOD_FOLDER
     if not folder.exists() and _former(folder).is_dir():
         folder = _former(folder)
     if not (folder / file.name).is_file():
@@ -358,6 +287,6 @@ def read_last_good(file: Path) -> ConfigSnapshot | None:
     for path in sorted(folder.rglob("*.toml")):
         name = path.relative_to(folder)
         if name.parts[0] not in COMPANION_FOLDERS:
-            own = Path("/", *name.parts[1:]) if name.parts[0] == _OUTSIDE_FOLDER else name
+            own = Path("/", *name.parts[1:]) if name.parts[0] == OUTSIDE_FOLDER else name
             texts[str(own)] = path.read_bytes().decode()
     return ConfigSnapshot(texts, folder)

@@ -11,6 +11,8 @@ from typing import Annotated, Any, Literal, get_args
 
 from msgspec import Meta, Struct, field
 
+from esb.config.file_paths import DEFAULT_DATA
+from esb.config.file_paths import LOCAL_ADMIN as LOCAL_ADMIN
 from esb.config.map_fields import MapSpec as MapSpec
 from esb.config.policies.alerts import Alert, Channel
 from esb.config.policies.circuit_breaker import OpenAfter
@@ -485,15 +487,11 @@ class Tracing(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     ca: str | None = None
 
 
-LOCAL_ADMIN = "local"
-"""The value of `[bus] admin` that serves the page on a free port of 127.0.0.1."""
-
-
 class BusSettings(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     """`[bus]`. `data` is relative to the folder of the main file. `admin` defaults to `unix:DATA/admin.sock`."""
 
     name: str = "esb"
-    data: str = "var"
+    data: str = DEFAULT_DATA
     encrypt: str | None = None
     broker: str = "embedded"
     broker_user: str = ""

@@ -5,8 +5,9 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
+from esb.config.file_paths import find_config, plugins_folder
 from esb.config.loader import load
-from esb.config.locations import find_config, plugins_folder, read_last_good
+from esb.config.locations import read_last_good
 from esb.config.model import Config
 from esb.errors import ConfigError
 from esb.plugin.registry import Registry, load_plugins

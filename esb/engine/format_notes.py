@@ -15,8 +15,8 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.clock import Clock
+from esb.config.file_paths import relative_name
 from esb.config.model import Config, Place
-from esb.config.sections.config_files import relative_name
 from esb.config.sections.option_values import leaves
 from esb.config.sections.waivers import MESSAGE_WARNING, is_waived
 from esb.config.tools.affected_routes import affected_routes, places_of_route

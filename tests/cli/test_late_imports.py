@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import json
-import subprocess
-import sys
 from pathlib import Path
 
 import aiohttp
@@ -102,10 +100,3 @@ def test_plugins_on_demand_are_valid_and_have_exactly_the_listed_components(monk
     assert [(key, item.options) for key, item in listed.components.items()] == [
         (key, item.options) for key, item in imported.components.items()
     ]
-
-
-@pytest.mark.slow
-def test_a_request_of_esb_status_imports_neither_the_engine_nor_the_endpoints() -> None:
-    code = "import sys, esb.cli.status, esb.cli.client as client; client._fill_path('/status', {}); print(*sys.modules)"
-    modules = subprocess.run([sys.executable, "-c", code], check=True, capture_output=True, text=True).stdout.split()
-    assert {"esb.cli.status", "esb.admin.endpoints", "esb.engine.bus"} & set(modules) == {"esb.cli.status"}

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 from support.small_configs import BEGIN, registry, written
 
+from esb.config import file_paths
 from esb.config import locations as places
 from esb.config.loader import load
 from esb.errors import ConfigError
@@ -18,27 +19,27 @@ def test_the_configuration_is_found_by_argument_then_environment_then_current_fo
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(places, "SYSTEM_WIDE", tmp_path / "etc.toml")
+    monkeypatch.setattr(file_paths, "SYSTEM_WIDE", tmp_path / "etc.toml")
     for name in ("named.toml", "environment.toml", "routes.toml", "etc.toml"):
         (tmp_path / name).write_text("esb = 1\n")
     environ = {"ESB_TABLE": "environment.toml"}
-    assert places.find_config(Path("named.toml"), environ) == Path("named.toml")
-    assert places.find_config(None, environ) == Path("environment.toml")
-    assert places.find_config(None, {**environ, "ESB_CONFIG": "named.toml"}) == Path("named.toml")
-    assert places.find_config(None, {}) == Path("routes.toml")
+    assert file_paths.find_config(Path("named.toml"), environ) == Path("named.toml")
+    assert file_paths.find_config(None, environ) == Path("environment.toml")
+    assert file_paths.find_config(None, {**environ, "ESB_CONFIG": "named.toml"}) == Path("named.toml")
+    assert file_paths.find_config(None, {}) == Path("routes.toml")
     (tmp_path / "routes.toml").unlink()
-    assert places.find_config(None, {}) == tmp_path / "etc.toml"
+    assert file_paths.find_config(None, {}) == tmp_path / "etc.toml"
 
 
 def test_a_missing_configuration_is_reported_with_what_to_do(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(places, "SYSTEM_WIDE", tmp_path / "etc.toml")
+    monkeypatch.setattr(file_paths, "SYSTEM_WIDE", tmp_path / "etc.toml")
     with pytest.raises(ConfigError, match="E103 there is no routes.toml here"):
-        places.find_config(None, {})
+        file_paths.find_config(None, {})
     with pytest.raises(ConfigError, match="configuration not found: nowhere.toml; this is the path from -f"):
-        places.find_config(Path("nowhere.toml"), {})
+        file_paths.find_config(Path("nowhere.toml"), {})
     with pytest.raises(ConfigError, match="this is the path from ESB_TABLE"):
-        places.find_config(None, {"ESB_TABLE": "nowhere.toml"})
+        file_paths.find_config(None, {"ESB_TABLE": "nowhere.toml"})
 
 
 def test_the_last_good_configuration_comes_back_with_its_includes_and_contracts(tmp_path: Path) -> None:
@@ -81,13 +82,13 @@ def test_a_configuration_that_never_ran_has_no_last_good_one(tmp_path: Path) -> 
 
 def test_the_stores_folder_is_read_from_a_broken_configuration_too(tmp_path: Path) -> None:
     file = tmp_path / "routes.toml"
-    assert places.data_folder(file) == tmp_path / "var"
+    assert file_paths.data_folder(file) == tmp_path / "var"
     file.write_text("esb = 1\n[bus]\n  data = '/srv/esb'\n[route.x\n")
-    assert places.data_folder(file) == Path("/srv/esb")
+    assert file_paths.data_folder(file) == Path("/srv/esb")
 
 
 def test_the_plugins_folder_is_known_before_the_configuration_is_read(tmp_path: Path) -> None:
     file = written(tmp_path, 'esb = 1\n[bus]\nplugins = "adapters"\n')
-    assert places.plugins_folder(file) == tmp_path / "adapters"
+    assert file_paths.plugins_folder(file) == tmp_path / "adapters"
     file.write_text("no TOML")
-    assert places.plugins_folder(file) is None
+    assert file_paths.plugins_folder(file) is None

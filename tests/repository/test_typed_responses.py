@@ -13,7 +13,7 @@ from esb.admin.endpoints import list_endpoints
 
 CLIENT_CALLS = ("call_api", "call_http", "_call", "read_message")
 """The last two pass a path on to `call_api`."""
-DOORS = {"esb/cli/client.py", "esb/cli/offline_store.py", "esb/features/page/visit.py"}
+DOORS = {"esb/cli/client.py", "esb/cli/connection.py", "esb/cli/offline_store.py", "esb/features/page/visit.py"}
 RESPONSE_WORDS = r"response|result|found|status|traffic|item|row|message|letter|plan|report|group|target|route|draft"
 CALLERS = [
     source

@@ -13,7 +13,8 @@ from esb.admin.changes.rule_check import require_no_new_breach
 from esb.admin.messages.message_trace import trace_message
 from esb.admin.request_parsing import ONLY_ROUTES, Forbidden
 from esb.admin.store import dead_letter_queries, message_keys, message_queries, waiting_queries
-from esb.config.locations import decode_companion_files, plugins_folder, read_companion_files
+from esb.config.file_paths import plugins_folder
+from esb.config.locations import decode_companion_files, read_companion_files
 from esb.config.model import Config
 from esb.config.rules import RulesBroken, find_rules
 from esb.config.tools.affected_routes import changed_routes, changed_targets, list_connections, routes_by_target

@@ -5,14 +5,17 @@ from __future__ import annotations
 import logging
 import os
 import socket
-from collections.abc import Iterator, Mapping
-from contextlib import contextmanager, nullcontext
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
-from ssl import SSLContext
+from typing import TYPE_CHECKING
 
-from esb.admin.store.data_folder import MAX_SOCKET_PATH_BYTES, SOCKET_NAME
 from esb.config.durable_write import write_whole
-from esb.config.model import LOCAL_ADMIN, Config
+from esb.config.file_paths import LOCAL_ADMIN
+
+if TYPE_CHECKING:
+    from esb.config.head import ConfigHead
+    from esb.config.model import Config
 
 log = logging.getLogger("esb.admin")
 
@@ -25,8 +28,13 @@ ACTOR_HEADER = "Esb-Actor"
 """The account that runs a command, for the journal. It is used only on the socket."""
 JOURNAL_PATH = "/worker/journal"
 """Takes a record from a supervisor, or from a command that has read the store itself. Only on the socket."""
+DISK_PATH = "/worker/disk"
+"""Tells a command the errors of the configuration on disk. Only on the socket."""
 LINK_PATH = "/page/link/{actor}"
 """The path that gives a link to the page. Only the socket in the data folder grants it."""
+SOCKET_NAME = "admin.sock"
+MAX_SOCKET_PATH_BYTES = 107
+"""Longest path of a socket, in bytes (Linux)."""
 
 
 def open_local_port(config: Config) -> socket.socket:
@@ -44,7 +52,7 @@ def open_local_port(config: Config) -> socket.socket:
     return listener
 
 
-def admin_addresses(config: Config) -> list[Address]:
+def admin_addresses(config: Config | ConfigHead) -> list[Address]:
     """The socket in the data folder, then `[bus] admin` if that is another fixed address."""
     own, named = config.data_folder / SOCKET_NAME, config.bus.admin
     if named in ("", LOCAL_ADMIN):
@@ -96,23 +104,3 @@ def short_socket_path(path: Path) -> Iterator[str]:
         yield f"/proc/self/fd/{folder}/{path.name}"
     finally:
         os.close(folder)
-
-
-async def send_request(
-    address: Address, method: str, path: str, body: bytes, *, headers: Mapping[str, str], timeout_s: float | None,
-    tls: SSLContext | None = None,
-) -> tuple[int, bytes]:  # fmt: skip
-    """Status and body of the response. `path` is percent-encoded and includes the query. Raises OSError and aiohttp's
-    ClientError."""
-    import aiohttp
-    from yarl import URL
-
-    url = URL(f"{'https' if tls else 'http'}://{'esb' if isinstance(address, Path) else address}{path}", encoded=True)
-    media = {"Content-Type": "application/json"} if method == "POST" else {}
-    with short_socket_path(address) if isinstance(address, Path) else nullcontext("") as socket:
-        connector = aiohttp.UnixConnector(path=socket) if socket else aiohttp.TCPConnector(ssl=tls or True)
-        async with (
-            aiohttp.ClientSession(connector=connector, timeout=aiohttp.ClientTimeout(timeout_s)) as session,
-            session.request(method, url, data=body or None, headers={**headers, **media}) as response,
-        ):
-            return response.status, await response.read()

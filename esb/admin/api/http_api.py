@@ -44,6 +44,7 @@ from esb.admin.access.sign_in import FORM_PATHS, SignIn
 from esb.admin.access.sign_in_journal import SignInJournal
 from esb.admin.api.addresses import (
     ACTOR_HEADER,
+    DISK_PATH,
     JOURNAL_PATH,
     LINK_PATH,
     LOCAL_HOST,
@@ -57,6 +58,7 @@ from esb.admin.api.addresses import (
 from esb.admin.api.members import SCOPE_HEADER, Members
 from esb.admin.api.problem_responses import error_response, problem
 from esb.admin.api.runner import create_runner
+from esb.admin.changes.disk_check import DiskCheck
 from esb.admin.control_bus import create_control_bus
 from esb.admin.endpoints import Endpoint, list_endpoints
 from esb.admin.endpoints.openapi import openapi_document
@@ -66,8 +68,8 @@ from esb.admin.monitoring.status import read_status
 from esb.admin.request_parsing import BadRequest
 from esb.admin.serializers import to_plain
 from esb.clock import SystemClock
+from esb.config.head import bus_time_zone
 from esb.config.model import LOCAL_ADMIN, Config
-from esb.config.sections.expressions import bus_time_zone
 from esb.engine.bus import Bus
 from esb.engine.store.journal_chain import OperatorAction
 from esb.errors import ConfigError, EsbError, Problem, describe
@@ -315,10 +317,13 @@ async def serve_application(
     addresses = [*addresses, LOCAL_ADMIN] if config.bus.admin == LOCAL_ADMIN else addresses
     links, opened = SignInLinks(SystemClock()), list[Address]()
     async with AsyncExitStack() as stack:
+        disk = DiskCheck(config.file, config.data_folder)
+        stack.push_async_callback(disk.close)
         for address in reversed(addresses):  # commands use the first one: when it responds, all are open
             if isinstance(address, Path):
                 app = application(key if address == addresses[-1] else None, frozenset())
                 app.router.add_post(LINK_PATH, links.serve_link)
+                app.router.add_get(DISK_PATH, disk.serve)
                 await _listen_on_socket(await stack.enter_async_context(_open_runner(app)), address)
                 opened.append(address)
                 continue

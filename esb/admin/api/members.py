@@ -12,9 +12,10 @@ from urllib.parse import quote, urlencode
 
 import aiohttp
 import msgspec
+from yarl import URL
 
 from esb.admin.access.route_scope import WITHIN
-from esb.admin.api.addresses import send_request
+from esb.admin.api.addresses import SOCKET_NAME, short_socket_path
 from esb.admin.api.merge_responses import AbsentMember, Replies, merge_responses
 from esb.admin.api.merge_rules import MemberResponse
 from esb.admin.api.problem_responses import error_response, problem
@@ -22,7 +23,6 @@ from esb.admin.control_bus import ControlBus
 from esb.admin.endpoints import Endpoint, list_endpoints
 from esb.admin.request_parsing import NotFound
 from esb.admin.serializers import format_time
-from esb.admin.store.data_folder import SOCKET_NAME
 from esb.engine.peers import MAX_BODY_BYTES, WORK_TIMEOUT_S, NodeReplies
 from esb.errors import EsbError
 from esb.message.causes import derive_facts
@@ -174,3 +174,19 @@ def _absent_members(replies: NodeReplies) -> list[AbsentMember]:
         )
         for item in replies.missing
     ]
+
+
+async def send_request(
+    address: Path, method: str, path: str, body: bytes, *, headers: Mapping[str, str], timeout_s: float | None,
+) -> tuple[int, bytes]:  # fmt: skip
+    """Status and body of the response. `path` is percent-encoded and includes the query. Raises OSError and aiohttp's
+    ClientError."""
+    url = URL(f"http://esb{path}", encoded=True)
+    media = {"Content-Type": "application/json"} if method == "POST" else {}
+    with short_socket_path(address) as socket:
+        connector = aiohttp.UnixConnector(path=socket)
+        async with (
+            aiohttp.ClientSession(connector=connector, timeout=aiohttp.ClientTimeout(timeout_s)) as session,
+            session.request(method, url, data=body or None, headers={**headers, **media}) as response,
+        ):
+            return response.status, await response.read()

@@ -20,6 +20,7 @@ from esb.admin.changes.target_probe import probe_new_targets
 from esb.admin.changes.unapplied_files import log_start_changes
 from esb.admin.store import config_history
 from esb.admin.store.config_history import actual_plan, requested_plan
+from esb.config.file_paths import plugins_folder
 from esb.config.loader import load
 from esb.config.locations import (
     ConfigSnapshot,
@@ -27,7 +28,6 @@ from esb.config.locations import (
     bus_data_folder,
     decode_companion_files,
     hash_files,
-    plugins_folder,
     read_companion_files,
     reject_files,
     restore_config,

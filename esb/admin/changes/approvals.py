@@ -47,6 +47,8 @@ class ChangeState(Struct):
 
     files_notice: FilesNotice = field(default_factory=FilesNotice)
     """Explains why the configuration on disk does not run."""
+    unapplied: tuple[object, list[str]] = (None, [])
+    """The hash of a configuration with the versions of the files on disk, and the names of those that differed."""
     approval_warning: str = ""
     """Set when the running configuration lacks approvals."""
     tested_reload: str = ""

@@ -11,7 +11,7 @@ from typing import TypedDict
 
 from msgspec import Struct, to_builtins
 
-from esb.admin.changes.impact_view import ChangeJson, DifferenceGroupJson, ImpactJson
+from esb.admin.changes.impact_view import ChangeJson, ImpactJson
 from esb.admin.changes.new_routes import RouteNote, describe_new_routes
 from esb.admin.changes.plan_basis import PlanBasis
 from esb.admin.changes.trial_components import require_listed_hosts
@@ -26,7 +26,6 @@ from esb.config.tools.affected_routes import affected_routes, affected_targets
 from esb.config.tools.diff import compare_configs, compare_files
 from esb.dry_run.differences import DifferenceKind
 from esb.dry_run.impact import Impact, impact_on
-from esb.engine.staged.part_reader import MAX_CHUNK_PARTS
 from esb.engine.staged.store import topic_events
 from esb.engine.staged.topic_subscriptions import subscription_specs
 from esb.engine.store.outbox.engine_queries import waiting_by_target
@@ -47,8 +46,6 @@ EFFECT_WORDS = {"refuse": "restart needed"}
 
 DEFAULT_LAST = 5000
 """The newest messages that a change is tested with."""
-MAX_SHOWN = 20
-"""Groups of changed messages that are shown."""
 
 
 class OrphanedDeliveries(Struct, frozen=True):
@@ -249,50 +246,3 @@ def describe_warnings(response: PlanJson) -> Iterator[str]:
         yield f'{text}; if it was renamed, name = "{name}" keeps its position'
     if not response["exact"]:
         yield "! plugins have changed since esb was started: the effect of their code is not shown"
-
-
-def count_tested(count: int, impact: ImpactJson) -> str:
-    """Says "12 of the last 5000 messages", or "the last message" if only one was tested."""
-    return "the last message" if impact["looked"] == 1 else f"{count or 'none'} of the last {impact['looked']} messages"
-
-
-def describe_fields(group: DifferenceGroupJson) -> str:
-    """Says " in plant, price" after a difference of content; "" when no field is known."""
-    return f" in {', '.join(fields)}" if (fields := group.get("fields")) else ""
-
-
-def _describe_targets(impact: ImpactJson) -> Iterator[str]:
-    """The sums for each target, unless the groups have the same numbers."""
-    targets, groups = sorted(impact.get("targets", ()), key=lambda item: item["name"]), impact["groups"]
-    numbers = {item[name] for item in targets for name in ("changed", "added", "removed")} - {0}
-    for item in () if numbers <= {group["count"] for group in groups} else targets:
-        counts = {"with different content": item["changed"], "more": item["added"], "fewer": item["removed"]}
-        parts = [f"{counted(count, 'delivery', 'deliveries')} {words}" for words, count in counts.items() if count]
-        yield f"target {item['name']} would get {' and '.join(parts)}"
-
-
-def describe_impact(impact: ImpactJson) -> Iterator[str]:
-    """Says "15 of the last 5000 messages would change, and 3 of them would fail", what each target would get, and
-    which messages were not tested."""
-    if not impact["looked"]:
-        yield "no stored message to test the change with"
-        return
-    changed, failed = impact.get("changed", sum(impact["counts"].values())), impact["counts"].get("fails", 0)
-    if not changed and impact["looked"] == 1:
-        yield "the last message would not change"
-    elif failed and failed == changed:
-        yield f"{count_tested(failed, impact)} would fail"
-    else:
-        yield f"{count_tested(changed, impact)} would change" + f", and {failed} of them would fail" * bool(failed)
-    yield from _describe_targets(impact)
-    for count, why in (
-        (impact.get("bare", 0), "not tested: the body is deleted"),
-        (
-            impact.get("untried", 0),
-            "not tested: a configuration does not run the route here, or its schema registry fails",
-        ),
-        (impact.get("cut", 0), f"tested in part: only the first parts were compared, {MAX_CHUNK_PARTS} at most"),
-        (impact.get("unknown", 0), "not tested: the change sends requests, and their replies are not known"),
-    ):
-        if count:
-            yield f"{counted(count, 'message was', 'messages were')} {why}"

@@ -14,7 +14,7 @@ from esb.admin.changes import approvals
 from esb.admin.changes.approvals import BREAK_GLASS, ChangeState
 from esb.admin.control_bus import ControlBus
 from esb.admin.held.dead_letter_commands import Resent, parse_outputs, write_outputs
-from esb.admin.messages.next_steps import release_command
+from esb.admin.messages.message_words import release_command
 from esb.admin.request_parsing import BadRequest, parse_action, parse_limit
 from esb.admin.request_types import ApplyRequest, ApproveRequest, ChangeRequest, Limited, OutputsRequest, SwitchRequest
 from esb.admin.serializers import TargetWaiting, WithNext, format_time

@@ -20,8 +20,9 @@ from esb.admin.changes.impact_view import ChangeJson
 from esb.admin.control_bus import ControlBus
 from esb.admin.request_parsing import check_name, parse_limit
 from esb.admin.request_types import ConfigTextRequest, EarlierRequest, Named, NoParameters
+from esb.config.file_paths import plugins_folder
 from esb.config.hidden_rows import hide_rows
-from esb.config.locations import decode_companion_files, differs_from_disk, plugins_folder, restore_config
+from esb.config.locations import decode_companion_files, differs_from_disk, restore_config
 from esb.config.model import BusSettings, ComponentSpec, Config, RecipientSpec, StepSpec
 from esb.config.route_graph import DIRECT_EDGES, RouteGraph
 from esb.config.sections.topics import retention_by_name

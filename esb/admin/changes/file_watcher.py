@@ -7,9 +7,9 @@ import logging
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 
+from esb.config.file_paths import COMPANION_FOLDERS
 from esb.config.locations import hash_files, rejection_reason
 from esb.config.model import Config
-from esb.config.sections.config_files import COMPANION_FOLDERS
 from esb.errors import Busy, EsbError, describe
 from esb.plugin.local_files import folder_files
 

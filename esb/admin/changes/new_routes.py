@@ -10,10 +10,10 @@ from pathlib import Path
 from typing import Final, NotRequired, TypedDict
 
 from esb.clock import SystemClock
+from esb.config.file_paths import relative_name
 from esb.config.lint.feedback import Readers
 from esb.config.lint.remotes import remotes_of
 from esb.config.model import ComponentSpec, Config, SourceSpec
-from esb.config.sections.config_files import relative_name
 from esb.config.sections.expressions import build_environment
 from esb.config.tools.describe import describe_value
 from esb.config.tools.graph import list_targets

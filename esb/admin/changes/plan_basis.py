@@ -10,7 +10,8 @@ from pathlib import Path
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb.config.locations import last_good_files, plugins_folder, restore_config
+from esb.config.file_paths import plugins_folder
+from esb.config.locations import last_good_files, restore_config
 from esb.config.model import Config
 from esb.config.with_plugins import load_config_plugins, load_last_good
 from esb.dry_run.replan import load_definition

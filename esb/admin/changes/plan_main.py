@@ -14,21 +14,24 @@ from msgspec import Struct
 
 from esb.admin.changes.config_plan import PlanJson, build_plan, parse_moves
 from esb.admin.changes.plan_basis import open_plan_basis
+from esb.config.file_paths import ENVIRONMENT_VARIABLE
 from esb.config.loader import load
 from esb.config.with_plugins import load_config_plugins
 from esb.errors import ConfigError, EsbError
 
 
 class PlanJob(Struct, frozen=True):
-    """`running` is the hash of the running configuration; each of `moves` is OLD=NEW."""
+    """`running` is the hash of the running configuration; without it the files are only loaded, for their errors.
+    Each of `moves` is OLD=NEW."""
 
     file: str
-    running: str
-    last: int
-    moves: Sequence[str]
+    running: str = ""
+    last: int = 0
+    moves: Sequence[str] = ()
     texts: dict[str, str] = {}
     """The texts of a draft that has passed its guard, in place of those on disk."""
     new_lookups: dict[str, bytes] = {}
+    environment: str | None = None
     """The new lookups of that draft."""
 
 
@@ -46,9 +49,13 @@ class PlanErrors(TypedDict):
 def make_plan(request: PlanJob) -> MadePlan | PlanErrors:
     """The plan, or the reasons why there is none. `stable` has the two hashes by which signatures are stored."""
     file = Path(request.file)
+    if request.environment is not None:
+        os.environ[ENVIRONMENT_VARIABLE] = request.environment
     try:
         registry = load_config_plugins(file)
         config = load(file, registry, text_overrides=request.texts, new_lookups=request.new_lookups)
+        if not request.running:
+            return {"errors": []}
         with open_plan_basis(file, config, registry, request.running, file) as running:
             moves = parse_moves(request.moves, running.config, config)
             plan = build_plan(running, config, registry, request.last, moves, is_draft=bool(request.texts))

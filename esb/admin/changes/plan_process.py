@@ -69,7 +69,16 @@ async def _read_signers(bus: Bus, response: MadePlan) -> list[str]:
 
 
 async def _run_process(request: PlanJob) -> MadePlan | PlanErrors:
-    """Runs the process of the plan. `-P` keeps modules of the working directory out."""
+    output, code = await run_plan_job(request)
+    if not output:
+        return {"errors": [f"the process that makes the plan ended with {code}; esb plan shows why"]}
+    response: MadePlan | PlanErrors = msgspec.json.decode(output)
+    return response
+
+
+async def run_plan_job(request: PlanJob) -> tuple[bytes, int | None]:
+    """Runs the process of the plan, and gives its output and exit code. Raises Busy. `-P` keeps modules of the working
+    directory out."""
     process = await asyncio.create_subprocess_exec(
         sys.executable, "-P", "-m", "esb.admin.changes.plan_main",
         stdin=asyncio.subprocess.PIPE, stdout=asyncio.subprocess.PIPE,
@@ -84,7 +93,4 @@ async def _run_process(request: PlanJob) -> MadePlan | PlanErrors:
             with suppress(ProcessLookupError):
                 process.kill()
             await process.wait()
-    if not output:
-        return {"errors": [f"the process that makes the plan ended with {process.returncode}; esb plan shows why"]}
-    response: MadePlan | PlanErrors = msgspec.json.decode(output)
-    return response
+    return output, process.returncode

@@ -13,14 +13,10 @@ from typing import Final
 
 import msgspec
 
-from esb.config.locations import (
-    StoredConfig,
-    bus_data_folder,
-    differs_from_disk,
-    plugins_folder,
-    read_companion_files,
-    read_disk_texts,
-)
+from esb.admin.changes.approvals import ChangeState
+from esb.config.file_paths import current_environment, plugins_folder
+from esb.config.head import read_file_versions
+from esb.config.locations import StoredConfig, bus_data_folder, differs_from_disk, read_companion_files, read_disk_texts
 from esb.config.model import Config
 from esb.config.sections.config_files import QUERY_RESULT_SUFFIX, compute_hashes
 from esb.config.stored_tables import read_stored_tables
@@ -34,32 +30,52 @@ log = logging.getLogger("esb.config")
 MAX_NAMED_FILES: Final = 5
 WATCH_DELAY_S: Final = 15.0
 """With `reload = "watch"` a younger change is about to be applied."""
+FILE_TIME_STEP_S: Final = 2.0
+"""Within this time a file may change again without getting another time."""
 
 
 async def describe_unapplied(bus: Bus, delay_s: float = WATCH_DELAY_S) -> str:
     """Names the files on disk that have changed and are not applied; "" when there are none."""
     config = bus.config
-    if not await asyncio.to_thread(differs_from_disk, config, bus.registry):
-        return ""
-    definition = await bus.store.read(engine_queries.definition, config.hash)
-    return "" if definition is None else await asyncio.to_thread(_describe_disk, bus, config, definition, delay_s)
-
-
-def _describe_disk(bus: Bus, config: Config, definition: bytes, delay_s: float) -> str:
     try:
-        stored = read_stored_tables(config.folder, bus_data_folder(config.data_folder))
-        beside = read_companion_files(msgspec.structs.replace(config, snapshot_folder=None, stored_tables=stored))
-        on_disk = StoredConfig(read_disk_texts(config.file), beside)
-        names = _list_changed(_decode_files(definition), _join_files(on_disk))
-        if not names and (others := _name_other_files(config)):
-            stable = compute_hashes(config.file, config.folder, on_disk.texts, bus.registry, stored)[1]
-            names = [] if stable == config.stable_hash else [others]
+        names = await _list_unapplied(bus, config)
     except (OSError, ConfigError) as error:
         return f"the files on disk cannot be read: {error}"
+    return await asyncio.to_thread(_describe_names, config, names, delay_s) if names else ""
+
+
+async def _list_unapplied(bus: Bus, config: Config) -> list[str]:
+    """Reads the files only after they have changed, because each health check asks."""
+    state, now = bus.parts[ChangeState], time()
+    versions = await asyncio.to_thread(read_file_versions, config.file, current_environment())
+    if state.unapplied[0] == (config.hash, versions):
+        return state.unapplied[1]
+    names: list[str] = []
+    if await asyncio.to_thread(differs_from_disk, config, bus.registry):
+        definition = await bus.store.read(engine_queries.definition, config.hash)
+        names = [] if definition is None else await asyncio.to_thread(_compare_disk, bus, config, definition)
+    if not state.files_lock.locked() and all(item.changed_at < now - FILE_TIME_STEP_S for item in versions.values()):
+        state.unapplied = (config.hash, versions), names
+    return names
+
+
+def _compare_disk(bus: Bus, config: Config, definition: bytes) -> list[str]:
+    """Raises OSError and ConfigError."""
+    stored = read_stored_tables(config.folder, bus_data_folder(config.data_folder))
+    beside = read_companion_files(msgspec.structs.replace(config, snapshot_folder=None, stored_tables=stored))
+    on_disk = StoredConfig(read_disk_texts(config.file), beside)
+    names = _list_changed(_decode_files(definition), _join_files(on_disk))
+    if not names and (others := _name_other_files(config)):
+        stable = compute_hashes(config.file, config.folder, on_disk.texts, bus.registry, stored)[1]
+        names = [] if stable == config.stable_hash else [others]
     if config.bus.plugins and not is_unchanged(bus.registry, plugins_folder(config.file)):
         names.append(f"{config.bus.plugins}/")
+    return names
+
+
+def _describe_names(config: Config, names: list[str], delay_s: float) -> str:
     age_s = min(_read_ages(config.folder, names), default=None)
-    if not names or (config.bus.reload == "watch" and age_s is not None and abs(age_s) < delay_s):
+    if config.bus.reload == "watch" and age_s is not None and abs(age_s) < delay_s:
         return ""
     more = f" and {counted(len(names) - MAX_NAMED_FILES, 'more file')}" if names[MAX_NAMED_FILES:] else ""
     when = "" if age_s is None else f" {_format_age(age_s)}"

@@ -15,8 +15,8 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec import Struct
 
-from esb.admin.request_parsing import BadRequest
-from esb.admin.serializers import body_bytes
+from esb.admin.plain_values import body_bytes
+from esb.admin.request_values import BadRequest
 from esb.message.content_type import ContentType
 
 if TYPE_CHECKING:

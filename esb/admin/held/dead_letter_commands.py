@@ -20,7 +20,7 @@ from esb.admin.held.body_editing import apply_edit, fingerprint
 from esb.admin.held.dead_letter_details import PREVIEW_BYTES, DeadLetterDetails, HeldDetails
 from esb.admin.held.failing_step import replay_to_failure
 from esb.admin.held.row_editing import read_csv_form
-from esb.admin.messages.next_steps import next_list_command
+from esb.admin.messages.message_words import next_list_command
 from esb.admin.request_parsing import (
     BadRequest,
     NotFound,

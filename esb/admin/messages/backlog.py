@@ -18,8 +18,8 @@ from esb.admin.request_types import WaitingRequest
 from esb.admin.serializers import DeliveryJson, MessageJson, WithNext, delivery_json, format_time, message_json
 from esb.admin.store import message_queries, waiting_queries
 from esb.admin.store_access import StoreAccess
+from esb.config.head import bus_time_zone
 from esb.config.model import Config
-from esb.config.sections.expressions import bus_time_zone
 from esb.engine.bus import Bus
 from esb.engine.delivery.flow_control import BY_OPENING_HOURS
 from esb.engine.staged.store.aggregates import read_open_groups

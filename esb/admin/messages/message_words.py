@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
-from typing import TYPE_CHECKING, Any
+import shlex
+from collections.abc import Iterable, Mapping, Sequence
+from typing import TYPE_CHECKING, Any, Final
 
 from esb.redaction import one_line, printable
 
@@ -23,6 +24,7 @@ MADE_WORDS = {
 
 _DECISION_DETAILS = ("part", "carry", "raw_json", "leaves")
 """Decisions that are not printed, or are printed in another form."""
+MAX_QUERY_CHARS: Final = 500
 
 
 def left_out_parts(message: MessageDetails) -> list[str]:
@@ -86,3 +88,30 @@ def batch_ids(ids: Iterable[str]) -> list[list[str]]:
     """The ids of the messages of these messages and deliveries, each once, divided into requests for names."""
     uids = list(dict.fromkeys(item[:36] for item in ids))
     return [uids[start : start + MAX_NAMED_IDS] for start in range(0, len(uids), MAX_NAMED_IDS)]
+
+
+def next_list_command(kind: str, request: Mapping[str, Any], ids: Sequence[str]) -> str:
+    """The next command after a list: from groups to their ids, and from one id to its details."""
+    if not ids:
+        return "esb status"
+    if len(ids) == 1 or request.get("ids"):
+        return f"esb {kind} show {ids[0]}"
+    options = {name: request[name] for name in ("group", "since", "until", "route", "target") if request.get(name)}
+    words = [f"--{name} {shlex.quote(str(value))}" for name, value in options.items()]
+    return " ".join([f"esb {kind} list", *words, "--all"])
+
+
+def release_command(targets: Sequence[Mapping[str, Any]]) -> str:
+    """The command that releases what was parked for a target that exists again; it lists them first when other
+    deliveries are parked there too."""
+    if not targets:
+        return "esb status"
+    first = targets[0]
+    return f"esb parked {'release' if first['homeless'] == first['parked'] else 'list'} --target {first['target']}"
+
+
+def single_hit(response: Mapping[str, Any]) -> str | None:
+    """The id of the one message that a search has found by its id, a key or its whole file name; else None."""
+    is_certain = not any(response.get(name) for name in ("incomplete", "before", "absent", "alone"))
+    found = response["found"]
+    return str(found[0]["id"]) if is_certain and len(found) == 1 and found[0]["exact"] else None

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Mapping, Sequence
-from typing import Any
 
 from esb.admin.store.dead_letter_queries import DeadLetterRecord
 from esb.config.contracts.waivers import FINDING_CODES, broken_rules
@@ -109,23 +107,3 @@ def message_next_step(uid: str, state: str, route: str, kind: str, cause: Cause)
     if kind in ("fault", "timeout", "poison"):
         return f"fix the step's plugin or the configuration, then esb {command} release {uid}"
     return f"esb {command} edit {uid} FILE, or fix the configuration; then esb {command} release {uid}"
-
-
-def next_list_command(kind: str, request: Mapping[str, Any], ids: Sequence[str]) -> str:
-    """The next command after a list: from groups to their ids, and from one id to its details."""
-    if not ids:
-        return "esb status"
-    if len(ids) == 1 or request.get("ids"):
-        return f"esb {kind} show {ids[0]}"
-    options = {name: request[name] for name in ("group", "since", "until", "route", "target") if request.get(name)}
-    words = [f"--{name} {shlex.quote(str(value))}" for name, value in options.items()]
-    return " ".join([f"esb {kind} list", *words, "--all"])
-
-
-def release_command(targets: Sequence[Mapping[str, Any]]) -> str:
-    """The command that releases what was parked for a target that exists again; it lists them first when other
-    deliveries are parked there too."""
-    if not targets:
-        return "esb status"
-    first = targets[0]
-    return f"esb parked {'release' if first['homeless'] == first['parked'] else 'list'} --target {first['target']}"

@@ -19,9 +19,9 @@ from esb.admin.changes.applying import load_config
 from esb.admin.request_parsing import NotFound
 from esb.admin.store_access import StoreAccess
 from esb.clock import SystemClock
+from esb.config.file_paths import plugins_folder
 from esb.config.hidden_rows import find_hidden_comparison, name_row
 from esb.config.loader import load
-from esb.config.locations import plugins_folder
 from esb.config.model import Config
 from esb.config.sections.expressions import build_environment
 from esb.dry_run.replan import Replanner, load_definition, open_watched_replanner

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from esb.admin.access.redactor import Received, Redactor
 from esb.admin.api.merge_rules import MemberResponse
 from esb.admin.control_bus import ControlBus
+from esb.admin.messages.message_words import MAX_QUERY_CHARS
 from esb.admin.messages.search_terms import find_key_starts, name_in_search, shows_key_start
 from esb.admin.request_parsing import (
     WITHHELD,
@@ -43,7 +44,6 @@ _ESCAPES: Final = re.compile(r"(?:\\u[0-9a-fA-F]{4}|\\[/\\])+|&#?\w{2,8};")
 
 SEARCH_STATES: Final = (*get_args(MessageState), "parked")
 PAGE_SIZE: Final = 50
-MAX_QUERY_CHARS: Final = 500
 TIME_LIMIT_S = 3.0
 _BODIES_OF_BATCH: Final = 100
 _POSITION: Final = re.compile(r"(\d{1,12}(?:\.\d{1,20})?)-(\d{1,18})", re.ASCII)
@@ -158,13 +158,6 @@ async def search_messages(control: ControlBus, request: SearchRequest) -> Search
         search = replace(search, key_starts=await find_key_starts(control, query, redactor))
     text = query[1:-1] if is_quoted else query
     return {**await _collect(control, replace(search, text=text), limit, redactor), "by_key": False}
-
-
-def single_hit(response: SearchResult) -> str | None:
-    """The id of the one message that a search has found by its id, a key or its whole file name; else None."""
-    is_certain = not any(response.get(name) for name in ("incomplete", "before", "absent", "alone"))
-    found = response["found"]
-    return str(found[0]["id"]) if is_certain and len(found) == 1 and found[0]["exact"] else None
 
 
 async def _parse_filters(control: ControlBus, request: SearchRequest) -> Search:

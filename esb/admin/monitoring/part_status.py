@@ -18,9 +18,9 @@ from esb.admin.store import message_queries, waiting_queries
 from esb.admin.store.part_activity import read_last_messages
 from esb.admin.store.route_figures import read_repair_counts
 from esb.admin.store_access import Query
+from esb.config.head import bus_time_zone
 from esb.config.lint.review_days import is_review_overdue
 from esb.config.model import Config, RouteSpec
-from esb.config.sections.expressions import bus_time_zone
 from esb.config.tools.graph import list_recipients
 from esb.engine.bus import Bus
 from esb.engine.ingress.source_runner import SourceState, runs_on_one_node

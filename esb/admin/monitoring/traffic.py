@@ -17,9 +17,9 @@ from esb.admin.monitoring.traffic_meter import TrafficMeter
 from esb.admin.request_types import NoParameters
 from esb.admin.serializers import NamedTime, format_time
 from esb.admin.store import route_figures
+from esb.config.head import bus_time_zone
 from esb.config.hidden_rows import hide_rows
 from esb.config.model import Config
-from esb.config.sections.expressions import bus_time_zone
 from esb.config.tools.graph import RouteLinks, System, build_graph
 from esb.engine.bus import Bus
 from esb.engine.store.outbox.accounting import HOUR_S

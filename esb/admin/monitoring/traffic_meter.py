@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Final, Literal
+from typing import TYPE_CHECKING, Final, Literal
 
-from esb.clock import Clock
-from esb.engine.metrics import Counters
-from esb.engine.store.outbox.accounting import Entry
+if TYPE_CHECKING:
+    from esb.clock import Clock
+    from esb.engine.metrics import Counters
+    from esb.engine.store.outbox.accounting import Entry
+
 
 HISTORY_MINUTES: Final = 30
 RECENT_MINUTES: Final = 5

@@ -5,15 +5,12 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
+from esb.admin.api.addresses import MAX_SOCKET_PATH_BYTES, SOCKET_NAME
 from esb.config.durable_write import fsync_folder, write_whole
 from esb.config.locations import bus_data_folder
 from esb.engine.store.sqlite.locations import find_stores
 from esb.engine.store.sqlite.open_checks import DATABASE_NAME, check_store_keys, find_store_cipher
 from esb.errors import StoreError
-
-SOCKET_NAME = "admin.sock"
-MAX_SOCKET_PATH_BYTES = 107
-"""Longest path of a socket, in bytes (Linux)."""
 
 RETIRED_FOLDER = "retired"
 """The folder in `data` for stores that contain nothing. It may be deleted."""

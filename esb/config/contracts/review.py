@@ -20,7 +20,7 @@ from esb.config.contracts.proto import ProtoSchema, find_read_problems
 from esb.config.contracts.schema_expander import SchemaExpander, find_schema
 from esb.config.contracts.schema_files import read_json
 from esb.config.contracts.versions import VersionPolicy, read_version_policy, sort_versions
-from esb.config.sections.config_files import SAMPLES_SUFFIX
+from esb.config.file_paths import SAMPLES_SUFFIX
 from esb.config.toml.diagnostics import Diagnostics
 from esb.errors import ConfigError, MessageError, Problem
 from esb.message.message import Headers, Message

@@ -3,13 +3,20 @@
 from __future__ import annotations
 
 import hashlib
-import os
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any, Final, TypeGuard
 
+from esb.config.file_paths import (
+    COMPANION_FOLDERS,
+    companion_files,
+    current_environment,
+    files_matching,
+    overlay_path,
+    relative_name,
+)
 from esb.config.model import Place
-from esb.config.sections.environments import Overlay, current_environment, missing_overlay_error, overlay_path
+from esb.config.sections.environments import Overlay, missing_overlay_error
 from esb.config.sections.overlay import ComponentNames
 from esb.config.toml import keys, syntax
 from esb.config.toml import structs as values
@@ -18,14 +25,6 @@ from esb.errors import ConfigError, Problem
 from esb.message.config_format import FORMATS, LATEST_FORMAT
 from esb.plugin.registry import Registry
 
-COMPANION_FOLDERS: Final = ("contracts", "maps", "lookups")
-"""The folders beside the main file whose files shape the configuration: the companion files."""
-SAMPLES_SUFFIX: Final = ".samples"
-"""The end of a folder's name whose files are samples for a contract."""
-PARTIAL_SUFFIX: Final = ".part"
-"""The end of a file's name while it is being written."""
-_LOCK_PREFIXES: Final = ("~$", ".~lock.")
-"""The beginnings of the names of files that spreadsheets make while a table is open."""
 QUERY_RESULT_SUFFIX: Final = ".sql.csv"
 """The end of a file's name that holds rows from a database."""
 TEST_FILES: Final = "tests/*.toml"
@@ -241,30 +240,3 @@ def compute_hashes(
         if "contracts" in Path(name).parts:
             contracts_digest.update(named)
     return digest.hexdigest(), stable_digest.hexdigest(), contracts_digest.hexdigest()
-
-
-def files_matching(folder: Path, pattern: str) -> list[Path]:
-    """The files that match a pattern of `include`, sorted."""
-    named = os.path.normpath(pattern)
-    if named.strip("/") in ("", "."):  # the folder itself, which glob cannot match
-        return []
-    if Path(pattern).is_absolute():
-        found = Path("/").glob(pattern.lstrip("/"))
-    else:
-        found = folder.glob(named)
-    return [path for path in sorted(found) if path.is_file()]
-
-
-def companion_files(folder: Path) -> Iterator[Path]:
-    """The contracts, stylesheets and lookups in a configuration's folder, sorted. Samples of contracts do not count."""
-    for name in COMPANION_FOLDERS:
-        found = (path for path in sorted((folder / name).rglob("*")) if path.parent.suffix != SAMPLES_SUFFIX)
-        found = (path for path in found if not path.name.startswith(_LOCK_PREFIXES))
-        yield from (path for path in found if path.is_file() and path.suffix != PARTIAL_SUFFIX)
-
-
-def relative_name(path: Path, folder: Path) -> str:
-    """The name under which a file's text is stored."""
-    if path.is_absolute() and not path.is_relative_to(folder):
-        folder = folder.resolve()
-    return str(path.relative_to(folder)) if path.is_relative_to(folder) else str(path)

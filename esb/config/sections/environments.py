@@ -2,21 +2,17 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final
 
+from esb.config.file_paths import ENVIRONMENT_VARIABLE, overlay_path
 from esb.config.model import Place
 from esb.config.sections.overlay import ComponentNames, overlay_values
 from esb.config.toml import keys
 from esb.config.toml.diagnostics import Diagnostics, Location, TomlFile, suggest_name
 from esb.errors import ConfigError, Problem
 
-ENVIRONMENT_VARIABLE: Final = "ESB_ENV"
-"""Selects the environment. `--env` sets it too, so that child processes run in the same one."""
-ENVIRONMENT_FILE: Final = "environment"
-"""The file in a snapshot with the name of the environment that it ran in."""
 _FIXED_NAMES: Final = frozenset(
     {*keys.NAMED_SECTIONS, *keys.SINGLE_SECTIONS}
     - {"secrets", "auth", "user", "group", "listener", "retry", "alert", "notify"}
@@ -24,19 +20,6 @@ _FIXED_NAMES: Final = frozenset(
 """Sections to which an environment may add no names. It may add secrets, logins, users, groups, listeners, retry
 policies and alerts."""
 _NOT_OVERRIDABLE: Final = frozenset({"include", "test", "waive"})
-
-
-def current_environment(snapshot_folder: Path | None = None) -> str:
-    """The name of the environment, "" for none; for a snapshot the one that it ran in."""
-    if snapshot_folder is None:
-        return os.environ.get(ENVIRONMENT_VARIABLE, "")
-    place = snapshot_folder / ENVIRONMENT_FILE
-    return place.read_text() if place.is_file() else ""
-
-
-def overlay_path(file: Path, environment: str) -> Path:
-    """The file with the values of an environment."""
-    return file.parent / f"{file.stem}.{environment}{file.suffix}"
 
 
 def missing_overlay_error(file: Path, environment: str) -> ConfigError:

@@ -8,8 +8,8 @@ from collections.abc import Callable, Mapping
 from datetime import MAXYEAR, MINYEAR, datetime
 from functools import cache
 from typing import Any, Final, Literal
-from zoneinfo import ZoneInfo
 
+from esb.config.head import bus_time_zone
 from esb.config.lint.constants import check_calculated, is_digits_and_signs
 from esb.config.lint.step_reads import StepReads
 from esb.config.lint.table_columns import missing_in_calls
@@ -75,14 +75,6 @@ def environment_of(
     zone, holidays = bus_time_zone(config), holidays_in(config.holiday_files)
     secrets = secrets or Secrets(config.secrets, config.folder)
     return Environment(functions, config.bus.budget, zone, variables, format=format, secrets=secrets, holidays=holidays)
-
-
-def bus_time_zone(config: Config) -> ZoneInfo:
-    """`[bus] time_zone`; UTC when it is not a valid one."""
-    try:
-        return ZoneInfo(config.bus.time_zone)
-    except (KeyError, ValueError, OSError):
-        return ZoneInfo("UTC")
 
 
 def warnings_of_written(program: Program, config: Config, *, as_text: bool) -> list[Finding]:

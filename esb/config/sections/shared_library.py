@@ -12,7 +12,7 @@ from typing import Final, Literal
 
 from msgspec import Struct
 
-from esb.config.sections.config_files import COMPANION_FOLDERS
+from esb.config.file_paths import COMPANION_FOLDERS
 from esb.config.toml import syntax
 from esb.config.toml.writer import format_key, format_value
 from esb.errors import ConfigError

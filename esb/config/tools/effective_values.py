@@ -9,9 +9,9 @@ from typing import Any, Final
 from msgspec import NODEFAULT, Struct
 from msgspec.structs import replace
 
+from esb.config.file_paths import relative_name
 from esb.config.model import ComponentSpec, Config, OutcomeSpec, Place, RouteSpec, SourceSpec, StepSpec, TargetSpec
 from esb.config.sections.component_options import OPPOSITE_USE
-from esb.config.sections.config_files import relative_name
 from esb.config.toml.diagnostics import Location
 from esb.config.toml.structs import fields_of
 from esb.plugin.option_types import Duration, Percent, Rate, Size

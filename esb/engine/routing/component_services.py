@@ -19,13 +19,14 @@ from esb.clock import Clock, VirtualClock
 from esb.config.contracts.contract import Contract
 from esb.config.contracts.field_list import RULE_VARIABLES
 from esb.config.contracts.folder import ContractFolder
+from esb.config.head import bus_time_zone
 from esb.config.map_fields import Each
 from esb.config.maps.compiler import MapCompiler
 from esb.config.maps.mapping import CompiledMap, MappedList
 from esb.config.maps.text_template import TextTemplate
 from esb.config.model import ComponentSpec, Config, Listener, SourceSpec
 from esb.config.pseudonyms import build_mask
-from esb.config.sections.expressions import MESSAGE_VARIABLES, bus_time_zone, environment_of
+from esb.config.sections.expressions import MESSAGE_VARIABLES, environment_of
 from esb.config.sections.lookups import expression_functions
 from esb.config.tables.decision import Decision, Rule
 from esb.config.tables.lookup import Lookup

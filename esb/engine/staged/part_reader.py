@@ -15,6 +15,7 @@ from esb.engine.routing.compiled_route import all_steps
 from esb.engine.routing.message_keys import content_digest
 from esb.engine.routing.planner import Planner, Unplanned
 from esb.engine.routing.step_runner import DecisionLog, PlanListener
+from esb.engine.staged.chunk_limit import MAX_CHUNK_PARTS as MAX_CHUNK_PARTS
 from esb.engine.staged.decimal_marks import marks_of
 from esb.engine.staged.resume import message_at_stage, part_variables, read_step, stored_message
 from esb.engine.staged.row_likeness import DESCRIBED_ROWS, Rows, describe_cells, likeness_digest
@@ -37,8 +38,6 @@ MAX_BAD: Final = "max_bad"
 _NAMED_PARTS: Final = 10
 _NAMED_FINDINGS: Final = 3
 
-MAX_CHUNK_PARTS = 500
-"""Parts of one commit."""
 
 MAX_CHUNK_BYTES = 2_000_000
 """Bytes of one commit's parts; the last part may exceed the limit."""

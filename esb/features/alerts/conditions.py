@@ -14,10 +14,10 @@ from esb.admin.messages.waiting_reasons import code_title
 from esb.admin.monitoring.incidents import halt_kind, is_paused_on_purpose, list_incidents
 from esb.admin.monitoring.part_status import RouteStatus, TargetStatus
 from esb.admin.monitoring.status import BusStatus, HeldCounts
+from esb.config.head import bus_time_zone
 from esb.config.model import Config
 from esb.config.policies.alerts import Alert, AlertSpec
 from esb.config.policies.opening_hours import OpeningHours
-from esb.config.sections.expressions import bus_time_zone
 from esb.engine.store.outbox.accounting import HOUR_S
 from esb.features.alerts.figures import compared_hours
 from esb.features.alerts.records import Finding, FindingKey, Kind

@@ -18,8 +18,8 @@ from esb.admin.request_types import NoParameters
 from esb.admin.serializers import NamedCount, format_time
 from esb.admin.store import disk_usage
 from esb.admin.store.route_figures import read_volumes
+from esb.config.head import bus_time_zone
 from esb.config.model import Config, TlsOptions
-from esb.config.sections.expressions import bus_time_zone
 from esb.engine.routing.compiled_route import all_steps
 from esb.engine.store.outbox.accounting import HOUR_S
 from esb.features.alerts.records import read_incidents

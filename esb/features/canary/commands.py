@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING
 import click
 
 from esb.cli.client import call_api
+from esb.cli.message_names import print_impact
 from esb.cli.options import config_option, json_option
 from esb.cli.output import print_next, print_response
-from esb.cli.plan import print_impact
 from esb.cli.terminal import print_line
 from esb.errors import counted
 

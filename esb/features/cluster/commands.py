@@ -7,7 +7,8 @@ from typing import TYPE_CHECKING
 
 import click
 
-from esb.cli.client import call_api, load_reachable_config
+from esb.cli.bus_config import find_bus
+from esb.cli.client import call_api
 from esb.cli.local_time import with_local_times
 from esb.cli.options import config_option, json_option, table_options
 from esb.cli.output import CommandError, print_next, print_response, print_table
@@ -64,7 +65,7 @@ def forget(
     """Remove a node from the group that will never come back. Says which messages are lost with its store, and
     asks if there are any."""
     request = {"name": name, "reason": reason, "unheard": may_be_alive or None}
-    config, _ = load_reachable_config(file or context.obj)
+    config, _ = find_bus(file or context.obj)
     if not yes:
         preview: ForgottenNode = call_api(config, "POST", "/nodes/forget", {**request, "dry": True}, local=False)
         _print_loss(preview["lost"])

@@ -16,11 +16,11 @@ from esb.admin.changes.config_view import mask_of, mask_value
 from esb.admin.changes.rule_check import require_no_new_breach
 from esb.admin.changes.trial_components import open_components
 from esb.admin.request_parsing import DraftOutdated
+from esb.config.file_paths import plugins_folder, relative_name
 from esb.config.loader import load, load_with_problems
-from esb.config.locations import plugins_folder, read_disk_texts
+from esb.config.locations import read_disk_texts
 from esb.config.model import Config
 from esb.config.rules import check_rules
-from esb.config.sections.config_files import relative_name
 from esb.engine.bus import Bus
 from esb.errors import ConfigError, Problem
 from esb.features.drafts.draft import Draft

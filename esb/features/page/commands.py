@@ -13,14 +13,16 @@ from typing import TYPE_CHECKING, TypedDict, cast
 import click
 
 from esb.admin.api.addresses import LINK_PATH, page_address
-from esb.admin.request_parsing import KINDS
-from esb.admin.serializers import to_plain
-from esb.cli.client import call_api, call_http, load_reachable_config
+from esb.admin.plain_values import to_plain
+from esb.cli.bus_config import find_bus
+from esb.cli.client import call_api, call_http
+from esb.cli.connection import BusConfig
 from esb.cli.local_time import current_zone
 from esb.cli.options import config_option, json_option
 from esb.cli.output import CommandError, print_response
+from esb.cli.status_problems import STATE_OF_KIND
 from esb.cli.terminal import current_user, print_line
-from esb.config.model import LOCAL_ADMIN, Config
+from esb.config.file_paths import LOCAL_ADMIN
 from esb.features.page.figures import Overview, build_overview, has_held
 from esb.features.page.rendering import read_static_files, render
 
@@ -31,6 +33,7 @@ if TYPE_CHECKING:
     from esb.admin.held.dead_letter_commands import HeldList
     from esb.admin.monitoring.status import Accounting, BusStatus
     from esb.admin.monitoring.traffic import Traffic
+    from esb.config.model import Config
 
 log = logging.getLogger("esb")
 
@@ -53,7 +56,7 @@ def top(every: float, once: bool, file: Path | None) -> None:
 
     from esb.features.page.top_view import draw_overview
 
-    config, _ = load_reachable_config(file)
+    config, _ = find_bus(file)
     console, overview, failure = Console(), _read_overview(config), ""
     if once or not console.is_interactive:
         console.width = console.width if console.is_terminal else PIPE_COLUMNS
@@ -70,14 +73,14 @@ def top(every: float, once: bool, file: Path | None) -> None:
                 failure = error.message
 
 
-def _read_overview(config: Config) -> Overview:
+def _read_overview(config: BusConfig) -> Overview:
     status: BusStatus = call_api(config, "GET", "/status")
     traffic: Traffic = call_api(config, "GET", "/traffic")
     held = {
-        str(kind): cast(
-            "HeldList", call_api(config, "GET", "/held/{kind}", {"kind": kind, "limit": 1, "withhold": "1"})
-        )["groups"]
-        for kind in KINDS
+        kind: cast("HeldList", call_api(config, "GET", "/held/{kind}", {"kind": kind, "limit": 1, "withhold": "1"}))[
+            "groups"
+        ]
+        for kind in STATE_OF_KIND
         if has_held(status, kind)
     }
     return build_overview(status, traffic, held, time.time())

@@ -8,9 +8,10 @@ from typing import Any, Final, cast
 
 from aiohttp import web
 
-from esb.admin.changes.config_plan import IMPACT_WORDS, MAX_SHOWN, PlanHashes, describe_impact, describe_warnings
+from esb.admin.changes.config_plan import IMPACT_WORDS, PlanHashes, describe_warnings
 from esb.admin.changes.config_versions import Applied, Approved, History
 from esb.admin.changes.config_view import ConfigJson, ConfigText, RollbackChanges
+from esb.admin.changes.impact_words import MAX_SHOWN, describe_impact
 from esb.admin.changes.plan_main import PlanErrors
 from esb.admin.changes.plan_process import SignedPlan
 from esb.admin.request_parsing import BadRequest

@@ -19,9 +19,10 @@ from esb.admin.messages.message_words import (
     format_failure,
     format_outcome,
     left_out_parts,
+    single_hit,
 )
 from esb.admin.messages.next_steps import class_of_code
-from esb.admin.messages.search import SEARCH_STATES, SearchResult, single_hit
+from esb.admin.messages.search import SEARCH_STATES, SearchResult
 from esb.admin.messages.step_view import MAX_BODY_CHARS
 from esb.admin.monitoring.status import BusStatus
 from esb.engine.store.outbox.early_retries import CIRCUIT_OPEN, RETRY_AFTER

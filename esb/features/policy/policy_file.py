@@ -10,8 +10,8 @@ from typing import Any, Final, Literal
 
 from msgspec import Struct, field
 
+from esb.config.head import bus_time_zone
 from esb.config.model import Config, Place
-from esb.config.sections.expressions import bus_time_zone
 from esb.config.toml import structs, syntax
 from esb.config.toml.diagnostics import Diagnostics, SourceMap, TomlFile, suggest_name
 from esb.errors import ConfigError, Problem

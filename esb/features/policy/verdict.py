@@ -8,10 +8,10 @@ from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
+from esb.config.head import bus_time_zone
 from esb.config.model import ComponentSpec, Config, Place, RouteSpec, TargetSpec
 from esb.config.rules import Rules, Verdict
 from esb.config.sections.class_retention import find_classes
-from esb.config.sections.expressions import bus_time_zone
 from esb.config.sections.unavailable import steps_before_delivery, with_inner_steps
 from esb.config.tools.graph import RouteLinks, build_graph, list_targets
 from esb.errors import ConfigError, ExpressionError, Problem

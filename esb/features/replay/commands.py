@@ -10,11 +10,11 @@ import click
 
 from esb.admin.api.merge_rules import gaps_of
 from esb.cli.client import call_api
+from esb.cli.connection import BusConfig
 from esb.cli.message_names import read_names, typed_file
 from esb.cli.options import config_option, json_option, table_options
 from esb.cli.output import CommandError, print_next, print_response, print_table
 from esb.cli.terminal import print_line
-from esb.config.model import Config
 from esb.redaction import printable
 
 if TYPE_CHECKING:
@@ -95,7 +95,7 @@ def stop_replay(context: click.Context, name: str, file: Path | None, as_json: b
     print_next(response)
 
 
-def follow_replay(config: Config, name: str) -> ReplayJson:
+def follow_replay(config: BusConfig, name: str) -> ReplayJson:
     """Reports the progress until the replay ends. Ctrl-C stops it, and so does a failure in any worker."""
     next_report = time.monotonic() + REPORT_S
     try:
@@ -114,14 +114,14 @@ def follow_replay(config: Config, name: str) -> ReplayJson:
     return run
 
 
-def _read(config: Config, name: str) -> ReplayJson:
+def _read(config: BusConfig, name: str) -> ReplayJson:
     run: ReplayJson = call_api(config, "GET", "/replays/{name}", {"name": name})
     if any(item["name"].startswith("worker") for item in gaps_of(run).get("absent", ())) and run["phase"] != "running":
         raise CommandError(f"the progress of a worker is not known: esb replays show {name}", 1)
     return run
 
 
-def _stop(file: Path | Config | None, name: str) -> ReplayStopped:
+def _stop(file: Path | BusConfig | None, name: str) -> ReplayStopped:
     return cast("ReplayStopped", call_api(file, "POST", "/replays/{name}/stop", {"name": name}))
 
 

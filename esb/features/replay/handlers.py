@@ -34,12 +34,11 @@ from esb.admin.request_types import Named, NoParameters, Withholding
 from esb.admin.serializers import WithNext, format_time
 from esb.engine.bus import Bus
 from esb.features.replay import records
+from esb.features.replay.defaults import DEFAULT_RATE, DEFAULT_WAIT
 from esb.features.replay.job import BATCH_ITEMS, Pace, ReplayJob, open_planning, read_halts
 from esb.features.replay.records import ReplayRun
 from esb.features.replay.requests import PreviewRequest, StartReplayRequest, StopReplayRequest
 from esb.features.replay.trials import (
-    DEFAULT_RATE,
-    DEFAULT_WAIT,
     TrialJson,
     check_changed,
     count_replaced_edits,

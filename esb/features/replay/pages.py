@@ -16,9 +16,9 @@ from esb.features.page.rendering import command, url
 from esb.features.page.visit import MenuEntry, Notice, Refused, Section, Visit
 from esb.features.page.waiting_update import read_outdated
 from esb.features.replay import changed_pages
+from esb.features.replay.defaults import DEFAULT_WAIT, list_repeatable
 from esb.features.replay.handlers import ReplayJson, ReplayList, ReplayPreview, ReplayStarted, ReplayStopped
 from esb.features.replay.send_again import SentAgain
-from esb.features.replay.trials import DEFAULT_WAIT, list_repeatable
 
 PAGE_RATE: Final = "10/s"
 """The rate that the form proposes."""

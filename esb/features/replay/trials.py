@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 import sqlite3
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final, TypedDict
@@ -12,12 +11,10 @@ from esb.admin.serializers import format_time
 from esb.admin.store import dead_letter_queries
 from esb.admin.store.replay import Selected, read_delivered, read_unsent
 from esb.admin.store.route_figures import read_unsaved_count
-from esb.message.causes import received_cause
 
 if TYPE_CHECKING:
     from esb.admin.held.failed_deliveries import DeliveryTrial
 
-DEFAULT_RATE, DEFAULT_WAIT = "50/s", "30s"
 SENT_VERDICTS: Final = {"delivered": ("changes", "same"), "waiting": ("changes", "elsewhere")}
 """The verdicts whose deliveries are sent or replaced, for the kinds that are not held."""
 VERDICT_WORDS: Final = {
@@ -27,17 +24,6 @@ VERDICT_WORDS: Final = {
     "untried": "cannot be planned again: not changed",
 }  # fmt: skip
 """The verdicts of a trial, in words."""
-
-
-def list_repeatable(message: Mapping[str, Any]) -> dict[str, str]:
-    """The target of each delivery whose last round is delivered, by the id of that round. A dropped message has its
-    own id, and no target."""
-    if message["state"] == "dropped" and not message["deliveries"]:
-        cause = received_cause(message.get("cause"), "message", message["state"], message["reason"])
-        return {} if cause in ("duplicate", "discarded") else {message["id"]: ""}
-    rounds = sorted(message["deliveries"], key=lambda item: (len(item["id"]), item["id"]))
-    last = {(item["target"], re.sub(r"(?<=.{38})\.r\d+$", "", item["id"])): item for item in rounds}
-    return {item["id"]: item["target"] for item in last.values() if item["state"] == "delivered"}
 
 
 class TrialJson(TypedDict):

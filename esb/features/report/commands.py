@@ -18,7 +18,7 @@ from esb.cli.output import print_response, print_table
 from esb.cli.terminal import print_line
 from esb.config.tools.error_pages import read_error_page
 from esb.features.page.formats import format_count, format_duration, format_percent
-from esb.features.report.endpoints import BUCKET_NAMES, DEFAULT_PERIOD
+from esb.features.report.buckets import BUCKET_NAMES, DEFAULT_PERIOD
 
 if TYPE_CHECKING:
     from esb.features.report.endpoints import PreviousPeriod, Report, ReportedIncident

@@ -18,19 +18,9 @@ from esb.engine.store.outbox.accounting import CLOSED_STATES, ENDED_STATES, ORIG
 from esb.errors import StoreError
 from esb.features.alerts.records import MAX_RESOLVED, AlertIncident, read_incidents
 from esb.features.caller_limits.counts import CallerCounts, Calls, read_calls
-from esb.features.report.period_figures import (
-    DELAY_BOUNDS_S,
-    Cause,
-    PeriodFigures,
-    period_start,
-    read_counts,
-    read_period,
-)
+from esb.features.report.buckets import BUCKET_NAMES, DEFAULT_PERIOD
+from esb.features.report.period_figures import Cause, PeriodFigures, period_start, read_counts, read_period
 from esb.plugin.option_types import Duration
-
-DEFAULT_PERIOD: Final = "7d"
-BUCKET_NAMES: Final = (*map(str, DELAY_BOUNDS_S), "inf")
-"""The keys of `delays`: the upper bound in seconds of the deliveries that each one counts."""
 
 
 class ReportRequest(TypedDict, total=False):

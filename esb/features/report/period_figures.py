@@ -16,8 +16,7 @@ from esb.engine.store.old_records import HOURLY_HOURS
 from esb.engine.store.outbox.accounting import IS_PROBE, PROBED_DELIVERIES, PROBED_MESSAGES, PRUNED_PREFIX, hour_of
 from esb.engine.store.outbox.rows import IS_HELD, unpack_values
 from esb.features.quality.daily_figures import BOOK, REFUSED
-
-DELAY_BOUNDS_S: Final = (0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2, 5, 10, 30, 60, 300, 900, 3600, 21_600, 86_400)
+from esb.features.report.buckets import DELAY_BOUNDS_S
 
 _NEVER: Final = 2**53
 _IN_PERIOD = f"m.accepted_at >= :since AND NOT ({IS_PROBE})"

@@ -14,18 +14,18 @@ from typing import TYPE_CHECKING, Any, BinaryIO, Final, cast
 
 import click
 
-from esb.cli.client import call_api, load_reachable_config
+from esb.cli.bus_config import find_bus, load_reachable_config
+from esb.cli.client import call_api
+from esb.cli.local_time import read_typed_times
 from esb.cli.options import config_option, table_options
 from esb.cli.output import CommandError, print_next, print_paths, print_response
 from esb.cli.terminal import print_line
 from esb.config.durable_write import write_whole
-from esb.config.locations import rejection_reason
-from esb.config.model import Config
-from esb.config.sections.csv_file import LOOKUPS_FOLDER
 from esb.config.stored_tables import StoredTable, read_all_stored, version_of
 from esb.features.tables import output
 
 if TYPE_CHECKING:
+    from esb.config.model import Config
     from esb.features.replay.changed import ChangedList
     from esb.features.replay.handlers import ReplayStarted
     from esb.features.tables.responses import (
@@ -141,6 +141,8 @@ def download(path: Path, file: Path | None, as_json: bool, **fields: Any) -> Non
 
 def _read_unexported(file: Path | None, config: Config) -> dict[str, StoredTable]:
     """The changes that are only in the store. For a stopped bus they are those that its next start would read."""
+    from esb.config.locations import rejection_reason
+
     try:
         items = [item for item in cast("TableList", _call(file, "GET", "/tables"))["tables"] if item["in_store"]]
     except CommandError as error:
@@ -164,6 +166,8 @@ def _read_unexported(file: Path | None, config: Config) -> dict[str, StoredTable
 @click.argument("folder", required=False, type=click.Path(file_okay=False, path_type=Path))
 def export(folder: Path | None, file: Path | None, as_json: bool) -> None:
     """Write the tables whose changes are only in the store: into the configuration's folder, or a copy of it."""
+    from esb.config.sections.csv_file import LOOKUPS_FOLDER
+
     config, written = load_reachable_config(file or click.get_current_context().obj)[0], []
     for name, table in _read_unexported(file, config).items():
         path = (folder or config.folder) / LOOKUPS_FOLDER / name
@@ -351,16 +355,14 @@ def _add_follow_up(verb: str, about: str, *options: Callable[[Any], Any]) -> Non
 
 def _resend(file: Path | None, fields: Mapping[str, Any], dry_run: bool, reason: str | None, as_json: bool) -> None:
     """Lists the deliveries that went out with the old value, or starts their replay."""
-    from esb.cli.config_files import load_config
-    from esb.cli.local_time import read_typed_times
-    from esb.features.tables.responses import replay_prefix
-
     if fields["since"] or fields["until"]:
-        fields = read_typed_times(fields, load_config(file)[0])
+        fields = read_typed_times(fields, find_bus(file)[0])
     found: ChangedList = _call(file, "GET", "/tables/delivered", **fields)
     if dry_run or not found["changed"]:
         print_response(found, as_json, output.print_delivered)
         return
+    from esb.features.tables.responses import replay_prefix
+
     seen = {
         "last": found["last"],
         "configuration": found["configuration"],

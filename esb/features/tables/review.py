@@ -8,16 +8,9 @@ from itertools import chain, islice
 from pathlib import Path
 from typing import Final
 
-from esb.admin.changes.config_plan import (
-    DEFAULT_LAST,
-    MAX_SHOWN,
-    count_tested,
-    count_waiting,
-    describe_fields,
-    describe_impact,
-    impact_json,
-)
+from esb.admin.changes.config_plan import DEFAULT_LAST, count_waiting, impact_json
 from esb.admin.changes.impact_view import hide_in_impact
+from esb.admin.changes.impact_words import MAX_SHOWN, count_tested, describe_fields, describe_impact
 from esb.admin.control_bus import ControlBus
 from esb.admin.messages.message_names import name_messages
 from esb.admin.request_parsing import BadRequest, parse_limit

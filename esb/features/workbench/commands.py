@@ -12,7 +12,7 @@ import click
 from esb.cli.options import config_option
 from esb.cli.output import CommandError
 from esb.cli.terminal import current_user, print_line
-from esb.config.locations import SYSTEM_WIDE, find_config
+from esb.config.file_paths import SYSTEM_WIDE, find_config
 from esb.errors import ConfigError
 
 

@@ -31,9 +31,9 @@ from esb.admin.monitoring.status_gauges import problem_gauge
 from esb.admin.request_parsing import parse_action
 from esb.admin.request_types import BackupRequest
 from esb.clock import SystemClock
+from esb.config.head import bus_time_zone
 from esb.config.locations import copy_worker_snapshot
 from esb.config.model import Config
-from esb.config.sections.expressions import bus_time_zone
 from esb.engine.store.journal_chain import OperatorAction
 from esb.errors import Busy, ConfigError
 from esb.features.canary.promotion import CANNOT_PROMOTE, NoCanary

@@ -17,7 +17,8 @@ from support.users import SECTIONS, bearer
 from support.waiting import until
 from yarl import URL
 
-from esb.cli.client import ApiError, call_http
+from esb.cli.client import call_http
+from esb.cli.connection import ApiError
 from esb.config.loader import load
 from esb.config.person_names import is_among
 from esb.errors import ConfigError

@@ -21,7 +21,8 @@ from support.waiting import until
 from esb.admin.api.http_api import serve_api
 from esb.admin.monitoring.metrics import Metrics
 from esb.cli import esb
-from esb.cli.client import ApiError, call_http
+from esb.cli.client import call_http
+from esb.cli.connection import ApiError
 from esb.config.credentials import PasswordHash, hash_key
 from esb.config.loader import load
 from esb.errors import ConfigError

@@ -7,8 +7,8 @@ from support.reason_bus import ROWS, cases, config, send
 
 from esb.admin.control_bus import create_control_bus
 from esb.admin.messages.message_view import show_message
+from esb.features.replay.defaults import list_repeatable
 from esb.features.replay.send_again import send_message_again
-from esb.features.replay.trials import list_repeatable
 from esb.testing.harness import open_harness
 
 

@@ -147,7 +147,7 @@ def test_the_first_new_failure_ends_a_replay_and_the_others_stay(shop: Shop) -> 
 
 
 def test_a_replay_that_exceeds_the_limit_of_one_command_says_so(shop: Shop, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("esb.features.replay.verb_commands.MAX_DELIVERIES", 1)
+    monkeypatch.setattr("esb.features.replay.planned_commands.MAX_DELIVERIES", 1)
     names = shop.dead(16, 17)
     plan = shop.mend()
     output = shop.call("dead", "replay", "--all", "--through", plan)

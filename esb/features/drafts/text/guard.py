@@ -13,12 +13,11 @@ from urllib.parse import parse_qsl
 
 from msgspec import Struct
 
+from esb.config.file_paths import COMPANION_FOLDERS, current_environment, data_folder, overlay_path, plugins_folder
 from esb.config.lint.named_files import CERTIFICATE_KEYS
-from esb.config.locations import data_folder, library_folders, plugins_folder
+from esb.config.locations import library_folders
 from esb.config.model import ComponentSpec, Place
-from esb.config.sections.config_files import COMPANION_FOLDERS
 from esb.config.sections.csv_file import LOOKUPS_FOLDER
-from esb.config.sections.environments import current_environment, overlay_path
 from esb.config.sections.lookups import POSTGRES_PREFIXES, SQLITE_PREFIX
 from esb.config.sections.option_values import leaves
 from esb.errors import ConfigError, Problem

@@ -14,7 +14,7 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from esb.config.locations import plugins_folder
+from esb.config.file_paths import plugins_folder
 from esb.config.with_plugins import load_config_plugins
 from esb.errors import EsbError
 from esb.features.workbench.process import LENGTH_BYTES, frame

@@ -1,0 +1,62 @@
+"""Words for the impact of a change, from the response of a plan or a canary. Commands and pages share them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import TYPE_CHECKING
+
+from esb.engine.staged.chunk_limit import MAX_CHUNK_PARTS
+from esb.errors import counted
+
+if TYPE_CHECKING:
+    from esb.admin.changes.impact_view import DifferenceGroupJson, ImpactJson
+
+MAX_SHOWN = 20
+"""Groups of changed messages that are shown."""
+
+
+def count_tested(count: int, impact: ImpactJson) -> str:
+    """Says "12 of the last 5000 messages", or "the last message" if only one was tested."""
+    return "the last message" if impact["looked"] == 1 else f"{count or 'none'} of the last {impact['looked']} messages"
+
+
+def describe_fields(group: DifferenceGroupJson) -> str:
+    """Says " in plant, price" after a difference of content; "" when no field is known."""
+    return f" in {', '.join(fields)}" if (fields := group.get("fields")) else ""
+
+
+def _describe_targets(impact: ImpactJson) -> Iterator[str]:
+    """The sums for each target, unless the groups have the same numbers."""
+    targets, groups = sorted(impact.get("targets", ()), key=lambda item: item["name"]), impact["groups"]
+    numbers = {item[name] for item in targets for name in ("changed", "added", "removed")} - {0}
+    for item in () if numbers <= {group["count"] for group in groups} else targets:
+        counts = {"with different content": item["changed"], "more": item["added"], "fewer": item["removed"]}
+        parts = [f"{counted(count, 'delivery', 'deliveries')} {words}" for words, count in counts.items() if count]
+        yield f"target {item['name']} would get {' and '.join(parts)}"
+
+
+def describe_impact(impact: ImpactJson) -> Iterator[str]:
+    """Says "15 of the last 5000 messages would change, and 3 of them would fail", what each target would get, and
+    which messages were not tested."""
+    if not impact["looked"]:
+        yield "no stored message to test the change with"
+        return
+    changed, failed = impact.get("changed", sum(impact["counts"].values())), impact["counts"].get("fails", 0)
+    if not changed and impact["looked"] == 1:
+        yield "the last message would not change"
+    elif failed and failed == changed:
+        yield f"{count_tested(failed, impact)} would fail"
+    else:
+        yield f"{count_tested(changed, impact)} would change" + f", and {failed} of them would fail" * bool(failed)
+    yield from _describe_targets(impact)
+    for count, why in (
+        (impact.get("bare", 0), "not tested: the body is deleted"),
+        (
+            impact.get("untried", 0),
+            "not tested: a configuration does not run the route here, or its schema registry fails",
+        ),
+        (impact.get("cut", 0), f"tested in part: only the first parts were compared, {MAX_CHUNK_PARTS} at most"),
+        (impact.get("unknown", 0), "not tested: the change sends requests, and their replies are not known"),
+    ):
+        if count:
+            yield f"{counted(count, 'message was', 'messages were')} {why}"

@@ -1,0 +1,36 @@
+"""Times and bodies as a response has them, for the bus and for commands."""
+
+from __future__ import annotations
+
+import base64
+from datetime import UTC, datetime
+from typing import Any, NotRequired, TypedDict
+
+import msgspec
+
+
+class BodyJson(TypedDict):
+    """Either `text` or `base64`. `size` counts the whole body; `cut` marks a body with only its beginning."""
+
+    text: NotRequired[str]
+    base64: NotRequired[str]
+    size: int
+    media: NotRequired[str]
+    cut: NotRequired[bool]
+    masked: NotRequired[bool]
+    withheld: NotRequired[bool]
+
+
+def format_time(seconds: float) -> str:
+    """A stored time with its offset."""
+    return datetime.fromtimestamp(seconds, UTC).isoformat(timespec="milliseconds")
+
+
+def body_bytes(body: BodyJson) -> bytes:
+    """The bytes of a body in a response."""
+    return str(body["text"]).encode() if "text" in body else base64.b64decode(body["base64"])
+
+
+def to_plain(value: Any) -> Any:
+    """The value as plain JSON types."""
+    return msgspec.json.decode(msgspec.json.encode(value, enc_hook=str))

@@ -1,0 +1,107 @@
+"""Gives a command as much of the configuration as it needs to reach the bus, and reports errors in the files."""
+
+from __future__ import annotations
+
+import os
+import time
+from contextlib import suppress
+from pathlib import Path
+from typing import TYPE_CHECKING, TypedDict
+
+from esb.admin.api.addresses import DISK_PATH, admin_addresses
+from esb.cli.connection import ApiError, BusConfig, NotConnected, request_address
+from esb.cli.output import CommandError
+from esb.cli.terminal import print_line, print_text
+from esb.config.file_paths import (
+    LAST_GOOD_FOLDER,
+    current_environment,
+    data_folder,
+    find_config,
+    overlay_path,
+    read_bus_section,
+)
+from esb.config.head import ConfigHead, equals_snapshot, read_config_head
+from esb.errors import ConfigError, SecretMissing
+
+if TYPE_CHECKING:
+    from esb.config.model import Config
+
+
+class DiskErrors(TypedDict, total=False):
+    """The response of `DiskCheck`."""
+
+    is_checking: bool
+    errors: list[str] | None
+    folder: str
+
+
+def find_bus(file: Path | None, *, wait_s: float = float("inf")) -> tuple[BusConfig, list[str]]:
+    """Like `load_reachable_config`, but reads only the head where a running bus can say whether the rest is valid.
+    After `wait_s` for its check of changed files, the command goes on with the last valid head."""
+    with suppress(ConfigError, OSError, SecretMissing, ValueError):
+        if found := _ask_running(find_config(file, os.environ), wait_s):
+            return found
+    return load_reachable_config(file)
+
+
+def _ask_running(file: Path, wait_s: float) -> tuple[ConfigHead, list[str]] | None:
+    snapshot = data_folder(file) / LAST_GOOD_FOLDER
+    on_disk = read_config_head(file)
+    if (head := on_disk or read_config_head(file, snapshot)) is None:
+        return None
+    try:
+        response = _request_errors(head, wait_s)
+    except NotConnected:
+        return (head, []) if on_disk is not None and _names_other_address(head) else None
+    errors = response.get("errors")
+    if errors is None and not response.get("is_checking"):
+        return (head, []) if equals_snapshot(file, current_environment(), snapshot) else None
+    if errors == []:
+        return head, []
+    if (last_good := read_config_head(file, snapshot)) is None:
+        return None
+    if errors is None:
+        return last_good, []
+    typed_folder = str(file).removesuffix(file.name)
+    return last_good, _print_errors("\n".join(errors).replace(response["folder"], typed_folder))
+
+
+def _names_other_address(head: ConfigHead) -> bool:
+    """Whether the bus may be at `[bus] admin`, on another machine or under another account. It cannot check these
+    files, so an environment must name the address itself: with a mistyped key it would reach another bus."""
+    environment = current_environment()
+    is_named = not environment or "admin" in read_bus_section(overlay_path(head.file, environment))
+    return is_named and len(admin_addresses(head)) > 1
+
+
+def _request_errors(head: ConfigHead, wait_s: float) -> DiskErrors:
+    """The response is empty for a bus of an earlier release, which lacks this path."""
+    deadline = time.monotonic() + wait_s
+    request = {"file": os.fsencode(head.file.absolute()).decode(errors="replace"), "environment": current_environment()}
+    while True:
+        try:
+            response: DiskErrors = request_address(head, admin_addresses(head)[0], "GET", DISK_PATH, request)
+        except ApiError:
+            return {}
+        if not response.get("is_checking") or time.monotonic() >= deadline:
+            return response
+
+
+def load_reachable_config(file: Path | None) -> tuple[Config, list[str]]:
+    """Loads the configuration on disk or, when that is invalid, the last one that ran, so that a running bus can still
+    be reached. The second value has the lines that were printed about the errors."""
+    from esb.cli.config_files import load_config, load_last_good
+
+    try:
+        return load_config(file)[0], []
+    except CommandError as error:
+        last_good = load_last_good(file)
+        if last_good is None:
+            raise
+        return last_good[0], _print_errors(error.message)
+
+
+def _print_errors(text: str) -> list[str]:
+    print_text(text, err=True)
+    print_line("the configuration on disk is invalid: the last valid one is used for this request", err=True)
+    return text.splitlines()

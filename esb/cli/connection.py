@@ -1,0 +1,151 @@
+"""Sends one request to the admin API of a running bus. It uses `http.client`, because importing aiohttp takes longer
+than the rest of a command."""
+
+from __future__ import annotations
+
+import json
+import os
+import socket
+import ssl
+from base64 import b64encode
+from collections.abc import Mapping
+from contextlib import closing, suppress
+from http.client import HTTPConnection, HTTPException, HTTPSConnection
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, TypeAlias
+from urllib.parse import quote, urlencode
+
+from esb.admin.api.addresses import ACTOR_HEADER, Address, admin_addresses, format_address, short_socket_path
+from esb.cli.terminal import current_user
+from esb.errors import EsbError
+from esb.redaction import Secrets
+
+if TYPE_CHECKING:
+    from esb.config.head import ConfigHead
+    from esb.config.model import Config
+
+BusConfig: TypeAlias = "Config | ConfigHead"
+"""Enough of a configuration to reach its bus."""
+REQUEST_TIMEOUT_S = {"/backup": None, "/subject/erase": None, "/subject/keys": None, "/audit/verify": None}
+"""The time for a response where it is not five minutes; None means no limit."""
+
+
+class NotConnected(ConnectionError):
+    """The connection was refused, so that the request was not sent."""
+
+
+class ApiError(EsbError):
+    """The bus refused the request."""
+
+    def __init__(self, message: str, code: str) -> None:
+        super().__init__(message)
+        self.code = code
+
+
+def request_any_address(config: BusConfig, method: str, path: str, request: Mapping[str, Any]) -> Any:
+    """Calls the socket in the data folder first: unlike `[bus] admin` it needs no key, and editing the configuration
+    cannot move it."""
+    *sockets, configured = admin_addresses(config)
+    for address in sockets:
+        with suppress(NotConnected):
+            return request_address(config, address, method, path, request)
+    return request_address(config, configured, method, path, request)
+
+
+def request_address(config: BusConfig, address: Address, method: str, path: str, request: Mapping[str, Any]) -> Any:
+    """The response from one of the addresses of a bus. Raises ApiError, SecretMissing, NotConnected, and
+    ConnectionError when the connection breaks."""
+    filled_path, fields = _fill_path(path, request)
+    headers, body = {ACTOR_HEADER: quote(os.fsencode(current_user()))}, None
+    if address == admin_addresses(config)[-1] and (login := _read_login(config)):
+        headers["Authorization"] = login
+    if method == "POST":
+        headers["Content-Type"], body = "application/json", json.dumps(fields).encode()
+    elif fields:
+        filled_path += f"?{urlencode(_query_pairs(fields))}"
+    with closing(_connect(config, address, REQUEST_TIMEOUT_S.get(path, 300))) as connection:
+        try:
+            with suppress(BrokenPipeError):  # the bus refuses a large body without reading it
+                connection.request(method, filled_path, body, {name: os.fsencode(headers[name]) for name in headers})
+            with connection.getresponse() as response:
+                status, content = response.status, response.read()
+        except TimeoutError as error:
+            raise ConnectionError("no response in time") from error
+        except (OSError, HTTPException) as error:
+            # A change may have been made, so that only a query can be repeated.
+            raise (NotConnected if method == "GET" else ConnectionError)(str(error)) from error
+    return _parse_response(status, content)
+
+
+def _read_login(config: BusConfig) -> str | None:
+    """The header `Authorization`. Raises SecretMissing."""
+    name, key = config.bus.admin_key, os.environ.get("ESB_USER_KEY") or None
+    if key is None and (user := os.environ.get("ESB_USER")) and (password := os.environ.get("ESB_PASSWORD")):
+        return f"Basic {b64encode(os.fsencode(f'{user}:{password}')).decode()}"
+    key = Secrets(config.secrets, config.folder).read(name) if key is None and name is not None else key
+    return None if key is None else f"Bearer {key}"
+
+
+def _connect(config: BusConfig, address: Address, timeout_s: float | None) -> HTTPConnection:
+    """Raises NotConnected."""
+    if isinstance(address, Path):
+        connection = HTTPConnection("esb")
+    elif config.bus.admin_tls is None:
+        connection = HTTPConnection(address, timeout=timeout_s)
+    else:
+        tls = _client_tls(config.folder / config.bus.admin_tls.cert)
+        connection = HTTPSConnection(address, timeout=timeout_s, context=tls)
+    try:
+        if isinstance(address, Path):
+            connection.sock = socket.socket(socket.AF_UNIX)
+            connection.sock.settimeout(timeout_s)
+            with short_socket_path(address) as name:
+                connection.sock.connect(name)
+        else:
+            connection.connect()
+    except OSError as error:
+        connection.close()
+        raise NotConnected(f"{format_address(address)}: {error.strerror or error}") from error
+    return connection
+
+
+def _client_tls(certificate: Path) -> ssl.SSLContext:
+    """Trusts the certificate of `[bus] admin_tls` itself, under any name: the address may stand for every interface.
+    Where the file is missing, the authorities of the system check the server."""
+    from esb.network.tls import client_context
+
+    try:
+        text = certificate.read_text("latin-1")
+        own = text[text.index(ssl.PEM_HEADER) : text.index(ssl.PEM_FOOTER) + len(ssl.PEM_FOOTER)]
+        context = client_context(ca_text=own)
+    except (OSError, ValueError):
+        return client_context()
+    context.check_hostname = False
+    return context
+
+
+def _parse_response(status: int, body: bytes) -> Any:
+    fields = json.loads(body)
+    if status < 400 or (status == 503 and "problems" in fields):
+        return fields
+    text = "\n".join(filter(None, (fields.get("title", ""), fields.get("detail", ""))))
+    raise ApiError(text, str(fields.get("code", status)))
+
+
+def _fill_path(path: str, request: Mapping[str, Any]) -> tuple[str, dict[str, Any]]:
+    """Moves path parameters from the request into the path."""
+    fields = {name: value for name, value in request.items() if value is not None}
+    filled = path
+    for name in list(fields):
+        if f"{{{name}}}" in filled:
+            filled = filled.replace(f"{{{name}}}", quote(str(fields.pop(name)), safe=""))
+    return filled, fields
+
+
+def _query_pairs(fields: Mapping[str, Any]) -> list[tuple[str, str]]:
+    """Each name with its value. A list has its name once for each item."""
+    return [
+        (name, "1" if item is True else str(item))
+        for name, value in fields.items()
+        for item in (value if isinstance(value, list) else [value])
+    ]

@@ -1,0 +1,161 @@
+"""Reads the few settings that a command needs to ask the running bus, and compares the files with the last
+configuration that ran. Nothing here loads the model, a plugin or a lookup."""
+
+from __future__ import annotations
+
+import filecmp
+from collections.abc import Mapping
+from contextlib import suppress
+from itertools import chain
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Literal
+from zoneinfo import ZoneInfo
+
+import msgspec
+from msgspec import Struct
+
+from esb.config.file_paths import (
+    COMPANION_FOLDERS,
+    DEFAULT_DATA,
+    ENVIRONMENT_FILE,
+    companion_files,
+    current_environment,
+    included_files,
+    overlay_path,
+    plugins_folder,
+    read_head,
+    relative_name,
+    snapshot_name,
+)
+from esb.message.config_format import FORMATS, ConfigFormat
+
+if TYPE_CHECKING:
+    from esb.config.model import Config
+
+
+class FileVersion(Struct, frozen=True):
+    inode: int
+    size: int
+    changed_at: float
+
+
+class AdminCertificate(Struct, frozen=True):
+    cert: str
+
+
+class HeadSettings(Struct, frozen=True, kw_only=True):
+    """Some keys of `[bus]`, with the defaults of `BusSettings`."""
+
+    data: str = DEFAULT_DATA
+    admin: str = ""
+    admin_key: str | None = None
+    admin_tls: AdminCertificate | None = None
+    time_zone: str = "UTC"
+    typed_times: Literal["utc", "local"] = "local"
+
+
+class ConfigHead(Struct, frozen=True, kw_only=True):
+    """Some fields of `Config`, under the same names. Only their types are checked."""
+
+    file: Path
+    format: int
+    bus: HeadSettings
+    secrets: Mapping[str, str]
+    """Has the secret of `admin_key`; others may be missing."""
+
+    @property
+    def folder(self) -> Path:
+        return self.file.parent
+
+    @property
+    def data_folder(self) -> Path:
+        return self.folder / self.bus.data
+
+
+def read_config_head(file: Path, snapshot: Path | None = None) -> ConfigHead | None:
+    """The head of the files on disk, or of their copy in `snapshot`. None when only the loader can say what is
+    wrong with them."""
+    main, environment = file if snapshot is None else snapshot / file.name, current_environment(snapshot)
+    files = [main, overlay_path(main, environment)] if environment else [main]
+    heads = [read_head(path) for path in files]
+    version = heads[0].get("esb")
+    if version not in FORMATS or not files[-1].is_file():
+        return None
+    values: dict[str, Any] = {} if ConfigFormat(version).applies("typed_times") else {"typed_times": "utc"}
+    try:
+        for head in heads:
+            values = _overlay(values, msgspec.convert(head.get("bus", {}), dict[str, Any]))
+        bus = msgspec.convert(values, HeadSettings)
+        secrets = {} if bus.admin_key is None else _read_secrets(files, file.parent, bus.admin_key)
+    except msgspec.ValidationError:
+        return None
+    return None if "\0" in bus.data + bus.admin else ConfigHead(file=file, format=version, bus=bus, secrets=secrets)
+
+
+def _overlay(values: Mapping[str, Any], changes: Mapping[str, Any]) -> dict[str, Any]:
+    """An environment may change one key of `admin_tls`."""
+    both = [key for key, value in changes.items() if isinstance(value, dict) and isinstance(values.get(key), dict)]
+    return {**values, **changes, **{key: {**values[key], **changes[key]} for key in both}}
+
+
+def _read_secrets(files: list[Path], folder: Path, key: str) -> dict[str, str]:
+    """The reference of one secret, from the environment's file, the main one or an included one. The files may be
+    copies; the secret's own file is in `folder`."""
+    name = key.removeprefix("secret:")
+    for path in (*reversed(files), *included_files(files[0])):
+        if reference := msgspec.convert(read_head(path).get("secrets", {}), dict[str, str]).get(name):
+            if reference.startswith("file:") and path not in files:
+                beside = (folder / relative_name(path, files[0].parent)).parent
+                reference = f"file:{(beside / reference.removeprefix('file:')).absolute()}"
+            return {name: reference}
+    return {}
+
+
+def _list_loaded_files(file: Path, environment: str) -> tuple[list[Path], list[Path]]:
+    """The files that the loader reads: those of which a snapshot has a copy, and the plugins and the files beside
+    included ones, with their folders."""
+    included, plugins = included_files(file), plugins_folder(file)
+    overlays = [overlay_path(file, environment)] if environment else []
+    beside = sorted({path.parent for path in included} - {file.parent})
+    others = [path for folder in beside for name in COMPANION_FOLDERS for path in folder.glob(name)]
+    others += [path for folder in beside for path in companion_files(folder)]
+    others += [] if plugins is None else [plugins, *sorted(plugins.rglob("*.py"))]
+    return [file, *overlays, *included, *companion_files(file.parent)], others
+
+
+def read_file_versions(file: Path, environment: str) -> dict[Path, FileVersion]:
+    """A value that changes with any file that the loader reads. No lookup is read for it."""
+    versions = {}
+    for path in chain(*_list_loaded_files(file, environment)):
+        with suppress(OSError):
+            found = path.stat()
+            versions[path] = FileVersion(found.st_ino, found.st_size, found.st_ctime)
+    return versions
+
+
+def equals_snapshot(file: Path, environment: str, snapshot: Path) -> bool:
+    """Whether the files on disk are known to be those of a configuration that has run, and so are valid. A lookup is
+    not read while it has the size and the time of its copy."""
+    try:
+        copied, others = _list_loaded_files(file, environment)
+        copies = {snapshot / snapshot_name(relative_name(path, file.parent)): path for path in copied}
+        texts = (
+            path for path in snapshot.rglob("*.toml") if path.relative_to(snapshot).parts[0] not in COMPANION_FOLDERS
+        )
+        saved_ns = (snapshot / ENVIRONMENT_FILE).stat().st_mtime_ns
+        return (
+            environment == current_environment(snapshot)
+            and copies.keys() == {*texts, *companion_files(snapshot)}
+            and all(path.stat().st_ctime_ns < saved_ns for path in others)
+            and all(filecmp.cmp(copy, path) for copy, path in copies.items())
+        )
+    except OSError:
+        return False
+
+
+def bus_time_zone(config: Config | ConfigHead) -> ZoneInfo:
+    """`[bus] time_zone`; UTC when it is not a valid one."""
+    try:
+        return ZoneInfo(config.bus.time_zone)
+    except (KeyError, ValueError, OSError):
+        return ZoneInfo("UTC")

@@ -1,0 +1,22 @@
+"""The defaults of a replay, and the deliveries that can be sent again. The bus, the page and commands share them."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from typing import Any
+
+from esb.message.causes import received_cause
+
+DEFAULT_RATE, DEFAULT_WAIT = "50/s", "30s"
+
+
+def list_repeatable(message: Mapping[str, Any]) -> dict[str, str]:
+    """The target of each delivery whose last round is delivered, by the id of that round. A dropped message has its
+    own id, and no target."""
+    if message["state"] == "dropped" and not message["deliveries"]:
+        cause = received_cause(message.get("cause"), "message", message["state"], message["reason"])
+        return {} if cause in ("duplicate", "discarded") else {message["id"]: ""}
+    rounds = sorted(message["deliveries"], key=lambda item: (len(item["id"]), item["id"]))
+    last = {(item["target"], re.sub(r"(?<=.{38})\.r\d+$", "", item["id"])): item for item in rounds}
+    return {item["id"]: item["target"] for item in last.values() if item["state"] == "delivered"}

@@ -1,0 +1,318 @@
+"""Plans the deliveries of a replay again in the command, shows the result, and lets the bus send it at a growing
+rate."""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import secrets
+import shlex
+import sys
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, cast
+
+import msgspec
+from msgspec import Struct
+from msgspec.structs import replace
+
+from esb.admin.changes.waiting_report import REPLACED, count_findings
+from esb.admin.request_parsing import BadRequest, parse_selection
+from esb.cli.bus_config import load_reachable_config
+from esb.cli.client import call_api, record_view
+from esb.cli.config_files import load_config
+from esb.cli.local_time import read_typed_times
+from esb.cli.message_names import read_names
+from esb.cli.output import CommandError, format_next, print_next, print_other_nodes, print_response
+from esb.cli.terminal import print_line
+from esb.cli.waiting_update import print_report, request_report
+from esb.clock import SystemClock
+from esb.config.model import Config
+from esb.errors import ConfigError, StoreError
+from esb.features.replay.commands import follow_replay, print_progress
+from esb.features.replay.defaults import DEFAULT_RATE
+from esb.features.replay.trials import (
+    VERDICT_WORDS,
+    check_changed,
+    check_through,
+    count_replaced_edits,
+    count_unstored,
+    count_verdicts,
+    is_sent,
+    select_items,
+    targets_of,
+    trial_json,
+)
+from esb.redaction import printable
+
+if TYPE_CHECKING:
+    from esb.admin.held.dead_letter_commands import Resent
+    from esb.admin.held.failed_deliveries import DeliveryTrial, Planning
+    from esb.admin.monitoring.part_status import TargetStatus
+    from esb.admin.monitoring.status import BusStatus
+    from esb.features.replay.commands import ReplayResult
+    from esb.features.replay.handlers import ReplayStarted
+
+BATCH_SIZE = 50
+"""Deliveries in one request."""
+MAX_DELIVERIES = 10_000
+"""Deliveries in one replay."""
+MAX_SHOWN = 20
+"""Deliveries that are printed."""
+_LEFT_OUT_WORDS = {"same": "have the same content as before: left out", "elsewhere": "have other targets now: left out"}
+"""The verdicts that read otherwise with `--changed`."""
+
+
+class ReplayOptions(Struct, frozen=True):
+    """The options of a replay. `through` is the configuration that plans the deliveries, `rate` the highest rate,
+    `wait` how long to wait for the outcomes of one step."""
+
+    through: str
+    diff: bool
+    rate: str
+    wait: str
+    why: str
+
+
+def run_replay(
+    file: Path | None, request: Mapping[str, Any], options: ReplayOptions, as_json: bool, command: str
+) -> None:
+    """Shows or sends the replay. Ends with 1 when a delivery fails again."""
+    if request.get("since") or request.get("until"):
+        request = read_typed_times(request, load_config(file)[0])
+    trials, unstored, others = _try_deliveries(file, request, options.through)
+    only_changed = bool(request.get("changed"))
+    if not trials:
+        hint = (
+            f" on this node; other nodes of the group: {', '.join(others)}: run the same command there"
+            if others
+            else ""
+        )
+        hint += f"; {_describe_unstored(unstored)}" if unstored else ""
+        raise CommandError(f"there is nothing to replay{hint}", 1)
+    counts, partly = count_verdicts(trials), sum(item.is_partial and item.verdict == "same" for item in trials)
+    trials = [item for item in trials if item.verdict == "changes"] if only_changed else trials
+    trials, has_more = trials[:MAX_DELIVERIES], len(trials) > MAX_DELIVERIES
+    ready = [item for item in trials if is_sent(item, request["kind"])]
+    response: ReplayResult = {
+        "deliveries": [trial_json(item) for item in trials],
+        "counts": counts if only_changed else count_verdicts(trials),
+        "partly_compared": partly,
+        "only_changed": only_changed,
+        "others": others,
+        "has_more": has_more,
+        "not_kept": unstored,
+    }
+    if options.diff:
+        record_view(load_reachable_config(file)[0], f"{command} --diff", [item.id for item in trials])
+        response["replaces_edits"] = 0 if request["kind"] == "waiting" else count_replaced_edits(ready, options.through)
+        response["next"] = _next_after_diff(f"{command} --through {options.through}", request, trials, ready)
+    elif request["kind"] == "waiting":
+        response |= _replan(file, request["target"], ready, options)
+        response["next"] = f"esb waiting --target {request['target']}"
+    else:
+        _check_halts(file, ready)
+        response |= _send(file, request, ready, options)
+        more = " --first-time" if request["kind"] == "delivered" and not (only_changed or request["first_time"]) else ""
+        more += "" if options.rate == DEFAULT_RATE else f" --rate {shlex.quote(options.rate)}"
+        response["next"] = (
+            f"{command} --through {options.through}{more}" if response["left"] or has_more else "esb status"
+        )
+        if response["open"] and response["open"][0]["target"]:
+            response["next"] = f"esb waiting --target {response['open'][0]['target']}"
+    print_response(response, as_json, partial(_print_trials, file) if options.diff else _print_outcome)
+    print_next(response)
+    _check_outcome(response)
+
+
+def _next_after_diff(
+    command: str, request: Mapping[str, Any], trials: Sequence[DeliveryTrial], ready: Sequence[DeliveryTrial]
+) -> str:
+    is_same = all(item.verdict == "same" for item in ready)
+    if request["kind"] not in ("delivered", "waiting") and is_same:
+        return f"esb {request['kind']} show {trials[0].id}"  # the same content would fail again
+    if request["kind"] == "delivered" and not is_same and not request["changed"]:
+        return f"{command} --changed"
+    return command if ready else "esb status"
+
+
+def _check_outcome(response: ReplayResult) -> None:
+    if response.get("failed"):
+        raise CommandError("the replay stopped at the first delivery that failed again", 1)
+    if response.get("open"):
+        raise CommandError("the replay stopped because outcomes are missing: deliveries already sent continue", 1)
+    if response.get("phase", "done") != "done":
+        raise CommandError(f"the replay is {response['phase']}: {response['left']} were not sent", 1)
+
+
+def _check_halts(file: Path | None, items: Sequence[DeliveryTrial]) -> None:
+    """Ends with 1 before anything is sent when a target is halted, because its deliveries would never have an
+    outcome."""
+    selection = targets_of(items)
+    for row in cast("BusStatus", call_api(file, "GET", "/status", local=False))["targets"] if items else ():
+        if row["name"] in selection and row["halt"] is not None:
+            text = f"{row['name']} accepts nothing now, {printable(row['halt']['why'])}: nothing was sent"
+            raise CommandError(f"{text}\n{format_next(_resume_command(row))}", 1)
+
+
+def _resume_command(target: TargetStatus) -> str:
+    """The command to run after the cause is fixed. Waiting deliveries need it too, before the target is resumed."""
+    name, halt = target["name"], target["halt"]
+    resume = f"esb resume target {name}"
+    if halt and halt["kind"] != "bus" and halt["type"] != resume:
+        return halt["type"]
+    return f"{resume} --update" if target["waiting"] else resume
+
+
+def _try_deliveries(
+    file: Path | None, request: Mapping[str, Any], through: str
+) -> tuple[list[DeliveryTrial], int, list[str]]:
+    """The selected deliveries of all stores on this machine, planned again, the oldest first; how many are missing
+    because they were not kept; and the other nodes of the group."""
+    from esb.cli.offline_store import read_other_nodes
+    from esb.cli.plan import silence_logging
+
+    try:
+        parse_selection(request)
+        check_changed(request, through)
+        with _open_planning(file, through) as (planning, running), silence_logging():
+            trials, unstored = asyncio.run(_try_stores(planning, running, request))
+            others = read_other_nodes(planning.config.data_folder)
+    except (BadRequest, ConfigError) as error:
+        raise CommandError(str(error), 2) from error
+    except StoreError as error:
+        raise CommandError(f"{error.code} {error}", 3) from error
+    return sorted(trials, key=lambda item: (item.accepted_at, item.id)), unstored, others
+
+
+async def _try_stores(
+    planning: Planning, running: Config, request: Mapping[str, Any]
+) -> tuple[list[DeliveryTrial], int]:
+    from esb.admin.held.failed_deliveries import read_stored
+    from esb.config.pseudonyms import build_mask
+    from esb.dry_run.replan import open_watched_replanner
+    from esb.engine.store.reader import open_reader
+    from esb.engine.store.sqlite.locations import find_stores
+
+    config, trials, unstored = planning.config, list["DeliveryTrial"](), 0
+    limit = sys.maxsize if request.get("changed") else MAX_DELIVERIES + 1
+    async with open_watched_replanner(config, planning.registry, SystemClock()) as replanner:
+        for store in find_stores(config.data_folder).values():
+            with open_reader(store, seconds=600.0) as reader:
+                unstored += reader.query(count_unstored, request)
+                rows = [(item.row, item.is_message) for item in reader.query(select_items, request, limit)]
+                for start in range(0, len(rows), BATCH_SIZE):
+                    batch = rows[start : start + BATCH_SIZE]
+                    stored = (item for row in batch for item in reader.query(read_stored, store, [row]))
+                    found = await planning.try_all(stored, replanner, build_mask(config), running)
+                    trials += map(_without_unsent_body, found) if request.get("changed") else found
+    return trials, unstored
+
+
+def _without_unsent_body(trial: DeliveryTrial) -> DeliveryTrial:
+    return trial if trial.verdict == "changes" else replace(trial, outputs=(), edited_body=None)
+
+
+@contextmanager
+def _open_planning(file: Path | None, through: str) -> Iterator[tuple[Planning, Config]]:
+    """The configuration that `--through` names, with its plugins, and the running one."""
+    from esb.admin.held.failed_deliveries import Planning
+    from esb.cli.running_config import open_planned_config, open_running_config
+
+    check_through(through)
+    config, registry = load_config(file)
+    with open_running_config(file, config, registry) as running:
+        if through.startswith("plan:"):
+            with open_planned_config(through.removeprefix("plan:"), running, config, registry) as planned:
+                yield Planning(*planned), running.config
+        else:
+            yield Planning(running.config, running.registry, through == "sent"), running.config
+
+
+def _send(
+    file: Path | None, request: Mapping[str, Any], items: Sequence[DeliveryTrial], options: ReplayOptions
+) -> ReplayResult:
+    """Lets the bus replay exactly the items that were planned here, and waits for the end."""
+    fields = {
+        **request, "name": secrets.token_hex(6), "ids": [item.id for item in items], "all": not request.get("ids"),
+        "total": str(len(items)), "through": options.through, "rate": options.rate, "wait": options.wait,
+        "reason": options.why, "first_time": None,
+    }  # fmt: skip
+    config, _ = load_reachable_config(file)
+    selected = (
+        cast("ReplayStarted", call_api(config, "POST", "/replays", fields, local=False))["selected"] if items else 0
+    )
+    if not selected:
+        return {"replayed": 0, "had": len(items), "failed": [], "open": [], "left": 0}
+    run = follow_replay(config, fields["name"])
+    return cast("ReplayResult", {**run, "had": run["had"] + len(items) - selected})
+
+
+def _replan(file: Path | None, target: str, items: Sequence[DeliveryTrial], options: ReplayOptions) -> ReplayResult:
+    """Replaces the outputs of waiting deliveries; they are sent in their usual order. The bus does this by itself for
+    the running configuration, on all nodes and without a limit."""
+    if options.through == "now":
+        report = request_report(load_reachable_config(file)[0], target, True, options.why or None)
+        print_report(report)
+        count = count_findings(report, REPLACED)
+        return {"replanned": count, "had": max(len(items) - count, 0), "has_more": False, "update": report}
+    count = 0
+    for start in range(0, len(items), BATCH_SIZE):
+        batch = items[start : start + BATCH_SIZE]
+        request = {
+            "deliveries": {item.id: _encode_outputs(item.outputs) for item in batch},
+            "reason": options.why or f"through {options.through}",
+        }
+        count += len(cast("Resent", call_api(file, "POST", "/replan", request, local=False))["replayed"])
+    return {"replanned": count, "had": len(items) - count}
+
+
+def _encode_outputs(outputs: object) -> str:
+    return base64.b64encode(msgspec.msgpack.encode(outputs)).decode()
+
+
+def _print_trials(file: Path | None, response: ReplayResult) -> None:
+    names = read_names(file, [item["id"] for item in response["deliveries"][:MAX_SHOWN]])
+    for item in response["deliveries"][:MAX_SHOWN]:
+        print_line(f"{names.label(item['id'])}  {item['failure'] and 'failed: ' + printable(item['failure'])}".rstrip())
+        for line in item["details"] or ["same content as before"]:
+            print_line(f"    {line}")
+    if len(response["deliveries"]) > MAX_SHOWN:
+        print_line(f"... and {len(response['deliveries']) - MAX_SHOWN} more; --json shows all")
+    _print_counts(response)
+    if count := response["replaces_edits"]:
+        print_line(f"! edited bodies that would be replaced: {count}; the replay starts from the message as it came in")
+
+
+def _print_counts(response: ReplayResult) -> None:
+    may_fail_again = any(item["verdict"] == "same" and item["failure"] for item in response["deliveries"])
+    for verdict, n in response["counts"].items():
+        warning = ", and may fail again" if verdict == "same" and may_fail_again else ""
+        words = _LEFT_OUT_WORDS.get(verdict) if response["only_changed"] else None
+        print_line(f"{n} {words or VERDICT_WORDS[verdict]}{warning}")
+    if count := response["partly_compared"]:
+        print_line(f"! {count} of the same were made of another message, whose steps could not run again")
+    if response["has_more"]:
+        print_line(f"! only the oldest {MAX_DELIVERIES:,} are taken by one command; the selection has more")
+    if response["not_kept"]:
+        print_line(f"! {_describe_unstored(response['not_kept'])}")
+    print_other_nodes(response["others"], "the same command")
+
+
+def _describe_unstored(count: int) -> str:
+    return f'{count} deliveries of these hours were not kept (keep = "undelivered"): only their sender can repeat them'
+
+
+def _print_outcome(response: ReplayResult) -> None:
+    if "update" in response:  # its report has named the deliveries that were parked or left
+        counts = {verdict: n for verdict, n in response["counts"].items() if verdict in ("changes", "same")}
+        response = {**response, "counts": counts, "others": [], "had": 0}
+    _print_counts(response)
+    if "replanned" in response:
+        print_line(f"{response['replanned']} planned again")
+        if response["had"]:
+            print_line(f"{response['had']} not changed: they are edited or sent, or could arrive twice or out of order")
+        return
+    print_progress(response)
