@@ -140,7 +140,7 @@ class _CommonFields(Struct, Generic[O], frozen=True, kw_only=True):
     """The version of the plugin interface that the component was written for."""
     blocking: bool = False
     """The component's code blocks. Each opening of a source or target has a thread of its own; a step runs in any
-    thread."""
+    thread, and a codec may."""
     concurrency: int | None = None
     """For a target: the default of its `concurrency`. Without it that is 8, or 1 when the target blocks: a blocking
     target is opened once for each concurrent delivery, which is wrong for state that must exist only once."""

@@ -16,7 +16,8 @@ R = TypeVar("R")
 
 
 def blocking(function: Callable[..., R]) -> Callable[..., R]:
-    """Marks a function for a Python step that waits or computes for long. It then runs in a thread."""
+    """Marks a function for a Python step that waits or computes for long. It then runs in a thread.
+    A function for expressions with this mark may run in any thread."""
     function.blocking = True  # type: ignore[attr-defined]
     return function
 

@@ -9,6 +9,8 @@ from collections.abc import Callable, Collection, Sequence
 from types import FrameType
 from typing import Final
 
+from esb.plugin.loop_affinity import AFFINITY
+
 BUDGET_S = 0.01
 """A call is over its budget when it has computed this long after a check has first seen it."""
 
@@ -16,13 +18,12 @@ _UNSTOPPABLE_PACKAGES: Final = frozenset({"importlib", "logging", "threading", "
 """An exception in their code could leave half a module, a held lock or a dead reference, or lose a line of the log."""
 
 
-class GivenUp(BaseException):
-    """Ends a call that is over its budget. It is no Exception, so that no step takes it for a fault of its message."""
-
-
 def can_give_up(frames: Sequence[FrameType], plugin_packages: Collection[str]) -> bool:
     """Whether an exception may end the code of these frames. A plugin may be filling a cache, for example, and would go
-    on with half of it. A finalizer or a callback of the garbage collector is no part of the call."""
+    on with half of it. A finalizer or a callback of the garbage collector is no part of the call. A call that
+    has met unmarked code could not begin again in a thread."""
+    if (affinity := AFFINITY.get()) is not None and affinity.is_bound:
+        return False
     callbacks = [getattr(callback, "__code__", None) for callback in gc.callbacks]
     if any(frame.f_code.co_name == "__del__" or frame.f_code in callbacks for frame in frames):
         return False

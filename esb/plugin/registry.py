@@ -15,7 +15,7 @@ from weakref import WeakKeyDictionary
 
 import pluggy
 from msgspec import Struct
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
 import esb.plugin.hookspecs
 from esb.errors import ConfigError, OptionError, Problem, describe
@@ -25,6 +25,7 @@ from esb.plugin.callers import Authenticator
 from esb.plugin.component import Component, Kind
 from esb.plugin.local_files import find_plugins, hash_plugin, source_files
 from esb.plugin.local_files import load_file as load_file
+from esb.plugin.loop_affinity import LoopBound
 from esb.plugin.numbering import Numbering
 from esb.plugin.on_demand import Components, listed_contributions
 from esb.plugin.secret_readers import SecretReader
@@ -94,6 +95,19 @@ class Registry(Struct, frozen=True, kw_only=True):
         """The components of esb itself, as `target file`."""
         return frozenset(name for item in self.plugins if is_shipped_file(item.file) for name in item.components)
 
+    def needs_loop(self, component: Component[Any]) -> bool:
+        """Whether a component is code of others that is not marked as blocking. `trusted` is no such mark."""
+        return not component.blocking and f"{component.kind} {component.name}" not in self.shipped_components()
+
+    def bound_functions(self) -> dict[str, Callable[..., Any]]:
+        """The functions for expressions. Those of others that are not marked as blocking keep to the event loop."""
+        return {
+            name: call
+            if getattr(call, "blocking", False) or f"function {name}" in self.shipped_components()
+            else LoopBound(call)
+            for name, call in self.functions.items()
+        }
+
     def plugin_packages(self) -> set[str]:
         """The top-level names of the modules of all plugins that esb does not ship."""
         installed = [item.file.partition(":")[0] for item in self.plugins if item.distribution]
@@ -103,7 +117,11 @@ class Registry(Struct, frozen=True, kw_only=True):
     def numberings(self) -> dict[str, Numbering]:
         """The numbering of each format that has one, by media type. No plugin is imported for it."""
         found = self.components.loaded() if isinstance(self.components, Components) else self.components.values()
-        return {item.numbering.media_type: item.numbering for item in found if item.numbering is not None}
+        return {
+            item.numbering.media_type: _bound_numbering(item.numbering) if self.needs_loop(item) else item.numbering
+            for item in found
+            if item.numbering is not None
+        }
 
     def function(self, reference: str) -> Callable[..., Any]:
         """The function `MODULE:FUNCTION` in the folder of plugins. Raises OptionError."""
@@ -130,6 +148,11 @@ class Registry(Struct, frozen=True, kw_only=True):
         refused = [plugin for plugin in self.plugins if plugin.refused]
         named = [plugin for plugin in refused if name in plugin.name.split("_") or name == plugin.name]
         return next(iter([*named, *(plugin for plugin in refused if name in plugin.possible_names)]), None)
+
+
+def _bound_numbering(numbering: Numbering) -> Numbering:
+    calls = {name: LoopBound(value) for name, value in asdict(numbering).items() if callable(value)}
+    return replace(numbering, **calls)
 
 
 def is_shipped_file(file: str) -> bool:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Callable
 from contextvars import ContextVar
 from typing import Final, TypeVar
@@ -20,21 +20,28 @@ MAX_THREADS = 2
 lock."""
 
 R = TypeVar("R")
-_IS_SECOND_RUN: Final = ContextVar("is_second_run", default=False)
+_RERUN_LINES: Final[ContextVar[Counter[int] | None]] = ContextVar("rerun_lines", default=None)
 _recent_lines: Final[deque[int]] = deque(maxlen=1024)
 
 
 def _is_new_line(record: logging.LogRecord) -> bool:
     """False for a line that the planning of this message has written before it was given up."""
     line = hash((getattr(record, "message_id", ""), str(record.msg), str(record.args)))
-    if not _IS_SECOND_RUN.get():
-        _recent_lines.append(line)
-        return True
+    if (lines := _RERUN_LINES.get()) is not None:
+        lines[line] += 1
+        if lines[line] <= _recent_lines.count(line):
+            return False
+    _recent_lines.append(line)
+    return True
+
+
+def rerun(plan: Callable[[], R]) -> R:
+    """Plans a message that was given up, without the lines that it has logged."""
+    token = _RERUN_LINES.set(Counter())
     try:
-        _recent_lines.remove(line)
-    except ValueError:
-        return True
-    return False
+        return plan()
+    finally:
+        _RERUN_LINES.reset(token)
 
 
 for _subject in ("esb.steps", "esb.routing"):
@@ -43,25 +50,22 @@ for _subject in ("esb.steps", "esb.routing"):
 
 class SlowBodies:
     """Remembers that a route has slow bodies. Bodies of at least `from_bytes` are planned in threads, each in one of
-    the `turns`. Without `may_move` they all stay on the event loop."""
+    the `turns`."""
 
     def __init__(self) -> None:
-        self.may_move = True
         self.from_bytes = float("inf")
         self.turns = asyncio.Semaphore(MAX_THREADS)
         self._quick = 0
 
     def add(self, size: int) -> None:
         """Notes that a body of this size has taken long."""
-        if self.may_move:
-            self.from_bytes, self._quick = min(self.from_bytes, size // 2), 0
+        self.from_bytes, self._quick = min(self.from_bytes, size // 2), 0
 
     def measure(self, plan: Callable[[], R], size: int, is_second_run: bool) -> R:
         """Plans a body in this thread, and notes whether it was slow."""
-        _IS_SECOND_RUN.set(is_second_run)  # the thread has a copy of the context
         used = time.thread_time()
         try:
-            return plan()
+            return rerun(plan) if is_second_run else plan()
         finally:
             if time.thread_time() - used > BUDGET_S:
                 self.add(size)

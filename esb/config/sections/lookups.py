@@ -213,4 +213,4 @@ def check_columns(file: CsvFile, wanted: Mapping[Place, str], diagnostics: Diagn
 def expression_functions(config: Config, registry: Registry) -> dict[str, Callable[..., Any]]:
     """The functions that expressions of this configuration may call beside the standard ones."""
     lookups = {name: lookup.with_format(ConfigFormat(config.format)) for name, lookup in config.lookups.items()}
-    return {**registry.functions, "lookup": lookup_function(lookups)}
+    return {**registry.bound_functions(), "lookup": lookup_function(lookups)}

@@ -25,7 +25,9 @@ from esb.message.ids import new_uid, uid_of_source_id
 from esb.message.message import HOPS_HEADER, TOMBSTONE_TYPE, Headers, Message
 from esb.message.passed_headers import header_forms
 from esb.message.source_names import SOURCE_KEY, source_number
-from esb.plugin.loop_budget import BUDGET_S, GivenUp
+from esb.plugin.loop_affinity import AFFINITY, GivenUp, run_moved
+from esb.plugin.loop_budget import BUDGET_S
+from esb.plugin.slow_bodies import rerun
 from esb.plugin.sources import Incoming
 
 THREAD_DECODE_BYTES = 262_144
@@ -209,9 +211,7 @@ class Preparer:
             except Exception as error:
                 begun.append(error)
         items = [item for item in begun if isinstance(item, Planning)]
-        await self._plan_in_stages(
-            [item for item in items if item.body.size < item.planner.slow.from_bytes and not item.planner.blocks]
-        )
+        await self._plan_in_stages([item for item in items if item.planner.begins_on_loop(item.body.size)])
         for item in items:
             # Without a result: the body may be slow, or a configuration that is new or on trial has steps that block.
             if item.result is None or isinstance(item.result, (NotReady, GivenUp)):
@@ -254,25 +254,38 @@ class Preparer:
         return await self._run_steps(item)
 
     async def _run_steps(self, item: Planning) -> Plan:
-        """Runs the steps of the route: in a thread when they block, or the body is large or slow."""
-        planner, size, watchdog, slow = item.planner, item.body.size, self._context.watchdog, item.planner.slow
+        """Runs the steps of the route: in a thread when they block or the body is large. A small body moves there too
+        when it is slow, or is handed to steps that block, unless it needs unmarked code of others."""
+        planner, size = item.planner, item.body.size
         arguments = (item.message, item.body, _SOURCE, item.may_refuse, item.incoming.once)
-        if planner.blocks or (size > THREAD_DECODE_BYTES and not planner.route.ignores_body):
+        if planner.route.blocking or (size > THREAD_DECODE_BYTES and not planner.route.ignores_body):
             return await self._run_in_thread(item, planner.plan, *arguments)
         is_given_up = type(item.result) is GivenUp
-        if size < slow.from_bytes and not is_given_up:
-            guard: Callable[..., Plan] = watchdog.guard_briefly if slow.may_move else watchdog.guard
-            slot = self._store.inflight.enter_encoded(item.entry)
+        if not is_given_up and planner.begins_on_loop(size):
             try:
-                return guard(self._owner, planner.plan, *arguments)
+                return self._run_on_loop(item, planner.plan, *arguments)
             except GivenUp:
                 is_given_up = True
-            finally:
-                self._store.inflight.leave(slot)
-                if watchdog.was_slow:
-                    slow.add(size)
-        async with slow.turns:
-            return await self._run_in_thread(item, slow.measure, partial(planner.plan, *arguments), size, is_given_up)
+        plan = partial(planner.plan, *arguments)
+        measured = partial(planner.slow.measure, plan, size, is_given_up)
+        try:
+            async with nullcontext() if planner.blocks else planner.slow.turns:
+                return await self._run_in_thread(item, run_moved, planner.affinity, measured)
+        except GivenUp:
+            return self._run_on_loop(item, rerun, plan)
+
+    def _run_on_loop(self, item: Planning, plan: Callable[..., Plan], *arguments: object) -> Plan:
+        """Raises GivenUp for a slow body that can be planned in a thread."""
+        watchdog, affinity = self._context.watchdog, item.planner.affinity
+        guard: Callable[..., Plan] = watchdog.guard if affinity.is_bound else watchdog.guard_briefly
+        slot, token = self._store.inflight.enter_encoded(item.entry), AFFINITY.set(affinity)
+        try:
+            return guard(self._owner, plan, *arguments)
+        finally:
+            AFFINITY.reset(token)
+            self._store.inflight.leave(slot)
+            if watchdog.was_slow:
+                item.planner.slow.add(item.body.size)
 
     async def _run_in_thread(self, item: Planning, plan: Callable[..., Plan], *arguments: object) -> Plan:
         slot = self._store.inflight.enter_encoded(item.entry)
@@ -293,12 +306,14 @@ class Preparer:
         pause_at = time.monotonic() + BUDGET_S
         while running:
             for item, stages in running:
-                slot = enter(item.entry)
+                affinity = item.planner.affinity
+                slot, token = enter(item.entry), AFFINITY.set(affinity)
                 try:
-                    item.result = guard(owner, stages, item.planner.slow.may_move)
+                    item.result = guard(owner, stages, not affinity.is_bound)
                 except (Exception, GivenUp) as error:
                     item.result = error
                 finally:
+                    AFFINITY.reset(token)
                     leave(slot)
                 if watchdog.was_slow:
                     item.planner.slow.add(item.body.size)

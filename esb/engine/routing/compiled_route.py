@@ -42,10 +42,12 @@ from esb.message.masking import Mask
 from esb.message.topic_names import topic_matches
 from esb.plugin.component import Trait
 from esb.plugin.effects import StepEffect
+from esb.plugin.loop_affinity import LoopBound, noting_affinity
 from esb.plugin.members import CodecMembers, FoldMembers, StepMembers, step_members
 from esb.plugin.numbering import Numbering
 from esb.plugin.old_names import with_new_names
 from esb.plugin.option_types import AS_KEY, QUOTING, Template
+from esb.plugin.registry import is_shipped_file
 from esb.plugin.remote_steps import RemoteStep, SerialStep, requested_route
 from esb.plugin.steps import Block, Fold, Step
 from esb.redaction import one_line
@@ -74,6 +76,8 @@ class CompiledStep(Struct, frozen=True, kw_only=True):
     bad: OutcomeSpec | None = None
     foreign: bool = False
     blocking: bool = False
+    needs_loop: bool = False
+    """It is code of others, or has opened such a codec, and is not marked as blocking."""
     request_targets: Mapping[str, CompiledTarget] = {}
     serial: bool = False
     inner: tuple[tuple[CompiledStep, ...], ...] = ()
@@ -215,7 +219,7 @@ class CompiledRoute(Struct, frozen=True, kw_only=True, dict=True):
     @property
     def unwraps(self) -> bool:
         """Whether a step takes the content out of the received body, as decrypting does."""
-        return any(step.effect.body == "unwrapped" for step in _with_inner_steps(self.steps))
+        return any(step.effect.body == "unwrapped" for step in with_inner_steps(self.steps))
 
     def next_stop(self, begin: int = 0) -> int | None:
         """The first staged step from `begin` on; None when planning reaches the deliveries."""
@@ -422,6 +426,8 @@ class RouteCompiler:
         choose = spec.component.shadow_targets
         if choose is None:
             return None
+        if not is_shipped_file(getattr(choose, "__module__", "")):
+            choose = LoopBound(choose)
         programs = {
             path: (self.environment.compile_template(text), QUOTING[type(text)])
             for path, text in iter_templates(spec.options)
@@ -465,7 +471,8 @@ class RouteCompiler:
         if spec.place[:1] == ("topic",):
             place = f"topic.{spec.place[1]}"  # the check belongs to the topic, not to the publishing route
         try:
-            step = await self._opener(spec, f"{place}.{spec.component.name}", self.stack)
+            with noting_affinity() as affinity:
+                step = await self._opener(spec, f"{place}.{spec.component.name}", self.stack)
             members = step_members(step, spec.effect, trusted=spec.component.trusted)
             fold_members = FoldMembers.of(step) if spec.component.stateful else FoldMembers()
         except OptionError as error:
@@ -477,6 +484,7 @@ class RouteCompiler:
         if kind == "fold" and not isinstance(step, Fold):
             text = f"step {spec.component.name} is declared as stateful, but lacks methods of esb.Fold"
             raise ConfigError([self._locate(spec, OptionError("", text, "see esb.Fold", code="E344"))])
+        blocking = spec.component.blocking or members.blocking or "packed" in spec.codec_traits
         return CompiledStep(
             name=spec.component.name,
             spec=spec,
@@ -491,7 +499,8 @@ class RouteCompiler:
             fold_members=fold_members,
             reads=reads_of_step(spec, self._config, self.environment, members),
             foreign=members.foreign,
-            blocking=spec.component.blocking or members.blocking or "packed" in spec.codec_traits,
+            blocking=blocking,
+            needs_loop=(affinity.is_bound or members.foreign) and not blocking,
             request_targets={name: await self._compile_request_target(spec, name) for name in step.targets}
             if kind == "remote"
             else {},
@@ -572,21 +581,21 @@ def hidden_fields(route: CompiledRoute) -> Iterator[str]:
 def _all_steps(
     steps: Sequence[CompiledStep], cases: Sequence[CompiledCase], always: Sequence[RecipientItem]
 ) -> Iterator[CompiledStep]:
-    yield from _with_inner_steps(steps)
+    yield from with_inner_steps(steps)
     for case in cases:
-        yield from _with_inner_steps(case.steps)
+        yield from with_inner_steps(case.steps)
     for to in _all_recipients(cases, always):
-        yield from _with_inner_steps(to.steps)
+        yield from with_inner_steps(to.steps)
         if to.target is not None:
-            yield from _with_inner_steps(to.target.steps)
+            yield from with_inner_steps(to.target.steps)
 
 
-def _with_inner_steps(steps: Sequence[CompiledStep]) -> Iterator[CompiledStep]:
+def with_inner_steps(steps: Sequence[CompiledStep]) -> Iterator[CompiledStep]:
     """These steps, each followed by its inner steps."""
     for step in steps:
         yield step
         for inner in step.inner:
-            yield from _with_inner_steps(inner)
+            yield from with_inner_steps(inner)
 
 
 def _uses_body(cases: Sequence[CompiledCase], always: Sequence[RecipientItem]) -> bool:

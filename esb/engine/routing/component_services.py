@@ -55,6 +55,7 @@ from esb.network.tls import Tls
 from esb.plugin.callers import Caller, Credentials
 from esb.plugin.codecs import Codec
 from esb.plugin.context import Auth, Context, DecisionTable, Services, TextFormat
+from esb.plugin.loop_affinity import require_loop
 from esb.plugin.members import CodecMembers
 from esb.plugin.numbering import Acknowledgement, Numbering
 from esb.plugin.option_types import decode_option
@@ -242,7 +243,7 @@ class BusServices(Services):
         )
         self.secrets = Secrets(config.secrets, config.folder)
         self.environment = environment_of(config, functions, self.format, secrets=self.secrets)
-        rules = environment_of(config, registry.functions, self.format, RULE_VARIABLES, self.secrets)
+        rules = environment_of(config, registry.bound_functions(), self.format, RULE_VARIABLES, self.secrets)
         self.contracts = ContractFolder((config.snapshot_folder or config.folder) / "contracts", rules)
         self.healths: dict[str, Health] = {}
         self.open_connections: Counter[str] = Counter()
@@ -359,6 +360,8 @@ class BusServices(Services):
 
     async def open(self, spec: ComponentSpec, name: str, stack: AsyncExitStack) -> Any:
         """Opens a component until `stack` is closed. Raises OptionError with the name of the wrong option."""
+        if self.registry.needs_loop(spec.component):
+            require_loop()
         context = self.context(spec, name)
         opened = await stack.enter_async_context(spec.component.open(spec.options, context))
         stack.callback(context.stopping.set)
@@ -396,6 +399,8 @@ class BusServices(Services):
         if component is None:
             known = ", ".join(self.registry.names("codec"))
             raise OptionError("", f'no codec named "{name}"', f"codecs are {known}", code="E203")
+        if self.registry.needs_loop(component):
+            require_loop()
         values = {component.main: name, **options}
         try:
             decoded = msgspec.convert(values, component.options, dec_hook=decode_option)

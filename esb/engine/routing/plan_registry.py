@@ -18,7 +18,7 @@ from esb.config.loader import load
 from esb.config.locations import encode_config, restore_config
 from esb.config.model import Config
 from esb.config.route_graph import DIRECT_EDGES, RouteGraph
-from esb.engine.routing.compiled_route import RouteCompiler, all_steps
+from esb.engine.routing.compiled_route import CompiledRoute, RouteCompiler, all_steps, with_inner_steps
 from esb.engine.routing.component_services import BusServices
 from esb.engine.routing.planner import Planner
 from esb.engine.routing.short_read import with_short_read
@@ -74,13 +74,17 @@ async def compile_planners(config: Config, compiler: RouteCompiler, zone: ZoneIn
 
 
 def _choose_threads(planners: Mapping[str, Planner], handovers: RouteGraph) -> None:
-    """A route plans the routes that it hands messages to, so their steps decide too. A foreign step that is not marked
-    as blocking may use an object of one thread, and so keeps slow bodies on the event loop."""
+    """A route plans the routes that it hands messages to, so their steps decide too."""
     routes = {name: planner.route for name, planner in planners.items()}
     blocking = handovers.feeding(name for name, route in routes.items() if route.blocking)
-    foreign = handovers.feeding(name for name, route in routes.items() if any(one.foreign for one in all_steps(route)))
+    bound = handovers.feeding(name for name, route in routes.items() if _needs_loop(route))
     for name, planner in planners.items():
-        planner.blocks, planner.slow.may_move = name in blocking, name not in foreign
+        planner.blocks, planner.affinity.is_bound = name in blocking, name in bound
+
+
+def _needs_loop(route: CompiledRoute) -> bool:
+    tapped = (step for target in route.taps.values() for step in with_inner_steps(target.steps))
+    return any(step.needs_loop for step in (*all_steps(route), *tapped))
 
 
 class PlanRegistry:

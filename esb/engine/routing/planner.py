@@ -56,6 +56,7 @@ from esb.message.causes import Cause
 from esb.message.delivery_marks import REQUEST_ID_KEY, without_variables
 from esb.message.ids import derived_uid
 from esb.message.message import HOPS_HEADER, PROBE_HEADER, Headers, Message, MessageScope
+from esb.plugin.loop_affinity import LoopAffinity
 from esb.plugin.remote_steps import Answer, Question, requested_route
 from esb.plugin.slow_bodies import SlowBodies
 from esb.plugin.sources import Version
@@ -169,6 +170,7 @@ class Planner:
         self.spec = route.spec
         self.blocks = route.blocking  # also set when a route blocks that this one hands messages to
         self.slow = SlowBodies()
+        self.affinity = LoopAffinity()
         # No bound method: a planner that refers to itself is freed by the garbage collector, which blocks the loop.
         self.scope = partial(scope_of, var, zone, route)
         self._routes = routes
@@ -185,6 +187,12 @@ class Planner:
         self._must_store = has_responses or any(step.members.stores_bodies for step in all_steps(route))
         self._split_at = route.split_index or 0
         self._sections = {after: route.section_after(after) for after in route.stops}
+
+    def begins_on_loop(self, size: int) -> bool:
+        """Whether the planning of a small body of this size begins on the event loop."""
+        if self.affinity.is_bound:
+            return not self.route.blocking
+        return size < self.slow.from_bytes and not self.blocks
 
     def plan(
         self,

@@ -1,0 +1,72 @@
+"""Keeps code of others on the event loop, unless it is marked as blocking: it may use an object of one thread, such as
+a connection of sqlite3. Such code announces itself when it is opened or called, so no list of its places is needed."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
+from functools import update_wrapper
+from typing import Any, Final, TypeVar
+
+R = TypeVar("R")
+
+
+class GivenUp(BaseException):
+    """Ends a planning that must begin again in another thread. It is no Exception, so that no step takes it for a fault
+    of its message."""
+
+
+class LoopAffinity:
+    """`is_bound`: a step or a route has unmarked code of others, so its small bodies stay on the event loop."""
+
+    __slots__ = ("is_bound",)
+
+    def __init__(self) -> None:
+        self.is_bound = False
+
+
+AFFINITY: Final[ContextVar[LoopAffinity | None]] = ContextVar("affinity", default=None)
+"""The affinity of the step that is being opened, or of the route whose small body is being planned."""
+_IS_MOVED: Final = ContextVar("is_moved", default=False)
+
+
+def require_loop() -> None:
+    """Announces unmarked code. Raises GivenUp in a planning that was moved into a thread."""
+    if (affinity := AFFINITY.get()) is not None:
+        affinity.is_bound = True
+        if _IS_MOVED.get():
+            raise GivenUp
+
+
+class LoopBound:
+    """A function with `require_loop` before each call. It has the attributes of the function."""
+
+    def __init__(self, function: Callable[..., Any]) -> None:
+        self._function = function
+        update_wrapper(self, function, updated=())
+
+    def __call__(self, *arguments: Any, **options: Any) -> Any:
+        require_loop()
+        return self._function(*arguments, **options)
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._function, name)
+
+
+@contextmanager
+def noting_affinity() -> Iterator[LoopAffinity]:
+    """Yields an affinity that is bound when the block has opened or called unmarked code."""
+    token = AFFINITY.set(affinity := LoopAffinity())
+    try:
+        yield affinity
+    finally:
+        AFFINITY.reset(token)
+
+
+def run_moved(affinity: LoopAffinity, plan: Callable[[], R]) -> R:
+    """Plans a small body in a thread, which must have its own copy of the context. Raises GivenUp before unmarked code
+    would run."""
+    AFFINITY.set(affinity)
+    _IS_MOVED.set(True)
+    return plan()
