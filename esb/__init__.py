@@ -130,6 +130,7 @@ __all__ = [
     "PortOptions",
     "Position",
     "Problem",
+    "ProcessClock",
     "Program",
     "Question",
     "Rate",

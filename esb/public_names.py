@@ -120,6 +120,7 @@ from esb.plugin.option_types import (
     TopicTemplate,
     UrlTemplate,
 )
+from esb.plugin.process_clock import ProcessClock
 from esb.plugin.reach import Reach
 from esb.plugin.remote import Remote
 from esb.plugin.remote_steps import Answer, Question, RemoteStep, SerialStep

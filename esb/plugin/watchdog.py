@@ -19,7 +19,9 @@ from itertools import takewhile
 from typing import Any, NamedTuple, ParamSpec, TypeVar
 
 from esb.errors import StepTimeout
-from esb.plugin.loop_budget import GivenUp, LoopBudget, can_give_up
+from esb.plugin.loop_affinity import GivenUp
+from esb.plugin.loop_budget import BUDGET_S, LoopBudget, can_give_up
+from esb.plugin.process_clock import ProcessClock, ThreadClock
 
 IDLE_SHARE = 0.05
 """A process that uses less of a processor is idle: the measured code waits by its own choice."""
@@ -52,18 +54,29 @@ class Times(NamedTuple):
     process: float
 
 
-def counted_seconds(passed: Times, interval_s: float, limit_s: float) -> float:
+def read_times(thread: int) -> Times:
+    """The times of a thread, which must be alive."""
+    return Times(time.monotonic(), time.clock_gettime(time.pthread_getcpuclockid(thread)), time.process_time())
+
+
+def may_lack_processor(passed: Times) -> bool:
+    """Whether more than the processor time of the process could count, so that the reason for the waiting matters."""
+    return not passed.thread or passed.process < MIN_SHARE * passed.wall
+
+
+def counted_seconds(passed: Times, interval_s: float, limit_s: float, share: float = 1.0) -> float:
     """The seconds between two samples that count against the limit. The samples were meant to be `interval_s` apart.
-    One sample never uses up the limit: a virtual machine may report its pause as processor time."""
-    wall = min(passed.wall, 1.5 * interval_s)
+    One sample never uses up the limit: a virtual machine may report its pause as processor time. `share` is the part
+    of the time in which the process has not waited for a processor."""
+    wall = min(passed.wall * share, 1.5 * interval_s)
     is_waiting = not passed.thread or passed.process < IDLE_SHARE * wall
-    return min(wall if is_waiting else max(passed.thread, MIN_SHARE * wall), limit_s / 2)
+    return min(max(passed.thread, wall if is_waiting else MIN_SHARE * wall), limit_s / 2)
 
 
 class TimeMeter:
     """Measures the time that counts against `step_timeout`: code computes, or blocks its thread. A pause of the whole
-    process does not count, nor the time in which other threads have the processor. `used_s` has the seconds of one
-    call. Another thread takes the samples, so that the call pays nothing."""
+    process does not count, nor the time in which other threads or programs have the processor. `used_s` has the seconds
+    of one call. Another thread takes the samples, so that the call pays nothing."""
 
     __slots__ = ("_last", "used_s")
 
@@ -71,12 +84,12 @@ class TimeMeter:
         self.used_s = 0.0
         self._last: Times | None = None
 
-    def sample(self, thread: int, interval_s: float, limit_s: float) -> float:
-        """Adds the time since the last sample of this living thread. Returns the sum."""
-        now = Times(time.monotonic(), time.clock_gettime(time.pthread_getcpuclockid(thread)), time.process_time())
+    def sample(self, now: Times, clock: ProcessClock, interval_s: float, limit_s: float) -> float:
+        """Adds the time since the last sample. Returns the sum."""
         if self._last is not None:
             passed = Times(*(new - old for new, old in zip(now, self._last, strict=True)))
-            self.used_s += counted_seconds(passed, interval_s, limit_s)
+            share = clock.share() if may_lack_processor(passed) else 1.0
+            self.used_s += counted_seconds(passed, interval_s, limit_s, share)
         self._last = now
         return self.used_s
 
@@ -164,8 +177,8 @@ class GuardedCall:
 
 
 class Watchdog:
-    """Limits the computing time of calls on the event loop and in threads. A guarded call costs three assignments; a
-    thread checks the limits ten times a second.
+    """Limits the computing time of calls on the event loop and in threads. A guarded call costs a few assignments;
+    a thread checks the limits ten times a second.
 
     `owner` names the part of the configuration that a call belongs to (`route orders`, `target erp`). `on_kill` gets
     the owner and the seconds that its code held on, just before the process is ended because of it.
@@ -190,6 +203,10 @@ class Watchdog:
         self._loop_call: tuple[float, GuardedCall] | None = None
         self._overdue = 0.0  # the start of the call on the loop that must be stopped
         self._started = 0.0
+        self._ignored_threads: set[int | None] = set()
+        self._process_clock = ProcessClock(os.getpid(), self._ignored_threads)
+        self._loop_clock = ThreadClock()
+        self._read_at, self._loop_times = 0.0, (0.0, 0.0)  # the last reading of that clock
         self._stop = threading.Event()
         self._main = threading.main_thread().ident
         self._calls: dict[int, GuardedCall] = {}
@@ -203,8 +220,7 @@ class Watchdog:
 
     def guard(self, owner: str, call: Callable[P, R], *arguments: P.args, **options: P.kwargs) -> R:
         """Runs a call on the event loop. Raises StepTimeout in it when it computes longer than `step_timeout`."""
-        self._owner = owner
-        self._started = time.monotonic()
+        self._begin(owner)
         try:
             return call(*arguments, **options)
         finally:
@@ -214,8 +230,7 @@ class Watchdog:
         """Runs a pure call like `guard`. Raises GivenUp when it is over its budget, unless a plugin's code runs then.
         Afterwards `was_slow` says whether such calls belong in a thread."""
         budget = self._budget
-        self._owner = owner
-        self._started = budget.started = time.monotonic()
+        budget.started = self._begin(owner)
         try:
             if not budget.is_awake:
                 budget.wake()
@@ -227,11 +242,10 @@ class Watchdog:
         """Runs a generator up to its next pause, like `guard_briefly` or else `guard`. Returns its result when it has
         ended."""
         budget = self._budget
-        self._owner = owner
-        self._started = time.monotonic()
+        started = self._begin(owner)
         try:
             if is_brief:
-                budget.started = self._started
+                budget.started = started
                 if not budget.is_awake:
                     budget.wake()
             return next(stages)
@@ -241,16 +255,32 @@ class Watchdog:
         finally:
             self._finish(stages)
 
+    def _begin(self, owner: str) -> float:
+        """Returns the start of a call on the loop. A reading of the thread's times serves several quick calls."""
+        now = time.monotonic()
+        if now - self._read_at > BUDGET_S:
+            self._loop_times = self._loop_clock.read()
+            self._read_at = now = time.monotonic()
+        self._owner, self._started = owner, now
+        return now
+
     def _finish(self, code: Any) -> None:
         started, self._started = self._started, 0.0
         elapsed_s = time.monotonic() - started if started else 0.0  # an inner guarded call has reported already
         self.was_slow = started == self._budget.overdue
         if elapsed_s > STALL_S:
-            part, _thread_state.slow_code = getattr(_thread_state, "slow_code", ""), ""
-            self._on_stall(Stall(self._owner, getattr(code, "__qualname__", repr(code)), part, elapsed_s))
-            self.was_slow = True  # the budget does not see a library that keeps the interpreter lock
+            self._check_stall(code, started, elapsed_s)
         if started == self._given_up:
             raise GivenUp  # also when a library has caught the first one
+
+    def _check_stall(self, code: Any, started: float, elapsed_s: float) -> None:
+        """Reports a call that has held the loop, without the time in which it has waited for a processor."""
+        part, _thread_state.slow_code = getattr(_thread_state, "slow_code", ""), ""
+        computed_s, queued_s = (new - old for new, old in zip(self._loop_clock.read(), self._loop_times, strict=True))
+        computed_s -= started - self._read_at  # at most this belongs to earlier calls
+        self.was_slow |= computed_s > STALL_S  # the budget does not see a library that keeps the interpreter lock
+        if (held_s := max(computed_s, elapsed_s - queued_s)) > STALL_S:
+            self._on_stall(Stall(self._owner, getattr(code, "__qualname__", repr(code)), part, held_s))
 
     @types.coroutine
     def guard_coroutine(self, owner: str, coroutine: Coroutine[Any, Any, R]) -> Generator[Any, Any, R]:
@@ -258,8 +288,7 @@ class Watchdog:
         value: Any = None
         error: BaseException | None = None
         while True:
-            self._owner = owner
-            self._started = time.monotonic()
+            self._begin(owner)
             try:
                 waited = coroutine.send(value) if error is None else coroutine.throw(error)
             except StopIteration as done:
@@ -334,8 +363,11 @@ class Watchdog:
             threads.append(threading.Thread(target=self._budget.watch, args=(self._main,), name="budget", daemon=True))
         for thread in threads:
             thread.start()
+        self._ignored_threads.update(thread.native_id for thread in threads[1:])  # it wakes too often to be a sign
         try:
-            yield
+            with self._loop_clock:
+                self._read_at = 0.0
+                yield
         finally:
             self._stop.set()
             self._budget.close()
@@ -356,7 +388,7 @@ class Watchdog:
             return
         if self._loop_call is None or self._loop_call[0] != started:
             self._loop_call = (started, GuardedCall(self._owner, "", self._timeout))
-        if self._is_overdue(self._loop_call[1], self._main or 0, "the loop"):
+        if self._is_overdue(self._loop_call[1], self._main or 0, read_times(self._main or 0), "the loop"):
             self._overdue = started
             os.kill(os.getpid(), signal.SIGALRM)
 
@@ -366,14 +398,17 @@ class Watchdog:
 
     def _check_threads(self) -> None:
         with self._lock:
-            for thread, call in self._calls.items():
-                if self._is_overdue(call, thread, f"the thread of {call.name}"):
-                    call.is_interrupted = True
-                    raise_in_thread(thread, StepStopped)
+            samples = [(thread, call, read_times(thread)) for thread, call in self._calls.items()]
+        for thread, call, now in samples:
+            if self._is_overdue(call, thread, now, f"the thread of {call.name}"):  # it may read files, so without lock
+                with self._lock:
+                    if self._calls.get(thread) is call:
+                        call.is_interrupted = True
+                        raise_in_thread(thread, StepStopped)
 
-    def _is_overdue(self, call: GuardedCall, thread: int, place: str) -> bool:
+    def _is_overdue(self, call: GuardedCall, thread: int, now: Times, place: str) -> bool:
         """Whether a call must be interrupted now. Ends the process when that has had no effect for too long."""
-        used_s = call.meter.sample(thread, self._interval_s, self._timeout)
+        used_s = call.meter.sample(now, self._process_clock, self._interval_s, self._timeout)
         if used_s > call.kill_at:
             self._kill_process(call.owner, place, thread, used_s)
         if used_s <= call.deadline:

@@ -163,13 +163,16 @@ async def state_of(bus: Harness, uid: str) -> Any:
 
 
 @pytest.mark.slow
-async def test_a_step_that_spins_on_the_loop_is_stopped_and_only_its_message_fails_r18() -> None:
+async def test_a_step_that_spins_on_the_loop_is_stopped_and_only_its_message_fails_r18(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
     async with open_harness(CONFIG, plugins=[Plugin()]) as bus:
         bad = await bus.send("r", '{"id": 1, "spin": true}')
         await bus.send("r", '{"id": 2}')
         await bus.settled()
         found = await state_of(bus, bad.id)
         assert (found.state, "step spin" in found.reason, "computed" in found.reason) == ("quarantined", True, True)
+        assert f"is quarantined: {found.reason}" in caplog.text
         assert len(bus.targets["erp"].taken) == 1
 
 

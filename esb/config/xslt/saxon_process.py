@@ -12,7 +12,6 @@ import os
 import subprocess
 import sys
 import threading
-import time
 from collections.abc import Mapping
 from contextlib import ExitStack
 from functools import cache
@@ -24,6 +23,7 @@ from weakref import WeakSet
 import msgspec
 
 from esb.errors import NotReady, StepTimeout, describe
+from esb.plugin.process_clock import ProcessClock
 from esb.plugin.watchdog import allow_waiting
 
 MAX_COMPILE_S: Final = 120.0
@@ -128,11 +128,12 @@ class SaxonProcess:
             )
 
     def _ask(self, request: dict[str, Any], limit_s: float) -> Reply:
-        deadline = time.monotonic() + limit_s
+        assert self._process is not None
+        clock = ProcessClock(self._process.pid)
         try:
             self._requests.send_bytes(msgspec.msgpack.encode(request))
             while not self._replies.poll(_POLL_S):
-                if time.monotonic() > deadline:
+                if clock.seconds() > limit_s:
                     self.stop()
                     return Reply(error=f"Saxon has not finished within {limit_s:g} s")
             return msgspec.msgpack.decode(self._replies.recv_bytes(), type=Reply)

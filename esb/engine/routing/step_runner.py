@@ -332,7 +332,7 @@ class StepRunner:
             raise PlanEnded("unmatched", f"step {step.name}: {park.reason}") from park
         except StepTimeout as error:
             self._notify_error(context, step, message, error)
-            raise PlanEnded("quarantined", f"step {step.name}: {error}", error.errors) from error
+            raise _stopped(message, f"step {step.name}: {error}", error) from error
         except MessageError as error:
             waived, remaining = apply_waivers(error, waivers_of(message.source))
             context.decisions.notes = (*context.decisions.notes, *map(str, waived))
@@ -451,7 +451,7 @@ class StepRunner:
         if isinstance(error, NotReady):
             raise error
         if isinstance(error, StepTimeout):
-            return PlanEnded("quarantined", str(error), error.errors)
+            return _stopped(message, str(error), error)
         text = f"planning failed with an error in the code of a plugin: {type(error).__name__}: {describe(error)}"
         log.error(
             "planning failed with an error in the code of a plugin",
@@ -472,6 +472,13 @@ class StepRunner:
         if type(before.body) is bytes or before.tree is not None or not any(map(_is_untyped_bytes, result)):
             return result  # type: ignore[no-any-return]
         return [after.with_(tree=before.body) if _is_untyped_bytes(after) else after for after in result]
+
+
+def _stopped(message: Message, reason: str, error: StepTimeout) -> PlanEnded:
+    """The end of a message at the time limit. It is logged, since the cause may not be in the message."""
+    extra = about_message(message, "step.stopped", error.code)
+    log.warning("route %s, message %s is quarantined: %s", message.route, message.uid, reason, extra=extra)
+    return PlanEnded("quarantined", reason, error.errors)
 
 
 def _protects(step: CompiledStep) -> bool:

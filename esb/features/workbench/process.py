@@ -8,8 +8,10 @@ from contextlib import suppress
 from typing import Final
 
 from esb.errors import EsbError
+from esb.plugin.process_clock import ProcessClock
 
 TIMEOUT_S: Final = 60.0
+_CHECK_S: Final = 1.0
 IDLE_S: Final = 600.0
 """The process ends after this time without a job."""
 LENGTH_BYTES: Final = 4
@@ -41,8 +43,12 @@ class TrialProcess:
             if self._idle is not None:
                 self._idle.cancel()
             try:
-                async with asyncio.timeout(TIMEOUT_S):
-                    return await self._exchange(job)
+                async with asyncio.timeout(TIMEOUT_S) as limit:
+                    extending = asyncio.create_task(self._extend(limit))
+                    try:
+                        return await self._exchange(job)
+                    finally:
+                        extending.cancel()
             except TimeoutError:
                 await self.close()
                 raise TrialStopped(f"the sample took more than {TIMEOUT_S:.0f} s, and was stopped") from None
@@ -52,6 +58,15 @@ class TrialProcess:
             except asyncio.CancelledError:  # the next job would get the result of this one
                 await self.close()
                 raise
+
+    async def _extend(self, limit: asyncio.Timeout) -> None:
+        """Moves the limit by the time in which the process waits for a processor."""
+        await asyncio.sleep(_CHECK_S)
+        clock = ProcessClock(self._process.pid if self._process else 0)
+        while True:
+            await asyncio.sleep(_CHECK_S)
+            if not limit.expired():
+                limit.reschedule((limit.when() or 0.0) + _CHECK_S * (1 - clock.share()))
 
     async def _exchange(self, job: bytes) -> bytes:
         process = self._process

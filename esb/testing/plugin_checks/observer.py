@@ -16,6 +16,8 @@ from pathlib import Path
 from typing import Any, Final, TypeVar
 from weakref import WeakSet
 
+from esb.plugin.process_clock import queued_seconds
+
 T = TypeVar("T")
 
 NOTABLE_HOLD_S: Final = 0.05
@@ -114,7 +116,7 @@ def _own_seconds() -> float:
 
 
 def _waited_seconds() -> float:
-    return int(Path("/proc/thread-self/schedstat").read_bytes().split()[1]) / 1e9
+    return queued_seconds(Path("/proc/thread-self/schedstat").read_bytes())
 
 
 def count_resources() -> tuple[int, int]:

@@ -17,7 +17,7 @@ from typing import Final
 
 from msgspec import Struct, field
 
-from esb import OptionError
+from esb import OptionError, ProcessClock
 
 MAX_EVIDENCE_BYTES: Final = 4096
 """Size of the end of standard error that is kept."""
@@ -27,11 +27,13 @@ _POLL_INTERVAL_S: Final = 0.1
 
 
 class ProgramResult(Struct, frozen=True):
-    """The outcome of a program. `code` is its exit code, or the negative number of the signal that ended it."""
+    """The outcome of a program. `code` is its exit code, or the negative number of the signal that ended it.
+    `seconds` have counted against its limit."""
 
     code: int
     output: bytes
     stderr: bytes
+    seconds: float
 
 
 class ProgramKilled(Exception):
@@ -44,11 +46,13 @@ class ProgramKilled(Exception):
 
 
 class ProgramLimits(Struct, frozen=True):
-    """Limits of one run: its duration in seconds, and its standard output in bytes. `stopping` ends it early."""
+    """Limits of one run: its duration in seconds, and its standard output in bytes. `stopping` ends it early. With
+    `only_own_time` the time in which the program waits for a processor does not count."""
 
     seconds: float
     max_output: int
     stopping: threading.Event = field(default_factory=threading.Event)
+    only_own_time: bool = False
 
 
 def run_program(
@@ -80,14 +84,16 @@ def run_program(
 
 
 def _collect_output(process: subprocess.Popen[bytes], limits: ProgramLimits) -> ProgramResult:
-    deadline = time.monotonic() + limits.seconds
+    read_clock = ProcessClock(process.pid).seconds if limits.only_own_time else time.monotonic
+    started = read_clock()
+    deadline = started + limits.seconds
     assert process.stdout is not None and process.stderr is not None
     output, stderr = bytearray(), bytearray()
 
     def check_deadline() -> None:
         if limits.stopping.is_set():
             raise ProgramKilled("it was cancelled", bytes(stderr), timed_out=True)
-        if time.monotonic() >= deadline:
+        if read_clock() >= deadline:
             raise ProgramKilled(f"it did not end within {limits.seconds:.3g} s", bytes(stderr), timed_out=True)
 
     with selectors.DefaultSelector() as selector:
@@ -95,7 +101,7 @@ def _collect_output(process: subprocess.Popen[bytes], limits: ProgramLimits) -> 
         selector.register(process.stderr, selectors.EVENT_READ, stderr)
         while selector.get_map():
             check_deadline()
-            for key, _ in selector.select(min(_POLL_INTERVAL_S, max(0.0, deadline - time.monotonic()))):
+            for key, _ in selector.select(min(_POLL_INTERVAL_S, max(0.0, deadline - read_clock()))):
                 chunk = os.read(key.fd, 65_536)
                 key.data.extend(chunk)
                 if not chunk:
@@ -107,7 +113,7 @@ def _collect_output(process: subprocess.Popen[bytes], limits: ProgramLimits) -> 
         check_deadline()
         time.sleep(0.005)
     code = status.si_status if status.si_code == os.CLD_EXITED else -status.si_status
-    return ProgramResult(code, bytes(output), bytes(stderr))
+    return ProgramResult(code, bytes(output), bytes(stderr), read_clock() - started)
 
 
 def check_program(argv: Sequence[str]) -> None:

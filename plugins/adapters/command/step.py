@@ -84,11 +84,12 @@ class CommandFilter:
     def _run_until_settled(self, argv: Sequence[str], body: bytes, environment: dict[str, str]) -> ProgramResult:
         """Runs the program until it does not fail with a transient exit code, or the timeout would pass. The pause
         doubles after each run."""
-        deadline, pause = time.monotonic() + float(self._options.timeout), 0.1
+        left_s, pause = float(self._options.timeout), 0.1
         while True:
-            limits = ProgramLimits(max(0.0, deadline - time.monotonic()), int(self._options.max_output))
+            limits = ProgramLimits(left_s, int(self._options.max_output), only_own_time=True)
             result = run_program(argv, body, environment, limits)
-            if self._options.exit.get(str(result.code)) != "transient" or time.monotonic() + pause >= deadline:
+            left_s -= result.seconds + pause
+            if self._options.exit.get(str(result.code)) != "transient" or left_s <= 0:
                 return result
             time.sleep(pause)
             pause *= 2

@@ -8,14 +8,14 @@ import subprocess
 import tempfile
 import weakref
 from collections.abc import Sequence
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from functools import cached_property
 from pathlib import Path
 from typing import IO, Final
 
 from msgspec import Struct
 
-from esb import one_line
+from esb import ProcessClock, one_line
 
 HINT: Final = "install GnuPG 2.2 or newer; in Debian: apt-get install gpg gpg-agent"
 SHORT_TIMEOUT_S: Final = 60.0
@@ -111,14 +111,12 @@ class Home:
             phrase.seek(0)
             source.seek(0)
             files = (f"--status-fd={status.fileno()}", f"--passphrase-fd={phrase.fileno()}")
-            try:
-                code = subprocess.run(
-                    ["gpg", f"--homedir={self.folder}", *_OPTIONS, *files, *arguments], stdin=source, stdout=output,
-                    stderr=errors, pass_fds=(status.fileno(), phrase.fileno()), env=self._environment, cwd=self.folder,
-                    timeout=seconds, check=False, start_new_session=True,
-                ).returncode  # fmt: skip
-            except subprocess.TimeoutExpired:
-                raise GpgFault(f"gpg did not end within {seconds:.0f} s") from None
+            with subprocess.Popen(
+                ["gpg", f"--homedir={self.folder}", *_OPTIONS, *files, *arguments], stdin=source, stdout=output,
+                stderr=errors, pass_fds=(status.fileno(), phrase.fileno()), env=self._environment, cwd=self.folder,
+                start_new_session=True,
+            ) as process:  # fmt: skip
+                code = _wait_for_end(process, seconds)
             if code < 0:
                 raise GpgFault(f"signal {-code} ended gpg")
             output.seek(0)
@@ -137,6 +135,18 @@ class Home:
 
 def _memory_file() -> IO[bytes]:
     return os.fdopen(os.memfd_create("esb-pgp"), "w+b")
+
+
+def _wait_for_end(process: subprocess.Popen[bytes], seconds: float) -> int:
+    """The exit code. Raises GpgFault after the time limit, which leaves out the waiting for a processor."""
+    clock = ProcessClock(process.pid)
+    try:
+        while clock.seconds() < seconds:
+            with suppress(subprocess.TimeoutExpired):
+                return process.wait(min(seconds, 0.2))
+        raise GpgFault(f"gpg did not end within {seconds:.0f} s")
+    finally:
+        process.kill()
 
 
 def _read_lines(file: IO[bytes]) -> list[str]:
