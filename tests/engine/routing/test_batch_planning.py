@@ -176,7 +176,7 @@ async def test_a_batch_is_planned_in_threads_by_a_canary_that_blocks() -> None:
         preparer, running = acceptor(bus, "watched")._preparer, bus.bus.planners.current("watched")
         expected = await preparer.prepare_all(numbered(0, 1, 2), 1.0)
         tried = copy(running)
-        tried.blocks = True
+        tried.route, tried.blocks = replace(running.route, blocking=True), True
         planners = iter([running, tried, running])
         preparer._context = replace(preparer._context, choose_planner=lambda *_: next(planners))
         threads = []
