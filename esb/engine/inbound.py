@@ -81,6 +81,7 @@ class Inbound:
             make_acceptor=self._acceptor_for_source,
             lease=self._cluster.placement,
             ordered_deliveries_ended=lambda: self._ordered_deliveries_ended(route.name),
+            worker=self._cluster.workers.number,
         )
         state.task = self._tasks.start(run_source(state, runner), name=f"source {name}")
         self.sources.append(state)

@@ -274,6 +274,10 @@ class Context(Struct, frozen=True, kw_only=True):
     """Sources: the name of a subscription to topics."""
     shares_ports: bool = False
     """Other workers of this bus listen on the same ports."""
+    is_spare_worker: bool = False
+    """Sources: the first worker of this machine runs the source too, and does the work that cannot be divided."""
+    runs_on_other_nodes: bool = False
+    """Sources: other nodes of the group run the source too, or may take it over."""
     passes_headers: bool = False
     """A target of the configuration has `pass_headers`."""
     is_traced: bool = False

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import struct
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
@@ -11,7 +11,10 @@ from typing import Any
 import aio_pika
 import aiormq
 from aiormq.abc import ChannelFrame
+from esb_plugins.adapters.amqp.client import Client, Login, publish_frame
+from esb_plugins.adapters.amqp.properties import Properties, encode_content_header
 from msgspec.structs import replace
+from pamqp import commands
 from support.servers.rabbit import Rabbit
 
 from esb.config.loader import load
@@ -62,6 +65,17 @@ async def publish(broker: Rabbit, queue: str, *messages: aio_pika.Message) -> No
         await made.declare_queue(queue, durable=True)
         for message in messages:
             await made.default_exchange.publish(message, routing_key=queue)
+
+
+async def publish_without_ids(broker: Rabbit, queue: str, bodies: Sequence[bytes]) -> None:
+    """aio-pika gives each message an id."""
+    client, method = Client(), publish_frame(short(b""), short(queue.encode()))
+    await client.open(Login("127.0.0.1", broker.port, "/", "guest", "guest", 30, "tests"))
+    await client.call(commands.Confirm.Select(), commands.Confirm.SelectOk)
+    await client.publish(
+        [(method, encode_content_header(len(body), Properties()), body, "") for body in bodies]
+    ).complete
+    await client.close()
 
 
 async def waiting(broker: Rabbit, queue: str) -> int:

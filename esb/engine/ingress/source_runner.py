@@ -54,7 +54,9 @@ class RouteFormat:
         planner = self._planner()
         if planner is not None and planner is not self._known[0]:
             found, source = accepted_format(planner.route), self._source
-            self._known = planner, replace(found, version=source.version, limit_policies=source.limit_policies)
+            found = replace(found, version=source.version, limit_policies=source.limit_policies)
+            has_topic = any(to.topic is not None for to in planner.route.spec.recipients)
+            self._known = planner, replace(found, is_ordered=planner.route.is_ordered or has_topic)
         return self._known[1]
 
 
@@ -135,6 +137,7 @@ class SourceRunner(msgspec.Struct, frozen=True, kw_only=True):
     make_acceptor: Callable[[SourceState], ClosableAccept]
     lease: Callable[[SourceState], AbstractAsyncContextManager[Share]]
     ordered_deliveries_ended: Callable[[], Awaitable[None]]
+    worker: int
 
 
 def sources_of(config: Config) -> Iterator[tuple[str, RouteSpec, SourceSpec]]:
@@ -287,6 +290,8 @@ async def _open_and_run(state: SourceState, runner: SourceRunner, share: Share, 
         runner.services.context(state.spec, state.name), encoding=encoding, share=share,
         accepted_format=accepted_format, siblings=lambda: _sibling_options(state, runner.config()),
         ordered_deliveries_ended=runner.ordered_deliveries_ended,
+        is_spare_worker=runner.worker > 1 and not runs_on_one_node(state.spec) and "/" not in (state.spec.node or ""),
+        runs_on_other_nodes=state.spec.node is None and runner.config().bus.broker != "embedded",
     )  # fmt: skip
     async with AsyncExitStack() as stack:
         opening = threads.open_component(state.spec.component, state.spec.options, context)

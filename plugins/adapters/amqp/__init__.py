@@ -1,7 +1,8 @@
 """The source and the target `amqp`: consume from and publish to an AMQP 0-9-1 broker of another system.
 
-Begin with source.py and target.py. client.py is the protocol, connection.py opens and reopens connections. The RabbitMQ
-that connects the nodes of esb has its own client in esb/features/cluster/rabbitmq.
+Begin with source.py and target.py. client.py is the protocol, connection.py opens and reopens connections, stream.py
+keeps the place in a stream. The RabbitMQ that connects the nodes of esb has its own client in
+esb/features/cluster/rabbitmq.
 """
 
 from __future__ import annotations

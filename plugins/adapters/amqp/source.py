@@ -5,12 +5,11 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from contextlib import asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from typing import Any, Final, Literal, Protocol
 
 from esb_plugins.adapters.amqp.client import Client, ConnectionEnded, ReceivedMessage
 from esb_plugins.adapters.amqp.connection import (
-    ConnectionOptions,
     check_address,
     check_short_strings,
     open_client,
@@ -19,7 +18,8 @@ from esb_plugins.adapters.amqp.connection import (
 from esb_plugins.adapters.amqp.incoming import to_incoming
 from esb_plugins.adapters.amqp.methods import BindQueue, DeclareQueue
 from esb_plugins.adapters.amqp.peers import source_peer
-from esb_plugins.adapters.amqp.window import MIN_PREFETCH, WINDOW_BYTES, RecentSizes, Window
+from esb_plugins.adapters.amqp.stream import Stream, StreamOptions, offset_of, parse_start
+from esb_plugins.adapters.amqp.window import MIN_PREFETCH, WINDOW_BYTES, NotAStream, RecentSizes, Window
 from msgspec import Struct
 from msgspec.structs import replace
 from pamqp import commands
@@ -38,6 +38,7 @@ from esb import (
     Remote,
     Sample,
     Secret,
+    StoreError,
     Unavailable,
 )
 
@@ -178,9 +179,20 @@ class QueueSession(BrokerSession[ReceivedMessage]):
         self._sizes.add(len(messages), size)
         self._received_bytes -= size
         self._limit_reading()
+        self._protect_order(messages)
         messages = self._skip_stored(messages)
         self.window.open_tags.update([message.tag for message in messages])
         return messages
+
+    def _protect_order(self, messages: Sequence[ReceivedMessage]) -> None:
+        """After a crash a window of messages without ids is accepted again, behind newer ones. A wide window ends with
+        its connection: a change of the consumer would first store all its messages."""
+        if self._options.prefetch is not None or not self._context.accepted_format().is_ordered:
+            self._sizes.is_narrow = False
+        elif not all(message.properties.message_id for message in messages):
+            self._sizes.is_narrow = True
+        if self.window.is_too_wide:
+            raise Unavailable("a message has no id, and the route keeps an order: connecting with a smaller window")
 
     def _skip_stored(self, messages: list[ReceivedMessage]) -> list[ReceivedMessage]:
         """Acknowledges the messages that `rescue` has stored, and returns the others."""
@@ -239,18 +251,54 @@ class QueueSession(BrokerSession[ReceivedMessage]):
                 self._unacknowledged.add(message)
 
 
-class LagOptions(ConnectionOptions, Protocol):
-    @property
-    def queue(self) -> str: ...
+class StreamSession(QueueSession):
+    """The session of a consumer with an offset. A broker that has no streams may ignore the offset: its messages have
+    none, and are those of a queue."""
+
+    def __init__(
+        self,
+        client: Client,
+        options: QueueOptions,
+        context: Context,
+        unacknowledged: UnacknowledgedMessages,
+        sizes: RecentSizes,
+        stream: Stream,
+    ) -> None:
+        super().__init__(client, options, context, unacknowledged, sizes)
+        self._stream = stream
+
+    async def fetch(self, limit: int, /) -> Sequence[ReceivedMessage]:
+        self._stream.show_notice()
+        messages = await super().fetch(limit)
+        if not messages or offset_of(messages[0]) is None:
+            return messages
+        self.in_order = self.window.is_fixed = True
+        await self._stream.follow(messages)
+        if self._context.is_spare_worker:  # each consumer gets every message
+            self.window.acknowledge(messages)
+            return ()
+        return messages
+
+    def to_incoming(self, message: ReceivedMessage, /) -> Incoming:
+        incoming = super().to_incoming(message)
+        return self._stream.with_position(incoming, message) if self.in_order else incoming
+
+    async def acknowledge(self, messages: Sequence[ReceivedMessage], /) -> None:
+        await super().acknowledge(messages)
+        if self.in_order:
+            with suppress(StoreError):  # the witness before this one serves too
+                await self._stream.note_stored(messages[-1])
 
 
-async def read_lag(options: LagOptions, context: Context) -> Lag:
+async def read_lag(options: StreamOptions, context: Context) -> Lag:
     """Messages that a consumer has and has not acknowledged are not counted: AMQP does not report them."""
     place = f"queue {options.queue} at {options.url}"
     async with open_client(options, context) as client, translate_setup_errors(place, context):
         reply = await client.call(DeclareQueue(queue=options.queue, passive=True), commands.Queue.DeclareOk)
     if reply.message_count is None:
         raise Unavailable(f"{place}: the broker has not counted its messages", code="D481")
+    with suppress(NotAStream):
+        return Lag(messages=await Stream(options, context).count_unread(reply.message_count))
     return Lag(messages=reply.message_count)
 
 
@@ -278,6 +326,8 @@ class AmqpSource(Struct, frozen=True, forbid_unknown_fields=True):
     key: str | None = None
     unpack: bool | None = None
     """By default a packed body is unpacked, unless the first step of the route may do so."""
+    start: str | None = None
+    """Where a stream is read for the first time; by default at its end."""
 
 
 class Queue:
@@ -289,20 +339,51 @@ class Queue:
         self._context = context
         self._unacknowledged = UnacknowledgedMessages()
         self._sizes = RecentSizes()
+        self._stream = Stream(options, context)
+        self._place = f"queue {options.queue} at {options.url}"
 
     @asynccontextmanager
     async def connect(self) -> AsyncIterator[QueueSession]:
-        options = self._options
-        create = options.declare and await self._is_queue_missing()
-        async with open_client(options, self._context) as client:
-            session = QueueSession(client, options, self._context, self._unacknowledged, self._sizes)
-            async with translate_setup_errors(f"queue {options.queue} at {options.url}", self._context):
-                await self._declare(client, create=create)
-                await session.window.consume()
+        """Each connection asks anew whether the queue is a stream: it may have been replaced."""
+        create = self._options.declare and await self._is_queue_missing()
+        async with AsyncExitStack() as stack:
+            session: QueueSession | None = None
+            if not create:
+                with suppress(NotAStream):
+                    session = await stack.enter_async_context(self._open_stream())
+            session = session or await stack.enter_async_context(self._open_queue(create=create))
             try:
                 yield session
             finally:
                 await session.window.close()
+
+    @asynccontextmanager
+    async def _open_stream(self) -> AsyncIterator[StreamSession]:
+        offset = await self._stream.find_start()
+        async with open_client(self._options, self._context) as client:
+            session = StreamSession(
+                client, self._options, self._context, self._unacknowledged, self._sizes, self._stream
+            )
+            async with translate_setup_errors(self._place, self._context):
+                await self._declare(client, create=False)
+                await session.window.consume(offset)
+            await self._stream.record_start()
+            try:
+                yield session
+            finally:
+                with suppress(StoreError):
+                    await self._stream.save_witness()
+
+    @asynccontextmanager
+    async def _open_queue(self, *, create: bool) -> AsyncIterator[QueueSession]:
+        if self._options.start is not None:
+            raise Unavailable("it is no stream, and only a stream has a start; remove start", code="D488")
+        async with open_client(self._options, self._context) as client:
+            session = QueueSession(client, self._options, self._context, self._unacknowledged, self._sizes)
+            async with translate_setup_errors(self._place, self._context):
+                await self._declare(client, create=create)
+                await session.window.consume()
+            yield session
 
     async def _is_queue_missing(self) -> bool:
         """Asks on a connection of its own, because a negative reply ends the connection."""
@@ -340,6 +421,11 @@ def check_options(options: AmqpSource) -> None:
     if options.bindings and not (options.declare and options.exchange):
         hint = 'write declare = true and exchange = "NAME" beside it'
         raise OptionError("bindings", "bindings need declare and exchange", hint, code="E242")
+    try:
+        parse_start(options.start)
+    except ValueError as error:
+        hint = 'write "earliest", "latest", or a time such as "2025-06-15T08:00:00Z"'
+        raise OptionError("start", f'"{options.start}" is not a valid start', hint, code="E601") from error
 
 
 @asynccontextmanager

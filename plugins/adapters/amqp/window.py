@@ -6,7 +6,8 @@ import asyncio
 import sys
 from collections.abc import Collection, Sequence
 from contextlib import suppress
-from typing import Final
+from datetime import datetime
+from typing import Final, Literal
 
 from esb_plugins.adapters.amqp.client import Client, ConnectionEnded, ReceivedMessage
 from esb_plugins.adapters.amqp.methods import Consume, DeclareQueue
@@ -18,13 +19,36 @@ RESIZE_INTERVAL_S = 5.0
 """The pause after each attempt to change the prefetch."""
 HOLD_TIMEOUT_S = 2.0
 """Acknowledgements that are held back are sent when no message was stored for this long."""
+OFFSET_HEADER: Final = "x-stream-offset"
+PRECONDITION_FAILED: Final = 406
+
+StreamOffset = int | datetime | Literal["first", "next"]
+
+
+class NotAStream(Exception):
+    """The broker has refused the offset of a consumer, and closed the channel. AMQP has no other way to tell a queue
+    from a stream."""
+
+
+async def start_consumer(client: Client, queue: str, prefetch: int, offset: StreamOffset | None) -> str:
+    """Returns the tag of the consumer. Raises ConnectionEnded, and NotAStream."""
+    await client.call(commands.Basic.Qos(0, prefetch, False), commands.Basic.QosOk)
+    consume = Consume(queue=queue, arguments=None if offset is None else {OFFSET_HEADER: offset})
+    try:
+        return (await client.call(consume, commands.Basic.ConsumeOk)).consumer_tag or ""
+    except ConnectionEnded as end:
+        if end.code == PRECONDITION_FAILED and f"'{OFFSET_HEADER}'" in str(end):
+            raise NotAStream from end
+        raise
 
 
 class RecentSizes:
-    """The mean size of the last messages of a queue: about a thousand, or fewer large ones."""
+    """The mean size of the last messages of a queue: about a thousand, or fewer large ones. `is_narrow` keeps the
+    window at FIRST_PREFETCH or below."""
 
     def __init__(self) -> None:
         self._count = self._bytes = 0.0
+        self.is_narrow = False
 
     def add(self, count: int, size: int) -> None:
         if self._count > MAX_PREFETCH or self._bytes > 2 * WINDOW_BYTES:
@@ -37,7 +61,8 @@ class RecentSizes:
         """So many of these messages fill WINDOW_BYTES. A few small messages say too little."""
         if self._count < FIRST_PREFETCH and self._bytes < WINDOW_BYTES:
             return FIRST_PREFETCH
-        return max(MIN_PREFETCH, min(MAX_PREFETCH, int(WINDOW_BYTES * self._count / max(self._bytes, 1))))
+        most = FIRST_PREFETCH if self.is_narrow else MAX_PREFETCH
+        return max(MIN_PREFETCH, min(most, int(WINDOW_BYTES * self._count / max(self._bytes, 1))))
 
 
 def choose_prefetch(current: int, fitting: int, *, ready: int, consumers: int) -> int:
@@ -81,14 +106,17 @@ class Window:
         self._is_holding = False
         self._resizing: asyncio.Task[None] | None = None
 
-    async def consume(self) -> None:
+    async def consume(self, offset: StreamOffset | None = None) -> None:
         """Starts a consumer, and then cancels the one before: a queue may be deleted with its last consumer. Raises
-        ConnectionEnded."""
-        await self._client.call(commands.Basic.Qos(0, self.prefetch, False), commands.Basic.QosOk)
-        started = await self._client.call(Consume(queue=self._queue), commands.Basic.ConsumeOk)
+        ConnectionEnded, and NotAStream."""
+        started = await start_consumer(self._client, self._queue, self.prefetch, offset)
         if self._consumer_tag:
             self._client.send(commands.Basic.Cancel(self._consumer_tag, nowait=True))
-        self._consumer_tag = started.consumer_tag or ""
+        self._consumer_tag = started
+
+    @property
+    def is_too_wide(self) -> bool:
+        return self._sizes.is_narrow and self.prefetch > FIRST_PREFETCH
 
     def acknowledge(self, messages: Sequence[ReceivedMessage]) -> None:
         tags = [message.tag for message in messages]
@@ -97,8 +125,6 @@ class Window:
         self._has_stored.set()
         if not self._is_holding:
             self._release()
-        if "x-stream-offset" in messages[0].properties.headers:
-            self.is_fixed = True  # a new consumer of a stream would begin at its end
         is_fitting = self.prefetch / 2 < self._sizes.fitting_prefetch < self.prefetch * 2
         if not (self.is_fixed or is_fitting) and (self._resizing is None or self._resizing.done()):
             self._resizing = asyncio.create_task(self._resize())
@@ -130,7 +156,8 @@ class Window:
                 self._has_stored.clear()
                 async with asyncio.timeout(HOLD_TIMEOUT_S):
                     await self._has_stored.wait()
-            self.prefetch = prefetch
-            await self.consume()
+            if not (self._sizes.is_narrow and prefetch > FIRST_PREFETCH):
+                self.prefetch = prefetch
+                await self.consume()
         finally:
             self._release()
