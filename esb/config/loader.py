@@ -40,8 +40,9 @@ from esb.config.sections.expressions import with_bus_times
 from esb.config.sections.holidays import read_holiday_files
 from esb.config.sections.logins import read_auth, read_secrets
 from esb.config.sections.lookups import check_lookup_secrets, read_lookup
-from esb.config.sections.maps import read_map
+from esb.config.sections.maps import read_maps
 from esb.config.sections.parse_context import DefinedNames, ParseContext
+from esb.config.sections.plain_texts import with_plain_texts
 from esb.config.sections.relayed_keys import with_relayed_keys
 from esb.config.sections.routes import read_route
 from esb.config.sections.table_uses import check_table_rights
@@ -246,7 +247,7 @@ class ConfigBuilder:
             source_map=self._diagnostics.source_map,
         )
         config = replace(config, var=with_bus_times(config.var, config))
-        config = with_relayed_keys(config, self._diagnostics)
+        config = with_plain_texts(with_relayed_keys(config, self._diagnostics), self._registry, self._diagnostics)
         check_alerts(config, self._diagnostics)
         check_lookup_secrets(self._section("lookup"), secrets, self._diagnostics)
         settings.SettingsChecker(config, self._diagnostics).check(name for name, _ in self._subsections("listener"))
@@ -316,8 +317,7 @@ class ConfigBuilder:
         return result
 
     def _read_maps(self) -> dict[str, MapSpec]:
-        format = ConfigFormat(self._files.format)
-        return {name: read_map(name, value, self._diagnostics, format) for name, value in self._subsections("map")}
+        return read_maps(dict(self._subsections("map")), self._diagnostics, ConfigFormat(self._files.format))
 
     def _read_csv_sections(
         self, key: str, read: Callable[[Path, str, Mapping[str, Any], Diagnostics], V | None]

@@ -130,6 +130,12 @@ DIFFERENCES: Final[Mapping[str, Difference]] = {
         "nested fields",
         "the first is one name; `esb check` refuses the second",
     ),
+    "map_forms": Difference(
+        "Maps",
+        '`"let go" = 1` when no map uses the name of any `let`; `"..." = 1`',
+        "fields, with a warning",
+        "a named value and no field; refused by `esb check`",
+    ),
     "selector_keys": Difference(
         "Maps", "`body.lines[qty=100]` in `set` or `remove`, for `100.0`", "no match", "a match"
     ),
@@ -234,6 +240,12 @@ DIFFERENCES: Final[Mapping[str, Difference]] = {
         "from `kafka`, `stomp` or a FIFO queue of `sqs` to one of these, without `key` or `group`",
         "no key and no order, with a warning",
         "the key of the source, and its order",
+    ),
+    "plain_options": Difference(
+        "Brokers",
+        "`type` or `reply_to` of `amqp` that is no valid template: `{urn:acme}Order`, a GUID in braces; `body.kind`",
+        "sent as it is. A valid template is filled; each text with a brace has a warning",
+        "always a template: write `{{` and `}}` for braces; refused by `esb check`",
     ),
     "relayed_packing": Difference(
         "Brokers",

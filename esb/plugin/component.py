@@ -248,6 +248,9 @@ class _TargetFields(_SourceFields[O], Generic[O], frozen=True, kw_only=True):
     key_option: Callable[[O], str | None] | None = None
     """The option, of the type `Template | None`, for the key of a message at the broker. In format 2 its default, and
     that of `order_by`, is the `key` of the sources that reach the target."""
+    texts_in_format_1: Sequence[str] = ()
+    """Options that were plain texts before they became templates. With `esb = 1` such an option is a `str` and has no
+    entry in `Delivery.values`, unless it is a valid template with a brace."""
     responds: Callable[[O], Literal["no", "yes", "once"]] | None = None
     """Whether the target gives a response with these options; unknown without it. "once": a request changes something,
     so a released message keeps its response, and the id of the request stays the same."""

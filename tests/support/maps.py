@@ -7,7 +7,7 @@ from typing import Any
 
 from esb.config.maps.compiler import MapCompiler
 from esb.config.maps.mapping import CompiledMap
-from esb.config.sections.maps import read_map
+from esb.config.sections.maps import read_maps
 from esb.config.toml.diagnostics import Diagnostics, SourceMap
 from esb.expressions import Environment
 
@@ -15,6 +15,6 @@ from esb.expressions import Environment
 def compiled(environment: Environment, **maps: Mapping[str, Any]) -> CompiledMap:
     """The first of these maps."""
     diagnostics = Diagnostics(SourceMap())
-    specs = {name: read_map(name, fields, diagnostics, environment.format) for name, fields in maps.items()}
+    specs = read_maps(maps, diagnostics, environment.format)
     assert not diagnostics.errors
     return MapCompiler(specs, environment).compile(next(iter(maps)))

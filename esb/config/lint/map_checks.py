@@ -9,6 +9,7 @@ from typing import Final
 from esb.config.map_fields import Computed, Each, Fixed, MapEntry, MapSpec, expressions_of, item_variables
 from esb.config.model import Config, Place
 from esb.config.sections.expressions import MESSAGE_VARIABLES, ExpressionChecker, Scope
+from esb.config.sections.map_forms import OBJECT_TYPES
 from esb.config.sections.unavailable import each_of_step, steps_before_delivery, used_maps, with_inner_steps
 from esb.config.toml.diagnostics import Diagnostics, message_prefix, suggest_name
 from esb.expressions import Program
@@ -75,7 +76,7 @@ class MapChecker:
                 )
             return "list"
         program = self._check_expression(value, scope, named)
-        if entry.role == "copy" and program is not None and program.type not in ("map", "dyn", "optional_type"):
+        if entry.role == "copy" and program is not None and program.type not in OBJECT_TYPES:
             message = f'{message_prefix(value.place)}"..." copies the fields of an object, and this is none'
             self._diagnostics.add(value.place, "E224", message, "give the value a field of its own")
         return "dyn" if program is None else program.named_type

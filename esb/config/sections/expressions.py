@@ -20,6 +20,7 @@ from esb.config.toml.diagnostics import Diagnostics, message_prefix, suggest_nam
 from esb.config.toml.writer import format_key, format_value
 from esb.expressions import Environment, ExpressionProblems, Finding, Program, TemplateProgram
 from esb.expressions.date_functions import DateFunctions
+from esb.expressions.secret_references import BRACED_REFERENCE
 from esb.expressions.time_checks import review_written
 from esb.message.config_format import ConfigFormat
 from esb.plugin.option_types import QuotedText
@@ -124,6 +125,13 @@ class ExpressionChecker:
         """Compiles a template; None when it is invalid."""
         found = self._compile(text, True, "message")
         return found if isinstance(found, TemplateProgram) else None
+
+    def is_template(self, text: str) -> bool:
+        """Whether a text is a valid template, or lacks only a function whose plugin was left out on this machine."""
+        found = self._compile(text, True, "message")
+        if isinstance(found, ExpressionProblems):
+            return any(self._left_out_plugin(finding, text) for finding in found.findings)
+        return BRACED_REFERENCE.search(text) is None
 
     def parse_all(self, text: str, template: bool) -> list[Program]:
         """The expression, or all expressions of a template."""

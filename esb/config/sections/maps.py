@@ -10,12 +10,11 @@ from typing import Any, Final, TypeGuard
 
 from esb.config.map_fields import Computed, Each, Fixed, MapEntry, MapSpec
 from esb.config.model import Place
+from esb.config.sections.map_forms import COPY_KEY, LET_KEY, may_be_copied, uses_named_values
 from esb.config.toml.diagnostics import Diagnostics, message_prefix
-from esb.config.toml.writer import format_key
+from esb.config.toml.writer import format_key, format_value
 from esb.message.config_format import ConfigFormat
 
-_COPY_KEY: Final = "..."
-_LET_KEY: Final = re.compile(r"let +([A-Za-z_][A-Za-z0-9_]*)")
 _EXACT_NAME: Final = re.compile(r"""\[(?:"(.*)"|'(.*)')\]""", re.DOTALL)
 _CLEAR_PATH: Final = re.compile(r"[A-Z][A-Z0-9]{1,2}(\.[0-9]+)+|[^.]+\.(@[^.]+|#text)")
 """Quoted keys that can only mean nested fields: `"PID.5.1"`, `"Order.@id"`."""
@@ -24,17 +23,27 @@ _CLEAR_NAME: Final = re.compile(r"^\.|\.$|\.[.\s]|\s\.")
 _EACH_HINT: Final = """write { each = CEL, map = "NAME" }, with or without by, or '["each"]' for such a field"""
 
 
-def read_map(name: str, fields: Mapping[str, Any], diagnostics: Diagnostics, format: ConfigFormat) -> MapSpec:
-    """The map of a table. An invalid entry is reported and left out."""
+def read_maps(tables: Mapping[str, Any], diagnostics: Diagnostics, format: ConfigFormat) -> dict[str, MapSpec]:
+    """The map of each table. An invalid entry is reported and left out."""
+    has_forms = format.applies("map_forms") or uses_named_values(tables)
+    return {
+        name: _read_map(name, fields, _MapReader(diagnostics, format, has_forms)) for name, fields in tables.items()
+    }
+
+
+def _read_map(name: str, fields: Mapping[str, Any], reader: _MapReader) -> MapSpec:
     place: Place = ("map", name)
-    entries = list(_MapReader(diagnostics, format).read_fields(fields, (), place))
+    entries = list(reader.read_fields(fields, (), place))
     # TOML puts `a.y` beside an earlier `a.x`, and so before a named value that stands between them.
     entries.sort(key=lambda entry: entry.role != "let")
     return MapSpec(name, place, fields, tuple(entries))
 
 
 class _MapReader:
-    def __init__(self, diagnostics: Diagnostics, format: ConfigFormat) -> None:
+    """Without `has_forms` the file may be one of version 0.3, in which every key is a field."""
+
+    def __init__(self, diagnostics: Diagnostics, format: ConfigFormat, has_forms: bool) -> None:
+        self._has_forms = has_forms
         self._diagnostics = diagnostics
         self._format = format
         self._named: set[str] = set()
@@ -42,14 +51,29 @@ class _MapReader:
     def read_fields(self, fields: Mapping[str, Any], above: tuple[str, ...], place: Place) -> Iterator[MapEntry]:
         for key, written in fields.items():
             here: Place = (*place, key)
-            if key == _COPY_KEY:
+            if key == COPY_KEY and self._is_copy(written, here):
                 yield from self._read_copies(written, above, here)
-            elif named := _LET_KEY.fullmatch(key):
+            elif (named := LET_KEY.fullmatch(key)) and self._is_named(named[1], here):
                 yield from self._read_named(named[1], written, here)
             elif self._is_object(written, here):
                 yield from self.read_fields(written, (*above, *self._names(key, here)), here)
             elif (value := self._read_value(written, here)) is not None:
                 yield MapEntry("field", (*above, *self._names(key, here)), value)
+
+    def _is_copy(self, written: Any, place: Place) -> bool:
+        is_copy = self._has_forms or may_be_copied(written)
+        if is_copy and not self._has_forms and isinstance(written, str):
+            message = f'{message_prefix(place)}"..." copies the fields of its value; in version 0.3 it was a field'
+            hint = f"""write "..." = [{format_value(written)}] to copy them, or '["..."]' for a field with this name"""
+            self._diagnostics.warn(place, "W431", message, hint, key=True)
+        return is_copy
+
+    def _is_named(self, name: str, place: Place) -> bool:
+        if not self._has_forms:
+            message = f'{message_prefix(place)}"{place[-1]}" is a field, because nothing uses {name}'
+            hint = f"""remove it, or write '["{place[-1]}"]' for a field with this name"""
+            self._diagnostics.warn(place, "W431", message, hint, key=True)
+        return self._has_forms
 
     def _read_copies(self, written: Any, path: tuple[str, ...], place: Place) -> Iterator[MapEntry]:
         texts = {(*place, at): one for at, one in enumerate(written)} if isinstance(written, list) else {place: written}

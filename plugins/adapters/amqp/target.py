@@ -331,8 +331,8 @@ def check_options(options: AmqpTarget) -> None:
     if options.expiration is not None and "{" not in options.expiration:
         _expiration(options.expiration)
     given = {"reply_to": options.reply_to, "type": options.type}
-    texts = {"exchange": options.exchange, **{name: text for name, text in given.items() if "{" not in (text or "")}}
-    check_short_strings([*texts.items(), *(("headers", name) for name in options.headers)])
+    texts = [(name, text) for name, text in given.items() if not (isinstance(text, Template) and "{" in text)]
+    check_short_strings([("exchange", options.exchange), *texts, *(("headers", name) for name in options.headers)])
 
 
 @asynccontextmanager
@@ -357,6 +357,7 @@ TARGET = Component(
     calls=lambda options, context: [Remote.of_url(options.url)],
     reach=lambda options: Reach(reads=[options.ca, options.cert, options.key]),
     locations=lambda options: [Location(options.url, f"{options.exchange}.{options.routing_key}", ".")],
+    texts_in_format_1=("reply_to", "type"),
     responds=lambda options: "no",
     open=_open,
     trusted=True,

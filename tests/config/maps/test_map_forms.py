@@ -66,7 +66,7 @@ def project(tmp_path: Path) -> Make:
         (MAP, """"let ship" = 'body.gone'\na = 'default(ship.x, 1)'\nb = 'has(ship.x) || has(ship)'\nc = 'optional(ship.x)'""", {"a": 1, "b": False}),
         (MAP, """"let ones" = 'body.rows[order=1]'\n"let two" = 'body.rows[order=2]'\na = 'ones.n.sum()'\nb = 'two.n'\nc = 'size(ones)'""", {"a": 4, "b": 2, "c": 2}),
         (MAP, """"let code" = '{"R": "red"}'\n"let n" = 2\na = 'code.R'\nb = 'default(code.G, n)'""", {"a": "red", "b": 2}),
-        (MAP, """"..." = 'body.without(["rows"])'\nid = '"new"'\nk."..." = ['{body.id: 1}', 'optional(body.gone)']\nk.z = 2""", {"id": "new", "k": {"R": 1, "z": 2}}),
+        (MAP, """"..." = ['body.without(["rows"])']\nid = '"new"'\nk."..." = ['{body.id: 1}', 'optional(body.gone)']\nk.z = 2""", {"id": "new", "k": {"R": 1, "z": 2}}),
         (MAP, """'["Sr.No."]' = 1\ncode.'["text"]' = 'body.id'\nx.'["each"]' = 2\nx.map = 3\n'["let x"]' = 4\ny.each = 5""",
          {"Sr.No.": 1, "code": {"text": "R"}, "x": {"each": 2, "map": 3}, "let x": 4, "y": {"each": 5}}),
         (MAP, """code.text = 'body.id'\ncode.system = { text = "s" }\nrate = 1.5\n"PID.5.1" = 1""", {"code": {"text": "R", "system": "s"}, "rate": 1.5, "PID": {"5": {"1": 1}}}),

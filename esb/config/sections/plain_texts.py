@@ -1,0 +1,48 @@
+"""Keeps the plain texts of format 1 in options that have become templates."""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+from msgspec.structs import replace
+
+from esb.config.model import Config, TargetSpec
+from esb.config.sections.expressions import ExpressionChecker
+from esb.config.toml.diagnostics import Diagnostics, message_prefix
+from esb.config.toml.writer import format_value
+from esb.message.config_format import ConfigFormat
+from esb.plugin.registry import Registry
+
+_GUID: Final = re.compile(r"\{[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}\}(?!\})", re.IGNORECASE)
+"""One that has only digits would be a valid subtraction."""
+
+
+def with_plain_texts(config: Config, registry: Registry, diagnostics: Diagnostics) -> Config:
+    """The configuration in which each of the `texts_in_format_1` that is no valid template is a `str`, which nothing
+    fills or checks as a template. A text with a brace gets a warning, however it is read."""
+    if ConfigFormat(config.format).applies("plain_options"):
+        return config
+    if not any(target.component.texts_in_format_1 for target in config.targets.values()):
+        return config
+    checker = ExpressionChecker(config, registry, diagnostics)
+    return replace(config, targets={name: _read(spec, checker, diagnostics) for name, spec in config.targets.items()})
+
+
+def _read(target: TargetSpec, checker: ExpressionChecker, diagnostics: Diagnostics) -> TargetSpec:
+    plain: dict[str, str] = {}
+    for option in target.component.texts_in_format_1:
+        if (text := getattr(target.options, option)) is None:
+            continue
+        has_brace = "{" in text or "}" in text
+        is_template = has_brace and not _GUID.search(text) and checker.is_template(text)
+        if not is_template:
+            plain[option] = str(text)
+        if has_brace:
+            place, escaped = (*target.place, option), format_value(text.replace("{", "{{").replace("}", "}}"))
+            found = (
+                "is a template; version 0.3 sent it as it is" if is_template else "is no template, and is sent as it is"
+            )
+            hint = f"for the text write {option} = {escaped} with esb = 2"
+            diagnostics.warn(place, "W431", f"{message_prefix(place)}{option} {found}", hint)
+    return replace(target, options=replace(target.options, **plain))
