@@ -347,18 +347,20 @@ class Queue:
         """Each connection asks anew whether the queue is a stream: it may have been replaced."""
         create = self._options.declare and await self._is_queue_missing()
         async with AsyncExitStack() as stack:
-            session: QueueSession | None = None
-            if not create:
-                with suppress(NotAStream):
-                    session = await stack.enter_async_context(self._open_stream())
-            session = session or await stack.enter_async_context(self._open_queue(create=create))
+            session: QueueSession
+            try:
+                session = await stack.enter_async_context(
+                    self._open_queue(create=True) if create else self._open_stream()
+                )
+            except NotAStream:
+                session = await stack.enter_async_context(self._open_queue(create=False))
             try:
                 yield session
             finally:
                 await session.window.close()
 
     @asynccontextmanager
-    async def _open_stream(self) -> AsyncIterator[StreamSession]:
+    async def _open_stream(self) -> AsyncIterator[QueueSession]:
         offset = await self._stream.find_start()
         async with open_client(self._options, self._context) as client:
             session = StreamSession(

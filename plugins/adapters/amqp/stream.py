@@ -145,7 +145,7 @@ class Stream:
     async def _is_unchanged(self, position: int) -> bool:
         witness = self._memory.witness
         offsets = [position] if witness is None else [position, witness[0]]
-        empty = f"D552 the stream {self._options.queue} is empty: it was made again, and is read from its first message"
+        empty = f"D552 the stream {self._options.queue} is empty: it was made again, or retention has deleted all"
         timer = asyncio.get_running_loop().call_later(EMPTY_AFTER_S, self._context.health, "degraded", empty)
         try:
             return is_same_stream(await self._sample(*offsets), position, witness)

@@ -176,7 +176,7 @@ async def test_messages_that_retention_has_deleted_are_named_and_do_not_count_as
     async with stream_at(broker, **limits) as stream:
         await stream.publish(0)
         await stream.read(tmp_path, 1)
-        await stream.publish(*(f"{number:<1000}" for number in range(1, 21)))
+        await stream.publish(*(f"{number:<1000}" for number in range(1, 21)), message_id="m")
 
         async def is_truncated():
             return 1 < await waiting(broker, stream.name) < 10
