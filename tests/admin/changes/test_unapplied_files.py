@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import time
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 from support.command_bus import CommandBus
@@ -13,6 +14,7 @@ from support.page_client import read_page
 from support.waiting import block_until
 
 from esb.admin.changes import applying as config_versions
+from esb.admin.changes import unapplied_files
 from esb.admin.changes.applying import RELOAD_BY_BUS, apply, begin, load_config, reload
 from esb.admin.changes.unapplied_files import describe_unapplied
 from esb.admin.store.config_history import requested_plan
@@ -47,6 +49,17 @@ async def test_a_changed_table_is_a_problem_until_it_is_applied(tmp_path: Path) 
             assert f"{TABLE} changed 2 h ago and is not applied" in await read_page(bus, path)
         await reload(bus)
         assert "not applied" not in await read_page(bus, "/status")
+
+
+async def test_the_status_reads_a_lookup_once_for_each_change(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    compare = Mock(wraps=unapplied_files.differs_from_disk)
+    monkeypatch.setattr(unapplied_files, "differs_from_disk", compare)
+    monkeypatch.setattr(unapplied_files, "FILE_TIME_STEP_S", 0.0)
+    async with open_page_bus(tmp_path, CONFIG, {TABLE: ROWS}) as page:
+        assert [await describe_unapplied(page.harness.bus) for _ in range(2)] == ["", ""]
+        (tmp_path / TABLE).write_text(ROWS + "d,4\n")
+        assert [TABLE in await describe_unapplied(page.harness.bus) for _ in range(2)] == [True, True]
+    assert compare.call_count == 2
 
 
 async def test_a_start_logs_the_changed_files(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
