@@ -48,11 +48,14 @@ _EVENT: Final = "message.quarantined"
 
 log = logging.getLogger("esb.routing")
 
-MAX_CONCURRENT = 4
+MAX_CONCURRENT = 6
 """Messages that are planned at the same time."""
 
+MAX_OF_ROUTE = 4
+"""As many of them may be of one route, so that its long splits do not hold up all others."""
+
 ORDER_WAIT_S = 0.2
-"""The longest wait for the message before one of an ordered route. Then the other routes go first."""
+"""The longest wait for the earlier messages of a route. Then the other routes go first."""
 
 PAGE_MESSAGES = 16
 """Messages that are read from the store at a time."""
@@ -160,6 +163,7 @@ class Splitter:
         self._planning_waiters: dict[str, list[asyncio.Future[None]]] = {}
         self._slots = asyncio.Semaphore(MAX_CONCURRENT)
         self._running: set[int] = set()
+        self._of_route: defaultdict[str, dict[int, asyncio.Task[Exception | None]]] = defaultdict(dict)
         self._ended: set[int] = set()
         self._latest: dict[str, asyncio.Task[Exception | None]] = {}
         self._overdue: set[str] = set()
@@ -201,25 +205,29 @@ class Splitter:
                     continue
                 self._running.add(row.row)
                 task = tasks.create_task(self._continue_in_slot(row), name=f"planning {row.uid}")
+                self._of_route[row.route][row.row] = task
                 if any(planner.route.is_ordered for planner in self._context.current_planners(row.route)):
                     self._latest[row.route] = task
 
     async def _wait_for_turn(self, route: str) -> bool:
-        """Waits for the latest message of an ordered route. False when it takes long or has to be tried again; the loop
-        is then woken later."""
-        task = self._latest.get(route)
-        if task is None:
+        """Waits for the latest message of an ordered route, or for any of a route that has all its slots. False when
+        that takes long or the message has to be tried again; the loop is then woken later."""
+        latest, running = self._latest.get(route), self._of_route[route]
+        if latest is None and len(running) < MAX_OF_ROUTE:
             return True
-        if not task.done() and route not in self._overdue:
-            await asyncio.wait([task], timeout=ORDER_WAIT_S)
-        if not task.done():
+        awaited = list(running.values()) if latest is None else [latest]
+        if not any(task.done() for task in awaited) and route not in self._overdue:
+            await asyncio.wait(awaited, timeout=ORDER_WAIT_S, return_when=asyncio.FIRST_COMPLETED)
+        if not any(task.done() for task in awaited):
             self._overdue.add(route)
-        return task.done() and task.result() is None
+            return False
+        return latest is None or latest.result() is None
 
     async def _continue_in_slot(self, row: OpenMessage) -> Exception | None:
         """Continues one message, then frees its slot. Returns the error when it must wait for the store."""
         failure = await self._continue_or_fail(row)
         self._running.discard(row.row)
+        del self._of_route[row.route][row.row]
         self._ended.add(row.row)
         self._slots.release()
         if row.route in self._overdue:

@@ -89,3 +89,21 @@ async def test_the_clock_of_a_test_waits_for_a_read_that_runs_beside_a_failure(m
         await bus.send("r", message(0, 2))
         await bus.advance(5)
         assert len(bus.targets["out"].bodies) == 2
+
+
+async def test_many_long_splits_of_one_route_hold_up_no_other_route(monkeypatch: pytest.MonkeyPatch) -> None:
+    split, goes_on = Splitter._split, asyncio.Event()
+
+    async def held(self, planner, row):
+        if row.route == "free":
+            await goes_on.wait()
+        await split(self, planner, row)
+
+    monkeypatch.setattr(Splitter, "_split", held)
+    async with open_harness(HEAD + CONFIG) as bus:
+        for number, route in enumerate(["free"] * 20 + ["r"]):
+            await bus.send(route, message(number, 1))
+        await until(lambda: bus.targets["out"].bodies)
+        goes_on.set()
+        await bus.settled()
+        assert len(bus.targets["any"].bodies) == 20
