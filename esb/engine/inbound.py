@@ -27,6 +27,7 @@ from esb.engine.tasks import Tasks
 from esb.errors import Closing
 from esb.message.source_names import source_name, source_number
 from esb.plugin.sources import Accepted, Incoming
+from esb.plugin.thread_shares import threads_of
 
 ORDER_POLL_S = 0.1
 """Pause between two checks whether ordered deliveries have ended."""
@@ -83,7 +84,8 @@ class Inbound:
             ordered_deliveries_ended=lambda: self._ordered_deliveries_ended(route.name),
             worker=self._cluster.workers.number,
         )
-        state.task = self._tasks.start(run_source(state, runner), name=f"source {name}")
+        with threads_of(f"source {name}"):
+            state.task = self._tasks.start(run_source(state, runner), name=f"source {name}")
         self.sources.append(state)
 
     def _acceptor_for_source(self, state: SourceState) -> ClosableAccept:

@@ -12,6 +12,7 @@ from esb.engine.store.outbox.ordering import apply_when_stuck
 from esb.engine.store.store import Store
 from esb.engine.tasks import Tasks
 from esb.errors import StoreError, describe
+from esb.plugin.thread_shares import threads_of
 
 log = logging.getLogger("esb.delivery")
 
@@ -34,7 +35,8 @@ class LaneManager:
         async with self._turns[lane.name]:
             if lane.spec.order_by is not None and lane.spec.when_stuck != "block":
                 await self._apply_when_stuck(lane)
-            await lane.run()
+            with threads_of(f"target.{lane.name}"):
+                await lane.run()
 
     async def _apply_when_stuck(self, lane: Lane) -> None:
         try:

@@ -12,7 +12,6 @@ import resource
 import threading
 import types
 from collections.abc import Awaitable, Callable, Coroutine, Generator
-from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
 from contextvars import ContextVar
 from pathlib import Path
@@ -44,7 +43,7 @@ class Activity:
         async def run() -> R:
             return await attempt()
 
-        _follow_tasks_and_threads(asyncio.get_running_loop())
+        _follow_tasks(asyncio.get_running_loop())
         token = _current.set(self)
         try:
             return await self.follow(run())
@@ -93,11 +92,10 @@ def _read_peak_kb() -> int:
     return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
 
 
-class _FollowedThreads(ThreadPoolExecutor):
-    def submit(self, code: Callable[P, R], /, *arguments: P.args, **options: P.kwargs) -> Future[R]:
-        if (activity := _current.get()) is None:
-            return super().submit(code, *arguments, **options)
-        return super().submit(lambda: activity.call(code, *arguments, **options))
+def as_followed(code: Callable[[], R]) -> Callable[[], R]:
+    """The call for a thread. It counts as running for the attempt that is watched here, if there is one."""
+    activity = _current.get()
+    return code if activity is None else lambda: activity.call(code)
 
 
 def _create_task(loop: asyncio.AbstractEventLoop, coroutine: Any, **options: Any) -> asyncio.Task[Any]:
@@ -108,10 +106,9 @@ def _create_task(loop: asyncio.AbstractEventLoop, coroutine: Any, **options: Any
     return task
 
 
-def _follow_tasks_and_threads(loop: asyncio.AbstractEventLoop) -> None:
+def _follow_tasks(loop: asyncio.AbstractEventLoop) -> None:
     if loop.get_task_factory() is None:
         loop.set_task_factory(_create_task)
-        loop.set_default_executor(_FollowedThreads(thread_name_prefix="asyncio"))
 
 
 def record_fatal_signal(file: Path) -> None:

@@ -28,6 +28,7 @@ from esb.engine.store.records import StoredDelivery
 from esb.engine.store.sqlite.inflight_journal import MAX_CRASHES
 from esb.errors import DeliveryError, MaybeSent, StoreError, Unavailable, describe
 from esb.plugin.targets import Receipt
+from esb.plugin.thread_shares import threads_of
 
 log = logging.getLogger("esb.delivery")
 
@@ -307,7 +308,8 @@ class Lane:
             await self._rate_limit.acquire()
             if self.connection.target is None:
                 raise Unavailable("it was closed in the meantime")
-            return await self._grouping.sender.send(row, task)
+            with threads_of(f"target.{self.name}"):
+                return await self._grouping.sender.send(row, task)
         finally:
             self._under_way -= 1
             self._notify_if_idle()

@@ -29,6 +29,7 @@ from esb.plugin.loop_affinity import AFFINITY, GivenUp, run_moved
 from esb.plugin.loop_budget import BUDGET_S
 from esb.plugin.slow_bodies import rerun
 from esb.plugin.sources import Incoming
+from esb.plugin.thread_shares import threads_of
 
 THREAD_DECODE_BYTES = 262_144
 """Larger bodies are planned in a thread at once, smaller ones when they have turned out to be slow."""
@@ -290,7 +291,9 @@ class Preparer:
     async def _run_in_thread(self, item: Planning, plan: Callable[..., Plan], *arguments: object) -> Plan:
         slot = self._store.inflight.enter_encoded(item.entry)
         try:
-            return await self._context.watchdog.run_in_thread(self._owner, item.body.size, plan, *arguments)
+            # Steps that only compute gain nothing from more threads, so all routes have one share for them.
+            with threads_of(self._owner if item.planner.blocks else "planning"):
+                return await self._context.watchdog.run_in_thread(self._owner, item.body.size, plan, *arguments)
         finally:
             self._store.inflight.leave(slot)
 

@@ -20,6 +20,7 @@ from esb.network.callers.ldap_names import comparable_dn
 from esb.network.callers.provider import Outage, Report, WrongLogin
 from esb.network.tls import Tls
 from esb.plugin.callers import Caller, Credentials
+from esb.plugin.thread_shares import threads_of
 
 log = logging.getLogger("esb.auth")
 
@@ -81,7 +82,8 @@ class Directory:
             raise WrongLogin
         try:
             async with asyncio.timeout(TIMEOUT_S * len(self._urls)), self._turns:
-                caller = await asyncio.to_thread(self._ask_servers, name, password, self._read_account())
+                with threads_of(f"directory {self._urls}"):
+                    caller = await asyncio.to_thread(self._ask_servers, name, password, self._read_account())
         except WrongLogin:
             self._outage.end()
             raise

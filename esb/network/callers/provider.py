@@ -16,6 +16,7 @@ from esb.errors import EsbError, ProviderUnavailable, Unauthorized
 from esb.network.tls import Tls
 from esb.network.tokens import MAX_RESPONSE_BYTES, TIMEOUT_S, send_request
 from esb.plugin.callers import Credentials
+from esb.plugin.thread_shares import threads_of
 from esb.redaction import one_line
 
 log = logging.getLogger("esb.auth")
@@ -124,7 +125,8 @@ class ProviderEndpoint:
         """A response with any status. Raises ProviderUnavailable."""
         try:
             async with asyncio.timeout(TIMEOUT_S), self._turns:
-                status, body = await asyncio.to_thread(self._send, form, headers)
+                with threads_of(f"provider {self._url}"):
+                    status, body = await asyncio.to_thread(self._send, form, headers)
         except TimeoutError:
             raise self.fail(f"no response within {TIMEOUT_S:.0f} s") from None
         except (EsbError, OSError) as error:

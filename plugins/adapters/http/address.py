@@ -56,5 +56,6 @@ async def connect_socket(host: str, port: int) -> socket.socket:
     """Returns a connected socket. Several addresses are tried in parallel (RFC 8305), so that an unreachable one does
     not use up the timeout."""
     loop = asyncio.get_running_loop()
-    addresses = await loop.getaddrinfo(host, port, type=socket.SOCK_STREAM)
+    # uvloop resolves two names at a time for the whole process: one that hangs would hold up all other targets.
+    addresses = await asyncio.to_thread(socket.getaddrinfo, host, port, type=socket.SOCK_STREAM)
     return await start_connection(addresses, happy_eyeballs_delay=0.25, interleave=1, loop=loop)

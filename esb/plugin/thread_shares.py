@@ -1,0 +1,106 @@
+"""The threads of `asyncio.to_thread`, with a share for each target and source.
+
+In asyncio's own pool a few calls that hang, for example on a lost mount, would hold up the calls of all others.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import threading
+from collections import Counter, deque
+from collections.abc import Callable, Iterator
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import contextmanager
+from contextvars import ContextVar
+from functools import partial
+from queue import SimpleQueue
+from typing import Any, Final, ParamSpec, TypeVar
+from weakref import WeakSet
+
+from esb.plugin.activity import as_followed
+
+P = ParamSpec("P")
+R = TypeVar("R")
+Job = tuple[Future[Any], Callable[[], Any]]
+
+THREADS_OF_OWNER: Final = min(32, (os.cpu_count() or 1) + 4)
+"""As many as asyncio has for all."""
+
+_owner: ContextVar[str] = ContextVar("owner of threads", default="bus")
+_sharing_loops: WeakSet[asyncio.AbstractEventLoop] = WeakSet()
+
+
+def share_threads() -> None:
+    """Replaces the default executor of the running loop, once."""
+    if (loop := asyncio.get_running_loop()) not in _sharing_loops:
+        _sharing_loops.add(loop)
+        loop.set_default_executor(_SharedThreads())
+
+
+@contextmanager
+def threads_of(owner: str) -> Iterator[None]:
+    """Counts the calls of the block, and of the tasks that it starts, against the share of this owner."""
+    before = _owner.get()
+    _owner.set(owner)
+    try:
+        yield
+    finally:
+        _owner.set(before)  # `reset` would raise when an abandoned task is closed from another one
+
+
+class _SharedThreads(ThreadPoolExecutor):
+    """Starts a thread when a call is within its owner's share and no thread is idle. asyncio requires the base class,
+    whose own threads are not used."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._lock = threading.Lock()
+        self._jobs: dict[str, deque[Job]] = {}
+        self._in_use: Counter[str] = Counter()
+        self._turns: SimpleQueue[str | None] = SimpleQueue()
+        self._started: list[threading.Thread] = []
+
+    def submit(self, code: Callable[P, R], /, *arguments: P.args, **options: P.kwargs) -> Future[R]:
+        owner, future = _owner.get(), Future[R]()
+        with self._lock:
+            if self._in_use[owner] < THREADS_OF_OWNER:
+                if self._in_use.total() == len(self._started):
+                    self._start_thread()
+                self._in_use[owner] += 1
+                self._turns.put(owner)
+            self._jobs.setdefault(owner, deque()).append((future, as_followed(partial(code, *arguments, **options))))
+        return future
+
+    def _start_thread(self) -> None:
+        thread = threading.Thread(target=self._work, name=f"asyncio_{len(self._started)}", daemon=True)
+        thread.start()
+        self._started.append(thread)
+
+    def _work(self) -> None:
+        while (owner := self._turns.get()) is not None:
+            while self._run_next(owner):
+                pass
+
+    def _run_next(self, owner: str) -> bool:
+        """Runs the next call of the owner. Without one it gives the thread back, and returns False."""
+        with self._lock:
+            if not (jobs := self._jobs.get(owner)):
+                self._in_use[owner] -= 1
+                if not self._in_use[owner]:
+                    del self._in_use[owner], self._jobs[owner]
+                return False
+            future, call = jobs.popleft()
+        if future.set_running_or_notify_cancel():
+            try:
+                future.set_result(call())
+            except BaseException as error:
+                future.set_exception(error)
+                del future, call  # the traceback has this frame, and would keep the arguments in a cycle
+        return True
+
+    def shutdown(self, wait: bool = True, *, cancel_futures: bool = False) -> None:
+        for _ in self._started:
+            self._turns.put(None)
+        for thread in self._started if wait else ():
+            thread.join()
