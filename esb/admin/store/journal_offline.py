@@ -17,6 +17,7 @@ from esb.engine.store.outbox.rows import RowNumbers
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.reader import Reader
 from esb.engine.store.sqlite import migrations
+from esb.engine.store.sqlite.conversion_room import migration_bytes, require_room
 from esb.engine.store.sqlite.open_checks import (
     DATABASE_NAME,
     as_store_error,
@@ -81,6 +82,7 @@ def chain_offline(folder: Path) -> None:
                 return
         with lock_folder(folder), closing(sqlite3.connect(file, isolation_level=None)) as db:
             migrations.check_version(db, file)
+            require_room(folder, migration_bytes(db), "converting the store")
             migrations.migrate(db)
     except sqlite3.Error as error:
         raise as_store_error(error, file) from error

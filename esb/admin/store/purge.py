@@ -6,10 +6,11 @@ whole file anew reaches all of these.
 
 from __future__ import annotations
 
-import shutil
+import os
 import sqlite3
 from pathlib import Path
 
+from esb.engine.store.sqlite.conversion_room import require_room, used_bytes
 from esb.errors import StoreError
 
 MAX_MEMORY_BYTES = 64_000_000
@@ -20,12 +21,8 @@ READER_WAIT_MS = 5000
 
 def purge_database(db: sqlite3.Connection, folder: Path) -> None:
     """Writes the file anew and empties the WAL, outside a transaction. Raises StoreError."""
-    pages, free, size = (
-        db.execute(f"PRAGMA {name}").fetchone()[0] for name in ("page_count", "freelist_count", "page_size")
-    )
-    needed = (pages - free) * size
-    if shutil.disk_usage(folder).free < 2 * needed:
-        raise StoreError(f"rewriting the database needs {2 * needed // 1_000_000 + 1} MB of free disk space")
+    needed = used_bytes(db)
+    require_room_to_rewrite(folder, needed, "rewriting the database")
     db.execute(f"PRAGMA temp_store = {'FILE' if needed > MAX_MEMORY_BYTES else 'MEMORY'}")
     db.execute(f"PRAGMA busy_timeout = {READER_WAIT_MS}")
     try:
@@ -37,6 +34,19 @@ def purge_database(db: sqlite3.Connection, folder: Path) -> None:
     finally:
         db.execute("PRAGMA busy_timeout = 0")
         db.execute("PRAGMA temp_store = MEMORY")
+
+
+def require_room_to_rewrite(folder: Path, size: int, work: str, other_bytes: int = 0) -> None:
+    """Raises StoreFull without room for the copies of a database of this size, and for `other_bytes`."""
+    require_room(folder, 2 * size + other_bytes, work)
+    if size > MAX_MEMORY_BYTES:
+        require_room(_temporary_folder(), size, work)
+
+
+def _temporary_folder() -> Path:
+    """The folder that SQLite chooses."""
+    names = (os.environ.get("SQLITE_TMPDIR"), os.environ.get("TMPDIR"), "/var/tmp", "/usr/tmp", "/tmp")
+    return next((Path(name) for name in names if name and os.access(f"{name}/", os.W_OK | os.X_OK)), Path())
 
 
 def empty_wal(db: sqlite3.Connection) -> None:

@@ -18,6 +18,7 @@ from esb.engine.store.reader import Readers
 from esb.engine.store.sqlite import uid_filter
 from esb.engine.store.sqlite.body_files import BodyFiles
 from esb.engine.store.sqlite.connection import Connection
+from esb.engine.store.sqlite.conversion_room import NO_ROOM
 from esb.engine.store.sqlite.disk_reserve import RESERVE_BYTES, DiskReserve
 from esb.engine.store.sqlite.inflight_journal import InflightJournal
 from esb.engine.store.sqlite.open_checks import (
@@ -110,7 +111,7 @@ def _start_errors(folder: Path, space: DiskReserve) -> Iterator[None]:
         with disk_errors(folder / DATABASE_NAME):
             yield
     except StoreError as error:
-        if isinstance(error, StoreCorrupt) or space.free_bytes() >= START_BYTES:
+        if isinstance(error, StoreCorrupt) or error.code == NO_ROOM or space.free_bytes() >= START_BYTES:
             raise
         raise StoreFull(
             f"the disk of {folder} is full, and the reserve is used up: free some space and start again"

@@ -18,7 +18,7 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb.admin.store.purge import empty_wal, purge_database
+from esb.admin.store.purge import empty_wal, purge_database, require_room_to_rewrite
 from esb.config.sealed_files import convert_sealed_files
 from esb.engine.store.encryption import key_records
 from esb.engine.store.encryption.columns import SEALED
@@ -27,6 +27,8 @@ from esb.engine.store.encryption.resealing import RowKey, Table, key_prefix
 from esb.engine.store.encryption.sealing import SealingConnection
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.reader import Readers
+from esb.engine.store.sqlite.conversion_room import require_room, used_bytes
+from esb.engine.store.sqlite.open_checks import PAGE_BYTES, WAL_PAGES
 from esb.engine.store.sqlite.selects import select_value
 from esb.engine.store.store import Store
 from esb.errors import EsbError, StoreError, describe
@@ -38,6 +40,10 @@ T = TypeVar("T")
 
 RETRY_DELAY_S: Final = 30.0
 SCAN_TIMEOUT_S: Final = 3600.0
+WAL_BYTES: Final = 2 * WAL_PAGES * PAGE_BYTES
+"""The WAL before a checkpoint, and one more chunk of rows."""
+ROW_GROWTH_BYTES: Final = 150
+"""The space that a row gains by its encryption, with the pages that are split for it."""
 
 
 class Position(Struct, frozen=True):
@@ -130,6 +136,7 @@ class Conversion:
         if not self.is_pending:
             return
         self.activity = ""
+        await self._require_room()
         log.info("converting the store to the key %s while the bus runs", self._store.keys.current)
         await self._convert_rows()
         await self._convert_files()
@@ -142,6 +149,17 @@ class Conversion:
         await self._writer.run_outside_transaction(_end_conversion)
         self._store.keys, self.activity, self.error = StoreKeys(self._store.keys.current), "", ""
         log.info("the store is encrypted with the key %s, and needs no other", self._store.keys.current)
+
+    async def _require_room(self) -> None:
+        """Each file is copied once. With the first key the rows grow, and the database is rewritten."""
+        work = "encrypting the store"
+        needed = WAL_BYTES + await asyncio.to_thread(self._bodies.largest_unconverted_bytes)
+        if NO_KEY not in self._store.keys.earlier:
+            require_room(self._folder, needed, work)
+            return
+        at = await self._scan(read_position)
+        growth = ROW_GROWTH_BYTES * (max(0, at.total - at.rows) if at.total else await self._scan(count_rows))
+        require_room_to_rewrite(self._folder, await self._scan(used_bytes) + growth, work, needed + growth)
 
     async def _convert_rows(self) -> None:
         await self._writer.run_outside_transaction(lambda db: db.execute("PRAGMA secure_delete = ON").fetchall())

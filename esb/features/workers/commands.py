@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import sqlite3
 import time
 from collections.abc import Sequence
+from contextlib import closing, suppress
+from pathlib import Path
 from typing import Final
 
 from esb.admin.store.data_folder import check_path_length, read_worker_count, worker_folder
@@ -13,8 +16,9 @@ from esb.cli.cli_part import DoctorChecks, Finding, WorkerCommands
 from esb.cli.doctor import make_finding
 from esb.config.model import Config
 from esb.config.store_key import store_cipher
+from esb.engine.store.sqlite.conversion_room import migration_bytes, require_room
 from esb.engine.store.sqlite.locations import find_stores
-from esb.engine.store.sqlite.open_checks import DATABASE_NAME, check_store_keys, lock_folder
+from esb.engine.store.sqlite.open_checks import DATABASE_NAME, check_store_keys, lock_folder, read_only_uri
 from esb.errors import EsbError, StoreError
 from esb.features.workers.backup import back_up_workers, restore_all
 from esb.features.workers.retired_stores import count_contents, find_orphan_stores
@@ -33,7 +37,20 @@ def _supervise(config: Config, count: int, words: Sequence[str]) -> int:
         check_store_keys(folder / DATABASE_NAME, cipher)
     check_path_length(worker_folder(config.data_folder, count))
     _wait_for_stores(config)
+    _require_room_for_migrations(config.data_folder)
     return asyncio.run(Supervisor(config, count, words).run())
+
+
+def _require_room_for_migrations(data: Path) -> None:
+    """The workers convert their stores at the same time. Each reports other faults of its store itself."""
+    needed: dict[int, tuple[Path, int]] = {}
+    for folder in find_stores(data).values():
+        uri, disk = read_only_uri(folder / DATABASE_NAME), folder.stat().st_dev
+        with suppress(sqlite3.Error), closing(sqlite3.connect(uri, uri=True)) as db:
+            first, size = needed.get(disk, (folder, 0))
+            needed[disk] = (first, size + migration_bytes(db))
+    for folder, size in needed.values():
+        require_room(folder, size, "converting the stores of all workers")
 
 
 def _wait_for_stores(config: Config) -> None:

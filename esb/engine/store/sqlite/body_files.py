@@ -245,6 +245,15 @@ class BodyFiles:
             names = {path.name.removesuffix(ENCRYPTED_SUFFIX) for path in self.folder.iterdir()}
         return [name for name in sorted(names) if name.isdigit() and not self._is_converted(name)]
 
+    def largest_unconverted_bytes(self) -> int:
+        """The size of the largest of these bodies. Blocks. Raises StoreError."""
+        sizes = [0]
+        for file in map(self.file, self.unconverted()):
+            for path in (file.plain_path, file.encrypted_path):
+                with contextlib.suppress(FileNotFoundError):
+                    sizes.append(path.stat().st_size)
+        return max(sizes)
+
     def _is_converted(self, name: str) -> bool:
         with _reading(name), contextlib.suppress(FileNotFoundError):
             return self.file(name).key_id() == self._cipher.key_id

@@ -17,6 +17,7 @@ from esb.engine.store.encryption import key_records
 from esb.engine.store.encryption.sealing import connection_class
 from esb.engine.store.outbox.rows import RowNumbers
 from esb.engine.store.sqlite import migrations
+from esb.engine.store.sqlite.conversion_room import migration_bytes, require_room
 from esb.engine.store.sqlite.open_checks import as_store_error, check_header, check_integrity, configure, read_only_uri
 from esb.message.cipher import NO_CIPHER, Cipher
 
@@ -88,6 +89,7 @@ class Connection:
         key_records.check_keys(key_records.read_keys(db), self._cipher, self._file)
         configure(db, durable=self._durable)
         if migrations.needs_migration(db):
+            require_room(self._file.parent, migration_bytes(db), "converting the store")
             log.warning("%s is converted for this version of esb; older versions cannot open it afterwards", self._file)
             migrations.migrate(db, self._cipher)
             log.info("the store is converted")

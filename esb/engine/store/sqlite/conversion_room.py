@@ -1,0 +1,46 @@
+"""The free disk space that a conversion of the store needs, and the check before it begins."""
+
+from __future__ import annotations
+
+import math
+import shutil
+import sqlite3
+from pathlib import Path
+from typing import Final
+
+from esb.engine.store.encryption.sealing import run_sealed
+from esb.engine.store.sqlite.migrations import needs_migration
+from esb.errors import StoreFull
+
+MB: Final = 1_000_000
+NO_ROOM: Final = "S521"
+INDEXED_VERSION: Final = 15
+"""Older stores get large indexes. Measured: they need up to 2.4 times their size, later ones up to 1.4 times."""
+
+
+def used_bytes(db: sqlite3.Connection) -> int:
+    """The size of the database without its free pages."""
+    pages, free, size = (
+        db.execute(f"PRAGMA {name}").fetchone()[0] for name in ("page_count", "freelist_count", "page_size")
+    )
+    return int((pages - free) * size)
+
+
+def migration_bytes(db: sqlite3.Connection) -> int:
+    """An upper bound of the space for the missing migrations; 0 without any. The WAL takes each page that one of them
+    writes, and the file then takes the new indexes. No migration touches the bodies."""
+    if not needs_migration(db):
+        return 0
+    bodies = run_sealed(db, "SELECT total(length(data)) FROM body").fetchone()[0]
+    factor = 3 if db.execute("PRAGMA user_version").fetchone()[0] < INDEXED_VERSION else 2
+    return int(factor * (used_bytes(db) - bodies)) + MB
+
+
+def require_room(folder: Path, needed: int, work: str) -> None:
+    """Raises StoreFull when the disk of the folder has fewer bytes free than the work needs."""
+    if (free := shutil.disk_usage(folder).free) < needed:
+        raise StoreFull(
+            f"{work} needs {math.ceil(needed / MB)} MB of free disk space in {folder}, but only {free // MB} MB are"
+            " free: free some space",
+            code=NO_ROOM,
+        )
