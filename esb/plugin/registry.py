@@ -100,7 +100,7 @@ class Registry(Struct, frozen=True, kw_only=True):
         return not component.blocking and f"{component.kind} {component.name}" not in self.shipped_components()
 
     def bound_functions(self) -> dict[str, Callable[..., Any]]:
-        """The functions for expressions. Those of others that are not marked as blocking keep to the event loop."""
+        """The functions for expressions. A function of others keeps to the event loop, unless it is blocking."""
         return {
             name: call
             if getattr(call, "blocking", False) or f"function {name}" in self.shipped_components()

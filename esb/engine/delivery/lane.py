@@ -240,8 +240,8 @@ class Lane:
             if task.cancelling():  # the lane ends or is opened anew
                 self._interrupt(batch, started)
                 raise
-            error = MaybeSent("the target was cancelled by its own library")
-            self._grouping.failed(batch, error, started, outcomes)
+            cancelled = MaybeSent("the target was cancelled by its own library")
+            self._grouping.failed(batch, cancelled, started, outcomes)
         except FAULTS as error:
             record = partial(self._grouping.failed, batch, error, started, outcomes)
             await outcomes.record_masked(batch.rows, repeat(error), record)
