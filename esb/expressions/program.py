@@ -179,6 +179,11 @@ class Program:
         self._parts: dict[int, Program] = {}
 
     @property
+    def functions(self) -> Mapping[str, Function]:
+        """The functions that the expression may call."""
+        return self._functions
+
+    @property
     def fields(self) -> frozenset[str]:
         """The paths of the message fields that the expression reads: `body.Order.Total`, `header["x-channel"]`."""
         if self._fields is None:

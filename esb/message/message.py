@@ -110,7 +110,7 @@ class Part(Struct, frozen=True):
     line: int | None = None
     """Counts from 1 in the whole input."""
     outer: Any = None
-    """The tree of the content before the first part (for `carry`)."""
+    """The fields before the part that the rest of the body cannot change (for `carry`)."""
     count: int | None = None
     """The number of parts; None while it is unknown."""
     about: Mapping[str, Any] = {}

@@ -6,7 +6,7 @@ looked up by the name, as Python looks up its codecs. `load_plugins` declares th
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Any, Final
 
 from msgspec import Struct
@@ -31,6 +31,8 @@ class TreeRules(Struct, frozen=True, kw_only=True):
     of_message: Callable[[str], bool] | None = None
     """Whether a name below `body` belongs to one message, not to the envelope of several. `set` and `remove` apply such
     a path to each message, and an expression that reads it of several messages is refused."""
+    envelopes: Callable[[Any], Iterable[Any]] | None = None
+    """The tree of a body once for each of its messages, with only the envelope of that message (for `carry`)."""
     repetition: Callable[[str, str], str] | None = None
     """How the field with a number repeats in a segment, for `size()`: "never", as "values" such as codes and names, as
     free "texts", or "" when that is not known."""

@@ -101,10 +101,17 @@ class CodecMembers(_Members, frozen=True, kw_only=True):
     path below `body`, and the literal of each `FORMAT(body, "...")`. Its trees have all names, but may lack the values
     of the others; `encode` must still write those, from the `memory`."""
     whole: bool = False
-    """A body is read to its end before its first part is used, because the end can make it invalid."""
+    """A body is read to its end before its first part is used, because the end can make it invalid, or adds to
+    the `about` that its parts share."""
     divides: Callable[[str], bool] | None = None
     """Whether the parts at the path of a split are more than the items of a list in the tree. They then come from
     `parts` also when other steps stand between the read and the split."""
+    outers: Callable[[Callable[[], Iterable[bytes]], str, Collection[tuple[int, str]]], Iterable[Any] | None] | None = (
+        None
+    )
+    """The tree around each part, for a `carry` that reads more than `Part.outer` has. It gets a function that opens the
+    body, the path of the split, and the fields that are read, each with the number of names of that path above it.
+    Without it, or with None as its result, the body is read as a whole."""
     personal: Collection[str] = ()
     """The paths of numbered fields about persons (`"PID"`, `"PV1.7"`), for `esb record`. `?` is any character."""
     encode_plain: Callable[[Any], bytes] | None = None
@@ -119,7 +126,7 @@ class CodecMembers(_Members, frozen=True, kw_only=True):
     """The first rows of a packed body as text, from its chunks. Rejected rows that come back are recognised by it."""
 
     _rules: ClassVar[Mapping[str, Rule]] = {
-        "memory_of": _METHOD, "for_paths": _METHOD,
+        "memory_of": _METHOD, "for_paths": _METHOD, "outers": _METHOD,
         "keeps": _KEEPS, "whole": _TRUTH, "personal": _NAMES, "encode_plain": _METHOD, "decimal_mark": _TEXT,
         "columns": _NAMES, "encoding": _TEXT, "divides": _METHOD, "preview": _METHOD,
     }  # fmt: skip

@@ -5,7 +5,7 @@ The bus runs it part by part from the store: after a crash it continues where it
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import AbstractAsyncContextManager, nullcontext, suppress
 from typing import Any, Literal
 
@@ -69,7 +69,9 @@ class Split:
         if format == "text" and not self._keys and isinstance(tree, dict) and "rows" not in tree:
             raise MessageError('split: a text has lines only with { read = "text", many = true }', code="M283")
         rules = TreeRules.of(format)
-        if self._keys[:1] == (rules.messages,) and rules.is_one_message(tree):
+        has_messages = isinstance(tree, dict) and (rules.messages in tree or rules.is_one_message(tree))
+        keys = self._keys or ((rules.messages,) if rules.messages and has_messages else ())
+        if keys[:1] == (rules.messages,) and rules.is_one_message(tree):
             tree = {rules.messages: [tree]}  # a file with one message has no list
         if self._keys and rules.messages_of(tree, self._keys[0]) is not None:
             text = f'split: body.{self.path} is meant for one message; split "body.{rules.messages}" in a route before'
@@ -77,31 +79,36 @@ class Split:
         if isinstance(tree, dict) and "rows" in tree:
             is_only_rows = not self.path and len(tree) == 1 and format != "xml"
             tree = tree["rows"] if self.path == "rows" or is_only_rows else tree
-        return _items_at(tree, "body", self._keys, format == "xml" or rules.numbered)
+        return _items_at(tree, keys, rules)
 
 
-def _items_at(tree: Any, place: str, keys: tuple[str, ...], may_be_single: bool) -> list[Any]:
-    if not keys:
-        if isinstance(tree, list):
-            return tree
-        if tree is None:
-            return []
+def _items_at(tree: Any, keys: tuple[str, ...], rules: TreeRules) -> list[Any]:
+    """The path may lead through lists. One of their items is enough to have its next name."""
+    may_be_single = rules.xml or rules.numbered
+    values, place = [tree], "body"
+    for level, key in enumerate(keys, 1):
+        owners = list(_without_lists(values))
         if may_be_single:
-            return [tree]
+            owners = [{} if _is_empty(owner) else owner for owner in owners]
+        if not all(isinstance(owner, dict) for owner in owners):
+            raise MessageError(f"split: {place} has no fields, so no {key}", code="M283", place=place)
+        values, place = [owner[key] for owner in owners if key in owner], f"{place}.{key}"
+        if owners and not values and level < len(keys):
+            raise MessageError(f"split: {place} is missing", code="M283", place=place)
+    values = [value for value in values if value is not None or (rules.xml and keys)]  # an element with xsi:nil
+    if not may_be_single and not all(isinstance(value, list) for value in values):
         hint = "for a list of one, name it in arrays of the read step"
         raise MessageError(f"split: {place} is no list; {hint}", code="M283", place=place)
-    key, rest = keys[0], keys[1:]
-    if may_be_single and isinstance(tree, list):
-        return [item for branch in tree for item in _items_at(branch, place, keys, may_be_single)]
-    if may_be_single and not rest and (tree is None or (isinstance(tree, str) and not tree.strip())):
-        return []
-    if not isinstance(tree, dict):
-        raise MessageError(f"split: {place} has no fields, so no {key}", code="M283", place=place)
-    if key not in tree:
-        if not rest:
-            return []
-        raise MessageError(f"split: {place}.{key} is missing", code="M283", place=f"{place}.{key}")
-    return _items_at(tree[key], f"{place}.{key}", rest, may_be_single)
+    return [item for value in values for item in (value if isinstance(value, list) else [value])]
+
+
+def _without_lists(values: list[Any]) -> Iterator[Any]:
+    for value in values:
+        yield from _without_lists(value) if isinstance(value, list) else [value]
+
+
+def _is_empty(value: Any) -> bool:
+    return value is None or (isinstance(value, str) and not value.strip())
 
 
 def _parse_path(text: str) -> str:

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import Callable, Iterator, Mapping, Sequence
+import re
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AsyncExitStack
 from functools import cached_property
 from itertools import groupby
@@ -14,6 +15,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.config.lint.step_reads import reads_of_step
+from esb.config.lint.variables import route_readings
 from esb.config.maps.attributes import with_attribute_defaults
 from esb.config.model import (
     CaseSpec,
@@ -55,6 +57,10 @@ from esb.redaction import one_line
 StepKind = Literal["read", "check", "pure", "split", "fold", "remote"]
 MANY_CASES = 200
 """Compiling more cases at once would hold up the event loop."""
+_PART_COUNT = re.compile(r"\bpart\W+count\b")
+_HEAD_OR_FOOT = re.compile(r"\bsource\W+(head|foot)\b")
+"""The fields of `source` that a read takes from the body."""
+
 STAGED_KINDS = ("split", "fold", "remote")
 """Kinds of staged steps. Planning stops in front of them; they run after the commit, from the store, because they take
 long or need other messages."""
@@ -180,6 +186,8 @@ class CompiledRoute(Struct, frozen=True, kw_only=True, dict=True):
     """The indexes of all staged steps."""
     streaming: bool
     """Whether the split reads the body in pieces, not as a whole."""
+    counts_parts: bool = False
+    """Whether an expression reads `part.count`, so that a stream is counted first."""
     ignores_body: bool
     """Whether planning never reads the body."""
     blocking: bool
@@ -315,6 +323,7 @@ class RouteCompiler:
             split_index=split_at,
             stops=tuple(at for at, step in enumerate(steps) if step.kind in STAGED_KINDS[1:] or at == split_at),
             streaming=streaming,
+            counts_parts=streaming and self._reads_part_count(spec, _all_steps(steps, cases, always)),
             ignores_body=streaming or not (steps or asks_body or _uses_body(cases, always)),
             blocking=any(step.blocking for step in _all_steps(steps, cases, always)),
             config_hash=self._config.hash,
@@ -327,6 +336,16 @@ class RouteCompiler:
             hide=tuple(self._config.hidden_fields),
             numberings=self._numberings,
         )
+
+    def _reads_part_count(self, spec: RouteSpec, steps: Iterable[CompiledStep]) -> bool:
+        texts = (program.text for step in steps for program in step.members.programs)
+        return spec.name in self._counting_routes or any(map(_PART_COUNT.search, texts))
+
+    @cached_property
+    def _counting_routes(self) -> set[str]:
+        """The routes that reach a text of the configuration with `part.count`."""
+        readings = route_readings(self._config)
+        return {route.name for route, (text, *_) in readings if isinstance(text, str) and _PART_COUNT.search(text)}
 
     async def _compile_taps(self, spec: RouteSpec) -> Mapping[str, CompiledTarget]:
         """The targets that steps name. The route also runs when this machine lacks one of them."""
@@ -607,7 +626,7 @@ def _uses_body(cases: Sequence[CompiledCase], always: Sequence[RecipientItem]) -
 
 
 def _mentions_body(texts: Sequence[str]) -> bool:
-    return any("body" in text or "raw" in text or "xpath" in text for text in texts)
+    return any("body" in text or "raw" in text or "xpath" in text or _HEAD_OR_FOOT.search(text) for text in texts)
 
 
 def iter_templates(options: Any, path: str = "") -> Iterator[tuple[str, Template]]:

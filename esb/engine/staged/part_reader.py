@@ -5,8 +5,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from contextlib import closing, suppress
-from itertools import islice
-from typing import Any, Final
+from itertools import chain, islice
+from typing import Any, Final, TypeVar
 
 from msgspec.structs import replace
 
@@ -15,6 +15,7 @@ from esb.engine.routing.compiled_route import all_steps
 from esb.engine.routing.message_keys import content_digest
 from esb.engine.routing.planner import Planner, Unplanned
 from esb.engine.routing.step_runner import DecisionLog, PlanListener
+from esb.engine.staged.carry import Carried, Carry, branches
 from esb.engine.staged.chunk_limit import MAX_CHUNK_PARTS as MAX_CHUNK_PARTS
 from esb.engine.staged.decimal_marks import marks_of
 from esb.engine.staged.resume import message_at_stage, part_variables, read_step, stored_message
@@ -32,6 +33,8 @@ from esb.message.message import PROBE_HEADER, BadPart, Message, Part
 from esb.plugin.codecs import Codec
 from esb.plugin.members import CodecMembers, StepMembers
 from esb.plugin.watchdog import Watchdog
+
+T = TypeVar("T")
 
 MAX_BAD: Final = "max_bad"
 """The name under which an operator waives the limit for one message."""
@@ -117,8 +120,8 @@ class PartReader:
         self._index = 0
         self._uids = NumberedUids(row.uid, "part")
         self._parts: Iterator[tuple[Part | BadPart, bool]] = iter(())
-        self._streams: list[Iterable[Part | BadPart]] = []
-        self._carry_cache: tuple[Any, Mapping[str, Any], bytes] | None = None
+        self._streams: list[Iterable[Any]] = []
+        self._count: int | None = None
         self._raw_json = False
         self._shares_origin = False
         self._pattern = self._message  # the values that all parts share
@@ -132,11 +135,11 @@ class PartReader:
         """Opens the body and skips the parts that are made already. Returns the error of a body that cannot be used.
         With `whole` it reads the body to its end first."""
         try:
-            allows_bad = StepMembers.of(self._split).allows_bad
-            if allows_bad is not None and not skip and not self._is_waived():
-                self._require_few_bad(allows_bad)
-            elif whole or self._split.whole or self._has_totals():
+            allows_bad = None if skip or self._is_waived() else StepMembers.of(self._split).allows_bad
+            if self._needs_end() or (whole and allows_bad is None):
                 self._read_to_end()
+            if allows_bad is not None:
+                self._require_few_bad(allows_bad)
             self._watchdog.guard_in_thread(f"route {self._row.route}", self._row.size, self._start, skip)
         except MessageError as error:
             return error
@@ -155,7 +158,7 @@ class PartReader:
     def _require_few_bad(self, allows_bad: Callable[[int, int], bool]) -> None:
         """Plans all parts and keeps none. Raises MessageError when too many are invalid, or the input breaks off."""
         trial = PartReader(self._planner, self._row, self._json, self._watchdog)
-        trial._streams = self._streams
+        trial._streams, trial._count, trial._message = self._streams, self._count, self._message
         self._watchdog.guard_in_thread(f"route {self._row.route}", self._row.size, trial._start, 0)
         parts, is_finished = BadParts(), False
         while not is_finished:
@@ -173,7 +176,7 @@ class PartReader:
     def _read_sample(self, size: int) -> list[Any]:
         trees = []
         with suppress(MessageError):
-            for part in self._source():
+            for part in self._source(carries=False):
                 size -= len(part.raw) + 1
                 if size < 0:
                     break
@@ -182,11 +185,16 @@ class PartReader:
         return trees
 
     def _read_to_end(self) -> None:
-        """The time limit holds for each part, as it does when the parts are made."""
+        """Counts the parts, and keeps their `about`, which is complete now. The time limit holds for each part, as it
+        does when the parts are made."""
         within, owner = self._watchdog.guard_in_thread, f"route {self._row.route}"
-        parts = iter(within(owner, self._row.size, self._source))
-        while within(owner, self._row.size, next, parts, None) is not None:
-            pass
+        parts = iter(within(owner, self._row.size, self._source, carries=False))
+        count, about = 0, self._about
+        while (part := within(owner, self._row.size, next, parts, None)) is not None:
+            count, about = count + 1, part.about if isinstance(part, Part) else about
+        self._count = count
+        if self._is_end_needed_by_codec():
+            self._message = self._message.with_(source={**self._message.source, **about})
 
     def _start(self, skip: int) -> None:
         self._parts = with_last(iter(self._source()))
@@ -211,10 +219,8 @@ class PartReader:
         """The values of a part with those that it carries: as a tree (0) or as JSON (1)."""
         if isinstance(part, BadPart):
             return part.raw
-        try:
-            return part.tree, self._carried_values(part)[carried_form]
-        except MessageError:
-            return part.tree
+        carried = part.outer if self._split.carry else Carried()
+        return (part.tree, carried[carried_form]) if carried.error is None else part.tree
 
     def read_head(self, size: int) -> bytes:
         """The first bytes of the body, or of its text when the format is packed."""
@@ -254,7 +260,7 @@ class PartReader:
         keys = list(filter(None, self._split.path.split(".")))
         is_required = self._planner.route.rejoin_index() is not None and keys != ["rows"] and not self._has_elements()
         try:
-            tree = self._whole_tree()
+            tree = self._whole_message().body
         except MessageError:
             if is_required:
                 raise
@@ -262,57 +268,118 @@ class PartReader:
         check_absent_list(tree, keys, is_file=bool(file_name(self._row.source)))
         if not is_required:
             return
-        for key in keys:
-            tree = tree.get(key)
-        if tree is None:
-            place = f"body.{self._split.path}".rstrip(".")
-            text = f"{place} is null or missing, and would be gathered as an empty message"
-            raise MessageError(text, code="M283", place=place)
+        for value in branches(tree, tuple(keys[:-1])) if keys else [tree]:
+            for key in keys:
+                value = value.get(key) if isinstance(value, dict) else None
+            if value is None:
+                place = f"body.{self._split.path}".rstrip(".")
+                text = f"{place} is null or missing, and would be gathered as an empty message"
+                raise MessageError(text, code="M283", place=place)
 
     def _has_elements(self) -> bool:
         """Whether the body was read in a format with elements, which cannot tell an empty list from a missing one."""
         steps = all_steps(self._planner.route)
         return any("elements" in step.codec_traits and step.step.format == self._message.format for step in steps)
 
-    def _whole_tree(self) -> Any:
+    def _whole_message(self) -> Message:
+        """The message as its read would give it, also where the split streams."""
         if type(self._message.body) is not bytes:
-            return self._message.body
+            return self._message
         read, body = read_step(self._planner), b"".join(self._content())
-        return read.codec.decode(self._media().to_utf_8(body) if read.follows_charset else body).tree
+        decoded = read.codec.decode(self._media().to_utf_8(body) if read.follows_charset else body)
+        raw = b"".join(_chunks(self._row)) if self._unwrapping else body
+        return self._message.with_(body=decoded.tree, raw=raw, memory=decoded.memory, origin=decoded)
 
     def _media(self) -> ContentType:
         """The media type of the content; that of an unwrapped one is not known."""
         return ContentType.parse("" if self._unwrapping else self._row.media)
 
-    def _has_totals(self) -> bool:
-        """Whether the codec must check the whole file, for example its control totals, before any part is used."""
+    def _needs_end(self) -> bool:
+        """Whether the body is read to its end before any part is used."""
+        return self._split.whole or self._planner.route.counts_parts or self._is_end_needed_by_codec()
+
+    def _is_end_needed_by_codec(self) -> bool:
+        """The end of a file may have control totals, or a foot that the parts get."""
         return self._planner.route.streaming and CodecMembers.of(read_step(self._planner).codec).whole
 
-    def _source(self) -> Iterable[Part | BadPart]:
-        """The parts: streamed from the bytes when only a read precedes the split, else taken from the tree."""
-        route = self._planner.route
-        if route.streaming:
-            read = read_step(self._planner)
-            self._message = self._message.with_(format=read.format, codec=read.codec)
-            chunks: Iterable[bytes] = self._content()
-            if read.follows_charset:
-                chunks = self._media().chunks_to_utf_8(self._content)
-                self._message = _without_charset(self._message)
-            parts: Iterable[Part | BadPart] = read.codec.parts(chunks, self._split.path)
-            self._streams.append(parts)
-            return parts
+    def _source(self, *, carries: bool = True) -> Iterable[Part | BadPart]:
+        """The parts: streamed from the bytes when only a read precedes the split, else taken from the tree. With
+        `carries`, and a split that has `carry`, the `outer` of each is its `Carried`."""
+        carries = carries and bool(self._split.carry)
+        if not self._planner.route.streaming:
+            self._message = _without_charset(self._message_at_split())
+        elif type(self._message.body) is bytes and (parts := self._stream()) is not None:
+            return self._with_carry(parts, is_stream=True) if carries else parts
+        found = self._parts_of_tree(self._message)
+        return self._with_carry(iter(found), is_stream=False) if carries else found
+
+    def _with_carry(self, parts: Iterator[Part | BadPart], *, is_stream: bool) -> Iterator[Part | BadPart]:
+        carry = Carry(self._split, self._message, self._json)
+        if self._is_divided():
+            return carry.of_own_outer(parts)
+        if is_stream:
+            return self._closed_at_end(carry.of_stream(parts, self._read_again, self._whole_message))
+        return carry.of_tree(parts)
+
+    def _stream(self) -> Iterator[Part | BadPart] | None:
+        """The parts from the bytes. None when the codec cannot stream them, because the path leads through a list;
+        the message has its tree then."""
+        read = read_step(self._planner)
+        self._message = self._message.with_(format=read.format, codec=read.codec)
+        if read.follows_charset:
+            self._message = _without_charset(self._message)
+        parts = self._closed_at_end(read.codec.parts(self._text(), self._split.path))
+        try:
+            return chain(list(islice(parts, 1)), parts)
+        except MessageError as error:
+            return None if error.code == "M219" and self._read_nested_lists() else _failing(error)
+
+    def _read_nested_lists(self) -> bool:
+        """Gives the message its tree, if that has a list above the parts."""
+        read = self._planner.route.steps[(self._planner.route.split_index or 0) - 1]
+        if self._split.path in ("", "rows") or not {"rows", "elements"}.isdisjoint(read.codec_traits):
+            return False
+        with suppress(MessageError):
+            whole = self._whole_message()
+            if next(branches(whole.body, tuple(self._split.path.split(".")[:-1])), None) is not whole.body:
+                self._message = whole
+                return True
+        return False
+
+    def _text(self) -> Iterable[bytes]:
+        """The content as the codec gets it."""
+        follows_charset = read_step(self._planner).follows_charset
+        return self._media().chunks_to_utf_8(self._content) if follows_charset else self._content()
+
+    def _read_again(self) -> Iterator[bytes]:
+        """The content for a reader that runs ahead of the parts. Each piece has a time limit of its own."""
+        for chunk in self._closed_at_end(self._text()):
+            self._watchdog.thread_call.renew(self._row.size)
+            yield chunk
+
+    def _closed_at_end(self, stream: Iterable[T]) -> Iterator[T]:
+        self._streams.append(stream)
+        return iter(stream)
+
+    def _message_at_split(self) -> Message:
         if self._row.body is None and self._row.body_file is not None:
             data = self._row.body_file.read()
             self._message = self._message.with_(body=data, raw=data)
-        before = message_at_stage(self._planner, self._row, self._message.raw, self._json)
-        self._message = _without_charset(before)
-        divides = None if type(before.body) is bytes else CodecMembers.of(before.codec).divides
-        if divides is not None and divides(self._split.path):
+        return message_at_stage(self._planner, self._row, self._message.raw, self._json)
+
+    def _is_divided(self) -> bool:
+        """Whether the parts are more than the items of a list."""
+        divides = CodecMembers.of(self._message.codec).divides
+        is_read = self._planner.route.streaming or type(self._message.body) is not bytes
+        return is_read and divides is not None and divides(self._split.path)
+
+    def _parts_of_tree(self, before: Message) -> Iterable[Part | BadPart]:
+        if self._is_divided():
+            parts: Iterable[Part | BadPart]
             parts = before.codec.parts([before.codec.encode(before.body, before.memory)], self._split.path)
             with suppress(DecodeError):
                 if before.codec is read_step(self._planner).codec:  # a stored part is read again by that codec
-                    self._streams.append(parts)
-                    return parts
+                    return self._closed_at_end(parts)
             items = [_tree_of(part) for part in parts]
         else:
             items = self._split.items(before.body, before.format)
@@ -337,7 +404,7 @@ class PartReader:
             if before.codec is read_step(self._planner).codec:  # a stored part is read again by that codec
                 parts = list(before.codec.parts([before.codec.encode(before.body, before.memory)], self._split.path))
                 if [part.tree if type(part) is Part else None for part in parts] == items:
-                    return [replace(part, outer=before.body, count=len(items)) for part in parts]
+                    return [replace(part, count=len(items)) for part in parts]
         return None
 
     def next_chunk(self, *, only_one: bool = False) -> tuple[list[NewMessage], MessageError | None, bool]:
@@ -401,7 +468,8 @@ class PartReader:
         index, pattern, raw = self._index, self._pattern, part.raw
         uid, place, begin = self._uids.uid(index), (self._row.uid, index, last), self._planner.begin_part
         body = NewBody(data=raw, size=len(raw), media=pattern.media_type)
-        decisions = DecisionLog(part=(index, part.count if isinstance(part, Part) else None, last, part.line))
+        count = self._count or (part.count if isinstance(part, Part) else None)
+        decisions = DecisionLog(part=(index, count, last, part.line))
         if self._raw_json:
             decisions.raw_json, decisions.format, decisions.marks = True, pattern.format, marks_of(self._message)
         if not isinstance(part, Part):
@@ -409,9 +477,8 @@ class PartReader:
         if part.about is not self._about and (part.about or self._about):
             pattern = self._renew_pattern(part.about)
         if self._split.carry:
-            try:
-                carried, decisions.carry = self._carried_values(part)
-            except MessageError as error:
+            carried, decisions.carry, error = part.outer
+            if error is not None:
                 return begin(self._bad_message(part, uid), body, place, decisions, error)
             pattern = replace(pattern, parent=carried)
         variables = part_variables(decisions)
@@ -429,15 +496,11 @@ class PartReader:
         fields = part.raw if part.tree is None else part.tree
         return self._message.with_(uid=uid, body=fields, raw=part.raw, changed=False, memory=None, tree=None)
 
-    def _carried_values(self, part: Part) -> tuple[Mapping[str, Any], bytes]:
-        """The values that the parts carry from the whole message, cached for the same `outer`."""
-        if not self._split.carry:
-            return {}, b""
-        if self._carry_cache is None or self._carry_cache[0] is not part.outer:
-            seen = self._message.with_(body=part.outer)
-            values = {name: program.evaluate(seen) for name, program in self._split.carry.items()}
-            self._carry_cache = (part.outer, values, self._json.encode(values))
-        return self._carry_cache[1], self._carry_cache[2]
+
+def _failing(error: MessageError) -> Iterator[Part | BadPart]:
+    """A stream that ends with this error before its first part."""
+    yield from ()
+    raise error
 
 
 def _tree_of(part: Part | BadPart) -> Any:

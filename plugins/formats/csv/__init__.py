@@ -107,8 +107,8 @@ class Options(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
 
 
 class CsvCodec:
-    """Reads and writes CSV. `whole`: the control totals must be checked before the first part is used. `decimal_mark`:
-    how `decimal(x)` reads the texts of a file. It is "?" if 1.234 can be thousands."""
+    """Reads and writes CSV. `whole`: the foot is read, and the totals are checked, before the first part is used.
+    `decimal_mark`: how `decimal(x)` reads the texts of a file. It is "?" if 1.234 can be thousands."""
 
     def __init__(
         self, options: Options, count: Program | None, sums: Mapping[str, Program], zone: tzinfo | None = None
@@ -118,7 +118,8 @@ class CsvCodec:
         self._options = options
         self._count_total = count
         self._sum_totals = sums
-        self.whole = count is not None or bool(sums)
+        self._has_totals = count is not None or bool(sums)
+        self.whole = self._has_totals or bool(options.foot)
         self.encoding: str = options.encoding
         self.columns = tuple(options.columns)
         self.decimal_mark = options.decimal or ("" if options.delimiter == "," else "?")
@@ -129,7 +130,7 @@ class CsvCodec:
             header=bool(options.header),
             columns=tuple(options.columns),
             row_names=options.row_names,
-            has_totals=self.whole,
+            has_totals=self._has_totals,
             skip_first=options.skip_first,
             head=options.head,
             foot=options.foot,
@@ -207,18 +208,20 @@ class CsvCodec:
             raise DecodeError(f'CSV has only "rows" to split, not "{path}"', code="M219", place=f"body.{path}")
         reader = RowReader(self._read_options, chunks, by_line=True)
         outer: dict[str, Any] = {"rows": []}
-        about, encoding = {"head": reader.head}, self.encoding
+        about: dict[str, Any] = {"head": reader.head} if self._options.foot else {"head": reader.head, "foot": []}
+        encoding = self.encoding
         for row in reader.rows():
             raw = (reader.header_text + row.text).encode(encoding, "surrogateescape")
             if isinstance(row, Row):
                 yield Part(row.values, raw, row.line, outer, None, about)
             else:
                 yield BadPart(raw, row.error, row.line, row.values)
-        self._check_totals(reader, {"head": reader.head, "foot": reader.foot})
+        about["foot"] = reader.foot
+        self._check_totals(reader, about)
 
     def _check_totals(self, reader: RowReader, about: Mapping[str, Any]) -> None:
         """Raises DecodeError when a control total differs from the rows."""
-        if not self.whole or reader.lacks_totals:
+        if not self._has_totals or reader.lacks_totals:
             return
         message = Message(
             uid="", route="", accepted_at=0.0, body={}, raw=b"", headers=Headers(), source=about, codec=self

@@ -7,6 +7,7 @@ convert it. `receiver` and `sender` have the rules of acknowledgements for an ad
 from __future__ import annotations
 
 from bisect import bisect_left
+from collections import deque
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext
 from datetime import UTC, datetime
@@ -20,11 +21,11 @@ from esb_plugins.formats.hl7.groups import divided, drop, grouped_tree, put, spl
 from esb_plugins.formats.hl7.headers import Header, control_id_of, with_carriage_returns
 from esb_plugins.formats.hl7.originals import Original, Source
 from esb_plugins.formats.hl7.paths import hl7
-from esb_plugins.formats.hl7.reader import BatchReader, read_message, read_segments, read_used_segments
+from esb_plugins.formats.hl7.reader import BatchReader, envelopes, read_message, read_segments, read_used_segments
 from esb_plugins.formats.hl7.samples import ADMISSION
 from esb_plugins.formats.hl7.separators import separators_of, text_of
 from esb_plugins.formats.hl7.times import format_hl7_time, hl7_iso_time, hl7_time
-from esb_plugins.formats.hl7.trees import MESSAGES, POSITION, TreeBuilder, listed, message_tree
+from esb_plugins.formats.hl7.trees import ENVELOPE, MESSAGES, POSITION, TreeBuilder, listed, message_tree
 from esb_plugins.formats.hl7.writer import Writer, write_segment
 from msgspec import Struct
 
@@ -317,6 +318,17 @@ class Hl7Codec:
             else:
                 yield self._part(tree, block.raw, block.line, outer, is_message=True, lines=lines)
 
+    def outers(
+        self, content: Callable[[], Iterable[bytes]], path: str, fields: Collection[tuple[int, str]], /
+    ) -> Iterable[Any] | None:
+        """The envelope of each message, with its trailers."""
+        if self._is_xml or path not in (MESSAGES, "rows", "") or any(name[:3] not in ENVELOPE for _, name in fields):
+            return None
+        batch = self._batch_reader()
+        blocks = read_blocks(content(), int(self._options.max_size), only_cr=self._only_cr)
+        deque(batch.messages(blocks, self._charsets), maxlen=0)
+        return envelopes({**batch.envelope, MESSAGES: []} if batch.envelope else {})
+
     def _segment_parts(self, tree: dict[str, Any], name: str) -> Iterator[Part]:
         if MESSAGES in tree or name in HEADERS or len(name) != 3 or not name.isupper():
             message = f'there are "{MESSAGES}" to split, or segments such as "OBX" of a single message, not "{name}"'
@@ -368,6 +380,7 @@ def esb_codecs() -> list[Component[Any]]:
                 numbered=True,
                 messages=MESSAGES,
                 of_message=is_of_message,
+                envelopes=envelopes,
                 repetition=repetition_of,
                 resolve=resolve,
                 joined_text=advise_on_text,

@@ -13,12 +13,11 @@ from typing import Any, Final, NamedTuple
 from esb_plugins.formats.hl7.blocks import SEGMENT_NAME
 from esb_plugins.formats.hl7.names import names_in, number_of
 from esb_plugins.formats.hl7.separators import separators_of
-from esb_plugins.formats.hl7.trees import AFTER, MESSAGES, POSITION, all_members, listed
+from esb_plugins.formats.hl7.trees import AFTER, ENVELOPE, MESSAGES, POSITION, all_members, listed
 from msgspec.structs import replace
 
 from esb import MessageError, PathChoice, TreePath
 
-_ENVELOPE: Final = ("FHS", "BHS", "BTS", "FTS")
 _PATTERN: Final = re.compile(r"[A-Z][A-Z0-9?]?\*|[A-Z](?=.?\?)[A-Z0-9?]{2}")
 _WITH_HYPHEN: Final = re.compile(r"[A-Z][A-Z0-9]{2}(-\w+)+")
 _EVERY: Final = PathChoice("*")
@@ -36,7 +35,7 @@ class NumberedPath(NamedTuple):
 def is_of_message(name: str) -> bool:
     """Whether a name below `body` is a segment of a message."""
     segment = name.partition("-")[0]
-    return segment not in _ENVELOPE and bool(SEGMENT_NAME.fullmatch(segment) or _PATTERN.fullmatch(segment))
+    return segment not in ENVELOPE and bool(SEGMENT_NAME.fullmatch(segment) or _PATTERN.fullmatch(segment))
 
 
 def resolve(path: TreePath) -> tuple[TreePath, str]:

@@ -10,7 +10,7 @@ from typing import Any, Final, NamedTuple
 
 from esb_plugins.formats.hl7.names import names_in, number_of
 from esb_plugins.formats.hl7.separators import FORMATTED, formatted_pieces, in_order
-from esb_plugins.formats.hl7.trees import HEAD, MESSAGES, POSITION, listed, segments_named
+from esb_plugins.formats.hl7.trees import ENVELOPE, HEAD, MESSAGES, POSITION, listed, segments_named
 
 from esb import ExpressionError, PathChoice
 
@@ -65,7 +65,7 @@ def _segments(tree: Mapping[Any, Any], name: str) -> list[Any]:
         return [tree]
     if name not in tree and "MSH" not in tree and MESSAGES not in tree:
         raise ExpressionError("hl7: this is neither an HL7 message nor a segment", code="M254")
-    if MESSAGES in tree and name not in ("FHS", "BHS", "BTS", "FTS"):
+    if MESSAGES in tree and name not in ENVELOPE:
         raise ExpressionError(f'hl7: the body has several messages; add split = "body.{MESSAGES}"', code="M254")
     return segments_named(tree, name)
 

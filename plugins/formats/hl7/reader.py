@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
-from itertools import islice
+from itertools import islice, repeat
 from typing import Any, Final
 
 import msgspec
@@ -13,6 +13,7 @@ from esb_plugins.formats.hl7.separators import Separators
 from esb_plugins.formats.hl7.spelling import SPELLING, WINDOWS, describe_spelling
 from esb_plugins.formats.hl7.trees import (
     MESSAGES,
+    POSITION,
     Segment,
     TreeBuilder,
     add_segment,
@@ -112,6 +113,18 @@ def _shared(value: Any, known: dict[str, str]) -> Any:
     if type(value) is list:
         return [_shared(item, known) for item in value]
     return {known.setdefault(key, key): _shared(item, known) for key, item in value.items()}
+
+
+def envelopes(tree: Any) -> Iterator[Any]:
+    """The tree of a body for each of its messages in turn, with the header and the trailer of only its own batch."""
+    heads, feet = (listed(tree.get(name)) if isinstance(tree, dict) else [] for name in ("BHS", "BTS"))
+    start = 0
+    for at, head in enumerate(heads if len(heads) > 1 else ()):
+        own = {**tree, "BHS": head, **({"BTS": feet[at]} if at < len(feet) else {})}
+        end = heads[at + 1].get(POSITION, start) if at + 1 < len(heads) else None
+        yield from repeat(own) if end is None else repeat(own, end - start)
+        start = end or start
+    yield from repeat(tree)
 
 
 class BatchReader:

@@ -20,6 +20,7 @@ HEAD: Final = "segment"
 """The key with which the head of a group that was read knows its own name."""
 FIELD_KEYS: Final = frozenset({POSITION, SPELLING, *map(str, range(1, 100))})
 """The usual keys of a segment without members."""
+ENVELOPE: Final = ("FHS", "BHS", "BTS", "FTS")
 MESSAGES: Final = "messages"
 REPEATING: Final = frozenset({
     "AIG", "AIL", "AIP", "AIS", "AL1", "DG1", "ERR", "FT1", "GT1", "IAM", "IN1", "IN2", "IN3", "NK1", "NTE", "OBR",
@@ -136,8 +137,7 @@ def ordered_blocks(tree: Any) -> Iterator[tuple[str, Any, str]]:
 
 def _batch_in_order(tree: Mapping[str, Any]) -> Iterator[tuple[str, Any, str]]:
     """The position of a BHS or a BTS is the number of messages before it. It counts only between two batches."""
-    names = ("FHS", "BHS", "BTS", "FTS")
-    segments = {name: _checked_segments(name, tree[name], "body", names) for name in tree if name != MESSAGES}
+    segments = {name: _checked_segments(name, tree[name], "body", ENVELOPE) for name in tree if name != MESSAGES}
     messages = listed(tree[MESSAGES])
     placed = [((at, inf, 0), "MSH", item, f"body.{MESSAGES}[{at}]") for at, item in enumerate(messages)]
     for name, found in segments.items():
@@ -146,7 +146,7 @@ def _batch_in_order(tree: Mapping[str, Any]) -> Iterator[tuple[str, Any, str]]:
             is_last = name == "FTS" or (name == "BTS" and number == len(found) - 1)
             position = -1 if is_first else len(messages) + 1 if is_last else fields.get(POSITION, 0)
             rank = {"FHS": -inf, "FTS": inf}.get(name, number)
-            placed.append(((position, rank, names.index(name)), name, fields, f"body.{name}"))
+            placed.append(((position, rank, ENVELOPE.index(name)), name, fields, f"body.{name}"))
     return (item[1:] for item in sorted(placed, key=lambda item: item[0]))
 
 

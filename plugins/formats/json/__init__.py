@@ -7,10 +7,11 @@ Refused are duplicate keys, NaN, half surrogate pairs and documents that nest to
 from __future__ import annotations
 
 from codecs import BOM_UTF8
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import AbstractAsyncContextManager, nullcontext
 from functools import partial
 from io import TextIOWrapper
+from itertools import repeat
 from typing import Any, Literal
 
 from esb_plugins.formats.json.array_items import (
@@ -187,6 +188,12 @@ class JsonCodec:
                 'with many = true the parts are the lines; write split = "rows"', code="M219", place="body"
             )
         return (self._with_arrays(part, arrays) for part in parts) if arrays else parts
+
+    def outers(self, content: Callable[[], Iterable[bytes]], path: str, fields: object, /) -> Iterable[Any] | None:
+        """All items have the same document around them."""
+        if self._options.many:
+            return None
+        return repeat(ArrayItems(self._item_reader, content(), path, self.encoding, self._arrays).outer())
 
     def _with_arrays(self, part: Part | BadPart, arrays: list[Keys]) -> Part | BadPart:
         """The bytes of an item get the lists too: `decode_part` does not know its path."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import codecs
 import re
+from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, Final, NoReturn
 
@@ -190,6 +191,7 @@ class ArrayItems:
             return
         before, closing, items = self._open_items()
         outer = with_arrays(self._reader.read(before + closing + b"}" * len(self._keys)), self._arrays)
+        outer = None if self._reader.keep_last else outer  # a key may come again
         for raw, line, offset in items:
             original = raw if self._encoding is None else raw.decode("utf-8", "surrogatepass").encode(self._encoding)
             try:
@@ -197,7 +199,22 @@ class ArrayItems:
                 yield Part(tree=tree, raw=original, line=line, outer=outer, memory=memory)
             except DecodeError as error:
                 yield BadPart(original, shift_error(error, line - 1, offset), line)
-        self._check_rest(before)
+        self._check_no_other_items(self._check_rest(before))
+
+    def _check_no_other_items(self, rest: Any) -> None:
+        """With `duplicates = "last"` a later key may replace the items that are streamed already."""
+        for key in self._keys:
+            rest = rest.get(key, key) if isinstance(rest, dict) else key
+        if rest:
+            place = f"body.{self._path}"
+            raise DecodeError(f"{place} occurs again behind the items that were split", code="M211", place=place)
+
+    def outer(self) -> Any:
+        """The document without the items, which are skipped. Raises DecodeError."""
+        self._enter_path()
+        before, _, items = self._open_items()
+        deque(items, maxlen=0)
+        return with_arrays(self._check_rest(before), self._arrays)
 
     def _enter_path(self) -> bool:
         """Moves before the value at the path. False when its last name is absent."""
@@ -268,14 +285,14 @@ class ArrayItems:
                     raise tokens.error("not JSON: JSON has no comments")
             raise tokens.error("behind an item there must be a comma and the next one, or the end of the array")
 
-    def _check_rest(self, before: bytes) -> None:
-        """Raises DecodeError when the document without its items is invalid."""
+    def _check_rest(self, before: bytes) -> Any:
+        """Returns the document without its items. Raises DecodeError when it is invalid."""
         tokens = self._tokens
         line, offset = tokens.line, tokens.offset
         if not tokens.read_to_end(MAX_OUTER_BYTES):
             raise tokens.error(f"over {MAX_OUTER_BYTES // 1_000_000} MB behind the items", "M215")
         try:
-            self._reader.read(before + tokens.consume())
+            return self._reader.read(before + tokens.consume())
         except DecodeError as error:
             raise shift_error(error, line - 1 - before.count(b"\n"), offset - len(before)) from None
 

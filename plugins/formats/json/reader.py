@@ -92,7 +92,7 @@ class Reader:
         self._utf8 = codecs.lookup(encoding).name == "utf-8"
         self._depth = depth
         self._max_number = max_number
-        self._keep_last = keep_last
+        self.keep_last = keep_last
         pairs = dict if keep_last else _object_of_pairs
         self._parse_strict = json.JSONDecoder(
             object_pairs_hook=pairs, parse_float=Decimal, parse_constant=_refuse_constant
@@ -127,7 +127,7 @@ class Reader:
             tree = _parse_fast(body)
         except (msgspec.DecodeError, UnicodeError, RecursionError):
             return self._parse_slowly(body, self._parse_checked, escapes=True)
-        if self._keep_last:
+        if self.keep_last:
             return tree
         # The fast parser drops all but the last of equal keys. As many keys as colons: none was dropped.
         colons = count_byte(body, b":")
@@ -163,7 +163,7 @@ class Reader:
         """Raises a DecodeError with the location of the fault that the parser reported."""
         if isinstance(error, RecursionError):
             raise DecodeError(f"nested deeper than {self._depth} levels (option depth)", code="M214", line=1) from None
-        fault = find_fault(text, self._max_number, duplicates=not self._keep_last)
+        fault = find_fault(text, self._max_number, duplicates=not self.keep_last)
         if fault is not None and (isinstance(error, _Fault) or fault.code != "M210"):
             raise fault from None
         if isinstance(error, json.JSONDecodeError):

@@ -7,10 +7,11 @@ list items, are here in `MsgpackCodec`.
 from __future__ import annotations
 
 import struct
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import AbstractAsyncContextManager, nullcontext
 from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
+from itertools import repeat
 from typing import Any, Final, Literal
 
 import msgspec
@@ -99,23 +100,41 @@ class MsgpackCodec:
         outer, count, behind = with_location(stream, lambda: self._enter_list(stream, keys))
         for _ in range(count):
             yield self._read_part(stream, outer)
-        for _ in range(2 * behind):
+        for _ in range(2 * sum(left for _, left in behind)):
             with_location(stream, stream.read_raw)
         if not stream.is_at_end():
             raise DecodeError('bytes behind the document; write many = true and split = "rows"', offset=stream.offset)
 
-    def _enter_list(self, stream: ValueStream, keys: list[str]) -> tuple[dict[str, Any], int, int]:
-        """Moves to the first item of the list. Returns the fields before the list, the number of its items, and the
-        number of fields behind it. Null and an absent last name have no items."""
+    def outers(self, content: Callable[[], Iterable[bytes]], path: str, fields: object, /) -> Iterable[Any] | None:
+        """All items have the same document around them."""
+        if self._options.many:
+            return None
+        stream = ValueStream(file_of(content()))
+        return repeat(with_location(stream, lambda: self._read_outer(stream, path.split("."))))
+
+    def _read_outer(self, stream: ValueStream, keys: list[str]) -> dict[str, Any]:
+        outer, count, behind = self._enter_list(stream, keys)
+        for _ in range(count):
+            stream.read_raw()
+        for owner, left in reversed(behind):
+            for _ in range(left):
+                name, start = read_key(stream), stream.offset
+                owner[name] = self._reader.read(stream.read_raw(), start)
+        return outer
+
+    def _enter_list(self, stream: ValueStream, keys: list[str]) -> tuple[dict[str, Any], int, list[tuple[Any, int]]]:
+        """Moves to the first item of the list. Returns the fields before the list, the number of its items, and each
+        object around it with its number of fields behind it. Null and an absent last name have no items."""
         before: dict[str, Any] = {}
-        outer, place, behind = before, "body", 0
+        behind: list[tuple[Any, int]] = []
+        outer, place = before, "body"
         for level, key in enumerate(keys, 1):
             place = f"{place}.{key}"
             kind, count = stream.read_head()
             for left in reversed(range(count if kind == "map" else 0)):
                 name = read_key(stream)
                 if name == key:
-                    behind += left
+                    behind.append((outer, left))
                     break
                 start = stream.offset
                 outer[name] = self._reader.read(stream.read_raw(), start)

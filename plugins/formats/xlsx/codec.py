@@ -58,6 +58,7 @@ class XlsxCodec:
         self._options = options
         self._zone = zone
         self._has_default_options = options == Options()
+        self.whole = bool(options.foot)
         self.columns = tuple(options.columns)
         self.decimal_mark = options.decimal or "?"
 
@@ -83,14 +84,17 @@ class XlsxCodec:
         if path not in ("rows", ""):
             raise DecodeError(f'a workbook has only "rows" to split, not "{path}"', code="M219", place=f"body.{path}")
         outer: dict[str, Any] = {"rows": []}
+        about: dict[str, Any] = {}
         with open_table(chunks, self._options, self._rules) as table:
             for row in table.rows():
                 values = _with_plain_texts(row.values, {})
                 if row.error is None:
-                    yield Part(values, encode_row(values), row.line, outer, memory=_OF_PART)
+                    yield Part(values, encode_row(values), row.line, outer, about=about, memory=_OF_PART)
                 else:
                     fields = {name: cell_text(value) for name, value in values.items()}
                     yield BadPart(encode_row(values), row.error, row.line, fields)
+        if self._options.foot:
+            about["foot"] = table.foot
 
     def decode_part(self, raw: bytes, /) -> Decoded:
         """The row of one part. An error names line 2, as if the row stood below its header."""

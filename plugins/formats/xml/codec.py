@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from itertools import repeat
 from typing import Any
 
 from esb_plugins.formats.xml.editor import Editor, OutputForm, ParsedDocument
@@ -18,6 +19,17 @@ from esb_plugins.formats.xml.tree_keys import BUILT_IN
 from esb_plugins.formats.xml.writer import WriteOptions, Writer
 
 from esb import BadPart, ConfigFormat, Decoded, DecodeError, ElementOrder, Part
+
+
+def _nested(keys: list[str], levels: list[Iterator[dict[str, Any]]]) -> Iterator[Any]:
+    """For each part the tree of the fields of each level; the same object as long as they are the same."""
+    if not levels:
+        yield from repeat({})
+    fields = inner = tree = None
+    for own, below in zip(levels[0], _nested(keys[1:], levels[1:]), strict=False):
+        if own is not fields or below is not inner:
+            fields, inner, tree = own, below, {keys[0]: own | below}
+        yield tree
 
 
 class XmlCodec:
@@ -109,14 +121,30 @@ class XmlCodec:
         """Yields the elements at a path of names, for example `"Order.Lines.Line"`."""
         if not path:
             raise DecodeError("a split of XML names a path, the body itself is one element", code="M219", place="body")
-        stream = ElementStream(
+        return self._stream(path).parts(chunks, self._options.max_attributes, int(self._options.max_size))
+
+    def outers(
+        self, content: Callable[[], Iterable[bytes]], path: str, fields: Collection[tuple[int, str]], /
+    ) -> Iterable[Any] | None:
+        """The elements around each part. An element may come again until its parent ends, so a stream for each level
+        with such fields runs ahead of the parts."""
+        if any(name.startswith("#") for _, name in fields):
+            return None
+        keys, limits = path.split("."), (self._options.max_attributes, int(self._options.max_size))
+        levels: list[Iterator[dict[str, Any]]] = []
+        for level in range(1, len(keys)):
+            names = {name for above, name in fields if above == level}
+            levels.append(self._stream(path).fields(content(), *limits, level, names) if names else repeat({}))
+        return _nested(keys, levels)
+
+    def _stream(self, path: str) -> ElementStream:
+        return ElementStream(
             self._tree_reader,
             path,
             encoding=self._options.encoding,
             read_content=self._read_content,
             make_memory=lambda raw: self._memory(raw, part=True),
         )
-        return stream.parts(chunks, self._options.max_attributes, int(self._options.max_size))
 
     def encode(self, tree: Any, memory: Any = None, /) -> bytes:
         """With `memory` the original document is edited. When the changes do not fit into it, a new document is

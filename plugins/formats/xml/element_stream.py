@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import codecs
 import re
-from collections.abc import Callable, Iterable, Iterator
-from itertools import chain
+from collections.abc import Callable, Collection, Iterable, Iterator
+from itertools import chain, repeat
 from typing import Any, Final
 
 from esb_plugins.formats.xml.parser import (
@@ -21,10 +21,14 @@ from esb_plugins.formats.xml.parser import (
     root_name,
     syntax_error,
 )
+from esb_plugins.formats.xml.path_types import PathNode
 from esb_plugins.formats.xml.reader import Reader
 from lxml import etree
 
 from esb import BadPart, DecodeError, Part, as_declared, split_doctype
+
+Event = tuple[str, Element, int]
+"""The start or the end, the element, and its level from 1."""
 
 MAX_CHUNK_BYTES: Final = 65_536
 MAX_PROLOG_BYTES: Final = 200_000
@@ -32,11 +36,9 @@ MAX_TAG_BYTES: Final = 1_000_000
 _WHOLE_TAG: Final = re.compile(rb"""<[^<>"']*(?:(?:"[^"<]*"|'[^'<]*')[^<>"']*)*>""")
 _SECTION_ENDS: Final = {b"<!--": b"-->", b"<![CDATA[": b"]]>", b"<?": b"?>"}
 _SECTION_START: Final = re.compile(b"|".join(map(re.escape, _SECTION_ENDS)))
+_MAX_OTHER_NAMES: Final = 1000
 _DECLARATION_BYTES: Final = 1024
 """Number of bytes that always contain the whole XML declaration."""
-
-MAX_BYTES_BEFORE_PARTS: Final = 4_000_000
-"""Bytes allowed before the first part. They stay in memory for the option `carry` of the step `split`."""
 
 
 def safe_chunks(chunks: Iterable[bytes], encoding: str | None, max_attributes: int, max_text: int) -> Iterator[bytes]:
@@ -158,32 +160,59 @@ class ElementStream:
         self._make_memory = make_memory
         self._root: Element | None = None
         self._matched_levels = 0
-        self._outer: Any = None
+        self._owner: Element | None = None
+        self._fields: dict[str, Any] = {}
+        self._above = 0
+        self._names: Collection[str] = ()
 
     def parts(self, chunks: Iterable[bytes], max_attributes: int, max_text: int) -> Iterator[Part | BadPart]:
         """Yields each element; an invalid one is a BadPart. Raises DecodeError when the document is not XML."""
+        for event, element, level in self._events(chunks, max_attributes, max_text):
+            if event == "end" and level == len(self._keys):
+                yield self._make_part(element)
+                element.clear(keep_tail=True)
+
+    def fields(
+        self, chunks: Iterable[bytes], max_attributes: int, max_text: int, above: int, names: Collection[str]
+    ) -> Iterator[dict[str, Any]]:
+        """Yields for each part the attributes of its element at level `above`, and the children with these names.
+        When the document breaks off, the fields so far serve if they have all names."""
+        self._above, self._names, count = above, names, 0
+        try:
+            for event, element, level in self._events(chunks, max_attributes, max_text):
+                if level == len(self._keys):
+                    count += event == "end"
+                elif level == above and event == "start":
+                    self._owner, count = element, 0
+                    self._fields = self._reader.attributes_of(element, self._node_at(above))
+                elif level == above:
+                    self._keep_fields(element[:])
+                    self._owner = None
+                    yield from repeat(self._fields, count)
+        except DecodeError:
+            if self._owner is not None:
+                self._keep_fields(self._owner[:-1])
+                yield from repeat(self._fields, count if self._fields.keys() >= set(names) else 0)
+            raise
+
+    def _events(self, chunks: Iterable[bytes], max_attributes: int, max_text: int) -> Iterator[Event]:
+        """Yields the start and the end of each element on the path."""
         tags = tuple(f"{{*}}{key.rpartition(':')[2]}" for key in self._keys)
         parser = etree.XMLPullParser(
             events=("start", "end"), tag=tags, **parser_options(content_only=True, long_texts=True)
         )
-        byte_count = 0
         try:
-            for chunk in safe_chunks(chunks, self._encoding, max_attributes, max_text):
-                if not byte_count:
+            for number, chunk in enumerate(safe_chunks(chunks, self._encoding, max_attributes, max_text)):
+                if not number:
                     self._check_root(chunk)
                 parser.feed(chunk)
-                byte_count += len(chunk)
-                yield from self._read_parts(parser)
+                yield from self._read_events(parser)
                 raise_fatal_error(parser)
-                if self._outer is not None:
-                    self._free_read_elements()
-                elif byte_count > (MAX_BYTES_BEFORE_PARTS + max_text * (self._matched_levels == len(self._keys))):
-                    message = f"over {MAX_BYTES_BEFORE_PARTS // 1_000_000} MB before the first element at {self._path}"
-                    raise DecodeError(message, code="M215", place=f"body.{self._path}")
+                self._free_read_elements()
             parser.close()
-            yield from self._read_parts(parser)
+            yield from self._read_events(parser)
         except etree.XMLSyntaxError as error:
-            yield from self._read_parts(parser)
+            yield from self._read_events(parser)
             raise syntax_error(error) from None
         if self._matched_levels < max(1, len(self._keys) - 1):
             raise self._missing_error(self._matched_levels)
@@ -198,56 +227,61 @@ class ElementStream:
         message = f'there is no "{missing}" in this document, so nothing at "{self._path}"'
         return DecodeError(message, code="M219", place=f"body.{missing}")
 
-    def _read_parts(self, parser: Any) -> Iterator[Part | BadPart]:
+    def _read_events(self, parser: Any) -> Iterator[Event]:
         for event, element in parser.read_events():
             ancestors = [element, *element.iterancestors()]
             self._root = ancestors[-1]
             if len(ancestors) > len(self._keys) or not self._is_on_path(ancestors):
                 continue
             self._matched_levels = max(self._matched_levels, len(ancestors))
-            if event == "end" and len(ancestors) == len(self._keys):
-                yield self._make_part(element, ancestors)
-                element.clear(keep_tail=True)
+            yield event, element, len(ancestors)
 
     def _is_on_path(self, ancestors: list[Element]) -> bool:
         names = self._reader.elements
         return all(names[item.tag] == key for item, key in zip(reversed(ancestors), self._keys, strict=False))
 
-    def _make_part(self, element: Element, ancestors: list[Element]) -> Part | BadPart:
+    def _make_part(self, element: Element) -> Part | BadPart:
         raw: bytes = etree.tostring(element, encoding="utf-8", with_tail=False)
         if self._encoding is not None and self._encoding != "utf-8":
             raw = raw.decode().encode(self._encoding, "xmlcharrefreplace")
-        if self._outer is None:
-            self._outer = self._outer_tree(ancestors)
         line = element.sourceline
         try:
             tree = self._read_content(element)
         except DecodeError as error:
             return BadPart(raw, error, line)
-        return Part(tree=tree, raw=raw, line=line, outer=self._outer, memory=self._make_memory(raw))
+        return Part(tree=tree, raw=raw, line=line, memory=self._make_memory(raw))
 
-    def _outer_tree(self, ancestors: list[Element]) -> dict[str, Any]:
-        """The tree around the part: attributes of its parent elements, and everything before the part."""
+    def _node_at(self, level: int) -> PathNode | None:
+        """The declared types of the element at a level of the path."""
         node = self._reader.path_tree
-        whole: dict[str, Any] = {}
-        tree = whole
-        for element in reversed(ancestors):
-            for sibling in reversed(list(element.itersiblings(preceding=True))):
-                self._reader.add_child(tree, sibling, node)
-            if element is not ancestors[0]:
-                key = self._reader.elements[element.tag]
-                node = None if node is None else node.children.get(key)
-                inner = self._reader.attributes_of(element)
-                before = tree.get(key)
-                tree[key] = inner if before is None else [*(before if isinstance(before, list) else [before]), inner]
-                tree = inner
-        return whole
+        for key in self._keys[:level]:
+            node = None if node is None else node.children.get(key)
+        return node
+
+    def _is_wanted(self, child: Element) -> bool:
+        return self._reader.elements[child.tag] in self._names
+
+    def _keep_fields(self, children: list[Element]) -> None:
+        """Other children keep only their names and shapes: an expression that misses a field looks for similar ones."""
+        for child in children:
+            key = self._reader.elements[child.tag]
+            if key in self._names:
+                self._reader.begin_document()
+                self._reader.add_child(self._fields, child, self._node_at(self._above))
+            elif len(self._fields) < _MAX_OTHER_NAMES:
+                is_text = not (len(child) or child.keys() or key in self._fields)
+                self._fields[key] = (child.text or "")[:1] if is_text else [{}]
 
     def _free_read_elements(self) -> None:
         """Removes all elements from the tree that are read. Only open elements remain."""
         element, is_on_path, level = self._root, True, 1
         while element is not None and len(element):
+            is_owner = element is self._owner
+            if is_owner:
+                self._keep_fields(element[:-1])
             del element[:-1]
+            if is_owner and self._is_wanted(element[-1]):
+                return
             element = element[-1]
             level += 1
             is_on_path = (

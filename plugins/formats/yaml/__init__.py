@@ -6,8 +6,10 @@ reads, `writer` writes. Begin with `YamlCodec` here.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import AbstractAsyncContextManager, nullcontext
+from itertools import repeat
 from typing import TYPE_CHECKING, Any, Final, Literal
 
 from msgspec import Struct
@@ -108,16 +110,28 @@ class YamlCodec:
             raw = self._write_documents([spell_tree(tree, self._format_leaf, MAX_DEPTH)])
             yield Part(tree=tree, raw=raw, line=line, outer=outer)
 
+    def outers(self, content: Callable[[], Iterable[bytes]], path: str, fields: object, /) -> Iterable[Any] | None:
+        """All items have the same document around them."""
+        if self._options.many:
+            return None
+        outer: dict[str, Any] = {}
+        reader = self._open_reader(file_of(content()), self._options.depth)
+        deque(self._read_items(reader, path.split("."), outer, keeps_rest=True), maxlen=0)
+        return repeat(outer)
+
     def _read_documents(self, reader: Reader, limit: int) -> Iterator[tuple[int, Any]]:
         """Yields (line, tree) of each document, at most `limit`."""
         while limit and reader.start_document():
             yield reader.line, reader.read_document()
             limit -= 1
 
-    def _read_items(self, reader: Reader, keys: list[str], before: dict[str, Any]) -> Iterator[tuple[int, Any]]:
+    def _read_items(
+        self, reader: Reader, keys: list[str], before: dict[str, Any], *, keeps_rest: bool = False
+    ) -> Iterator[tuple[int, Any]]:
         """Yields (line, tree) of the items of the list under these names. Adds the fields before the list to
-        `before`."""
+        `before`, and with `keeps_rest` those after it."""
         depth, place = self._options.depth, "body"
+        owners: list[dict[str, Any]] = []
         event = reader.next_event() if reader.start_document() else None
         for level, wanted in enumerate(keys, 1):
             if type(event).__name__ != "MappingStartEvent":
@@ -126,9 +140,10 @@ class YamlCodec:
                 if key is None:
                     if level < len(keys):
                         reader.refuse(f"there is no {wanted} at {place}", "M219", f"{place}.{wanted}")
-                    self._check_rest(reader, keys[:-1])
+                    self._check_rest(reader, owners)
                     return
                 before[key] = reader.read_value(reader.next_event(), f"{place}.{key}", depth)
+            owners.append(before if keeps_rest else {**before, wanted: {}})
             before[wanted] = before = {}
             event, place = reader.next_event(), f"{place}.{wanted}"
         if type(event).__name__ == "SequenceStartEvent":
@@ -136,15 +151,16 @@ class YamlCodec:
                 yield reader.line, reader.read_value(event, place, depth)
         elif type(event).__name__ != "ScalarEvent" or reader.read_value(event, place, depth) is not None:
             reader.refuse(f"the value at {place} is not a list", "M219", place)
-        self._check_rest(reader, keys)
+        self._check_rest(reader, owners)
 
-    def _check_rest(self, reader: Reader, keys: list[str]) -> None:
-        """Reads the content after the list under these names. Raises DecodeError for a second list or document."""
-        for taken in reversed(keys):
+    def _check_rest(self, reader: Reader, owners: list[dict[str, Any]]) -> None:
+        """Adds the content after the list to the objects around it. Raises DecodeError for a key that comes again, or a
+        second document."""
+        for owner in reversed(owners):
             while (key := reader.read_key("body")) is not None:
-                if key == taken:
+                if key in owner:
                     reader.refuse(f'the key "{key[:40]}" occurs twice', "M211")
-                reader.read_value(reader.next_event(), "body", self._options.depth)
+                owner[key] = reader.read_value(reader.next_event(), "body", self._options.depth)
         reader.next_event()
         if reader.start_document():
             reader.refuse('several documents; write many = true and split = "rows"')

@@ -109,7 +109,7 @@ def test_lines_around_the_table_are_kept_apart() -> None:
     assert [part.line for part in parts] == [5, 7]
     assert [part.raw for part in parts] == [b"id;qty\n1;2\n", b"id;qty\n5;6\n"]
     assert isinstance(parts[0], Part)
-    assert (parts[0].about, parts[0].outer) == ({"head": [["H", "4711"]]}, {"rows": []})
+    assert (parts[0].about, parts[0].outer) == (decoded.about, {"rows": []})
 
 
 def test_without_a_header_the_columns_are_declared() -> None:

@@ -76,9 +76,9 @@ def test_elements_are_streamed_as_they_are_read_whole(items: list[Any], size: in
     parts = list(codec.parts(cut(codec.encode(tree), size), "all.list.item"))
     assert [part.tree for part in parts if isinstance(part, Part)] == items
     assert [codec.decode_part(part.raw).tree for part in parts] == items
-    for part in parts:
-        assert isinstance(part, Part)
-        assert part.outer == {"all": {"@a": "1", "before": "x", "list": {"@b": "2"}}}
+    outers = codec.outers(lambda: cut(codec.encode(tree), size), "all.list.item", [(1, "after"), (2, "@b")])
+    seen = [(outer["all"]["after"], outer["all"]["list"]["@b"]) for outer in outers or ()]
+    assert seen == [({"list": "y"}, "2")] * len(items)
 
 
 def test_an_order_is_a_tree_of_local_names_and_texts() -> None:
@@ -395,7 +395,7 @@ def test_a_part_stands_on_its_own_with_the_namespaces_in_scope(size: int) -> Non
     assert isinstance(last, Part)
     assert first.raw == b'<Line xmlns="urn:d" xmlns:o="urn:o" n="1"><Sku>A</Sku></Line>'
     assert first.tree == codec.decode_part(first.raw).tree == {"@n": "1", "Sku": ["A"]}
-    assert (last.tree, last.outer) == ("", {"Orders": {"@day": "1", "Head": ["h", "i"], "Lines": {}}})
+    assert last.tree == ""
     assert not isinstance(bad, Part)
     with pytest.raises(DecodeError, match="is no int"):
         codec.decode_part(bad.raw)
@@ -446,11 +446,9 @@ def test_options_for_a_path_apply_to_a_part_of_that_name() -> None:
 
 
 @pytest.mark.slow
-def test_too_much_content_before_the_first_part_is_refused() -> None:
-    body = b"<a>" + b"<x>1</x>" * 600_000 + b"<b/></a>"
-    with pytest.raises(DecodeError, match="over 4 MB before the first element") as caught:
-        list(xml_codec().parts(cut(body, 65536), "a.b"))
-    assert caught.value.code == "M215"
+def test_any_amount_of_content_may_stand_before_the_first_part() -> None:
+    body = b"<a>" + b"<x>1</x>" * 600_000 + b"<b>2</b></a>"
+    assert [part.tree for part in xml_codec().parts(cut(body, 65536), "a.b")] == ["2"]
 
 
 @pytest.mark.slow

@@ -1,0 +1,162 @@
+"""Computes the `carry` of a split, with the same result whether the body is streamed or in memory.
+
+An expression sees the whole message. Where it names a field of something that repeats on the way to the parts, such as
+the number of an order above its lines, it sees the one that the part is in.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from itertools import chain, islice, repeat, takewhile
+from operator import is_not
+from typing import Any, NamedTuple
+
+from msgspec.structs import replace
+
+from esb.engine.routing.component_services import ScopedProgram
+from esb.errors import MessageError
+from esb.expressions.body_paths import body_paths
+from esb.expressions.body_reads import Keys
+from esb.message.message import BadPart, Message, Part
+from esb.message.tree_rules import TreeRules
+from esb.plugin.codecs import Codec
+from esb.plugin.members import CodecMembers
+
+Parts = Iterator[Part | BadPart]
+Trees = Iterator[Sequence[Any]]
+"""For each part, the tree that each expression sees. Without any they see its `outer`."""
+
+
+class Carried(NamedTuple):
+    """The values that a part carries, also as JSON; or the error of an expression."""
+
+    values: Mapping[str, Any] = {}
+    json: bytes = b""
+    error: MessageError | None = None
+
+
+class Carry:
+    """Gives the parts of one reading of a message their `Carried`, as their `outer`. `split` is the opened step."""
+
+    def __init__(self, split: Any, message: Message, json: Codec) -> None:
+        self._split = split
+        self._message = message
+        self._json = json
+        self._rules = TreeRules.of(message.format)
+        self._is_of_records = split.path in ("", "rows")
+        path = self._rules.messages if self._is_of_records and self._rules.messages else split.path
+        self._keys: Keys = tuple(filter(None, path.split(".")))
+        self._paths = [self._paths_of(program) for program in split.carry.values()]
+
+    def _paths_of(self, program: Any) -> frozenset[Keys]:
+        if not isinstance(program, ScopedProgram):
+            return frozenset({()})
+        return body_paths(program.program, self._message.format, type(self._message.codec).__module__)
+
+    def of_tree(self, parts: Iterable[Part | BadPart]) -> Parts:
+        """The parts of a message whose body is a tree."""
+        return self._with_values(parts, self._trees_in(self._message.body))
+
+    def of_own_outer(self, parts: Iterable[Part | BadPart]) -> Parts:
+        """Parts whose `outer` has all that is read."""
+        return self._with_values(parts, repeat(()))
+
+    def of_stream(self, parts: Parts, content: Callable[[], Iterable[bytes]], whole: Callable[[], Message]) -> Parts:
+        """The parts of a stream. Fields that do not stand before them are read from the `content` once more; the
+        message is read as a `whole` only when that is not enough. Raises MessageError when it cannot be read."""
+        for skipped, first in enumerate(parts):
+            if isinstance(first, Part):
+                trees = self._trees_of_stream(first, content, whole)
+                yield from self._with_values(chain([first], parts), islice(trees, skipped, None))
+                return
+            yield first
+
+    def _trees_of_stream(
+        self, first: Part, content: Callable[[], Iterable[bytes]], whole: Callable[[], Message]
+    ) -> Trees:
+        paths = frozenset[Keys]().union(*self._paths)
+        if all(self._level_of(path) < min(len(path), len(self._keys)) for path in paths):
+            fields = {(level := self._level_of(path), path[level]) for path in paths}
+            if all(_has_path(first.outer, (*self._keys[:level], name)) for level, name in fields):
+                return repeat(())
+            find_outers = CodecMembers.of(self._message.codec).outers
+            if find_outers is not None and (outers := find_outers(content, self._split.path, fields)) is not None:
+                return ([tree] * len(self._paths) for tree in outers)
+        self._message = whole()
+        return self._trees_in(self._message.body)
+
+    def _level_of(self, path: Keys) -> int:
+        """The number of names that a path shares with that of the split."""
+        shared = takewhile(lambda names: names[0] == names[1], zip(path, self._keys, strict=False))
+        return len(list(shared))
+
+    def _depth_of(self, paths: frozenset[Keys]) -> int:
+        """The number of names on the way to the parts that mean a part's own item. A list that the expression uses as
+        a list stays one: `size(body.Orders.Order)`. At -1 that holds for the body too."""
+        lists = [len(path) - 1 for path in paths if path == self._keys[: len(path)]]
+        deepest = max(map(self._level_of, paths), default=-1)
+        return -1 if self._is_of_records else min(deepest, len(self._keys) - 1, *lists)
+
+    def _trees_in(self, tree: Any) -> Trees:
+        if self._rules.envelopes is not None and self._keys == (self._rules.messages,):
+            return ([one] * len(self._paths) for one in self._rules.envelopes(tree))
+        return zip(*(self._own_branches(tree, self._depth_of(paths)) for paths in self._paths), strict=False)
+
+    def _own_branches(self, tree: Any, depth: int) -> Iterator[Any]:
+        """For each part the tree that has only its own items, down to this depth."""
+        if depth < 0:
+            yield from repeat(tree)
+        for branch in branches(tree, self._keys[:depth]):
+            with suppress(MessageError):  # an order without lines
+                yield from repeat(branch, len(self._split.items(branch, self._message.format)))
+
+    def _with_values(self, parts: Iterable[Part | BadPart], trees: Trees) -> Parts:
+        """An expression is evaluated again only when its tree is another one."""
+        programs, carried = list(self._split.carry.items()), Carried()
+        last: Sequence[Any] = [object()] * len(programs)
+        values: dict[str, Any] = {}
+        for part in parts:
+            if (given := next(trees, None)) is None:
+                raise MessageError("carry: the whole message has fewer parts than its stream", code="M283")
+            if isinstance(part, BadPart):
+                yield part
+                continue
+            own = given or [part.outer] * len(programs)
+            if any(map(is_not, own, last)):
+                for (name, program), tree, before in zip(programs, own, last, strict=True):
+                    if tree is not before:
+                        values[name] = self._evaluate(program, tree, part)
+                last, carried = own, self._to_carried(values)
+            yield replace(part, outer=carried)
+
+    def _evaluate(self, program: Any, tree: Any, part: Part) -> Any:
+        try:
+            return program.evaluate(self._message.with_(body=tree, source={**self._message.source, **part.about}))
+        except MessageError as error:
+            return error
+
+    def _to_carried(self, values: Mapping[str, Any]) -> Carried:
+        for value in values.values():
+            if isinstance(value, MessageError):
+                return Carried(error=value)
+        try:
+            return Carried(dict(values), self._json.encode(values))
+        except MessageError as error:
+            return Carried(error=error)
+
+
+def branches(tree: Any, keys: Keys) -> Iterator[Any]:
+    """The tree once for each item of the lists at and above this path, with that item in the place of its list."""
+    if isinstance(tree, list):
+        for item in tree:
+            yield from branches(item, keys)
+    elif keys and isinstance(tree, dict) and keys[0] in tree:
+        for branch in branches(tree[keys[0]], keys[1:]):
+            yield tree if branch is tree[keys[0]] else {**tree, keys[0]: branch}
+    else:
+        yield tree
+
+
+def _has_path(tree: Any, keys: Keys) -> bool:
+    return not keys or (isinstance(tree, dict) and keys[0] in tree and _has_path(tree[keys[0]], keys[1:]))
