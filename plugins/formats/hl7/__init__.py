@@ -327,7 +327,7 @@ class Hl7Codec:
         batch = self._batch_reader()
         blocks = read_blocks(content(), int(self._options.max_size), only_cr=self._only_cr)
         deque(batch.messages(blocks, self._charsets), maxlen=0)
-        return envelopes({**batch.envelope, MESSAGES: []} if batch.envelope else {})
+        return envelopes({**batch.envelope, MESSAGES: []})
 
     def _segment_parts(self, tree: dict[str, Any], name: str) -> Iterator[Part]:
         if MESSAGES in tree or name in HEADERS or len(name) != 3 or not name.isupper():
