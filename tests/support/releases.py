@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shutil
 import subprocess
 import tarfile
 import tomllib
@@ -35,9 +36,13 @@ def unpack_stores(archive: Path, folder: Path) -> dict[Path, list[str]]:
     }
 
 
-def unpack_source(commit: str, folder: Path) -> Path:
-    """Returns a folder for PYTHONPATH with the packages of a commit. Skips the test in a copy without that commit."""
-    done = subprocess.run(["git", "archive", commit, "esb", "plugins"], cwd=ROOT, capture_output=True, check=False)
+def unpack_source(commit: str, folder: Path, *more: str) -> Path:
+    """Returns a folder for PYTHONPATH with the packages of a commit, and `more` of its files. Skips the test in a copy
+    without that commit."""
+    if shutil.which("git") is None:
+        pytest.skip(f"needs git, and the commit {commit}")
+    command = ["git", "archive", commit, "esb", "plugins", *more]
+    done = subprocess.run(command, cwd=ROOT, capture_output=True, check=False)
     if done.returncode:
         pytest.skip(f"needs the commit {commit}: {done.stderr.decode().strip()}")
     subprocess.run(["tar", "x"], cwd=folder, input=done.stdout, check=True)
