@@ -41,7 +41,8 @@ def unpack_source(commit: str, folder: Path, *more: str) -> Path:
     without that commit."""
     if shutil.which("git") is None:
         pytest.skip(f"needs git, and the commit {commit}")
-    command = ["git", "archive", commit, "esb", "plugins", *more]
+    # esb refuses a plugin that its group may write, which is the default of an archive.
+    command = ["git", "-c", "tar.umask=022", "archive", commit, "esb", "plugins", *more]
     done = subprocess.run(command, cwd=ROOT, capture_output=True, check=False)
     if done.returncode:
         pytest.skip(f"needs the commit {commit}: {done.stderr.decode().strip()}")
