@@ -20,10 +20,10 @@ OBJECT_TYPES: Final = ("map", "dyn", "optional_type")
 
 def uses_named_values(maps: Mapping[str, Any]) -> bool:
     """Whether an expression of these maps reads a name that a `let` gives. Version 0.3 refused such a file."""
-    entries = list(_entries(maps))
+    entries = [entry for fields in maps.values() for entry in _entries(fields)]
     names = {found[1] for key, _ in entries if (found := LET_KEY.fullmatch(key))} - MESSAGE_VARIABLES - {"item"}
-    for key, value in entries:
-        if isinstance(value, str) and key != "text" and any(name in value for name in names):
+    for _, value in entries:
+        if isinstance(value, str) and any(name in value for name in names):
             with suppress(ExpressionProblems):
                 if names & _free_names(parse(value)):
                     return True
@@ -41,13 +41,17 @@ def may_be_copied(written: Any) -> bool:
 
 
 def _entries(table: Mapping[str, Any]) -> Iterator[tuple[str, Any]]:
-    """The keys and values at any depth, without the names of the maps that `each` uses."""
+    """The keys and values at any depth, without fixed texts and the names of the maps that `each` uses."""
     for key, written in table.items():
         for value in written if isinstance(written, list) else [written]:
-            if key != "map" or "each" not in table:
-                yield key, value
-            if isinstance(value, Mapping):
-                yield from _entries(value)
+            yield key, value
+            match value:
+                case {"text": str(), **others} if not others:
+                    pass
+                case {"each": _, "map": _}:
+                    yield from _entries({**value, "map": None})
+                case Mapping():
+                    yield from _entries(value)
 
 
 def _free_names(node: Any) -> set[str]:
