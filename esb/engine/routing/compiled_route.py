@@ -57,7 +57,8 @@ from esb.redaction import one_line
 StepKind = Literal["read", "check", "pure", "split", "fold", "remote"]
 MANY_CASES = 200
 """Compiling more cases at once would hold up the event loop."""
-_PART_COUNT = re.compile(r"\bpart\W+count\b")
+_PART_COUNT = re.compile(r"\bpart\W+count\b|(?<![\w./-])part\s*([,)\]}]|$)")
+"""`part.count`, or `part` with all its fields."""
 _HEAD_OR_FOOT = re.compile(r"\bsource\W+(head|foot)\b")
 """The fields of `source` that a read takes from the body."""
 

@@ -153,3 +153,4 @@ async def test_the_key_of_a_file_may_come_from_its_head(between: str) -> None:
 @both_ways
 async def test_a_part_knows_the_number_of_parts(between: str) -> None:
     assert await values('"csv"', "id\n1\n2\n", "rows", "1", between, seen="part.count") == [2, 2]
+    assert (await values('"csv"', "id\n1\n", "rows", "1", between, seen="part"))[0]["count"] == 1
