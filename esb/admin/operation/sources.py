@@ -11,7 +11,7 @@ from esb.admin.access.redactor import NO_RIGHT, Redactor
 from esb.admin.api.merge_rules import Identity
 from esb.admin.control_bus import ControlBus
 from esb.admin.monitoring.source_lag import SourceLag, list_source_lags, merge_lags
-from esb.admin.request_parsing import BadRequest, check_name, parse_action
+from esb.admin.request_parsing import BadRequest, UnknownName, check_name, parse_action
 from esb.admin.request_types import ResetSourceRequest, Withholding
 from esb.admin.serializers import WithNext
 from esb.admin.store import source_positions
@@ -75,11 +75,11 @@ async def _read_position(control: ControlBus, name: str, spec: SourceSpec) -> st
 async def reset_source(control: ControlBus, request: ResetSourceRequest) -> SourceReset:
     """Lets a source begin at its configured start, or at the given values."""
     known, name = _with_position(control.config), request["name"].removeprefix("route.")
-    is_seekable = any(
-        spec.component.seek for source, _, spec in sources_of(control.config) if source == f"route.{name}"
-    )
-    if is_seekable and name not in known:
-        raise BadRequest(f"source {name} needs an offset or a time, such as --offset earliest")
+    component = next((spec.component for one, _, spec in sources_of(control.config) if one == f"route.{name}"), None)
+    if component is not None and name not in known:
+        if component.seek:
+            raise BadRequest(f"source {name} needs an offset or a time, such as --offset earliest")
+        raise UnknownName(f"source {name} ({component.name}) has no position that can be set")
     check_name("source", name, known)
     at, values = int(control.current_time * 1000), request.get("values") or {}
     reset = msgspec.json.encode({"id": request.get("id") or uuid4().hex, "at": at, "values": values})

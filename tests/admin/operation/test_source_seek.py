@@ -111,6 +111,7 @@ async def test_a_wrong_request_or_a_source_that_runs_changes_nothing(tmp_path: P
             ((*RESET, "--time", "noon"), "is not a time"),
             ((*RESET, "--offset", "1", "--partition", "c"), "has no partition c"),
             ((*RESET, "--offset", "1", "--set", "id=1"), "does not go with"),
+            (("sources", "reset", "notes"), "source notes (memory) has no position that can be set"),
             (("sources", "reset", "notes", "--offset", "1"), "cannot be set to an offset"),
         ):
             result = await node.type(*words)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from contextlib import asynccontextmanager
 from datetime import UTC, datetime
 from uuid import uuid4
@@ -14,11 +15,14 @@ from support import amqp_bus
 from support.amqp_bus import channel, publish_without_ids, running, waiting
 from support.bus_process import ESB, BusProcess
 from support.fault_proxy import Proxy
+from support.nodes import Node
 from support.plugin_context import FakeAccept, FakeServices, make_context, options_of
 from support.plugin_context import running as running_source
 from support.waiting import until
 
 from esb import OptionError, Unavailable
+from esb.admin.api.http_api import serve_api
+from esb.admin.monitoring.metrics import Metrics
 
 EARLIEST = ', start = "earliest"'
 
@@ -122,6 +126,35 @@ async def test_a_lost_connection_goes_on_behind_the_last_message_and_not_at_the_
             await stream.publish(200, 201)
             assert await delivered(doubles, 202) == [f"{number:03}" for number in range(202)]
             assert await bus.store.sources.positions("route.in") == {stream.name: 201}
+
+
+@pytest.mark.slow
+async def test_a_pause_and_a_reload_go_on_behind_the_last_message(broker, tmp_path):
+    async with stream_at(broker) as stream, stream.bus(tmp_path) as (bus, doubles), serve_api(bus, Metrics()):
+        node = Node(bus, doubles)
+        await has_begun(bus)
+        await stream.publish(1)
+        await delivered(doubles, 1)
+        await node.ask("/pause", scope="route", name="in", reason="test")
+        await until(lambda: not any(state.is_local for state in bus.inbound.sources))
+        await stream.publish(2)
+        await node.ask("/resume", scope="route", name="in")
+        await delivered(doubles, 2)
+        changed = amqp_bus.BEGIN + amqp_bus.source(broker, stream.name, ", prefetch = 7") + amqp_bus.FAST
+        await asyncio.gather(node.take(changed), stream.publish(3, 4, 5))
+        await stream.publish(6)
+        assert await delivered(doubles, 6) == list("123456")
+        assert await node.accepted() == 6
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", ["classic", "quorum"])
+async def test_the_question_for_a_stream_takes_no_message_of_a_queue(broker, kind):
+    async with stream_at(broker, kind, **{"x-single-active-consumer": True}) as queue:
+        await queue.publish(1)
+        async with source.Queue(queue.options(), make_context(FakeServices())).connect() as session:
+            (message,) = await session.fetch(1)
+        assert (message.redelivered, message.properties.headers.get("x-delivery-count", 0)) == (False, 0)
 
 
 @pytest.mark.slow
