@@ -20,7 +20,7 @@ from esb.config.file_paths import (
     overlay_path,
     read_bus_section,
 )
-from esb.config.head import ConfigHead, equals_snapshot, read_config_head
+from esb.config.head import ConfigHead, equals_snapshot, is_host_and_port, read_config_head
 from esb.errors import ConfigError, SecretMissing
 
 if TYPE_CHECKING:
@@ -71,7 +71,21 @@ def _names_other_address(head: ConfigHead) -> bool:
     files, so an environment must name the address itself: with a mistyped key it would reach another bus."""
     environment = current_environment()
     is_named = not environment or "admin" in read_bus_section(overlay_path(head.file, environment))
-    return is_named and len(admin_addresses(head)) > 1
+    *sockets, address = admin_addresses(head)
+    if not (is_named and sockets):
+        return False
+    if isinstance(address, Path):
+        return True
+    return is_host_and_port(address) and (head.bus.admin_tls is not None or _has_only_known_keys(head.file))
+
+
+def _has_only_known_keys(file: Path) -> bool:
+    """With a mistyped `admin_tls` the command would send its key in plain text."""
+    from esb.config.model import BusSettings
+
+    environment = current_environment()
+    files = [file, overlay_path(file, environment)] if environment else [file]
+    return all(key in BusSettings.__struct_fields__ for path in files for key in read_bus_section(path))
 
 
 def _request_errors(head: ConfigHead, wait_s: float) -> DiskErrors:

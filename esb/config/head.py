@@ -4,11 +4,12 @@ configuration that ran. Nothing here loads the model, a plugin or a lookup."""
 from __future__ import annotations
 
 import filecmp
+import re
 from collections.abc import Mapping
 from contextlib import suppress
 from itertools import chain
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Literal
+from typing import TYPE_CHECKING, Any, Final, Literal
 from zoneinfo import ZoneInfo
 
 import msgspec
@@ -31,6 +32,8 @@ from esb.message.config_format import FORMATS, ConfigFormat
 
 if TYPE_CHECKING:
     from esb.config.model import Config
+
+_ADDRESS: Final = re.compile(r"(\[[0-9a-fA-F:.]+\]|[A-Za-z0-9._-]*):(\d{1,5})")
 
 
 class FileVersion(Struct, frozen=True):
@@ -151,6 +154,12 @@ def equals_snapshot(file: Path, environment: str, snapshot: Path) -> bool:
         )
     except OSError:
         return False
+
+
+def is_host_and_port(text: str) -> bool:
+    """Whether this is an address to listen on. Its host may be empty."""
+    found = _ADDRESS.fullmatch(text)
+    return found is not None and int(found[2]) <= 65_535
 
 
 def bus_time_zone(config: Config | ConfigHead) -> ZoneInfo:

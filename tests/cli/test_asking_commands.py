@@ -15,11 +15,14 @@ from typing import Any
 import click
 import msgspec
 import pytest
+from aiohttp.test_utils import make_mocked_request
 from click.testing import CliRunner
 from support.certificates import Authority
 from support.command_bus import CommandBus
 from support.ports import free_port
 
+from esb.admin.changes import disk_check
+from esb.admin.changes.plan_main import PlanJob, make_plan
 from esb.cli import GROUPS, bus_config, config_files, esb
 from esb.cli.config_files import load_config
 from esb.config.head import HeadSettings, equals_snapshot, read_config_head
@@ -253,3 +256,45 @@ def test_any_changed_file_differs_from_the_snapshot(shop: CommandBus, name: str,
     changed.parent.mkdir(exist_ok=True)
     changed.unlink() if text is None else changed.write_text(text)
     assert not equals_snapshot(file, "", snapshot)
+
+
+@pytest.mark.parametrize(
+    ("lines", "reason"),
+    [
+        ('admin = "127.0.0.1:http"', "E117"),
+        ('admin = "127.0.0.1:1"\nadmin_tsl = { cert = "c", key = "k" }', "admin_tsl"),
+    ],
+)
+def test_the_key_is_not_sent_to_a_mistyped_address_or_without_a_mistyped_tls(
+    shop: CommandBus, monkeypatch: pytest.MonkeyPatch, lines: str, reason: str
+) -> None:
+    edit(shop.folder / "routes.toml", "[bus]\n", f'[bus]\nadmin_key = "secret:admin"\n{lines}\n')
+    monkeypatch.setattr(socket, "create_connection", lambda *_: pytest.fail("the command has connected"))
+    result = shop.call("status")
+    assert (result.exit_code, reason in result.stderr) == (2, True), result.output
+
+
+async def test_an_error_about_a_file_outside_of_the_configuration_ends_with_its_cause(
+    shop: CommandBus, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def run_here(job: PlanJob) -> tuple[bytes, int]:
+        return msgspec.json.encode(make_plan(job)), 0
+
+    async def read_errors() -> list[str]:
+        while "errors" not in (response := json.loads((await check.serve(request)).text)):
+            pass
+        return list(response["errors"])
+
+    file = shop.folder / "routes.toml"
+    save_last_good(load_config(file)[0])
+    file.write_text(
+        CONFIG + '[[test]]\nname = "t"\nroute = "orders"\ngiven.file = "order.json"\nexpect.state = "done"\n'
+    )
+    monkeypatch.setenv("ESB_ENV", "")
+    monkeypatch.setattr(disk_check, "run_plan_job", run_here)
+    check, request = disk_check.DiskCheck(file, shop.folder / "var"), make_mocked_request("GET", f"/?file={file}")
+    assert "order.json" in "".join(await read_errors())
+    (shop.folder / "order.json").write_text("{}")
+    assert await read_errors(), "each health check would start a process"
+    monkeypatch.setattr(disk_check, "ERRORS_LIFETIME_S", 0.0)
+    assert await read_errors() == []

@@ -6,6 +6,7 @@ Changed files are loaded once, by a process of its own: their plugins must not r
 from __future__ import annotations
 
 import asyncio
+import time
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -21,6 +22,8 @@ from esb.errors import Busy
 
 RESPONSE_WAIT_S: Final = 0.5
 """How long a request waits for a check. The command asks again."""
+ERRORS_LIFETIME_S: Final = 60.0
+"""Errors are checked again after this time: their cause may be outside of the files, such as the sample of a test."""
 
 
 class DiskCheck:
@@ -30,6 +33,7 @@ class DiskCheck:
         self._file = file.absolute()
         self._snapshot = data / LAST_GOOD_FOLDER
         self._checks: dict[str, tuple[object, asyncio.Task[list[str] | None]]] = {}
+        self._failed_at: dict[str, float] = {}
 
     async def serve(self, request: web.Request) -> web.Response:
         """Responds with the lines in `errors`, whose paths begin with `folder`, or with `is_checking`. `errors` is
@@ -39,10 +43,12 @@ class DiskCheck:
         if state is None:
             return web.json_response({"errors": None})
         checked, check = self._checks.get(environment, (None, None))
-        if check is None or checked != state:
+        is_outdated = time.monotonic() - self._failed_at.get(environment, float("inf")) >= ERRORS_LIFETIME_S
+        if check is None or checked != state or is_outdated:
             if check is not None and not check.done():  # one process at a time, however often the files are saved
                 await asyncio.wait([check], timeout=RESPONSE_WAIT_S)
                 return web.json_response({"is_checking": True})
+            self._failed_at.pop(environment, None)
             check = asyncio.create_task(self._find_errors(environment))
             self._checks[environment] = state, check
         await asyncio.wait([check], timeout=RESPONSE_WAIT_S)
@@ -72,4 +78,6 @@ class DiskCheck:
         except (Busy, OSError):
             return None
         errors: list[str] | None = msgspec.json.decode(output)["errors"] if output else None
+        if errors:
+            self._failed_at[environment] = time.monotonic()
         return errors

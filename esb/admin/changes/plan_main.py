@@ -31,8 +31,8 @@ class PlanJob(Struct, frozen=True):
     texts: dict[str, str] = {}
     """The texts of a draft that has passed its guard, in place of those on disk."""
     new_lookups: dict[str, bytes] = {}
-    environment: str | None = None
     """The new lookups of that draft."""
+    environment: str | None = None
 
 
 class MadePlan(PlanJson):

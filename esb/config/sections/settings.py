@@ -13,6 +13,7 @@ from zoneinfo import ZoneInfo
 
 from msgspec import Struct
 
+from esb.config.head import is_host_and_port
 from esb.config.model import LOCAL_ADMIN, BusSettings, Canary, Config, Listener, Place
 from esb.config.policies.canary_limits import parse_limit
 from esb.config.policies.retry import RetryPolicy
@@ -29,7 +30,6 @@ _PLACE: Final[Place] = ("bus", "tracing")
 _COLLECTOR_URL: Final = re.compile(r"https?://(\[[0-9a-fA-F:.]+\]|[\w.-]+)(:\d{1,5})?(/[^\s?#]*)?")
 _MODULES: Final = ("opentelemetry.sdk", "opentelemetry.exporter.otlp.proto.http")
 
-_ADDRESS: Final = re.compile(r"(\[[0-9a-fA-F:.]+\]|[A-Za-z0-9._-]*):(\d{1,5})")
 _BROKER: Final = re.compile(r"amqps?://[^/@\s]+(/[^/\s]*)?|amqps?://[^/\s]*@[^/\s]+(/[^/\s]*)?")
 _NAMESPACE_PREFIX: Final = re.compile(r"[A-Za-z_][\w.-]*")
 _PAUSE_AFTER: Final = re.compile(r"[1-9]\d* in a row|never")
@@ -204,8 +204,7 @@ class SettingsChecker:
             self._diagnostics.add(("bus", "admin"), "E118", "the admin API on TCP needs a key", hint)
 
     def _check_address(self, bind: str, place: Place) -> None:
-        found = _ADDRESS.fullmatch(bind)
-        if found is None or int(found[2]) > 65_535:
+        if not is_host_and_port(bind):
             message = f'{message_prefix(place)}"{bind}" is not an address to listen on'
             self._diagnostics.add(place, "E117", message, 'write "127.0.0.1:8080", or ":8080" for every interface')
 
