@@ -40,7 +40,7 @@ def names_page(item: pytest.Function, page: Path) -> bool:
     """Whether the page is in the id of the test, in its function, or in a constant of its module that reads it."""
     stem, name = re.escape(page.stem), re.escape(page.name)
     return bool(
-        re.search(rf"[\[/]{stem}[.\]]", item.name)
+        re.search(rf"[\[/]{stem}[-. \]]", item.name)
         or re.search(rf'["/]{stem}(\.md)?"', inspect.getsource(item.function).partition("def ")[2])
         or re.search(rf'(?m)^[^\s@].* = .*ROOT / .*["/]{name}"', item.path.read_text())
     )

@@ -96,6 +96,18 @@ async def test_a_subscription_goes_on_after_its_queue_or_its_exchange_was_delete
     broker: Rabbit, shop: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, deleted: str
 ) -> None:
     monkeypatch.setattr(topic_exchange, "REBIND_INTERVAL_S", 0.2 if deleted == "exchange" else 600)
+    deletion, make_events = asyncio.Lock(), topic_exchange.SubscriptionEvents
+
+    def binding_in_turn(pattern, bind, *, is_new):
+        """RabbitMQ 4.2 lists a binding that came during the deletion of its exchange, but never routes by it."""
+
+        async def bind_alone() -> None:
+            async with deletion:
+                await bind()
+
+        return make_events(pattern, bind_alone, is_new=is_new)
+
+    monkeypatch.setattr(topic_exchange, "SubscriptionEvents", binding_in_turn)
     books = BEGIN + '[target.bank]\nmemory = "bank"\n[route.books]\nto = ["bank"]\n'
     books += f'from = {{{{ topic = "#", bus = "{shop}" }}}}\n'
     async with node(tmp_path, broker.url, SHOP, shop) as one, node(tmp_path, broker.url, books, f"b{shop}", "b") as two:
@@ -111,5 +123,6 @@ async def test_a_subscription_goes_on_after_its_queue_or_its_exchange_was_delete
                 await made.queue_delete(f"b{shop}.subscription.books")
                 await until(lambda: f"events of {shop} up to now may be missing" in problems(two))
             else:
-                await made.exchange_delete(f"{shop}.topics")
+                async with deletion:
+                    await made.exchange_delete(f"{shop}.topics")
         await until(lambda: arrives("after"))
