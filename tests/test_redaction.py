@@ -139,6 +139,7 @@ def test_a_tree_keeps_its_shape() -> None:
     assert Mask().tree(tree) == {"Order": {"@id": 1, "Card": "***", "Lines": [{"iban": "***", "q": None}]}}
 
 
+@pytest.mark.slow
 @given(st.text(alphabet=st.characters(exclude_categories=["Cs"]), min_size=6, max_size=40))
 def test_no_json_string_under_a_secret_name_survives(value: str) -> None:
     shown = mask(json.dumps({"id": "order-4711", "password": value, "end": True}))

@@ -72,6 +72,7 @@ async def test_a_redirect_without_the_value_names_its_address(tmp_path):
                 await target.deliver(order())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("keys", "path", "read"),
     [
@@ -134,6 +135,7 @@ async def test_cookies_of_a_redirect_are_sent_replaced_and_deleted(tmp_path):
     assert server.seen[2].headers["x-xsrf"] == "x"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "end",
     [
@@ -186,6 +188,7 @@ async def test_a_streamed_body_waits_for_its_next_attempt(tmp_path):
     assert (server.seen[3].headers["authorization"], len(server.seen[3].body)) == ("Bearer token-2", 3_000_000)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("response", "code", "reason"),
     [
@@ -263,6 +266,7 @@ async def test_egress_holds_for_a_host_in_a_secret(tmp_path):
 CALL, OAUTH = 'login = "POST https://a.example/"\n', 'oauth2 = "https://a.example/"\nid = "a"\n'
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("keys", "problem"),
     [

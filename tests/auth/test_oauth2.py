@@ -187,6 +187,7 @@ async def test_each_component_fetches_the_shared_token_with_its_own_client(tmp_p
     assert [await token_of(first), await token_of(second)] == ["t", "t"]
 
 
+@pytest.mark.slow
 async def test_the_token_is_fetched_with_the_authority_of_the_component(tmp_path: Path) -> None:
     authority, services = Authority(tmp_path), FakeServices()
     async with peer(TOKEN, answer(201), TOKEN, tls=authority.issue("erp").server()) as there:

@@ -61,6 +61,7 @@ form = { grant_type = "password", password = "secret:pw", account = 7, token_typ
     }  # fmt: skip
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("key", "text", "keys", "header"),
     [
@@ -92,6 +93,7 @@ async def test_an_assertion_proves_the_client(tmp_path, key, text, keys, header)
     }  # fmt: skip
 
 
+@pytest.mark.slow
 async def test_a_certificate_beside_the_key_gives_the_thumbprints(tmp_path):
     name, now = x509.Name.from_rfc4514_string("CN=esb"), datetime.now(UTC)
     made = x509.CertificateBuilder(name, name, RSA.public_key, 1, now, now).sign(RSA.private_key, hashes.SHA256())
@@ -131,6 +133,7 @@ async def test_each_request_has_its_own_assertion_which_a_refusal_does_not_show(
     assert len({jwt.decode(form_of(seen)["client_assertion"], RSA).claims["jti"] for seen in server.seen}) == 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("text", "keys"),
     [

@@ -14,10 +14,11 @@ from esb.config.loader import load
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import write_config
 
+pytestmark = pytest.mark.slow
+
 BENCHMARKS = ROOT / "benchmarks"
 
 
-@pytest.mark.slow
 def test_every_benchmark_finds_what_it_imports() -> None:
     code = "import importlib, sys; [importlib.import_module(name) for name in sys.argv[1:]]"
     names = sorted(path.stem for path in BENCHMARKS.glob("*.py"))

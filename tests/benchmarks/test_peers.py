@@ -151,6 +151,7 @@ def test_a_run_without_kills_claims_no_figure_for_losses() -> None:
     assert row.startswith("| from_kafka | esb | its outbox |  |  | 1,000 |")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("table", sorted((PEERS / "routes").glob("*.toml")), ids=lambda path: path.stem)
 def test_our_own_side_of_a_job_is_a_valid_configuration_with_the_addresses_of_the_run(
     table: Path, tmp_path: Path

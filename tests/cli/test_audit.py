@@ -83,6 +83,7 @@ def test_verify_names_the_first_record_that_was_changed(bus: CommandBus, tmp_pat
     assert not (tmp_path / "head.json").exists()
 
 
+@pytest.mark.slow
 def test_a_signed_head_shows_a_cut_end_and_is_not_replaced_then(bus: CommandBus, tmp_path: Path) -> None:
     add_records(tmp_path / "var", 5)
     head = str(tmp_path / "head.json")
@@ -98,6 +99,7 @@ def test_a_signed_head_shows_a_cut_end_and_is_not_replaced_then(bus: CommandBus,
         assert (output.exit_code, output.stdout.split(": ")[-1]) == (1, "records 4 to 5 were removed\n")
 
 
+@pytest.mark.slow
 def test_a_signed_head_shows_a_store_that_was_replaced(bus: CommandBus, tmp_path: Path) -> None:
     add_records(tmp_path / "var", 1)
     bus.call("audit", "verify", "--save-head", str(tmp_path / "head.json"))
@@ -107,6 +109,7 @@ def test_a_signed_head_shows_a_store_that_was_replaced(bus: CommandBus, tmp_path
     assert output.exit_code == 1 and "is in the signed head, and was not found" in output.stdout
 
 
+@pytest.mark.slow
 def test_a_head_counts_only_with_its_signature(bus: CommandBus, tmp_path: Path) -> None:
     add_records(tmp_path / "var", 5)
     head = tmp_path / "head.json"
@@ -126,6 +129,7 @@ def test_a_head_counts_only_with_its_signature(bus: CommandBus, tmp_path: Path) 
     assert refusal()[0] == 2 and "audit_key" in refusal()[1]
 
 
+@pytest.mark.slow
 def test_all_stores_of_a_machine_are_listed_verified_and_exported(bus: CommandBus, tmp_path: Path) -> None:
     for folder, count in (("workers/1", 9), ("workers/2", 4), ("retired/3-17", 2)):
         add_records(tmp_path / "var" / folder, count)
@@ -138,6 +142,7 @@ def test_all_stores_of_a_machine_are_listed_verified_and_exported(bus: CommandBu
     assert "3-17): record 1 was removed" in bus.call("audit", "verify").stdout
 
 
+@pytest.mark.slow
 def test_an_export_can_be_verified_without_esb_as_the_manual_says(bus: CommandBus, tmp_path: Path) -> None:
     def hashed(*texts: str) -> str:
         return hashlib.sha256("".join(f"{len(text)}:{text}" for text in texts).encode()).hexdigest()
@@ -180,6 +185,7 @@ def test_a_syslog_line_keeps_to_the_grammar_whatever_the_record_has(fields: dict
     assert {name: found[name] for name in wanted} == wanted
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("steps", [10, 17])
 def test_records_of_an_earlier_release_stay_and_join_the_chain(
     bus: CommandBus, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, steps: int
@@ -224,6 +230,7 @@ def test_the_journals_that_a_release_has_written_stay_also_of_a_former_worker(
     assert sum(store["records"] for store in bus.json("audit", "verify")["stores"]) == len(before)
 
 
+@pytest.mark.slow
 def test_a_command_records_its_view_of_a_stopped_bus(bus: CommandBus, tmp_path: Path) -> None:
     async def add() -> str:
         async with opened(tmp_path / "var") as store:

@@ -15,6 +15,8 @@ from support.faulty_bus import drained
 from support.ports import free_port
 from support.waiting import pace, until
 
+pytestmark = pytest.mark.slow
+
 CONFIG = """
 esb = 1
 [bus]
@@ -56,7 +58,6 @@ async def send(port: int, stop: asyncio.Event, acknowledged: list[str]) -> None:
             await pace(0.02)
 
 
-@pytest.mark.slow
 async def test_a_bus_restored_from_a_backup_starts_paused_and_then_delivers_all_with_the_same_ids_r29(
     tmp_path: Path,
 ) -> None:

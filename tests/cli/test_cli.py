@@ -84,6 +84,7 @@ def test_a_command_name_of_other_tools_leads_to_its_equivalent_and_not_to_a_simi
     assert all(name in COMMANDS for output in COMMAND_HINTS.values() for name in re.findall(r"\besb (\w+)", output))
 
 
+@pytest.mark.slow
 def test_the_list_of_commands_is_shown_without_loading_what_a_bus_needs() -> None:
     heavy = "'aiohttp', 'lxml', 'uvloop', 'rich', 'jinja2', 'sqlite3'"
     look = f"import sys, esb.cli; print([name for name in ({heavy}) if name in sys.modules])"
@@ -98,6 +99,7 @@ def test_the_commands_for_messages_and_held_items_do_not_load_the_engine() -> No
     assert output.stdout.strip() == "False"
 
 
+@pytest.mark.slow
 def test_a_new_project_is_valid_and_passes_its_own_test(shop: str) -> None:
     assert call("check", "-f", shop).exit_code == 0
     output = call("test", "-f", shop)
@@ -246,6 +248,7 @@ def test_a_condition_that_is_certainly_no_condition_is_found_by_check(shop: str)
         Path(shop).write_text(text)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("slip", "code"), [("'EUR'", "E221"), ("'bodi.Order'", "E221"), ("'body.x +'", "E220"), ("'(body.x'", "E220")]
 )
@@ -358,6 +361,7 @@ def test_check_reports_missing_contracts_beside_other_errors(shop: str) -> None:
     assert "E206" in output.output and "no.json" in output.output, output.output
 
 
+@pytest.mark.slow
 def test_the_file_argument_follows_the_route_as_in_send(shop: str) -> None:
     sample = str(Path(shop).parent / "sample.xml")
     output = call("explain", "-f", shop, "orders", sample)
@@ -399,6 +403,7 @@ def test_a_cell_too_wide_for_the_terminal_is_printed_below_its_row(room: int, ex
     assert shown_in(room, rows, ["count", "reason", "id"]) == expected
 
 
+@pytest.mark.slow
 def test_short_cells_below_a_row_share_a_line() -> None:
     assert shown_in(24, [["a" * 24, "done", "7"]], ["id", "state", "size"])[1:] == [
         "a" * 24,

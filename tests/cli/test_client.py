@@ -24,6 +24,7 @@ def config(tmp_path: Path) -> Config:
     return loaded
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("method", "path", "given", "parsed"),
     [

@@ -21,6 +21,7 @@ def test_without_a_topic_it_lists_every_page_once_beginning_with_getting_started
     assert len(set(names)) == len(names) == len(pages), "two pages have the same name"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("words", "heading"),
     [
@@ -47,12 +48,14 @@ def test_a_topic_is_a_page_a_component_a_code_a_section_or_a_command(words: str,
     assert (code, output[: len(heading)]) == (0, heading)
 
 
+@pytest.mark.slow
 def test_every_shipped_component_and_every_command_is_a_topic() -> None:
     known = {*list_topics(), *list_components(), *list_sections()}
     wanted = {name for _, name in load_plugins().components} | set(COMMANDS)
     assert wanted - known == set()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("topic", "suggested"), [("trubleshooting", "troubleshooting"), ("sfpt", "sftp")])
 def test_a_word_that_no_page_has_ends_with_2_and_names_similar_topics(topic: str, suggested: str) -> None:
     code, output = run_command("docs", topic)
@@ -60,6 +63,7 @@ def test_a_word_that_no_page_has_ends_with_2_and_names_similar_topics(topic: str
     assert re.match(rf'no topic "{topic}", and no page has such a word; did you mean [^?]*{suggested}', output)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("words", "topic"),
     [
@@ -76,6 +80,7 @@ def test_other_words_list_the_best_pages_with_a_line_and_a_command(words: str, t
     assert topic in [hit[-1].removeprefix("  esb docs ").partition("#")[0] for hit in hits]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "words", ["disk full", "manual without a network", "esb manual", "max_age", "unknown step E203"]
 )
@@ -101,6 +106,7 @@ def test_a_command_points_to_the_pages_that_have_its_name_in_theirs() -> None:
     assert "esb docs write-a-plugin" in output.splitlines()[-1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("topic", ["E999", "../xyzzy", "/", "*", "(", "#", "日本"])
 def test_an_unknown_code_a_path_or_a_pattern_is_no_topic(topic: str) -> None:
     code, output = run_command("docs", topic)
@@ -118,6 +124,7 @@ def test_a_code_is_shown_as_esb_check_explains_it() -> None:
     assert run_command("docs", "E385") == run_command("check", "--explain", "E385")
 
 
+@pytest.mark.slow
 def test_messages_point_to_topics_that_exist_and_not_to_files_of_the_source() -> None:
     """An installed esb has no folder `docs`. Docstrings and comments for developers may name one."""
     files = [ROOT / "routes.toml", *(ROOT / "docs" / "reference" / "errors").glob("*.md")]

@@ -75,6 +75,7 @@ def explain(route, body, *options):
     return CliRunner().invoke(esb, ["explain", route, "-", *options], input=json.dumps(body), catch_exceptions=False)
 
 
+@pytest.mark.slow
 def test_json_and_xml_are_indented_and_other_formats_keep_their_bytes(folder):
     found = explain("orders", GOOD, "--output", "erp")
     assert (found.exit_code, found.stderr) == (0, "")
@@ -85,6 +86,7 @@ def test_json_and_xml_are_indented_and_other_formats_keep_their_bytes(folder):
     assert exact["text"] == json.dumps(RESULT, separators=(",", ":"), ensure_ascii=False)
 
 
+@pytest.mark.slow
 def test_an_error_names_its_items_without_hidden_values(folder):
     found = explain("orders", BAD, "--output", "erp")
     assert (found.exit_code, found.stdout) == (1, "")
@@ -97,6 +99,7 @@ def test_an_error_names_its_items_without_hidden_values(folder):
     assert "DE0212" not in whole
 
 
+@pytest.mark.slow
 def test_each_part_of_a_split_has_its_result_or_its_error(folder):
     found = explain("many", {"orders": [GOOD, BAD, GOOD]}, "--output", "erp")
     assert found.exit_code == 1, found.stderr

@@ -69,6 +69,7 @@ async def running(shop: Path) -> AsyncIterator[Bus]:
         yield bus
 
 
+@pytest.mark.slow
 async def test_a_link_signs_in_once_and_the_journal_names_its_account(shop: Path) -> None:
     async with running(shop), browser() as first, browser() as second:
         link = URL((await typed(shop, "page")).stdout.strip())
@@ -103,6 +104,7 @@ async def test_a_user_gets_no_link_over_tcp(shop: Path) -> None:
         assert (await session.post(address, json={}, headers={"Authorization": "Bearer k"})).status == 403
 
 
+@pytest.mark.slow
 async def test_without_a_page_the_command_says_how_to_switch_it_on(shop: Path) -> None:
     edit(shop, 'admin = "local"', "")
     async with running(shop):
@@ -165,6 +167,7 @@ def test_the_help_has_a_dozen_commands_and_leads_to_the_rest() -> None:
     assert "esb page" in call("ui").stderr and "esb messages search" in call("search").stderr
 
 
+@pytest.mark.slow
 async def test_apply_shows_the_plan_and_needs_a_yes(shop: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async with running(shop) as bus:
         before = bus.config.hash
@@ -175,6 +178,7 @@ async def test_apply_shows_the_plan_and_needs_a_yes(shop: Path, monkeypatch: pyt
             assert (output.exit_code, "unpaid" in output.stdout, bus.config.hash == before) == (code, True, code != 0)
 
 
+@pytest.mark.slow
 async def test_a_file_that_changes_during_the_question_is_not_applied(
     shop: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -186,6 +190,7 @@ async def test_a_file_that_changes_during_the_question_is_not_applied(
         assert ((await typed(shop, "apply")).exit_code, bus.config.hash) == (1, before)
 
 
+@pytest.mark.slow
 async def test_a_script_applies_with_yes_and_learns_when_that_is_not_possible(shop: Path) -> None:
     async with running(shop) as bus:
         stop_acme(shop)
@@ -198,6 +203,7 @@ async def test_a_script_applies_with_yes_and_learns_when_that_is_not_possible(sh
     assert (await typed(shop, "apply", "--yes")).exit_code == 3
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("words", [("apply", "--yes"), ("rollback",)])
 async def test_a_change_warns_of_waiting_deliveries_or_updates_them(shop: Path, words: tuple[str, ...]) -> None:
     async with running(shop):

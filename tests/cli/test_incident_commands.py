@@ -31,6 +31,7 @@ def test_a_time_without_an_offset_is_read_as_configured(tmp_path: Path) -> None:
             read_typed_time(typed, config)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "words",
     [

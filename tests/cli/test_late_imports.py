@@ -61,7 +61,7 @@ def look(message):
 """
 
 
-@pytest.mark.slow
+@pytest.mark.quick
 async def test_a_small_bus_loads_no_large_library_and_its_plugins_still_check_certificates(tmp_path: Path) -> None:
     trusted, unknown, port = Authority(tmp_path / "trusted"), Authority(tmp_path / "unknown"), free_port()
     (tmp_path / "routes.toml").write_text(CONFIG.format(port=port))

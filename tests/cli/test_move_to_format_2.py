@@ -16,6 +16,8 @@ from esb.features.canary.control import start_configured
 from esb.features.canary.promotion import promote
 from esb.testing.harness import open_harness
 
+pytestmark = pytest.mark.slow
+
 CONFIG = """esb = 1
 [bus]
 [defaults]
@@ -31,7 +33,6 @@ MOVED = CONFIG.replace("esb = 1", "esb = 2")
 EVEN, ODD = '{"total": 12, "qty": 4}', '{"total": 10, "qty": 4}'
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("workers", ["1", "2"])
 def test_the_status_names_the_message_the_plan_shows_it_and_apply_ends_the_problem(
     workers: str, tmp_path: Path

@@ -26,6 +26,7 @@ def typed(line: str) -> Result:
     return CliRunner().invoke(esb, line.split()[1:], prog_name="esb")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("template", TEMPLATES)
 def test_a_route_of_each_template_passes_its_own_test_in_a_new_configuration(template: str, file: Path) -> None:
     assert typed(f"esb new {template} --target erp").exit_code == 0
@@ -34,6 +35,7 @@ def test_a_route_of_each_template_passes_its_own_test_in_a_new_configuration(tem
     assert (tested.exit_code, tested.stdout.splitlines()[-1]) == (0, "1 passed, 0 failed")
 
 
+@pytest.mark.slow
 def test_the_templates_that_come_with_esb_are_used_and_tested_where_they_lie(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(ROOT / "examples" / "templates")
     assert typed("esb check").output == f"routes.toml: {len(TEMPLATES)} routes, 1 target, no errors\n"
@@ -68,6 +70,7 @@ WRONG = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("line", "expected"), WRONG.items())
 def test_a_route_that_would_not_work_is_reported_and_not_written(line: str, expected: str, file: Path) -> None:
     ended = typed(line)
@@ -101,6 +104,7 @@ components:
 """
 
 
+@pytest.mark.slow
 def test_an_operation_of_an_openapi_document_is_served_or_called_with_its_contract(file: Path) -> None:
     (file.parent / "shop.yaml").write_text(SHOP)
     made = typed("esb new route --openapi shop.yaml --operation createOrder --target erp")

@@ -43,6 +43,7 @@ async def probed(folder: Path, *script: Any, config: str = CONFIG) -> tuple[Any,
         ), there.seen
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("status", "ok"), [(200, True), (405, True), (501, True), (401, False), (500, False)])
 async def test_the_http_status_decides_the_result_of_a_probe(status: int, ok: bool, tmp_path: Path) -> None:
     result, [seen] = await probed(tmp_path, answer(status))
@@ -60,6 +61,7 @@ async def test_a_get_is_not_carried_out(tmp_path: Path) -> None:
     assert seen.line.startswith("OPTIONS ")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("status", "ok"), [(405, False), (200, True)])
 async def test_the_last_delivery_counts_where_the_answer_proves_nothing(status: int, ok: bool, tmp_path: Path) -> None:
     result, _ = await probed(tmp_path, answer(401), answer(status))

@@ -46,6 +46,7 @@ until = 2999-12-31
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("text", [ODD, (ROOT / "routes.toml").read_text()], ids=["odd", "demo"])
 def test_the_rendered_configuration_equals_the_original(text: str, tmp_path: Path) -> None:
     (tmp_path / "routes.toml").write_text(text)

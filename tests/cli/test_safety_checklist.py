@@ -66,6 +66,7 @@ def test_a_safe_configuration_has_no_open_item(tmp_path):
     assert gaps_of(tmp_path) == {}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("old", "new", "item", "place"),
     [
@@ -91,6 +92,7 @@ def test_an_item_is_open_without_what_it_asks_for(tmp_path, old, new, item, plac
     assert gaps_of(tmp_path, (old, new)) == {item: [place]}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "changes",
     [
@@ -141,6 +143,7 @@ def test_the_doctor_shows_open_items_as_warnings(tmp_path, monkeypatch, user, st
     assert "unchecked\tsafety: known senders\tnot checked: no port is open" in text
 
 
+@pytest.mark.slow
 def test_a_store_that_is_still_readable_is_an_open_item(tmp_path):
     async def start(**options):
         async with opened(tmp_path / "var", **options) as store:

@@ -21,6 +21,7 @@ def write(file: Path, text: str) -> None:
     file.write_text(text)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("steps", "more"),
     [
@@ -52,6 +53,7 @@ def test_the_formats_of_csv_templates_and_field_lists_are_checked(tmp_path: Path
     assert f"a@1.toml:2:33 {code}" in configure(tmp_path, '{ check = "a@1" }', version)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("version", [1, 2])
 def test_csv_writes_utc_where_its_format_says_so(tmp_path: Path, version: int) -> None:
     steps = """{ set = { "body.at" = 'timestamp(body.at)' } }, { write = "csv", dates = "%FT%TZ" }"""
@@ -76,6 +78,7 @@ def test_a_day_keeps_contracts_that_ask_for_a_date_or_its_text(tmp_path: Path) -
     assert json.loads(delivered(tmp_path, {"day": "01.01.2027"})) == {"day": "2027-01-01", "text": "2027-01-01"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("version", [1, 2])
 def test_workdays_leave_out_the_days_of_a_checked_file(tmp_path: Path, version: int) -> None:
     assert "E451" in configure(tmp_path, DUE, version)

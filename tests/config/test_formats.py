@@ -69,6 +69,7 @@ def test_format_1_warns_of_capitals_in_the_name_of_an_editor(
     assert [problem.code for problem in problems if problem.code.startswith(("E", "W65"))] == codes
 
 
+@pytest.mark.slow
 def test_each_difference_is_used_and_each_used_name_is_a_difference() -> None:
     files = [file for top in ("esb", "plugins") for file in (ROOT / top).rglob("*.py")]
     source = "".join(file.read_text() for file in files if file.name != "config_format.py")
@@ -121,6 +122,7 @@ def test_a_file_of_tests_may_state_either_format_and_an_included_file_may_not(
     assert problem.hint == f"write esb = {main}, or leave it out"
 
 
+@pytest.mark.slow
 def test_the_schema_for_editors_accepts_both_formats() -> None:
     assert build_schema(REGISTRY)["properties"]["esb"]["enum"] == [1, 2]
 

@@ -209,6 +209,7 @@ def test_an_unusable_secret_is_named_by_the_check(tmp_path: Path, content: str, 
     assert (code, state in output) == (1, True), output
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("options", "content", "result"),
     [

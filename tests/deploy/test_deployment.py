@@ -589,6 +589,7 @@ def _typed(words: list[str], folder: Path, env: dict[str, str]) -> subprocess.Co
 # Without a network
 
 
+@pytest.mark.slow
 def test_the_wheelhouse_is_made_and_installed_as_the_page_says(tmp_path: Path) -> None:
     """`make wheelhouse` gets what the lock has, hashes checked, and esb's wheel; the page's lines install just that."""
     done = subprocess.run(

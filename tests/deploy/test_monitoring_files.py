@@ -109,6 +109,7 @@ def test_the_queries_of_the_dashboard_are_valid(tmp_path: Path) -> None:
     promtool("check", "rules", str(tmp_path / "rules.yml"))
 
 
+@pytest.mark.slow
 async def test_rules_and_dashboard_name_only_metrics_and_labels_that_exist(tmp_path: Path) -> None:
     known = {name: set(samples[0][0]) for name, samples in (await scrape(tmp_path)).items()}
     known["esb_node_silent"] = {"node"}  # only in a group; test_deployment.py has it
@@ -126,6 +127,7 @@ async def test_rules_and_dashboard_name_only_metrics_and_labels_that_exist(tmp_p
     assert [name for name in sorted(names) if f"`{name}`" not in documented] == []
 
 
+@pytest.mark.slow
 async def test_the_gauges_say_what_is_wrong_by_route_and_target(tmp_path: Path) -> None:
     found = await scrape(tmp_path)
 

@@ -27,6 +27,7 @@ JOBS = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("page", JOBS, ids=[page.stem for page in JOBS])
 def test_a_job_has_no_python_no_warning_and_no_long_expression(
     page: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch

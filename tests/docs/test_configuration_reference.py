@@ -476,6 +476,7 @@ def options(kind: str, name: str, key: str, example: str) -> str:
 EXAMPLES = [(section, key, word["example"]) for section, known in WORDS.items() for key, word in known.items()]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("section", "key", "example"), EXAMPLES, ids=[f"{name} {key}" for name, key, _ in EXAMPLES])
 def test_an_example_of_the_page_is_accepted(section: str, key: str, example: str, tmp_path: Path) -> None:
     text = shown(section, key, example)

@@ -469,6 +469,7 @@ def test_the_job_mended_and_released(reader: Reader) -> None:
     job(reader, "mended-and-released")
 
 
+@pytest.mark.quick
 def test_every_job_has_its_test() -> None:
     pages = {page.stem for page in (DOCS / "tasks" / "jobs").glob("*.md")} - {"README"}
     assert pages == {
@@ -597,6 +598,7 @@ def test_the_page_of_templates(reader: Reader) -> None:
     walk(DOCS / "tasks" / "templates.md", reader, {})
 
 
+@pytest.mark.quick
 def test_every_page_with_commands_is_typed_by_a_test() -> None:
     """A page with a block of commands has its test above, or is typed elsewhere, or its lines are in the short list."""
     here = Path(__file__).read_text()
@@ -611,11 +613,13 @@ def test_every_page_with_commands_is_typed_by_a_test() -> None:
             assert name in ELSEWHERE or f'"{page.name}"' in here, name
 
 
+@pytest.mark.quick
 def test_what_is_not_run_still_stands_in_its_page() -> None:
     for page, line in NOT_RUN:
         assert [line for block in blocks(ROOT / page) for item in commands(block) if item.text.startswith(line)], line
 
 
+@pytest.mark.quick
 def test_every_shell_block_of_the_readme_and_the_installation_is_run_or_in_the_list() -> None:
     first, main_job, _, second, *rest = blocks(ROOT / "README.md")
     (install,) = blocks(ROOT / INSTALL)
@@ -625,6 +629,7 @@ def test_every_shell_block_of_the_readme_and_the_installation_is_run_or_in_the_l
     assert [block for block in rest if block.kind in ("sh", "console", "bash")] == []
 
 
+@pytest.mark.quick
 def test_the_runner_sees_what_a_page_shows_wrongly() -> None:
     output = "route  accepted\norders 1\n2e112933-8d24-87b4-91be-3d88e64ce7fa.out  dead\n"
     assert shows(output, ("route accepted", "...", "ID dead"))

@@ -94,6 +94,7 @@ async def test_a_message_that_was_handed_over_and_a_part_are_explained_by_themse
     assert [dict(lines(part, "case"))["two"] for part in parts] == ["false", "true"]
 
 
+@pytest.mark.slow
 async def test_the_configuration_that_accepted_a_message_explains_it_after_a_change_and_the_one_on_disk_when_asked(
     bus: Harness,
 ) -> None:

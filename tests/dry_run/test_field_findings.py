@@ -44,6 +44,7 @@ async def explained(text: str, body: str = ORDER, **files: str) -> list[tuple[st
     return [(line["name"], line["text"]) for line in answer["lines"] if line["kind"] == "map"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "fields",
     [
@@ -83,6 +84,7 @@ async def test_explain_follows_a_map_whose_result_is_a_list() -> None:
     assert found == [("missing", MISSPELT), ("never used", "body.Order.Site, body.Order.Line.Discount")]
 
 
+@pytest.mark.slow
 async def test_maps_that_use_each_other_are_followed_to_an_end() -> None:
     loop = "{ each = 'item.Part', map = \"m%d\" }"
     maps = "".join(f"\n[map.m{n}]\na = {loop % ((n + 1) % 10)}\nb = {loop % ((n + 1) % 10)}" for n in range(10))
@@ -100,6 +102,7 @@ async def test_explain_follows_lists_within_lists() -> None:
     ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "steps",
     [
@@ -126,6 +129,7 @@ async def test_explain_counts_the_fields_of_all_parts_of_a_split() -> None:
     ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("steps", "more"),
     [
@@ -145,6 +149,7 @@ async def test_a_field_that_another_part_of_the_route_reads_is_used(steps: str, 
     )
 
 
+@pytest.mark.slow
 async def test_a_field_that_a_target_reads_is_used_only_if_it_is_of_the_same_body() -> None:
     target = 'memory = "out"\norder_by = "{body.Order.Site}"'
     beside = config("lines = 'body.Order.Line'", '{ map = "order", into = "body.Order.Copy" }, { write = "json" }')
@@ -169,6 +174,7 @@ WRONG_LISTS = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fields", WRONG_LISTS)
 async def test_explain_says_that_a_loop_has_no_items(fields: str) -> None:
     text = 'body.Order.Item is missing, so a loop has no items; did you mean "Line"?'
@@ -185,6 +191,7 @@ async def logged(text: str, bodies: list[str], caplog: pytest.LogCaptureFixture)
     return [record.getMessage() for record in caplog.records if getattr(record, "event", "") == "step.path_missed"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("format", [1, 2])
 @pytest.mark.parametrize("fields", WRONG_LISTS)
 async def test_a_running_bus_warns_of_a_list_that_never_occurs(fields: str, format: int, caplog) -> None:

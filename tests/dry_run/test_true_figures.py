@@ -15,6 +15,8 @@ from support.users import USERS, user_section
 from esb.admin.changes.config_plan import impact_json
 from esb.dry_run.impact import impact_on
 
+pytestmark = pytest.mark.slow
+
 TARGETS = ("erp", "wms", "crm")
 CONFIG = """esb = 1
 [bus]

@@ -44,6 +44,7 @@ def judge(verdict: Verdict) -> None:
     assert tally.open == {}, "these routes and targets have something without an end"
 
 
+@pytest.mark.quick
 async def test_acknowledged_messages_reach_every_target_through_three_kills(tmp_path: Path) -> None:
     """Each start is a new Python, with another hash seed and its own imports."""
     run = CrashRun(tmp_path, kills=3, seed=3, fork=False)

@@ -38,6 +38,7 @@ def no_hooks(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("esb.engine.bus.enter_hook", AsyncMock())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "text",
     [shipping(), shipping('batch = { as = "x12", count = 1 }'), shipping('acknowledged_within = "1h"', do="[]")],
@@ -61,6 +62,7 @@ async def test_an_interchange_that_has_its_numbers_is_delivered() -> None:
         assert isa13(bus.targets["shop"].bodies) == [900]
 
 
+@pytest.mark.slow
 async def test_the_first_start_of_a_restored_copy_stops_the_counters(tmp_path: Path) -> None:
     registry = load_plugins()
     config = load(write_config(tmp_path, shipping(), {}), registry)

@@ -46,6 +46,7 @@ async def test_a_message_goes_with_its_original_bytes_where_the_first_true_case_
         assert bus.targets["bank"].bodies == []
 
 
+@pytest.mark.slow
 async def test_two_targets_are_two_deliveries_and_one_that_is_down_holds_nobody_up() -> None:
     async with open_harness(ORDERS) as bus:
         bus.targets["bank"].answer("down", "down", "503 Retry-After=60", "200")
@@ -123,6 +124,7 @@ async def test_a_permanent_failure_is_a_dead_letter_at_once() -> None:
         assert (await bus.bus.store.query(check_accounting_now)).balanced
 
 
+@pytest.mark.slow
 async def test_three_refused_logins_pause_the_target_and_a_probe_resumes_it_r17() -> None:
     async with open_harness(ORDERS) as bus:
         bus.targets["erp"].answer("401", "401", "401", "401", "ok")
@@ -149,6 +151,7 @@ async def test_a_target_that_an_operator_resumes_after_refused_logins_is_up_agai
         assert bus.bus.services.healths["target.erp"].state == "up"
 
 
+@pytest.mark.slow
 async def test_a_target_that_fails_again_and_again_is_reported_until_it_answers() -> None:
     async with open_harness(ORDERS) as bus:
         bus.targets["erp"].answer(*["down"] * 6, "ok")
@@ -322,6 +325,7 @@ to = ["erp"]
         assert taken.index(3) < taken.index(2)
 
 
+@pytest.mark.slow
 async def test_an_expired_message_is_not_delivered_and_says_so() -> None:
     config = (
         HEAD.replace("[target.bank]", 'expires = "1m"\n[target.bank]')

@@ -88,6 +88,7 @@ def files_with(folder: Path, value: bytes) -> list[Path]:
     return [path for path in folder.rglob("*") if path.is_file() and value in path.read_bytes()]
 
 
+@pytest.mark.slow
 async def test_an_encrypted_bus_seals_its_messages_and_delivers_them_after_a_restart(tmp_path: Path) -> None:
     text, bodies = encrypting(CONFIG, tmp_path), [b"Jane Doe", b"Jane Doe" * 20_000]
     async with open_engine(tmp_path, text) as bus:
@@ -100,6 +101,7 @@ async def test_an_encrypted_bus_seals_its_messages_and_delivers_them_after_a_res
         await until(lambda: bus.targets["erp"].bodies == bodies)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("before", [(), (OLD_KEY,)], ids=["first key", "rotation"])
 async def test_a_half_converted_store_opens_all_values_and_keeps_keys_and_order(
     tmp_path: Path, before: tuple[str, ...]
@@ -131,6 +133,7 @@ async def test_a_half_converted_store_opens_all_values_and_keeps_keys_and_order(
             pass
 
 
+@pytest.mark.slow
 @HOLDS
 async def test_a_hold_keeps_earlier_and_later_messages_and_their_parts(tmp_path: Path, hold: HoldRow) -> None:
     async with open_engine(tmp_path) as bus:
@@ -159,6 +162,7 @@ async def test_a_hold_that_is_listed_no_more_keeps_all_that_has_ended_since_its_
         assert await bus.bus.store.query(read_journey, other) is None
 
 
+@pytest.mark.slow
 @HOLDS
 async def test_a_hold_stops_the_space_limit_and_is_reported(tmp_path: Path, hold: HoldRow) -> None:
     async with open_engine(tmp_path, CONFIG + 'retain = { space = "1MB" }') as bus:
@@ -204,6 +208,7 @@ async def test_an_erased_delivery_is_not_sent_although_its_lane_has_read_it(tmp_
         await check_books(bus.bus.store)
 
 
+@pytest.mark.slow
 async def test_the_chain_of_the_journal_continues_over_a_redaction_and_a_restart(tmp_path: Path) -> None:
     async def verify(bus: Harness) -> Progress:
         progress = Progress()
@@ -227,6 +232,7 @@ INSERT INTO message (id, uid, made, route, accepted_at, state, reason, fingerpri
 VALUES (1, 'a', 'source', 'orders', 1, 'quarantined', 'unknown', 'unknown', 1);"""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("version", [2, 11, 16])
 async def test_an_old_store_gets_all_tables_and_keeps_its_messages(tmp_path: Path, version: int) -> None:
     data = tmp_path / "var"

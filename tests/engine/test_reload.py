@@ -130,6 +130,7 @@ async def fates(bus: Harness, uid: str) -> list[tuple[str, str, str]]:
     return [(item.target, item.state, item.reason.partition(":")[0]) for item in journey.deliveries]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("key", ["", 'order_by = "{body.k}"\n'])
 async def test_deliveries_of_a_removed_target_move_in_order_where_the_change_says_r14(key: str) -> None:
     async with open_harness(config_text(ERP + key, ROUTE)) as bus:
@@ -144,6 +145,7 @@ async def test_deliveries_of_a_removed_target_move_in_order_where_the_change_say
         assert await balanced(bus)
 
 
+@pytest.mark.slow
 async def test_parts_of_a_split_go_on_under_the_configuration_that_accepted_it_when_its_route_is_gone_r11() -> None:
     split = ROUTE.replace('"json" }, { set = { "body.by" = "\'ONE\'" }', '"csv" }, { split = "rows"').replace(
         "route.r", "route.s"
@@ -196,6 +198,7 @@ async def test_many_messages_of_an_unloaded_older_configuration_get_their_planne
             assert len(set(map(id, found))) == 1
 
 
+@pytest.mark.slow
 async def test_an_old_configuration_is_freed_without_the_garbage_collector() -> None:
     second = '[route.s]\nfrom = { memory = "s" }\nto = ["route:r"]\n'
     first = ROUTE.replace('{ memory = "r" }', "{ route = true }")

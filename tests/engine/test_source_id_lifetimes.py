@@ -14,6 +14,8 @@ from esb.engine.store import maintenance
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import open_config_harness, write_config
 
+pytestmark = pytest.mark.slow
+
 HOUR, DAY = 3600.0, 86400.0
 BEGIN = 'esb = 1\n[defaults]\nowner = "tests@example.org"\n'
 SOURCES = {

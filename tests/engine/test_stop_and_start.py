@@ -70,6 +70,7 @@ async def test_due_times_follow_a_clock_that_is_set_back_r12(tmp_path: Path, bac
         assert len(bus.targets["erp"].taken) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("step", "one"),
     [
@@ -96,6 +97,7 @@ async def test_steps_that_wait_for_others_follow_a_clock_that_is_set_back_r12(
         assert len(bus.targets["erp"].received) == 1
 
 
+@pytest.mark.slow
 async def test_a_timer_ticks_on_after_the_clock_was_set_back_r12(tmp_path: Path) -> None:
     text = BEGIN + '[target.erp]\nmemory = "erp"\n[route.tick]\nfrom = { timer = "t", every = "1m" }\nto = ["erp"]\n'
     begun = 1_790_000_000.0
@@ -107,6 +109,7 @@ async def test_a_timer_ticks_on_after_the_clock_was_set_back_r12(tmp_path: Path)
         assert len(bus.targets["erp"].taken) == 3
 
 
+@pytest.mark.slow
 async def test_a_clock_jump_is_held_over_restarts_and_nothing_expires_until_an_operator_agrees_r12(
     tmp_path: Path,
 ) -> None:
@@ -133,6 +136,7 @@ async def test_a_clock_jump_is_held_over_restarts_and_nothing_expires_until_an_o
         assert not bus.bus.outbound.lanes["erp"].settings.expiry_suspended, "an agreement holds"
 
 
+@pytest.mark.slow
 async def test_no_answer_times_out_while_a_clock_jump_is_held_r12(tmp_path: Path) -> None:
     ask = '{ ask = ["erp"], with = "{body.id}", timeout = "1h", missing = "null", into = "body.told" }'
     text = PLAIN.replace(
@@ -152,6 +156,7 @@ async def test_no_answer_times_out_while_a_clock_jump_is_held_r12(tmp_path: Path
         assert await state(bus, sent.id) == "done"
 
 
+@pytest.mark.slow
 async def test_a_pause_before_a_restart_does_not_age_a_delivery_r12(tmp_path: Path) -> None:
     clock = VirtualClock()
     async with start(tmp_path, PLAIN, clock) as bus:
@@ -206,6 +211,7 @@ async def test_a_stop_waits_once_for_what_is_under_way(tmp_path: Path) -> None:
         bus.bus.running.config = replace(bus.bus.config, bus=replace(bus.bus.config.bus, drain=Duration(3600)))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("why", ["poison", "no-value"])
 async def test_the_first_delivery_of_a_key_is_skipped_also_when_set_aside_without_an_attempt_r14(
     tmp_path: Path, why: str
@@ -230,6 +236,7 @@ async def test_the_first_delivery_of_a_key_is_skipped_also_when_set_aside_withou
         assert bus.targets["erp"].bodies == [b'{"k": "A", "n": 1}']
 
 
+@pytest.mark.slow
 async def test_nothing_goes_out_after_a_pause_whatever_waits_for_the_rate_limit() -> None:
     async with open_harness(PLAIN.replace('memory = "erp"', 'memory = "erp"\nlimit = "1/m"')) as bus:
         with record_calls(TokenBucket, "acquire") as waits:
@@ -247,6 +254,7 @@ async def test_nothing_goes_out_after_a_pause_whatever_waits_for_the_rate_limit(
         assert len(bus.targets["erp"].taken) == 1
 
 
+@pytest.mark.slow
 async def test_each_source_of_a_route_has_a_cursor_of_its_own_r2(tmp_path: Path) -> None:
     text = BEGIN + '[target.erp]\nmemory = "erp"\n[route.tick]\nto = ["erp"]\n'
     text += 'from = [{ timer = "a", every = "1d" }, { timer = "b", every = "1m" }]\n'
@@ -271,6 +279,7 @@ async def test_a_live_tick_is_made_however_late_the_loop_is(tmp_path: Path) -> N
         assert len(bus.targets["erp"].taken) == 1
 
 
+@pytest.mark.slow
 async def test_retries_are_paced_while_a_clock_jump_is_unconfirmed_r12(tmp_path: Path) -> None:
     clock = VirtualClock()
     async with start(tmp_path, PLAIN, clock) as bus:

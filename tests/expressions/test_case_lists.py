@@ -140,6 +140,7 @@ def test_an_error_in_the_subject_of_a_run_names_its_first_case() -> None:
     assert caught.value.case == 1  # type: ignore[attr-defined]
 
 
+@pytest.mark.slow
 def test_a_thousand_comparisons_cost_as_many_calls_as_ten() -> None:
     """`benchmarks/expressions.py` compares the times."""
     scope = {"body": {"partner": "P0"}}

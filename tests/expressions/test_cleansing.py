@@ -107,6 +107,7 @@ def test_a_wrong_use_is_found_before_any_message(text: str, code: str) -> None:
     assert finding(text).code == code
 
 
+@pytest.mark.slow
 @given(st.decimals(-(10**12), 10**12, places=2), st.sampled_from([(",", "."), (".", ",")]))
 def test_a_number_with_thousands_apart_is_read_back(number: Decimal, marks: tuple[str, str]) -> None:
     point, apart = marks
@@ -115,6 +116,7 @@ def test_a_number_with_thousands_apart_is_read_back(number: Decimal, marks: tupl
     assert program.evaluate({"body": text, "var": point}) == number
 
 
+@pytest.mark.slow
 @given(st.text("0123456789+-() /", max_size=20), st.sampled_from(["DE", "US", "IT", "RU", "CN"]))
 def test_a_cleansed_number_stays_as_it_is(text: str, country: str) -> None:
     program = Environment().compile("phone(body, var)")

@@ -153,6 +153,7 @@ def test_every_name_of_a_language_is_read_as_it_is_written(language: str) -> Non
             assert read_date(text, form, UTC, LANGUAGES[language]).moment.date() == day
 
 
+@pytest.mark.slow
 @given(
     st.datetimes(min_value=datetime(1969, 1, 8), max_value=datetime(2068, 12, 24), timezones=st.just(UTC)),
     st.sampled_from(

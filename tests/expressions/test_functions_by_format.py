@@ -86,6 +86,7 @@ def codes(version: int, read: str, field: str) -> list[str]:
     return [line.removeprefix("warning ").split()[1] for line in lines]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("read", "field", "old", "new"),
     [

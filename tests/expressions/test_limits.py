@@ -75,6 +75,7 @@ def test_an_expression_that_is_too_deep_or_too_long_is_a_finding(text: str) -> N
     assert finding(text).code == "E225"
 
 
+@pytest.mark.slow
 def test_an_expression_within_the_limits_compiles_and_runs() -> None:
     assert value("(" * 49 + "7" + ")" * 49) == 7
     assert value("!" * 100 + "true") is True

@@ -137,12 +137,14 @@ def test_a_number_is_never_a_boolean() -> None:
     assert value("[1, true][1] == body.yes", body={"yes": True}) is True
 
 
+@pytest.mark.slow
 @given(st.decimals(allow_nan=False, allow_infinity=False, places=4), st.integers(-(2**62), 2**62))
 def test_adding_and_taking_away_gives_the_same_digits_back(price: Decimal, count: int) -> None:
     found = value("(body.price + body.count - body.count) == body.price", body={"price": price, "count": count})
     assert found is True
 
 
+@pytest.mark.slow
 @given(st.integers(-(2**63), 2**63 - 1), st.integers(-(2**63), 2**63 - 1).filter(bool))
 def test_quotient_and_remainder_fit_together(one: int, other: int) -> None:
     if (one, other) != (-(2**63), -1):

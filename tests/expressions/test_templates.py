@@ -83,6 +83,7 @@ def test_a_url_percent_encodes_each_value_and_leaves_the_text_around_alone() -> 
     assert fill(url, "url", body={"id": "a/b c", "q": "x&y=ü"}) == "https://a.example/o/a%2Fb%20c?q=x%26y%3D%C3%BC"
 
 
+@pytest.mark.slow
 @given(st.text())
 def test_a_url_gives_every_text_back(text: str) -> None:
     if not any("\ud800" <= letter <= "\udfff" for letter in text):

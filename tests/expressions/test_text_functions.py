@@ -67,11 +67,13 @@ def test_an_unfit_argument_is_an_error(text: str, code: str) -> None:
     assert error(text, body=5).code == code
 
 
+@pytest.mark.slow
 @given(st.text(), st.text(min_size=1, max_size=3))
 def test_splitting_and_joining_gives_the_text_back(text: str, separator: str) -> None:
     assert value("body.t.split(body.s).join(body.s) == body.t", body={"t": text, "s": separator}) is True
 
 
+@pytest.mark.slow
 @given(st.text(), st.integers(0, 50))
 def test_both_halves_of_a_text_make_it_whole(text: str, place: int) -> None:
     cut = min(place, len(text))

@@ -104,6 +104,7 @@ def test_nanoseconds_are_values_of_datetime_that_keep_them() -> None:
     assert span != timedelta(microseconds=1)
 
 
+@pytest.mark.slow
 @given(st.datetimes(timezones=st.just(UTC)), st.integers(0, 999))
 def test_a_timestamp_is_read_as_it_was_written(moment: datetime, rest: int) -> None:
     text = f"{moment.year:04}-{moment:%m-%dT%H:%M:%S}.{moment.microsecond:06}{rest:03}Z"
@@ -112,6 +113,7 @@ def test_a_timestamp_is_read_as_it_was_written(moment: datetime, rest: int) -> N
     assert read == moment if rest == 0 else read > moment
 
 
+@pytest.mark.slow
 @given(
     st.datetimes(min_value=datetime(1000, 1, 1), max_value=datetime(9000, 1, 1), timezones=st.just(UTC)),
     st.integers(0, 10**15),

@@ -163,7 +163,7 @@ async def hold_and_erase(bus: Harness, name: str) -> None:
     await call(bus, "erase", subject=f"payer={name}")
 
 
-@pytest.mark.slow
+@pytest.mark.quick
 async def test_every_table_is_bounded_over_five_years(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(broker_sent, "RETAINED_BUNDLES", 3)
     monkeypatch.setattr(old_records, "MIN_RETAINED_ACTIONS", 10)

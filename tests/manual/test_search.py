@@ -29,6 +29,7 @@ def write_manual(folder: Path, pages: dict[str, str]) -> Path:
     return folder
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("questions", "least"), [(EVERYDAY_QUESTIONS, 12), (OTHER_QUESTIONS, 22)])
 def test_one_of_the_first_three_hits_answers_a_question(questions: dict[str, str], least: int) -> None:
     hits = {question: find(question)[:3] for question in questions}
@@ -36,6 +37,7 @@ def test_one_of_the_first_three_hits_answers_a_question(questions: dict[str, str
     assert len(questions) - len(missed) >= least, missed
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "place", "line"),
     [

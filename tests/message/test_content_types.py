@@ -68,6 +68,7 @@ async def test_a_message_is_read_in_its_charset(case: str, is_split: bool) -> No
     assert NAME in out.body.decode()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("more", "encoding"), [("", "iso8859-15"), ('{ write = "csv" }', ""), ('{ split = "rows" }', "")]
 )
@@ -94,6 +95,7 @@ def test_polled_and_asked_answers_are_read_in_their_charset(case: str) -> None:
     assert NAME in str(parse_body(Response(200, {"content-type": media}, body), media, codecs))
 
 
+@pytest.mark.slow
 async def test_a_request_is_read_in_its_charset(tmp_path: Path) -> None:
     port = free_port()
     config = f'{HEAD}[bus]\nhttp = "127.0.0.1:{port}"\n[target.out]\nfile = "out"\nname = "{{message.id}}.json"\n'

@@ -54,6 +54,7 @@ def test_each_content_model_gives_a_valid_order(content: str, more: str, given: 
     etree.XMLSchema(schema(content, more)).assertValid(etree.fromstring(ordered))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("content", "more", "given", "wanted"), MODELS)
 def test_a_valid_order_stays(content: str, more: str, given: str, wanted: str) -> None:
     order, check = ElementOrder([schema(content, more)]), etree.XMLSchema(schema(content, more))

@@ -12,6 +12,7 @@ from esb import Frames
 from esb.network.connection import Connection
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("first", ["close", "end_sending"])
 async def test_a_tls_connection_can_be_cut_off_after_it_was_closed_twice(first, tmp_path):
     """In Python 3.11.2 the second `close` of a TLS transport makes its `abort` fail."""

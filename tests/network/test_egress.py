@@ -318,6 +318,7 @@ async def test_kafka_is_not_used_when_it_names_a_broker_that_is_not_listed(tmp_p
             await connect_once(config, "target.out")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "section",
     [

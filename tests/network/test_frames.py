@@ -40,6 +40,7 @@ def read(frames, *chunks):
     return found, buffer
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", FRAMINGS)
 def test_messages_arrive_as_they_were_sent_wherever_the_stream_is_cut(name):
     frames, chance = FRAMINGS[name], random.Random(name)

@@ -46,6 +46,7 @@ def add_order(registry: ScriptedRegistry) -> None:
     registry.add("orders-value", FILES["maps/order.proto"], "PROTOBUF", {"shop/address.proto": "/any/address"})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("name", "message", "tree", "record"), CONFLUENT)
 def test_records_are_those_of_confluents_serializers(
     registry: ScriptedRegistry, name: str, message: str | None, tree: Any, record: str
@@ -57,6 +58,7 @@ def test_records_are_those_of_confluents_serializers(
     assert (decoded.tree, decoded.about["schema_id"]) == (tree, 2)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", SCHEMAS)
 def test_downloaded_schemas_with_references_work_without_the_registry(registry: ScriptedRegistry, name: str) -> None:
     file = Path(SCHEMAS[name]["schema"])

@@ -153,6 +153,7 @@ async def test_a_message_without_marks_ends_with_the_senders_side_or_after_a_pau
         assert await peer.request(b"page") == b"ok page"
 
 
+@pytest.mark.slow
 async def test_tls_with_client_certificates_by_option_and_by_listener(tmp_path):
     authority = Authority(tmp_path)
     server, own = authority.issue("server"), authority.issue("client")

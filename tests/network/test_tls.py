@@ -14,6 +14,8 @@ from support.paths import ROOT
 
 from esb import Tls
 
+pytestmark = pytest.mark.slow
+
 OWN_CONTEXT_UNLESS = {"urlopen": "context", "SMTP_SSL": "context", "OTLPSpanExporter": "session"}
 """Functions of libraries that make a default context, and the argument that prevents it."""
 

@@ -131,6 +131,7 @@ LINTED = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("code", "text"), LINTED, ids=[code for code, _ in LINTED])
 def test_a_copy_of_a_shipped_component_gets_the_same_lint(code: str, text: str) -> None:
     expected = problems(with_originals(text), registry())
@@ -188,6 +189,7 @@ class Watch:
         return (message,)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("trusted", "foreign", "is_copied"), [(True, False, False), (False, False, True), (True, True, True)]
 )
@@ -295,6 +297,7 @@ async def test_a_bus_does_not_start_when_a_step_lacks_a_member_of_its_effect() -
             pass
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("format", "body", "held"), [("XML", "<a/>", 0), ("json", '{"a": {}}', 1)])
 async def test_only_a_format_with_elements_may_lack_the_list_of_a_gather(format: str, body: str, held: int) -> None:
     text = route(f'{{read="{format}"}}, {{split="body.a.b"}}, {{gather="split"}}, {{write="json"}}')
@@ -316,6 +319,7 @@ class Pipelined:
         results.update(dict.fromkeys(deliveries))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("trusted", [True, False])
 async def test_only_a_trusted_target_is_pipelined(trusted: bool) -> None:
     target = Pipelined()
@@ -326,6 +330,7 @@ async def test_only_a_trusted_target_is_pipelined(trusted: bool) -> None:
     assert target.calls and ("pipelined" in target.calls) == trusted
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("codec", "step", "body", "passes_only_with_rules"),
     [

@@ -103,6 +103,7 @@ def context_with(services: Any = None, **fields: Any) -> Context:
     return Context(name="route.r", folder=Path(), services=services, clock=SystemClock(), **fields)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("count", [Count(), InheritedCount()])
 async def test_a_bus_calls_the_old_methods_of_a_fold_and_recognises_a_claim(count: object) -> None:
     async with open_harness(CONFIG, plugins=[Plugin(count)]) as bus:

@@ -81,6 +81,7 @@ class Plugin:
         ]  # fmt: skip
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "error", [SystemExit(3), KeyboardInterrupt(), RecursionError("deep"), GeneratorExit(), KeyError("x")]
 )
@@ -110,6 +111,7 @@ async def test_a_target_whose_opening_fails_in_its_own_code_is_opened_again_and_
         assert bus.bus.services.healths["target.odd"].state == "up"
 
 
+@pytest.mark.slow
 async def test_a_target_that_raises_nonsense_is_tried_three_times_then_parked() -> None:
     config = CONFIG.replace('to = ["erp", "odd"]', 'to = ["erp"]')
     async with open_harness(config, plugins=[Plugin()]) as bus:

@@ -13,6 +13,8 @@ from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.engine.store.outbox.engine_queries import message_state
 from esb.testing.harness import open_harness
 
+pytestmark = pytest.mark.slow
+
 CONFIG = """
 esb = 1
 [defaults]
@@ -90,7 +92,6 @@ class Plugin:
 
 
 @pytest.mark.parametrize("given", sorted(GIVEN.keys() - {"mutated", "changed"}))
-@pytest.mark.slow
 async def test_a_step_that_gives_no_sequence_of_messages_is_at_fault_for_one_message(given: str) -> None:
     async with open_harness(CONFIG, plugins=[Plugin()]) as bus:
         bad = await bus.send("odd", f'{{"give": "{given}"}}')

@@ -209,6 +209,7 @@ async def test_a_target_that_spins_is_stopped_tried_three_times_and_parked_r18()
         assert "StepTimeout" in group.reason
 
 
+@pytest.mark.slow
 async def test_other_messages_do_not_wait_for_a_slow_request_r18(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

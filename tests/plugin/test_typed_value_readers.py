@@ -56,6 +56,7 @@ def test_all_readers_agree_on_booleans(words: str, meant: set[bool]) -> None:
         assert {read for form in (word, word.upper(), f" {word.title()} ") for read in readings("bool", form)} == meant
 
 
+@pytest.mark.slow
 @SEEDED
 @given(
     st.dates(date(1970, 1, 1)),
@@ -70,6 +71,7 @@ def test_a_date_is_written_as_it_was_read(day: date, form: str, zone: str) -> No
     )
 
 
+@pytest.mark.slow
 @SEEDED
 @given(AMOUNTS, st.sampled_from([("ms", 0.001), ("s", 1), ("m", 60), ("h", 3600)]))
 def test_a_duration_is_the_same_in_options_and_expressions(amount: Decimal, unit: tuple[str, float]) -> None:
@@ -79,6 +81,7 @@ def test_a_duration_is_the_same_in_options_and_expressions(amount: Decimal, unit
     assert Duration.parse(str(Duration.parse(text))) == pytest.approx(seconds, abs=0.001)  # printed in milliseconds
 
 
+@pytest.mark.slow
 @SEEDED
 @given(AMOUNTS, st.sampled_from([("kB", 10**3), ("GB", 10**9), ("MiB", 2**20)]))
 @example(Decimal(2_000_000), ("kB", 1000))

@@ -14,7 +14,7 @@ from support.servers.catalog import SERVERS
 
 TIERS = {
     "quick": "needs Python alone: `make test`. A test without the mark of another tier is in this one",
-    "slow": "needs Python alone, but starts processes or takes half a second: `make test-slow`",
+    "slow": "needs Python alone, but starts processes or takes over an eighth of a second: `make test-slow`",
     "server": "needs a server or a system program: `make test-servers`. The mark of any server gives this one",
     "soak": "takes minutes or hours: `make soak`",
 }
@@ -49,8 +49,10 @@ def servers_of(item: pytest.Item) -> list[str]:
 
 
 def tier_of(item: pytest.Item) -> str:
-    """The most expensive tier whose mark the test has."""
+    """The most expensive tier whose mark the test has. `quick` takes back the `slow` of its file."""
     marks = {mark.name for mark in item.iter_markers()}
+    if "quick" in marks:
+        marks.discard("slow")
     return next((name for name in reversed(TIERS) if name in marks), "quick")
 
 

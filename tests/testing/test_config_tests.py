@@ -139,6 +139,7 @@ async def test_a_test_that_times_out_names_what_still_waits(tmp_path: Path) -> N
     assert result.failures[0].startswith("within: not finished after 10m: bank (tried ")
 
 
+@pytest.mark.slow
 async def test_each_test_gets_a_fresh_bus(tmp_path: Path) -> None:
     """The same once-key, the same hour: no test sees what another did."""
     at = 'expect = { delivered = { wms = 1 }, bodies = { wms = { at = "2025-06-15T15:06:40Z" } } }'
@@ -156,6 +157,7 @@ async def test_a_target_that_opens_on_monday_is_open_in_a_test(tmp_path: Path) -
     assert [result.failures for result in await run_tests(config, registry())] == [(), ()]
 
 
+@pytest.mark.slow
 def test_a_file_goes_into_a_route_without_a_bus_and_shows_what_each_target_would_get(tmp_path: Path) -> None:
     def sent(text: str) -> tuple[int, dict[str, Any]]:
         (tmp_path / "order.json").write_text(text)
@@ -203,6 +205,7 @@ WRONG = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("lines", "output"), WRONG.items())
 def test_an_invalid_test_is_reported_before_it_runs(lines: str, output: str) -> None:
     (line,) = errors(f"{CONFIG}[[test]]\nname = 'x'\nroute = 'orders'\ngiven = {{ text = '' }}\n{lines}\n")

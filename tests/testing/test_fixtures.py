@@ -63,6 +63,7 @@ def test_what_the_bus_refuses_is_raised(send: Any, targets: Any) -> None:
     assert targets["out"].received == []
 
 
+@pytest.mark.slow
 def test_a_peer_answers_as_scripted(peer: Any, request: pytest.FixtureRequest) -> None:
     config = CONFIG + SHOP.replace("{peer}", peer.url)
     request.node.add_marker(pytest.mark.esb(config, real=["shop"]))

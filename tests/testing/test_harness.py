@@ -49,6 +49,7 @@ async def test_a_read_that_begins_while_the_bus_settles_is_waited_for() -> None:
             assert read.done(), turns
 
 
+@pytest.mark.slow
 async def test_a_long_advance_has_few_maintenance_runs_and_wakes_all_others_on_time() -> None:
     async with open_harness(CONFIG) as harness:
         began, runs = harness.clock.now(), []

@@ -95,6 +95,7 @@ def is_probe_at_rest() -> bool:
     return all(sleeps(task.get_coro()) for task in asyncio.all_tasks() if task.get_name() == "probe alive")
 
 
+@pytest.mark.slow
 async def test_a_probe_goes_the_real_way_again_and_again_to_stand_ins_and_no_further() -> None:
     async with probed(WELL) as harness:
         assert [(await run_of(harness)).failures for _ in range(2)] == [(), ()]
@@ -124,6 +125,7 @@ async def test_a_failed_probe_is_reported_once_and_leaves_no_held_item(caplog: p
         }  # fmt: skip
 
 
+@pytest.mark.slow
 async def test_probes_count_in_the_accounts_and_in_no_metric() -> None:
     """R19. Also when its rows have been let go."""
     async with probed(WELL) as harness:
@@ -153,6 +155,7 @@ async def test_only_the_control_bus_marks_a_message() -> None:
         assert (len(harness.targets["erp"].taken), len(harness.targets["sandbox"].taken)) == (1, 0)
 
 
+@pytest.mark.slow
 async def test_the_result_of_a_probe_is_shown_and_measured() -> None:
     async with probed('expect = { case = "all", delivered = { erp = 4 } }\n') as harness:
         control = ControlBus(harness.bus.config, writable_access(harness.bus.store), harness.bus)

@@ -93,6 +93,7 @@ async def mocking(folder, count):
             process.kill()
 
 
+@pytest.mark.slow
 def test_recordings_have_no_personal_data_and_still_fit_together(run, tmp_path):
     record_two_orders(run)
     text = all_text(tmp_path / "fixtures")
@@ -141,6 +142,7 @@ def test_a_body_without_fields_is_recorded_only_on_request_and_served_in_its_fra
     assert asyncio.run(ask()) == b"17 12.50"
 
 
+@pytest.mark.slow
 def test_a_file_keeps_its_format_and_fields_can_be_named(run, tmp_path):
     steps = '{ read = "csv", delimiter = ";" }, { split = "body.rows" }, { write = "json" }'
     run(HTTP, steps, ["no;product_name;buyer;email\n1;Bolt;Quandt;jq@home.example\n"])
@@ -219,6 +221,7 @@ def test_a_floating_point_number_is_replaced():
     assert (type(found), found == 52.520008) == (float, False)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("split", ["", '{ split = "body.messages" }, '], ids=["whole", "part"])
 def test_a_personal_value_is_replaced_under_the_name_that_a_map_gave_it(run, tmp_path, split):
     target = f'{HTTP}\n[map.row]\nmrn = "body.PID.3.1"\nevent = "body.MSH.9.2"'

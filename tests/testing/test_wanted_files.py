@@ -43,6 +43,7 @@ def saved(text: str) -> list[bytes | str]:
     return [*(windows.encode(name) for name in ("utf-8-sig", "utf-16", "cp1252")), text.encode(), json.dumps(text)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("steps", "given", "wanted"),
     [
@@ -65,6 +66,7 @@ async def test_the_spelling_of_the_wanted_result_does_not_count(tmp_path, steps,
     assert await failures(tmp_path, steps, given, *saved(wanted)) == [[]] * 5
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("steps", "given", "wanted", "lines"),
     [
@@ -190,6 +192,7 @@ async def test_the_text_of_a_reply_is_compared_like_that_of_a_delivery(tmp_path,
     assert [result.passed for result in results] == passed
 
 
+@pytest.mark.slow
 async def test_fields_are_compared_in_the_format_of_the_target_and_bytes_are_shown_as_text(tmp_path):
     found = await failures(tmp_path, CSV, ROWS, '{ rows = [{ name = "Müller" }, { id = "9" }] }')
     assert found == [['rows[1].id: expected "9", it was "8"']]

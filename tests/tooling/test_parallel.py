@@ -7,6 +7,7 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
 from support.parallel import Job, choose_job
 from support.paths import ROOT
 
@@ -42,6 +43,7 @@ def run_in_two_processes(folder: Path, **files: str) -> subprocess.CompletedProc
     return subprocess.run(command, cwd=folder, env=environment, capture_output=True, text=True)
 
 
+@pytest.mark.slow
 def test_a_failure_and_a_death_fail_the_run_and_the_other_tests_go_on(tmp_path: Path) -> None:
     run = run_in_two_processes(tmp_path, test_a=FAILING, test_b="def test_passes(): print('other output')")
     assert run.returncode == 1
@@ -50,6 +52,7 @@ def test_a_failure_and_a_death_fail_the_run_and_the_other_tests_go_on(tmp_path: 
     assert "\nits own output" in run.stdout and "other output" not in run.stdout
 
 
+@pytest.mark.slow
 def test_a_fixture_of_the_session_outlives_a_file_and_its_error_fails_the_run(tmp_path: Path) -> None:
     files = {f"test_{number}": "def test_passes(server): pass" for number in range(5)}
     run = run_in_two_processes(tmp_path, conftest=CONFTEST, **files)

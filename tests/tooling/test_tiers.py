@@ -50,6 +50,7 @@ def tiers_of(*targets: str) -> list[list[str]]:
     return [tiers for line in lines.splitlines() if (tiers := re.findall(r"--tier (\w+)", line))]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("targets", ["test test-slow test-servers soak-tests", "test test-rest soak-tests"])
 def test_each_collected_test_is_in_exactly_one_tier(targets: str, pytestconfig: pytest.Config) -> None:
     whole, runs = pytestconfig.stash[COLLECTED], tiers_of(*targets.split())
@@ -73,6 +74,7 @@ def test_ci_checks_then_runs_the_quick_tier_then_the_rest() -> None:
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("option", "missing"), [("-q", "1 skipped"), ("--require-servers", "1 error")])
 def test_a_server_needs_its_mark_and_a_missing_one_names_its_package(option: str, missing: str, tmp_path: Path) -> None:
     (tmp_path / "test_sample.py").write_text(SAMPLE)

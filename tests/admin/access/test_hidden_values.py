@@ -184,6 +184,7 @@ def test_no_command_shows_a_hidden_value(stopped: dict[str, str], tmp_path: Path
     assert "FAILED wrong" in output["test"]
 
 
+@pytest.mark.slow
 def test_unmasking_needs_a_reason_which_is_recorded(stopped: dict[str, str], tmp_path: Path) -> None:
     show = ["messages", "show", stopped["done"], "--body"]
     assert run_command(tmp_path, [*show, "--unmask"]).exit_code == 2
@@ -201,6 +202,7 @@ def test_unmasking_needs_a_reason_which_is_recorded(stopped: dict[str, str], tmp
     ]  # fmt: skip
 
 
+@pytest.mark.slow
 def test_bodies_with_hidden_values_are_exported_whole_or_not_at_all_and_no_pseudonym_goes_back(
     stopped: dict[str, str], tmp_path: Path
 ) -> None:
@@ -218,6 +220,7 @@ def test_bodies_with_hidden_values_are_exported_whole_or_not_at_all_and_no_pseud
     )  # fmt: skip
 
 
+@pytest.mark.slow
 def test_only_the_keys_that_the_configuration_names_may_unmask(stopped: dict[str, str], tmp_path: Path) -> None:
     key, line = new_key("ann")
     (tmp_path / "privacy").write_text(line)
@@ -233,6 +236,7 @@ def test_only_the_keys_that_the_configuration_names_may_unmask(stopped: dict[str
     assert (acts[1].actor, acts[1].why) == (key.partition(".")[0], "a complaint")
 
 
+@pytest.mark.slow
 async def test_one_value_has_one_pseudonym_in_every_message_and_format(
     filled: tuple[Harness, dict[str, str]], tmp_path: Path
 ) -> None:
@@ -247,6 +251,7 @@ async def test_one_value_has_one_pseudonym_in_every_message_and_format(
     assert (stat.S_IMODE(key.stat().st_mode), key.stat().st_size) == (0o600, 32)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "body",
     [
@@ -270,6 +275,7 @@ async def test_a_body_of_segments_is_withheld_when_fields_are_hidden(body: str) 
         assert (await show_message(control, {**asked, "unmask": "a complaint"}))["body"]["text"].endswith(body[-20:])
 
 
+@pytest.mark.slow
 async def test_a_hidden_field_hides_nothing_else_of_its_name(filled: tuple[Harness, dict[str, str]]) -> None:
     bus, _ = filled
     accepted = await bus.send("orders", json.dumps(ORDER), about={"name": "orders-7.json"})
@@ -277,6 +283,7 @@ async def test_a_hidden_field_hides_nothing_else_of_its_name(filled: tuple[Harne
     assert shown["source"] == {"name": "orders-7.json"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("body", "is_masked"),
     [

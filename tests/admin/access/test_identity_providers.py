@@ -79,6 +79,7 @@ def test_each_recipe_loads_as_it_is_written_without_a_warning(tmp_path, provider
     assert ([group.role for group in config.groups.values()], list(warnings)) == (["operator"], [])
 
 
+@pytest.mark.slow
 async def test_entra_id_signs_in_by_object_id_and_has_access_tokens_of_another_issuer(tmp_path, provider):
     provider.person = ENTRA
     async with open_recipe(tmp_path, provider, recipe("Entra ID")) as bus:
@@ -94,6 +95,7 @@ async def test_entra_id_signs_in_by_object_id_and_has_access_tokens_of_another_i
         assert (await sign_in(bus))[0] == 401, "an ID token has the one issuer"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("end", ["?appid=CLIENT", "/.well-known/openid-configuration?appid=CLIENT"])
 async def test_the_query_of_an_issuer_goes_to_its_document(tmp_path, provider, end):
     answer, queries = provider.answer, {}
@@ -114,6 +116,7 @@ async def test_ad_fs_names_the_issuer_of_its_access_tokens(tmp_path, provider):
         assert await records(bus, "sign in") == [("ann@example.org@sso", "")] * 2, "at the page, and at the API"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("person", "format", "name"),
     [(ENTRA, 2, OID), (ENTRA, 1, "ann@example.org"), (ADFS, 2, "ann@example.org"), (ADFS, 1, "q1W+e=")],
@@ -127,6 +130,7 @@ async def test_without_caller_claim_the_format_chooses_the_name(tmp_path, provid
         assert (("name of a person", "auth.sso") in bus.harness.bus.services.format.noted) == (format == 1)
 
 
+@pytest.mark.slow
 async def test_an_expired_secret_is_a_problem_with_its_cause_and_an_old_code_is_none(tmp_path, provider, caplog):
     async with open_recipe(tmp_path, provider, recipe("AD FS")) as bus:
         provider.answers["/token"] = 400, {"error": "invalid_grant"}
@@ -143,6 +147,7 @@ async def test_an_expired_secret_is_a_problem_with_its_cause_and_an_old_code_is_
         assert ((await sign_in(bus))[0], await outages(bus)) == (303, [])
 
 
+@pytest.mark.slow
 async def test_a_person_without_groups_is_refused_by_name_and_is_no_outage(tmp_path, provider):
     provider.person = {**ADFS, "groups": None}
     async with open_recipe(tmp_path, provider, recipe("AD FS")) as bus:
@@ -157,6 +162,7 @@ async def test_a_person_without_groups_is_refused_by_name_and_is_no_outage(tmp_p
         assert ((await sign_in(bus))[0], len(await outages(bus))) == (503, 1)
 
 
+@pytest.mark.slow
 async def test_a_signed_userinfo_counts_only_with_the_providers_key_and_for_this_client(tmp_path, provider):
     provider.person = {**ADFS, "groups": None}
     async with open_recipe(tmp_path, provider, recipe("AD FS")) as bus:

@@ -252,6 +252,7 @@ async def test_the_form_the_api_and_a_command_give_the_role_of_a_nested_group(
         assert (await call_http(config, "GET", "/status", {}))["running"]
 
 
+@pytest.mark.slow
 async def test_a_directory_that_is_down_is_named_and_lets_nobody_in(tmp_path: Path) -> None:
     text = CONFIG.format(url=f"ldaps://127.0.0.1:{free_port()}", ca="x", base=BASE, more="").replace('ca = "x"', "")
     async with open_page_bus(tmp_path, text) as bus:

@@ -94,6 +94,7 @@ async def status_with(bus: PageBus, token: str, path: str = "/status") -> int:
     return int((await bus.client.get(path, headers={"Authorization": f"Bearer {token}"})).status)
 
 
+@pytest.mark.slow
 async def test_a_browser_follows_the_link_of_the_form_and_acts_under_its_name_with_the_role_of_its_group(
     bus: PageBus,
 ) -> None:
@@ -108,6 +109,7 @@ async def test_a_browser_follows_the_link_of_the_form_and_acts_under_its_name_wi
     assert (await (await bus.client.get("/actions?what=pause")).json())["actions"][0]["actor"] == "ann@sso"
 
 
+@pytest.mark.slow
 async def test_a_return_counts_once_and_only_in_the_browser_that_left(bus: PageBus) -> None:
     first, second = await leave(bus), await leave(bus)
     assert (await come_back(bus, first.update_query(state="made up")))[0] == 401
@@ -127,6 +129,7 @@ async def test_a_code_of_another_issuer_is_not_sent_on(bus: PageBus, provider: I
     assert not provider.requests["/token"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("claims", "status", "said"),
     [
@@ -153,6 +156,7 @@ async def test_only_a_valid_id_token_with_a_known_group_signs_in(
     assert (got, said in text) == (status, True), text
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("subject", "status"), [("u-1", 303), ("u-2", 401)])
 async def test_groups_that_the_token_lacks_come_from_the_userinfo_of_the_same_person(
     bus: PageBus, provider: IdentityProvider, subject: str, status: int
@@ -163,6 +167,7 @@ async def test_groups_that_the_token_lacks_come_from_the_userinfo_of_the_same_pe
     assert (await come_back(bus, await leave(bus)))[0] == status
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "fields", [{"issuer": "https://other.example.org"}, {"jwks_uri": "file:keys"}, {"jwks_uri": 1}]
 )
@@ -173,6 +178,7 @@ async def test_a_wrong_document_of_the_provider_signs_nobody_in(
     assert "cannot be reached or used" in await bus.text("/login?with=sso", 503)
 
 
+@pytest.mark.slow
 async def test_a_provider_that_is_down_is_named_and_users_still_sign_in(
     bus: PageBus, provider: IdentityProvider
 ) -> None:
@@ -189,6 +195,7 @@ async def test_a_provider_that_is_down_is_named_and_users_still_sign_in(
     assert (await come_back(bus, await leave(bus)))[0] == 303
 
 
+@pytest.mark.slow
 async def test_the_api_takes_only_valid_access_tokens(bus: PageBus, provider: IdentityProvider) -> None:
     assert await status_with(bus, provider.token(**ANN)) == 200
     assert await status_with(bus, provider.token(**ANN), "/log") == 403
@@ -202,6 +209,7 @@ async def test_the_api_takes_only_valid_access_tokens(bus: PageBus, provider: Id
     assert [await status_with(bus, token) for token in (provider.token(**ANN), old)] == [200, 401]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("old", "new", "status"),
     [('role = "operator"', 'role = "admin"', 200), ("[group.operators]", "[group.others]", 401),
@@ -221,6 +229,7 @@ async def test_a_session_follows_the_configuration(
     assert (await bus.client.get("/config/text")).status == status
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("section", "said"),
     [
@@ -241,6 +250,7 @@ def test_a_login_that_cannot_work_is_an_error(tmp_path: Path, section: str, said
     assert [said in f"{item.code} {item.message}" for item in raised.value.problems] == [True]
 
 
+@pytest.mark.slow
 async def test_a_person_of_a_provider_edits_the_table_that_names_it(tmp_path: Path, provider: IdentityProvider) -> None:
     text = CONFIG.format(issuer=provider.issuer) + '[lookup.lands]\ncsv = "lands.csv"\nkey = "code"\n'
     files = {"lookups/lands.csv": "code,name\nDE,Germany\n"}
@@ -252,6 +262,7 @@ async def test_a_person_of_a_provider_edits_the_table_that_names_it(tmp_path: Pa
             assert table["may_edit"] == (name == "ann")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("format", "claim", "listed", "name", "may_edit"),
     [(2, "upn", "Änn", "äNN", True), (1, "upn", "Änn", "äNN", False), (1, "upn", "Änn", "Änn", True),

@@ -36,6 +36,7 @@ async def refusals(bus: PageBus) -> list[tuple[str, str, str]]:
     return [(item["what"], item["actor"], item["object"].removesuffix(" from 127.0.0.1")) for item in records]
 
 
+@pytest.mark.slow
 async def test_a_refused_login_is_recorded_without_its_secret_or_an_unknown_name(bus: PageBus) -> None:
     await bus.client.get("/status")
     await bus.client.get("/", headers={"Accept": "text/html"})
@@ -50,6 +51,7 @@ async def test_a_refused_login_is_recorded_without_its_secret_or_an_unknown_name
     ]
 
 
+@pytest.mark.slow
 async def test_a_request_without_its_right_is_recorded_from_api_and_page(bus: PageBus) -> None:
     for path in ("/status", "/audit", "/audit/verify"):
         await bus.client.get(path, headers={**bearer("otto"), "Esb-Actor": "ada"})
@@ -65,6 +67,7 @@ async def test_a_request_without_its_right_is_recorded_from_api_and_page(bus: Pa
     ]
 
 
+@pytest.mark.slow
 async def test_a_flood_is_bounded_and_hides_nobody_else(bus: PageBus) -> None:
     for number in range(MAX_RECORDS + 10):
         await bus.client.get(f"/messages/{number}{'x' * 2000}", headers={"Authorization": "Bearer wrong"})

@@ -118,6 +118,7 @@ def list_unaimed(endpoint: Endpoint) -> Iterator[dict[str, Any]]:
     yield {"kind": "dead", "scope": "target", "name": "archive", "target": "archive", "id": "payroll-1"}
 
 
+@pytest.mark.slow
 async def test_an_endpoint_needs_its_right_and_one_without_a_scope_is_refused(bus: PageBus) -> None:
     uid = (await ids_of(bus, "shop"))[1]
     for endpoint in list_endpoints():
@@ -132,6 +133,7 @@ async def test_an_endpoint_needs_its_right_and_one_without_a_scope_is_refused(bu
     assert (await bus.client.get("/metrics", headers=bearer("all"))).status == 403
 
 
+@pytest.mark.slow
 async def test_no_endpoint_shows_or_changes_another_route(bus: PageBus) -> None:
     assert (await call(bus, "ada", "/replays", name="payroll", kind="delivered", all=True, route="payroll"))[0] == 200
     await bus.harness.advance(60)
@@ -147,6 +149,7 @@ async def test_no_endpoint_shows_or_changes_another_route(bus: PageBus) -> None:
     assert await call(bus, "ada", "/messages?route=payroll") == before
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("path", "fields", "result"),
     [("/held/dead/release", {}, "released"), ("/held/dead/discard", {}, "discarded"),
@@ -165,6 +168,7 @@ async def test_a_bulk_action_takes_only_the_items_of_own_routes(
     assert len((await call(bus, "see", "/replays"))[1]["replays"]) == (path == "/replays")
 
 
+@pytest.mark.slow
 async def test_a_limit_counts_only_the_messages_of_own_routes(bus: PageBus) -> None:
     own = await ids_of(bus, "shop")
     assert [item["id"] for item in (await call(bus, "see", "/messages?limit=1"))[1]["messages"]] == own[-1:]
@@ -173,12 +177,14 @@ async def test_a_limit_counts_only_the_messages_of_own_routes(bus: PageBus) -> N
     assert [item["name"] for item in (await call(bus, "see", "/status"))[1]["targets"]] == ["archive", "shop-erp"]
 
 
+@pytest.mark.slow
 async def test_a_shared_target_and_the_whole_bus_are_not_paused_with_the_right_for_one_route(bus: PageBus) -> None:
     assert (await call(bus, "pause", "/pause", scope="target", name="shop-erp", reason="test"))[0] == 200
     assert (await call(bus, "pause", "/pause", scope="target", name="archive", reason="test"))[0] == 403
     assert (await call(bus, "pause", "/resume", scope="bus"))[0] == 403
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("user", ["mixed", "reader", "see"])
 async def test_payloads_are_shown_and_recorded_for_their_route_only(bus: PageBus, user: str) -> None:
     own, other = (await ids_of(bus, "shop"))[1], (await ids_of(bus, "payroll"))[1]
@@ -191,6 +197,7 @@ async def test_payloads_are_shown_and_recorded_for_their_route_only(bus: PageBus
     assert bool(views) == (user != "see")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("user", ["all", "see", "helper"])
 async def test_each_link_and_button_of_the_page_works_and_shows_no_other_route(bus: PageBus, user: str) -> None:
     """The helper is also a viewer, and so sees the other route without its payloads."""
@@ -214,6 +221,7 @@ async def test_each_link_and_button_of_the_page_works_and_shows_no_other_route(b
     assert (failures, bool(forms), "/ui/targets/archive" in seen) == ([], user != "see", True)
 
 
+@pytest.mark.slow
 async def test_a_page_of_another_route_or_of_the_whole_bus_is_refused(bus: PageBus) -> None:
     own, other = (await ids_of(bus, "shop"))[0], (await ids_of(bus, "payroll"))[0]
     token = await sign_in(bus.client, "", "all")
@@ -223,6 +231,7 @@ async def test_a_page_of_another_route_or_of_the_whole_bus_is_refused(bus: PageB
     assert (await bus.client.post("/ui/routes/payroll/pause", data={"csrf": token, "reason": "x"})).status == 403
 
 
+@pytest.mark.slow
 async def test_a_field_about_the_whole_bus_that_nobody_has_declared_is_hidden(bus: PageBus) -> None:
     """Only a response that the store limits to the named routes may pass as it is."""
     limited = (scopes.SEE_SELECTION, scopes.SEE_MESSAGE, scopes.SEE_EXPLANATION, scopes.SEE_TRACE)
@@ -238,6 +247,7 @@ async def test_a_field_about_the_whole_bus_that_nobody_has_declared_is_hidden(bu
         assert OTHER not in str(await replace(endpoint, handler=add_fields).run(control, named)), endpoint.path
 
 
+@pytest.mark.slow
 async def test_errors_and_reasons_of_other_changes_are_hidden(bus: PageBus, tmp_path: Path) -> None:
     file = write_config(tmp_path, CONFIG.replace('to = ["payroll-erp"]', 'to = ["archive"]'), {})
     plan = requested_plan(bus.harness.bus.config, load(file, load_plugins()), {}).hash
@@ -248,6 +258,7 @@ async def test_errors_and_reasons_of_other_changes_are_hidden(bus: PageBus, tmp_
         assert ["payroll" in str(await call(bus, user, path)) for user in ("ada", "all")] == [True, False], path
 
 
+@pytest.mark.slow
 async def test_a_target_is_not_an_own_one_while_it_has_deliveries_of_another_route(
     bus: PageBus, tmp_path: Path
 ) -> None:
@@ -269,6 +280,7 @@ NEIGHBOURS = (
 NEW_ROUTE = '[route.shop-new]\nfrom = {}\nto = ["archive"]\n[route.shop]'
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("old", "new", "status"),
     [
@@ -299,6 +311,7 @@ async def test_the_right_to_apply_holds_for_changes_of_own_routes_only(
         assert (bus.harness.bus.config.hash != running.hash) == (status == 200)
 
 
+@pytest.mark.slow
 async def test_no_right_for_a_route_reaches_a_table_or_a_draft(tmp_path: Path) -> None:
     text, files = CONFIG + '[lookup.wages]\ncsv = "wages.csv"\nkey = "id"\n', {"lookups/wages.csv": f"id\n{OTHER}\n"}
     async with open_page_bus(tmp_path, text, files) as bus:
@@ -313,6 +326,7 @@ async def test_no_right_for_a_route_reaches_a_table_or_a_draft(tmp_path: Path) -
             assert not is_list or not re.search(f"wages|{draft['draft']}", answer)
 
 
+@pytest.mark.slow
 async def test_a_plan_warns_of_an_own_source_on_the_folder_of_another_route_without_its_name(tmp_path: Path) -> None:
     text = CONFIG + '[target.wages]\nfile = "wages"\n'
     async with open_page_bus(tmp_path, text) as bus:

@@ -140,6 +140,7 @@ async def test_no_endpoint_or_page_shows_a_value_without_its_right_or_without_a_
         assert seen[user] == USERS[user][1], f"the requests of {user} do not reach each value"
 
 
+@pytest.mark.slow
 async def test_the_playground_uses_a_key_only_with_the_right_to_see_payloads_and_records_each_result(tmp_path: Path):
     async with rights_bus(tmp_path) as (bus, token):
         for route, who in (("back", token), ("side", token), ("out", CLEAR), ("signs", "x")):
@@ -153,6 +154,7 @@ async def test_the_playground_uses_a_key_only_with_the_right_to_see_payloads_and
         assert await read_views(bus, "paula") == [("view payloads", "/playground route back secret:field-key")] * 2
 
 
+@pytest.mark.slow
 async def test_the_playground_shows_rows_only_of_tables_that_the_person_may_read(tmp_path: Path):
     body = encode(patient="ann", code="B", no=1)
     async with rights_bus(tmp_path) as (bus, _):
@@ -165,6 +167,7 @@ async def test_the_playground_shows_rows_only_of_tables_that_the_person_may_read
         assert await read_views(bus, "otto") == await read_views(bus, "adam") == []
 
 
+@pytest.mark.slow
 async def test_the_name_of_a_secret_in_a_cell_or_a_message_stays_these_letters(tmp_path: Path):
     async with rights_bus(tmp_path) as (bus, _):
         message = {"no": 1, "code": "S", "note": "{secret:hmac_shop} secret:hmac_shop"}
@@ -178,6 +181,7 @@ async def test_the_name_of_a_secret_in_a_cell_or_a_message_stays_these_letters(t
     assert all(SECRET not in value.partition("?")[0] for value in sent.values.values())
 
 
+@pytest.mark.slow
 async def test_an_editor_without_payloads_sees_missing_values_and_five_keys_and_each_view_is_recorded(tmp_path: Path):
     async with rights_bus(tmp_path) as (bus, _):
         [missing] = (await bus.get("/missing", table="plants.csv"))["missing"]

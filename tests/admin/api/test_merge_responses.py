@@ -18,6 +18,7 @@ BROKEN = MemberResponse("node c", 409, {"title": "the store is damaged", "status
 SILENT = MemberResponse("worker 2", 0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("found", "status", "absent"),
     [

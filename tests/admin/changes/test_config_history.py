@@ -35,6 +35,7 @@ async def made(bus: Harness) -> list[tuple[str, str, str]]:
     return [(item.what, item.plan.before, item.plan.after) for item in reversed(found)]
 
 
+@pytest.mark.slow
 async def test_a_plan_is_refused_when_another_change_came_between_and_the_history_has_no_gap(monkeypatch) -> None:
     async with open_harness(HEAD + ERP + ROUTE.format("erp")) as bus:
         await history.begin(bus.bus)
@@ -89,6 +90,7 @@ async def test_a_bus_that_dies_during_a_rollback_starts_with_the_restored_config
         assert seen == [(True, first["routes.toml"])]
 
 
+@pytest.mark.slow
 async def test_a_rollback_to_the_configuration_on_disk_leaves_no_warning() -> None:
     async with open_harness(HEAD + ERP + ROUTE.format("erp")) as bus:
         await history.begin(bus.bus)
@@ -100,6 +102,7 @@ async def test_a_rollback_to_the_configuration_on_disk_leaves_no_warning() -> No
         assert bus.bus.parts[ChangeState].files_notice.text_for(on_disk.file) == ""
 
 
+@pytest.mark.slow
 async def test_where_deliveries_of_removed_targets_go_is_known_after_more_changes_and_a_restart(tmp_path: Path) -> None:
     (tmp_path / "routes.toml").write_text(HEAD + ERP + WMS + ROUTE.format("erp"))
     registry = load_plugins()

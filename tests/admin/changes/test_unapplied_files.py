@@ -39,6 +39,7 @@ WATCHED = CONFIG + '[bus]\nreload = "watch"\n'
 TABLE, ROWS = "lookups/plants.csv", "code,plant\na,1\nb,2\nc,3\n"
 
 
+@pytest.mark.slow
 async def test_a_changed_table_is_a_problem_until_it_is_applied(tmp_path: Path) -> None:
     async with open_page_bus(tmp_path, CONFIG, {TABLE: ROWS}) as page:
         bus = page.harness.bus
@@ -62,6 +63,7 @@ async def test_the_status_reads_a_lookup_once_for_each_change(tmp_path: Path, mo
     assert compare.call_count == 2
 
 
+@pytest.mark.slow
 async def test_a_start_logs_the_changed_files(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     for rows in (ROWS, ROWS.replace("b,2", "b,7")):
         async with open_page_bus(tmp_path, CONFIG, {TABLE: rows}) as page:
@@ -69,6 +71,7 @@ async def test_a_start_logs_the_changed_files(tmp_path: Path, caplog: pytest.Log
     assert caplog.text.count(f"{TABLE} differs from line 3 (1 line new, 1 removed)") == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("rows", "reason"),
     [("code,plant\n", "would lose 3 of 3 rows"), (ROWS.replace("a,1\n", ""), "1 of the last 1 messages would fail")],
@@ -92,6 +95,7 @@ ROUTED = '[route.r]\nfrom = { memory = "r" }\ncases = { table = "t.csv", on = \'
 CASES = "key,to\na,erp\nb,erp\nc,erp\n"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("section", "rows"),
     [
@@ -110,6 +114,7 @@ async def test_no_kind_of_table_loses_most_rows_unseen(tmp_path: Path, section: 
             await reload(page.harness.bus)
 
 
+@pytest.mark.slow
 async def test_a_change_that_would_park_messages_is_held_back(tmp_path: Path) -> None:
     async with open_page_bus(tmp_path, WATCHED + ROUTED, {TABLE: ROWS, "lookups/t.csv": CASES}) as page:
         await page.harness.send("r", "{}")

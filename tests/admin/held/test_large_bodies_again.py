@@ -53,6 +53,7 @@ async def replay(bus: Harness, **request: Any) -> None:
     await until(has_ended)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("through", "target"), [("now", "erp"), ("now", "other"), ("sent", "erp")])
 async def test_a_replay_sends_the_body_that_no_step_reads(tmp_path: Path, through: str, target: str) -> None:
     async with open_harness(UNREAD, folder=tmp_path) as bus:
@@ -62,6 +63,7 @@ async def test_a_replay_sends_the_body_that_no_step_reads(tmp_path: Path, throug
         assert bus.targets[target].bodies == [LARGE]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["dead", "quarantine"])
 @pytest.mark.parametrize("is_replayed", [False, True])
 async def test_an_edited_body_is_sent_whole(tmp_path: Path, kind: str, is_replayed: bool) -> None:
@@ -78,6 +80,7 @@ async def test_an_edited_body_is_sent_whole(tmp_path: Path, kind: str, is_replay
         assert bus.targets["erp"].bodies == [EDITED]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("config", "through", "is_encrypted"),
     [(UNREAD, "now", False), (READ, "now", False), (UNREAD, "sent", False), (READ, "now", True)],

@@ -35,6 +35,7 @@ def test_the_wrong_cell_is_marked_and_replaced(
     assert row.with_values(values) == fixed
 
 
+@pytest.mark.slow
 @settings(max_examples=60, deadline=None)
 @given(CELLS, CELLS)
 def test_cells_are_read_and_written_as_by_the_module_csv(old: list[str], new: list[str]) -> None:

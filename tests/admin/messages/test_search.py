@@ -79,6 +79,7 @@ async def test_each_criterion_finds_its_messages_however_common_it_is(
     assert (hit["targets"], hit["file"]) == ({"erp": "dead", "archive": "delivered"}, "b.json")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("listed", [0, 100])
 async def test_old_open_and_held_messages_are_found(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, listed: int
@@ -100,6 +101,7 @@ async def test_old_open_and_held_messages_are_found(
         assert (await find(bus, state="quarantined"), await find(bus, state="parked", q="1")) == ([bad], [])
 
 
+@pytest.mark.slow
 async def test_only_one_exact_hit_leads_straight_to_the_message(tmp_path: Path) -> None:
     async with open_bus(tmp_path) as bus:
         one, *_ = [await send(bus, *item) for item in [("1", "eil.csv"), ("7", "a1.csv"), ("7", "b1.csv")]]
@@ -110,6 +112,7 @@ async def test_only_one_exact_hit_leads_straight_to_the_message(tmp_path: Path) 
     assert ("b1.csv" in listed, "a1.csv" in listed, "there are more messages: add --before" in listed) == (1, 0, 1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("query", ["", "7", "file"])
 async def test_pages_of_two_stores_leave_no_message_out(tmp_path: Path, query: str) -> None:
     for name in "ab":
@@ -161,6 +164,7 @@ async def test_a_search_that_runs_out_of_time_says_so(tmp_path: Path, monkeypatc
     assert merged("/search", [{**response, "incomplete": False}, response])["incomplete"]
 
 
+@pytest.mark.slow
 async def test_a_search_without_a_hit_says_so(tmp_path: Path) -> None:
     async with open_bus(tmp_path) as bus:
         await send(bus, "1", "eil.csv")
@@ -177,6 +181,7 @@ async def test_wrong_criteria_are_refused_with_the_cause(tmp_path: Path) -> None
                 await ask(bus, **{name: value})
 
 
+@pytest.mark.slow
 async def test_file_names_of_an_older_store_are_found_and_go_with_their_messages(tmp_path: Path) -> None:
     async with open_bus(tmp_path, retain='body = "1h", journey = "1h"') as bus:
         uid = await send(bus, "1", "Eil.csv")
@@ -191,6 +196,7 @@ async def test_file_names_of_an_older_store_are_found_and_go_with_their_messages
 BODIES = {"bodies": "1", "route": "orders", "since": "2020-01-01"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("rows", "keys"), [(0, ""), (100, ""), (0, OLD_KEY)])
 async def test_a_key_or_an_id_is_found_as_people_type_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, rows: int, keys: str
@@ -211,6 +217,7 @@ async def test_a_key_or_an_id_is_found_as_people_type_it(
         assert [search.single_hit(await ask(bus, q=text)) for text in ("p-4725-3", "öl")] == [third, None]
 
 
+@pytest.mark.slow
 async def test_a_whole_key_is_found_in_any_capitals_with_each_key_and_goes_with_its_message(tmp_path: Path) -> None:
     sent: list[str] = []
     for keys, value in (("", "McRoe"), (OLD_KEY, "mcrOE"), (f"{NEW_KEY},{OLD_KEY}", "MCROE")):
@@ -225,6 +232,7 @@ async def test_a_whole_key_is_found_in_any_capitals_with_each_key_and_goes_with_
                 assert await count_rows(bus, "keyed") == 0
 
 
+@pytest.mark.slow
 async def test_commands_take_the_part_of_an_id_that_only_one_message_has(tmp_path: Path) -> None:
     async with open_bus(tmp_path) as bus:
         one, other = await send(bus, "4702"), await send(bus, "4703")
@@ -242,6 +250,7 @@ async def test_the_beginning_of_a_key_finds_nothing_in_a_route_that_hides_it(tmp
         assert [await find(bus, q=text) for text in ("de4", "de44", "de4455")] == [[shown], [], []]
 
 
+@pytest.mark.slow
 async def test_words_in_bodies_are_found_but_no_hidden_value(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("esb.admin.messages.search.MAX_BODY_BYTES", 500)
     async with open_bus(tmp_path, route='to = ["erp"]\n[bus]\nname = "b"\nhide = ["customer"]') as bus:
@@ -264,6 +273,7 @@ async def test_words_in_bodies_are_found_but_no_hidden_value(tmp_path: Path, mon
     assert (uid in output, "1 body was not searched" in output) == (True, True)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seconds", [0, 600])
 async def test_a_search_in_the_bodies_of_two_stores_goes_on_where_it_was_cut(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seconds: int

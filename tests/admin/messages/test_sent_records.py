@@ -28,6 +28,7 @@ from esb.admin.control_bus import create_control_bus
 from esb.admin.held.dead_letter_commands import release_held
 
 
+@pytest.mark.slow
 async def test_trace_and_show_print_request_and_answer_without_the_login(tmp_path: Path) -> None:
     (tmp_path / "token").write_text("open/sesame-1")
     async with peer(answer(201, 'A-17 for open/sesame-1 "open\\/sesame-1" \x1b[31m')) as erp:
@@ -96,6 +97,7 @@ async def test_the_record_of_a_program_has_its_exit_code_and_output(tmp_path: Pa
     assert (sent["address"], sent["status"], sent["answer"]["text"]) == ("/bin/cat -", 0, SENT)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("steps", [MAPPED, '{ write = "json" }'])
 async def test_hidden_values_are_masked_in_every_part_also_after_the_body_is_gone(tmp_path: Path, steps: str) -> None:
     (tmp_path / "contracts").mkdir()
@@ -117,6 +119,7 @@ async def test_hidden_values_are_masked_in_every_part_also_after_the_body_is_gon
             assert clear["body"]["text"] == erp.seen[0].body.decode()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("retain", "bodies"),
     [
@@ -137,6 +140,7 @@ async def test_the_record_stays_as_long_as_retain_says(tmp_path: Path, retain: s
         assert (await count_rows(bus, "sent"), await count_rows(bus, "body")) == (0, bodies)
 
 
+@pytest.mark.slow
 async def test_records_are_deleted_when_the_store_is_full(tmp_path: Path) -> None:
     async with open_bus(tmp_path, retain='body = "1h", sent = "9h"') as bus:
         await send(bus)
@@ -144,6 +148,7 @@ async def test_records_are_deleted_when_the_store_is_full(tmp_path: Path) -> Non
         assert (await count_rows(bus, "sent"), await count_rows(bus, "body")) == (0, 0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("own", ["", 'retain = { body = "1d" }'])
 async def test_zero_keeps_no_record_until_a_reload_switches_it_on(tmp_path: Path, own: str) -> None:
     async with open_bus(tmp_path, retain='sent = "0"', route=f'to = ["erp"]\n{own}') as bus:
@@ -154,6 +159,7 @@ async def test_zero_keeps_no_record_until_a_reload_switches_it_on(tmp_path: Path
         assert await count_rows(bus, "sent") == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size", [10, 100_000])
 async def test_an_equal_body_for_two_targets_is_stored_once(tmp_path: Path, size: int) -> None:
     targets = "".join(f'[target.{name}]\nmemory = "{name}"\ndo = [{MAPPED}]\n' for name in "ab")

@@ -25,6 +25,7 @@ async def paste(bus: Harness, text: str) -> Any:
     return await explain_pasted(create_control_bus(bus.bus), request)
 
 
+@pytest.mark.slow
 async def test_explain_prints_the_result_of_each_step(tmp_path: Path) -> None:
     async with open_bus(tmp_path) as bus:
         uid = await send(bus)
@@ -53,6 +54,7 @@ async def test_the_playground_stores_sends_and_logs_nothing(tmp_path: Path, capl
             await paste(bus, " " * 1_000_001)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("padding", [0, 70_000, 200_000])
 async def test_a_hidden_value_is_in_no_output_under_any_name(
     tmp_path: Path, padding: int, monkeypatch: pytest.MonkeyPatch
@@ -71,6 +73,7 @@ async def test_a_hidden_value_is_in_no_output_under_any_name(
     assert clear["outputs"][0]["body"]["text"] == SENT
 
 
+@pytest.mark.slow
 async def test_a_field_that_is_hidden_today_is_hidden_in_an_older_configuration(tmp_path: Path) -> None:
     cases = """cases = [{ name = "x", when = 'body.customer != ""', to = ["erp"] }, { name = "y", otherwise = true, drop = "no" }]\n"""
     async with open_bus(tmp_path, steps="", route=cases) as bus:
@@ -81,6 +84,7 @@ async def test_a_field_that_is_hidden_today_is_hidden_in_an_older_configuration(
             assert ("body.customer" in text, "Huber" in text) == (True, False)
 
 
+@pytest.mark.slow
 async def test_only_the_beginning_of_a_large_body_is_read_to_show_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

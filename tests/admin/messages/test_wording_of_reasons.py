@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 
+import pytest
 from support import held_items
 from support.own_sentences import REASONS
 from support.reason_bus import ROWS, SPLIT, cases, config, send
@@ -11,6 +12,8 @@ from support.reason_bus import ROWS, SPLIT, cases, config, send
 from esb import Delivery, Rejected
 from esb.admin.messages.next_steps import dead_letter_next_step, error_class_of
 from esb.testing.harness import open_harness
+
+pytestmark = pytest.mark.slow
 
 
 async def test_a_dropped_part_leaves_its_key_to_the_corrected_part() -> None:

@@ -51,6 +51,7 @@ def test_workers_add_up_their_rates_but_share_the_limit() -> None:
     assert merge_values([None, own, own], PaceJson | None) == own | {"shrinkage_per_s": 2.0}
 
 
+@pytest.mark.slow
 async def test_the_time_of_a_pause_does_not_count_as_a_time_without_progress(tmp_path: Path) -> None:
     async with open_plant(tmp_path, CONFIG, 1) as plant:
         await (trend := plant.harness.bus.parts[BacklogTrend]).sample()
@@ -58,6 +59,7 @@ async def test_the_time_of_a_pause_does_not_count_as_a_time_without_progress(tmp
         assert trend.watched_s("erp") == 0
 
 
+@pytest.mark.slow
 async def test_status_waiting_and_page_count_the_end_of_a_pause_and_the_limit(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

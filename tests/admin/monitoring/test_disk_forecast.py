@@ -43,6 +43,7 @@ def test_one_hour_gives_no_trend() -> None:
     assert (found.growth, found.full_in_days) == (None, None)
 
 
+@pytest.mark.slow
 async def test_one_sample_is_saved_each_hour() -> None:
     async with open_harness(CONFIG) as harness:
         bus = harness.bus

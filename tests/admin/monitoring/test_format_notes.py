@@ -124,6 +124,7 @@ async def test_a_note_from_another_thread_arrives() -> None:
         assert line.startswith("! A message would get another result with esb = 2: routes.toml:8 W480 body.a ")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("text", "place"), [("target.erp", "target.erp"), ("log()", "route.orders.do.2.log"), ("other", "route.orders")]
 )
@@ -135,6 +136,7 @@ async def test_a_note_is_found_by_its_section_its_function_or_its_route(text: st
         assert reason.endswith(f'at = "{place}"')
 
 
+@pytest.mark.slow
 async def test_the_problems_of_several_workers_become_one() -> None:
     responses = []
     for number in (1, 2):
@@ -144,6 +146,7 @@ async def test_the_problems_of_several_workers_become_one() -> None:
     assert len(list_problems(merge_responses(find_endpoint("GET", "/status"), responses)[1])) == 1
 
 
+@pytest.mark.slow
 async def test_the_number_of_problems_is_bounded() -> None:
     async with running() as bus:
         for number in range(MAX_NOTES + 5):
@@ -165,6 +168,7 @@ async def test_explain_names_the_difference_and_makes_no_problem() -> None:
         assert len(await reasons(bus)) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("body", "before", "after", "places"),
     [
@@ -196,6 +200,7 @@ async def test_a_reload_neither_repeats_a_problem_nor_stops_new_ones() -> None:
         assert [reason.split()[2] for reason in await reasons(bus)] == ["body.a", "body.c"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("at", "until", "count"),
     [("route.orders", "2999-01-01", 0), ("route.orders", "1999-01-01", 1), ("route.o", "2999-01-01", 1)],
@@ -223,6 +228,7 @@ def test_check_calls_the_waiver_needless_only_in_format_2(version: int, codes: l
     assert [problem.code for problem in problems] == codes
 
 
+@pytest.mark.slow
 async def test_each_test_names_the_differences_of_its_own_message(tmp_path: Path) -> None:
     tests = "".join(
         f'[[test]]\nname = "t{at}"\nroute = "orders"\ngiven = {{ text = \'{body}\' }}\nexpect = {{ reply = 202 }}\n'

@@ -71,6 +71,7 @@ async def read_page(bus: Harness, path: str) -> str:
         return " ".join(re.sub(r"<[^>]*>", " ", await (await client.get(path)).text()).split())
 
 
+@pytest.mark.slow
 async def test_the_time_until_a_source_is_caught_up_follows_from_the_fall_of_its_lag(tmp_path: Path) -> None:
     async with open_log(tmp_path) as bus:
         assert describe_lag(await read_lag(bus, end=500)) == "1000 messages, not shrinking"
@@ -82,6 +83,7 @@ async def test_the_time_until_a_source_is_caught_up_follows_from_the_fall_of_its
         assert describe_lag(await read_lag(bus, next={"a": 500, "b": 500})) == "0"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("source", "more"), [(CLOSED, ""), ("", 'paused = "not yet"')], ids=["closed", "paused"])
 async def test_the_lag_is_known_while_the_source_does_not_run(tmp_path: Path, source: str, more: str) -> None:
     async with open_log(tmp_path, source, more) as bus:
@@ -96,6 +98,7 @@ async def test_the_maintenance_asks_for_the_lag(tmp_path: Path) -> None:
         assert bus.bus.parts[SourceLags].reading("route.orders").lag.messages == 8
 
 
+@pytest.mark.slow
 async def test_a_broker_that_fails_makes_the_lag_unknown_and_not_zero(tmp_path: Path) -> None:
     async with open_log(tmp_path) as bus:
         await read_lag(bus, end=5)
@@ -105,6 +108,7 @@ async def test_a_broker_that_fails_makes_the_lag_unknown_and_not_zero(tmp_path: 
         assert (await read_lag(bus, fault="", next={"a": 9, "b": 9}))["error"].endswith("no number of messages")
 
 
+@pytest.mark.slow
 async def test_a_broker_that_does_not_answer_is_given_up(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(source_lag, "TIMEOUT_S", 0.01)
     async with open_log(tmp_path) as bus:
@@ -114,6 +118,7 @@ async def test_a_broker_that_does_not_answer_is_given_up(tmp_path: Path, monkeyp
         assert (await read_lag(bus, hangs=False))["lag"] == 10
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("more", "sources"), [('off = "moved"', True), ("", False)], ids=["off", "in a test"])
 async def test_no_broker_is_asked_for_a_route_that_is_off_or_only_tested(
     tmp_path: Path, more: str, sources: bool
@@ -133,6 +138,7 @@ def test_the_lag_of_several_members_is_not_added_up() -> None:
     assert merged("/status", [status(None), status(None, "refused")]) == status(None, "refused")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("source", ["", CLOSED], ids=["open", "closed"])
 async def test_an_alert_on_lag_opens_at_its_limit_and_when_it_is_blind_but_not_outside_the_hours(
     tmp_path: Path, source: str

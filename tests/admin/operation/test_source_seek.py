@@ -79,6 +79,7 @@ async def stored_offsets(node: Node) -> Any:
     return (await node.ask("/sources"))["sources"][0]["stored_offsets"]
 
 
+@pytest.mark.slow
 async def test_messages_behind_the_new_offset_of_a_partition_are_accepted_again(tmp_path: Path, log: Path) -> None:
     async with running(tmp_path, log) as node:
         await node.type(*PAUSE)
@@ -97,6 +98,7 @@ async def test_messages_behind_the_new_offset_of_a_partition_are_accepted_again(
         assert (await node.accepted(), await stored_offsets(node)) == (13, {"a": 4, "b": 4})
 
 
+@pytest.mark.slow
 async def test_a_wrong_request_or_a_source_that_runs_changes_nothing(tmp_path: Path, log: Path) -> None:
     async with running(tmp_path, log) as node:
         result = await node.type(*RESET, "--offset", "earliest")
@@ -119,6 +121,7 @@ async def test_a_wrong_request_or_a_source_that_runs_changes_nothing(tmp_path: P
         assert (read_log(log)["round"], await stored_offsets(node)) == (0, {"a": 4, "b": 4})
 
 
+@pytest.mark.slow
 async def test_the_source_of_a_stopped_bus_is_set_to_a_time(tmp_path: Path, log: Path) -> None:
     async with running(tmp_path, log) as node:
         pass

@@ -35,6 +35,7 @@ async def held(store: Store) -> dict[tuple[str, str], tuple[str, str]]:
     return {(item.scope, item.name): (item.by, item.reason) for item in await store.read(read_pauses)}
 
 
+@pytest.mark.slow
 async def test_a_restored_store_is_another_generation_and_says_what_may_repeat_r29(tmp_path: Path) -> None:
     await backed_up(tmp_path / "var", tmp_path / "copy")
     made = restore(tmp_path / "copy", tmp_path / "new", LATER)
@@ -113,6 +114,7 @@ async def test_a_restore_that_was_broken_off_is_done_again(tmp_path: Path) -> No
     assert sorted(path.name for path in (tmp_path / "new").iterdir()) == ["bodies", "esb.db", "lock"]
 
 
+@pytest.mark.slow
 async def test_work_that_an_older_store_had_under_way_is_not_blamed_on_the_restored_one(tmp_path: Path) -> None:
     """The ring of what was committed is newer than any backup: S531 would refuse it."""
     await backed_up(tmp_path / "var", tmp_path / "copy")

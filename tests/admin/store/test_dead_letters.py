@@ -216,6 +216,7 @@ async def test_bad_data_is_quarantined_and_shows_its_step_and_errors(tmp_path: P
         await check_books(store)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("state", "box"), [("quarantined", "quarantine"), ("unmatched", "parked"), ("dead", "dead")])
 async def test_a_released_message_is_planned_again_from_its_edited_bytes(tmp_path: Path, state: str, box: str) -> None:
     async with opened(tmp_path) as store:
@@ -240,6 +241,7 @@ async def test_a_discarded_message_ends_as_dropped(tmp_path: Path) -> None:
         await check_books(store)
 
 
+@pytest.mark.slow
 async def test_a_thousand_are_released_in_small_transactions_and_the_later_ones_paced(tmp_path: Path) -> None:
     async with opened(tmp_path) as store:
         stored = await accept(store, *[delivery("erp", nr=number) for number in range(1, 1001)])

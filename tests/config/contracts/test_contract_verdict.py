@@ -74,6 +74,7 @@ def test_the_quick_verdict_is_that_of_the_findings(table: str, tmp_path: Path) -
     same()
 
 
+@pytest.mark.slow
 @given(
     st.lists(
         st.sampled_from(["[A-C]", "[0-9 -]", r"\d", "A", "-", "7", "+", "*", "?", "{2}", "{1,2}", "{1,}"]), max_size=6

@@ -148,6 +148,7 @@ def test_the_value_of_a_secret_field_is_hidden(check: Check) -> None:
     assert texts(check(content, "<a><IBAN>DE02</IBAN></a>")) == ["not ***"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("content", "text"),
     [
@@ -214,6 +215,7 @@ def test_a_stylesheet_that_maps_is_no_contract(tmp_path: Path) -> None:
 RULES = {"contracts/a@1.sch": schema(pattern(POSITIVE + '<report test="Qty > 9" flag="warning">many</report>'))}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "routes",
     [config('{ check = "a@1" }'), config('{ read = "xml" }, { check = "a@1" }'), config("", target='accepts = "a@1"')],

@@ -186,6 +186,7 @@ TEXTS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("do", "format"), TEXTS.items())
 def test_a_number_held_against_a_format_that_knows_texts_only_is_reported(do: str, format: str) -> None:
     cases = 'cases = [{ when = "body.total > 100", to = "erp" }, { otherwise = true, to = "erp" }]'

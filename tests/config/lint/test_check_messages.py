@@ -15,6 +15,7 @@ def run(folder, text, *command):
     return run_command(*(command or ["check"]), "-f", str(folder / "routes.toml"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("first", ["Timeout", "DOWN", "Garbage", "Down FOR 1MS", "503 RETRY-AFTER=1"])
 def test_the_answers_of_a_test_can_be_written_in_capitals(tmp_path, first):
     test = f"""[[test]]
@@ -28,6 +29,7 @@ expect = {{ delivered = {{ out = 1 }}, tries = {{ out = 2 }} }}
     assert code == 0, output
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("text", ["", "\n", "\ufeff", "# orders\n", "[field]\n"])
 def test_an_empty_contract_is_refused(tmp_path, text):
     (tmp_path / "contracts").mkdir()
@@ -36,6 +38,7 @@ def test_an_empty_contract_is_refused(tmp_path, text):
     assert (code, "order@1.toml" in output, "the contract is empty" in output) == (2, True, True), output
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("line", "printed"),
     [
@@ -64,6 +67,7 @@ def test_a_new_key_gets_its_own_line_in_a_file_without_a_last_line_end(tmp_path)
     assert [line.split(", ")[2] for line in (tmp_path / "partners.keys").read_text().splitlines()] == ["north", "south"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("other", "overlaps"),
     [

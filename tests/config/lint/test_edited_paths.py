@@ -33,6 +33,7 @@ def set_to(path: str, expression: str) -> str:
     return f"""{{ set = {{ "body.{path}" = '{expression}' }} }}"""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("steps", "hint"),
     [

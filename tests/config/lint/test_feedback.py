@@ -39,6 +39,7 @@ def test_every_adapter_with_two_directions_is_tried():
     assert both == CIRCLES.keys() | WITHOUT_CIRCLE
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", CIRCLES)
 def test_a_circle_is_named_and_another_place_is_not(name):
     source, target = CIRCLES[name]

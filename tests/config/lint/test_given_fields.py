@@ -30,6 +30,7 @@ def route(source: str, condition: str, steps: str = "", name: str = "r") -> str:
     return f'[route.{name}]\n{source}do = [{steps + ", " if steps else ""}{keep}]\nto = ["erp"]\n'
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", SOURCES)
 def test_every_shipped_source_declares_the_fields_that_the_manual_lists(name: str, tmp_path: Path) -> None:
     config = Example(registry().get("source", name)).load(tmp_path, registry())
@@ -40,6 +41,7 @@ def test_every_shipped_source_declares_the_fields_that_the_manual_lists(name: st
     assert listed <= declared <= listed | set(re.findall(r"\w+", row[2]))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "text",
     [
@@ -64,6 +66,7 @@ def test_a_misspelt_field_of_source_is_named_wherever_it_is_read(text: str) -> N
     assert warnings(text.replace("kye", "key")) == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("source", "steps", "right", "wrong"),
     [

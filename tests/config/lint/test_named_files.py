@@ -8,6 +8,7 @@ ROUTE = '[target.out]\nmemory = "out"\n[route.a]\nfrom = { memory = "in" }\nto =
 REGISTRY = 'registry = "https://127.0.0.1:9", tls = { ca = "x.pem" }'
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "text",
     [

@@ -81,6 +81,7 @@ def text_options(component):
                 yield field.encode_name, {"x": "secret:shop"} if inner is not kind else "secret:shop"
 
 
+@pytest.mark.slow
 def test_every_text_option_of_every_source_and_target_names_the_secret():
     tried = 0
     for (kind, name), component in registry().components.items():

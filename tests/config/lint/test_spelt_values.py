@@ -42,12 +42,14 @@ CLEAR = [
 VAR = '[var]\nurl = "https://erp.example/"\n'
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("value", UNCLEAR)
 def test_plus_of_two_fields_is_refused_in_format_2_and_named_for_texts_in_format_1(value):
     assert (codes(2, "json", value), codes(2, "xml", value)) == (["E400"], ["E400"])
     assert (codes(1, "json", value), codes(1, "xml", value)) == ([], ["W400"])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("value", CLEAR)
 def test_a_plus_that_says_what_it_means_is_left_alone(value):
     assert codes(2, "xml", value, more=VAR) == codes(1, "xml", value, more=VAR) == []
@@ -58,6 +60,7 @@ def test_a_map_can_show_that_the_fields_are_numbers():
     assert codes(2, "xml", "body.a + body.b", before='{ map = "first" }, ', more=first) == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("format", "value", "is_named"),
     [

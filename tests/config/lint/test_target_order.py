@@ -39,6 +39,7 @@ def test_no_order_has_no_partitions() -> None:
     assert "partitions need order_by" in line
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ['mllp = "127.0.0.1:9"', 'file = "out"'])
 @pytest.mark.parametrize(("order", "is_kept"), [("all", True), ("none", False)])
 async def test_all_keeps_one_sequence_through_a_retry(kind: str, order: str, is_kept: bool) -> None:

@@ -54,6 +54,7 @@ def warned(folder: Path, steps: str = CHECKED, target: str = PLAIN, to: str = '"
     return [item.message.split(" gets ")[1].removesuffix(" without TLS") for item in problems if item.code == "W680"]
 
 
+@pytest.mark.slow
 def test_a_field_is_followed_at_once_through_many_maps_that_each_use_the_next_twice(tmp_path: Path) -> None:
     uses = "a = {{ each = '{0}', map = 'n{1}' }}\nb = {{ each = '{0}', map = 'n{1}' }}\n"
     maps = "".join(f"[map.n{at}]\n{uses.format('[item]' if at else 'body.lines', at + 1)}" for at in range(40))
@@ -94,6 +95,7 @@ TARGETS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", TARGETS)
 def test_each_kind_of_target_warns_without_tls_and_not_with_it(tmp_path: Path, kind: str) -> None:
     assert [warned(tmp_path, target=target) for target in TARGETS[kind]] == [[BOTH], []]
@@ -104,6 +106,7 @@ def test_every_shipped_target_declares_its_hosts_or_has_none() -> None:
     assert silent == {"any_of", "counter", "file", "memory", "read_file", "reconcile", "run", "serial"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("steps", "expected"),
     [

@@ -69,6 +69,7 @@ def when(expression: str) -> str:
     return f'cases = [{{ when = \'{expression}\', to = "erp" }}, {{ otherwise = true, to = "erp" }}]'
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("expression", "expected"),
     [

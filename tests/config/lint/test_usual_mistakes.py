@@ -10,6 +10,7 @@ from esb.cli import esb
 MAIL = 'smtp = "smtp://127.0.0.1"\nfrom = "a@example.org"\nto = "b@example.org"\nsubject = "x"\n'
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("target", "output"),
     [

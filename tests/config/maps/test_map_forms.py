@@ -51,6 +51,7 @@ def project(tmp_path: Path) -> Make:
     return lambda *arguments, **options: Project(tmp_path, *arguments, **options)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("step", "maps", "result"),
     [
@@ -98,6 +99,7 @@ by = 'buyer.Name'"""
     assert project(maps, read="xml").send(ORDER) == result
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("maps", "error"),
     [
@@ -117,6 +119,7 @@ def test_rows_without_a_key_are_one_group(project: Make) -> None:
     assert made.send([{"k": ""}, {"k": "007"}, {}, {"k": None}, {"k": 7}]) == [{"n": 3}, {"n": 1}, {"n": 1}]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("last", [0, 40], ids=["ring", "chain"])
 def test_maps_that_each_use_the_next_twice_are_checked_at_once(project: Make, last: int) -> None:
     uses = "a = {{ each = '{0}.a', map = 'n{1}' }}\nb = {{ each = '{0}.b', map = 'n{1}' }}\n"
@@ -131,6 +134,7 @@ def test_a_map_that_uses_itself_can_count_its_depth() -> None:
     assert mapping.apply({"body": {"more": [{"more": [{}]}]}}) == {"in": [{"at": 1, "in": [{"at": 2, "in": []}]}]}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("text", ["9999-12-31", "0100", "030-1234", "10/2026", "1.10", "01", "12E3"])
 @pytest.mark.parametrize(("version", "code"), [(1, "W430"), (2, "E430")])
 def test_a_code_is_not_calculated_silently(project: Make, text: str, version: int, code: str) -> None:
@@ -140,6 +144,7 @@ def test_a_code_is_not_calculated_silently(project: Make, text: str, version: in
         assert f'write {{ text = "{text}" }} for the text, or ' in found
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("line", "in_format_2"),
     [
@@ -153,6 +158,7 @@ def test_format_2_follows_the_spelling_and_format_1_warns(project: Make, line: s
     assert (project(line).check(), project(line).send(ROWS)) == ("", in_format_2)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("line", "in_format_1", "ways"),
     [
@@ -168,6 +174,7 @@ def test_format_2_refuses_a_line_with_two_meanings(project: Make, line: str, in_
     assert all(way in found for way in ways)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("step", "maps", "found"),
     [

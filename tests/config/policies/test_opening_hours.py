@@ -65,6 +65,7 @@ SPANS = st.tuples(st.sampled_from(WEEKDAYS), st.sampled_from(WEEKDAYS), TIMES, T
 )
 
 
+@pytest.mark.slow
 @settings(max_examples=60)
 @given(st.lists(SPANS, min_size=1, max_size=3), st.sampled_from(["2026-03-28 12:07", "2026-10-24 12:07"]))
 def test_the_next_change_is_exact_to_the_minute_also_when_the_clocks_change(

@@ -56,6 +56,7 @@ def test_transient_waits_grow_to_the_cap(attempts: int, seconds: float) -> None:
     assert output == RetryAt(NOW + seconds)
 
 
+@pytest.mark.slow
 @given(st.integers(min_value=1, max_value=10_000), st.text(min_size=1))
 def test_jitter_stays_within_its_share_and_is_the_same_every_time(attempts: int, name: str) -> None:
     policy, failure = RetryPolicy(), Failure("transient", "D410", "down")

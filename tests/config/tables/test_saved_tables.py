@@ -37,6 +37,7 @@ def problems(folder: Path, *given: Any, **more: str) -> list[str]:
     return [f"{Path(item.file or '').name}:{item.line} {item.code} {item.message}; {item.hint}" for item in found]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("content", "options"),
     [
@@ -81,6 +82,7 @@ def test_a_number_of_a_workbook_does_not_depend_on_the_decimal_mark(tmp_path: Pa
     assert first.conditions[0].holds(Decimal("1.125"), "total")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("content", "options", "problem"),
     [

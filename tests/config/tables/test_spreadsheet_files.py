@@ -78,6 +78,7 @@ def resaved(text: str, form: str) -> str | bytes:
             return f"sep=,\n{text}"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("form", ["windows", "mac", "empty rows", "empty columns", "spaces", "capitals", "sep"])
 def test_a_file_that_a_spreadsheet_saved_again_means_the_same(form: str, tmp_path: Path) -> None:
     plain = meaning(written(tmp_path))

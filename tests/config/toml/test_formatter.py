@@ -125,6 +125,7 @@ def kept(text: str) -> None:
     assert format_toml(made, "x") == made
 
 
+@pytest.mark.slow
 @pytest.mark.corpus
 def test_other_peoples_toml_keeps_its_values_and_comments(corpora: Path) -> None:
     files = sorted((corpora / "toml-test" / "tests" / "valid").rglob("*.toml"))

@@ -20,6 +20,7 @@ def cases(corpora: Path, kind: str) -> list[Path]:
     return sorted((corpora / "toml-test" / "tests" / kind).rglob("*.toml"))
 
 
+@pytest.mark.slow
 def test_every_invalid_file_is_refused_with_a_line(corpora: Path) -> None:
     files = cases(corpora, "invalid")
     for file in files:
@@ -31,6 +32,7 @@ def test_every_invalid_file_is_refused_with_a_line(corpora: Path) -> None:
     assert len(files) >= 500
 
 
+@pytest.mark.slow
 def test_no_valid_file_makes_the_loader_fail(corpora: Path) -> None:
     """They are valid TOML but no configurations: unknown keys are reported, nothing crashes."""
     files = cases(corpora, "valid")
@@ -45,6 +47,7 @@ def test_the_paths_of_every_valid_file_are_those_that_tomli_reads(corpora: Path)
         assert set(Positions(text).paths) == set(paths(tomli.loads(text))), file
 
 
+@pytest.mark.slow
 def test_every_text_of_every_valid_file_is_placed_character_by_character(corpora: Path) -> None:
     for file in cases(corpora, "valid"):
         text = file.read_bytes().decode("utf-8-sig")

@@ -50,6 +50,7 @@ def check(folder: Path, text: str) -> str:
     return CliRunner().invoke(esb, ["check", "-f", str(folder / "routes.toml")]).output
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("place", PLACES)
 def test_a_usual_word_leads_to_our_key_wherever_it_stands(tmp_path: Path, place: str) -> None:
     for word, ours in OURS.items():
@@ -89,6 +90,7 @@ def test_a_schedule_alone_is_a_timer_with_the_name_of_its_route(tmp_path: Path) 
     assert [(item.component.name, item.options.name) for item in sources] == [("timer", "r"), ("timer", "r-2")]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("word", ["pattern", "archive", "filter", "dedupe"])
 def test_the_example_in_a_hint_can_be_copied(tmp_path: Path, word: str) -> None:
     example = check(tmp_path, draft(route=f"{word} = 1")).splitlines()[0].split(": ")[-1].partition(";")[0]

@@ -108,6 +108,7 @@ def changes_of(folder: Path, old: str, new: str) -> tuple[list[str], frozenset[s
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("change", "output"), TOLD.items(), ids=[" ".join(output)[:60] or "nothing" for output in TOLD.values()]
 )
@@ -117,6 +118,7 @@ def test_a_change_is_reported_in_the_words_of_the_configuration(
     assert changes_of(tmp_path, *change)[0] == output
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("change", TOLD)
 def test_a_change_that_needs_a_restart_is_labelled_so(change: tuple[str, str], tmp_path: Path) -> None:
     before, after = loaded(tmp_path, CONFIG), loaded(tmp_path, CONFIG.replace(*change, 1))

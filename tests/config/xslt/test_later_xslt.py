@@ -11,6 +11,7 @@ from esb.testing.harness import open_harness
 GROUPS = '<xsl:for-each-group select="Order/Line" group-by="Sku">[<xsl:value-of select="Sku"/>]</xsl:for-each-group>'
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("format", [1, 2])
 @pytest.mark.parametrize(
     ("body", "result"),
@@ -36,6 +37,7 @@ async def test_a_parameter_takes_the_declared_type_and_is_not_kept_for_the_next_
         assert "to an integer" in await outcome(bus, ORDER, n="many", size="")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("output", "result", "media_type"),
     [

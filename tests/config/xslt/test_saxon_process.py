@@ -20,6 +20,8 @@ from esb.config.xslt.saxon_process import Program, Reply, SaxonProcess
 from esb.errors import NotReady
 from esb.testing.harness import open_harness
 
+pytestmark = pytest.mark.slow
+
 SUM = sheet(value_of("sum(for $a in 1 to xs:integer(.), $b in 1 to xs:integer(.) return ($a * $b) mod 7)"))
 
 
@@ -85,7 +87,6 @@ def state_of(process: int) -> str:
         return "Z"
 
 
-@pytest.mark.slow
 async def test_a_stylesheet_in_a_loop_does_not_outlive_a_bus_that_is_killed() -> None:
     with subprocess.Popen([sys.executable, "-c", OWNER, SUM], stdout=subprocess.PIPE) as owner:
         assert owner.stdout is not None

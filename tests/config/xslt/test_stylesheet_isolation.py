@@ -62,17 +62,20 @@ async def refusal(text: str, body: str = "<a/>") -> str:
     return reason
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("way", READS)
 async def test_a_file_or_an_address_is_an_error(way: str, outside: str) -> None:
     reason = await refusal(sheet(READS[way].replace("URI", outside), top=ALIAS, attributes='xmlns:x="urn:alias"'))
     assert any(word in reason for word in ("prohibited", "disallowed", "disabled", "I/O error", "xsl:evaluate"))
 
 
+@pytest.mark.slow
 async def test_it_cannot_be_found_out_whether_a_file_exists(outside: str) -> None:
     text = sheet(value_of(f"doc-available('{outside}/a.xml'), unparsed-text-available('{outside}/a.xml')"))
     assert await transformed(text) == b"false false"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "top",
     [
@@ -87,11 +90,13 @@ async def test_compiling_reads_nothing_outside(top: str, outside: str) -> None:
     await refusal(sheet("x", top=top.replace("URI", outside)))
 
 
+@pytest.mark.slow
 async def test_a_stylesheet_has_its_own_entities_and_no_external_ones(outside: str) -> None:
     assert await transformed(f'<!DOCTYPE s SYSTEM "{outside}/a.dtd" [<!ENTITY own "x">]>' + sheet("&own;")) == b"x"
     assert "E234" in await refusal(f'<!DOCTYPE s [<!ENTITY e SYSTEM "{outside}/a.json">]>' + sheet("&e;"))
 
 
+@pytest.mark.slow
 async def test_the_doctype_of_a_message_is_not_read(outside: str) -> None:
     assert await transformed(sheet(value_of(".")), f'<!DOCTYPE a SYSTEM "{outside}/a.dtd"><a>x</a>') == b"x"
     assert "declares entities" in await refusal(

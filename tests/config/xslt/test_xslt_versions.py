@@ -24,6 +24,7 @@ async def findings(folder: Path, text: str, format: int) -> list[str]:
     return [f"{problem.severity} {problem.code} {problem.message}; {problem.hint}" for problem in problems]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("format", [1, 2])
 @pytest.mark.parametrize("link", ["include", "import"])
 async def test_the_version_of_an_included_file_counts(link: str, format: int) -> None:
@@ -33,6 +34,7 @@ async def test_the_version_of_an_included_file_counts(link: str, format: int) ->
     assert await transformed(text, files=files, routes=config(format=format)) == b"A;A,B"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("format", [1, 2])
 @pytest.mark.parametrize(
     "text", [f'<o xsl:version="2.0" {XSL}>{JOINED}</o>', sheet(f'<o xsl:version="2.0">{JOINED}</o>', "1.0")]
@@ -41,6 +43,7 @@ async def test_the_version_of_a_literal_element_counts(text: str, format: int) -
     assert b"A,B" in await transformed(text, routes=config(format=format))
 
 
+@pytest.mark.slow
 async def test_format_1_keeps_the_result_of_a_stylesheet_that_only_says_2_and_warns(tmp_path: Path) -> None:
     text = sheet(SKUS, "2.0")
     assert [await transformed(text, routes=config(format=format)) for format in (1, 2)] == [b"A", b"A B"]
@@ -56,6 +59,7 @@ async def test_without_the_extra_a_later_stylesheet_is_an_error(tmp_path: Path, 
     assert found.startswith("error E204") and "extra xslt; pip install 'saxonche>=" in found
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("without_saxon")
 async def test_without_the_extra_format_1_starts_and_sends_no_wrong_result(tmp_path: Path) -> None:
     [found] = await findings(tmp_path, sheet(JOINED, "2.0"), 1)
@@ -68,6 +72,7 @@ async def test_a_version_after_3_is_refused(tmp_path: Path) -> None:
     assert found.startswith("error E234") and "is XSLT 4.0" in found
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("format", "start"), [(1, "warning W422"), (2, "error E420")])
 @pytest.mark.parametrize(
     ("text", "name"),
@@ -88,6 +93,7 @@ async def test_a_script_is_refused_in_xslt_2_too(tmp_path: Path) -> None:
     assert found.startswith("error E234") and "Up" in found
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("without_saxon")
 @pytest.mark.parametrize(
     "text",

@@ -7,6 +7,7 @@ from contextlib import nullcontext
 from pathlib import Path
 from typing import Any
 
+import pytest
 from msgspec import Struct
 
 from esb import Component, Decoded, EncodeError, Envelope, Unavailable, hook
@@ -70,6 +71,7 @@ class Plugin:
         ]  # fmt: skip
 
 
+@pytest.mark.slow
 async def test_a_batch_goes_out_in_one_envelope_with_the_same_bytes_on_every_attempt() -> None:
     async with open_harness(CONFIG, plugins=[Plugin()]) as bus:
         bus.targets["erp"].answer(Unavailable("away"))

@@ -42,6 +42,7 @@ async def send_three(bus, response):
     return [next((row.state, row.reason) for row in rows if row.id.startswith(item.id)) for item in sent]
 
 
+@pytest.mark.slow
 async def test_the_bodies_stand_in_the_envelope_and_a_refusal_has_its_own_result():
     async with open_harness(config_text(f"{RECORDS}, each = 'result.ok'")) as bus:
         ends = await send_three(bus, [{"ok": True, "id": "first"}, {"ok": False, "why": "no name"}, {"ok": True}])
@@ -52,6 +53,7 @@ async def test_the_bodies_stand_in_the_envelope_and_a_refusal_has_its_own_result
     assert "first" not in ends[1][1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("batch", [RECORDS, f"{RECORDS}, each = 'result.ok'", "each = 'reply[i].ok'"])
 @pytest.mark.parametrize("response", [[{"ok": True}] * 2, [{"ok": True}] * 4, [], {"ok": True}, None])
 async def test_another_number_of_results_parks_the_batch(batch, response):
@@ -59,12 +61,14 @@ async def test_another_number_of_results_parks_the_batch(batch, response):
         assert [state for state, _ in await send_three(bus, response)] == ["parked"] * 3
 
 
+@pytest.mark.slow
 async def test_format_1_gives_out_too_few_results_and_warns(caplog):
     async with open_harness(config_text("each = 'reply[i].ok'", 1)) as bus:
         assert [state for state, _ in await send_three(bus, [{"ok": True}] * 2)] == ["delivered", "delivered", "dead"]
     assert "all 4 are parked" in caplog.text
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("response", "states"),
     [
@@ -78,6 +82,7 @@ async def test_results_are_found_by_their_keys(response, states):
         assert [state for state, _ in await send_three(bus, response)] == states.split()
 
 
+@pytest.mark.slow
 async def test_xml_bodies_of_any_encoding_become_elements_of_the_root_and_others_are_left_out():
     declared = '<?xml version="1.0" encoding="{}"?>\n<Order>Müller</Order>'
     good = [declared.format(name).encode(name) for name in ("ISO-8859-1", "UTF-16")]
@@ -91,6 +96,7 @@ async def test_xml_bodies_of_any_encoding_become_elements_of_the_root_and_others
         assert len(await bus.bus.store.query(list_deliveries, state="dead")) == 3
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("batch", "text"),
     [
@@ -123,6 +129,7 @@ memory = "out"
 KEYS = "results = 'reply', item_key = 'item', result_key = 'result.n'"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("batch", "reply", "outcomes"),
     [

@@ -119,6 +119,7 @@ async def test_the_answer_gives_each_delivery_of_a_batch_its_own_outcome() -> No
         assert "`each` is false" in reasons[1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("answer", ["timeout", "503 Retry-After=10", "down"])
 async def test_the_repeat_is_the_same_batch_with_the_same_id_r13(answer: str) -> None:
     async with open_harness(config_text()) as bus:
@@ -133,6 +134,7 @@ async def test_the_repeat_is_the_same_batch_with_the_same_id_r13(answer: str) ->
         assert await ends(bus) == {"delivered": 8}
 
 
+@pytest.mark.slow
 async def test_a_batch_that_a_stop_cut_off_is_the_same_after_the_start_r13(tmp_path: Path) -> None:
     registry = load_plugins()
     loaded = load(write_config(tmp_path, config_text(top='[bus]\ndrain = "10ms"'), {}), registry)
@@ -151,6 +153,7 @@ async def test_a_batch_that_a_stop_cut_off_is_the_same_after_the_start_r13(tmp_p
         assert await ends(bus) == {"delivered": 6}
 
 
+@pytest.mark.slow
 async def test_a_released_part_of_a_batch_has_its_own_id_so_that_the_rest_is_not_taken_for_a_repeat_r13() -> None:
     text = config_text(more='retry = "careful"\n[retry.careful]\nunknown = { as = "park" }')
     async with open_harness(text) as bus:
@@ -171,6 +174,7 @@ async def test_a_released_part_of_a_batch_has_its_own_id_so_that_the_rest_is_not
         assert await ends(bus) == {"delivered": 4}
 
 
+@pytest.mark.slow
 async def test_a_limit_counts_batches_and_a_key_has_one_delivery_in_each_r14() -> None:
     async with open_harness(config_text("count = 4", 'limit = "1/s"')) as bus:
         with record_calls(TokenBucket, "acquire") as waits:
@@ -189,6 +193,7 @@ async def test_a_limit_counts_batches_and_a_key_has_one_delivery_in_each_r14() -
         assert [sorted(call) for call in calls(bus)] == [[0, 1], [2, 3], [4, 5]]
 
 
+@pytest.mark.slow
 async def test_a_paused_target_gets_nothing_and_the_batch_that_was_collected_waits() -> None:
     async with open_harness(config_text()) as bus:
         await send(bus, 1, 2)

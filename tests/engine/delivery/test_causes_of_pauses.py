@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
 from support.order_bus import open_bus, send
 from support.own_sentences import REASONS
 from support.small_configs import registry
@@ -31,6 +32,7 @@ async def count_open_circuits(bus: Harness) -> int:
     return (await show_activity(create_control_bus(bus.bus), {"scope": "target", "name": "erp"}))["open_circuits"]
 
 
+@pytest.mark.slow
 async def test_the_pause_of_an_operator_is_no_open_circuit(tmp_path: Path) -> None:
     async with open_bus(tmp_path) as bus:
         for reason in REASONS:

@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
+import pytest
 from support.three_targets import with_three_targets
 
 from esb.admin.control_bus import ControlBus
@@ -51,6 +52,7 @@ async def test_failures_within_a_time_open_the_circuit_despite_successes_between
         assert "circuit open after 4 failures in 1m" in found["why"]
 
 
+@pytest.mark.slow
 async def test_an_open_circuit_is_open_after_a_restart_and_a_real_message_probes_it(tmp_path: Path) -> None:
     registry = load_plugins()
     loaded = load(write_config(tmp_path, CONFIG, {}), registry)
@@ -82,6 +84,7 @@ async def test_an_open_circuit_is_open_after_a_restart_and_a_real_message_probes
         assert (await bus.bus.store.query(check_accounting_now)).balanced
 
 
+@pytest.mark.slow
 async def test_a_probe_that_is_rejected_for_its_content_closes_the_circuit() -> None:
     async with open_harness(CONFIG) as bus:
         bus.targets["erp"].answer(*["down"] * 4, "422")
@@ -95,6 +98,7 @@ async def test_a_probe_that_is_rejected_for_its_content_closes_the_circuit() -> 
         assert (await bus.bus.store.query(check_accounting_now)).balanced
 
 
+@pytest.mark.slow
 async def test_a_message_used_as_a_probe_loses_no_attempt_and_has_no_retry_time() -> None:
     policy = 'attempts = 5, first = "10s", factor = 10, cap = "1d"'
     text = CONFIG.replace('first = "1s", factor = 1', policy).replace("4 failures in 1m", "2 failures in 1m")
@@ -113,6 +117,7 @@ def test_how_often_to_probe_is_refused_where_nothing_opens_a_circuit(tmp_path: P
     assert [(item.code, item.line) for item in problems if "probe_every" in item.message] == [("E112", 10)]
 
 
+@pytest.mark.slow
 async def test_a_circuit_opens_after_failures_in_a_row_and_a_probe_closes_it() -> None:
     text = with_three_targets(
         "[retry.p]\ntransient = { first = '1s', factor = 1, jitter = '0%' }\nauth = { probe = '30s' }\n"

@@ -33,6 +33,7 @@ async def test_the_errors_of_large_messages_are_masked_and_stay_in_one_group(cap
     assert "@example.org" not in caplog.text
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["{body.to}", "letter"])
 async def test_quoted_texts_and_sent_values_are_hidden_when_the_message_is_too_large_to_search(
     monkeypatch: pytest.MonkeyPatch, name: str

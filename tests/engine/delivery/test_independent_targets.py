@@ -66,6 +66,7 @@ async def test_a_target_whose_steps_fail_holds_up_no_other_and_gets_the_message_
         assert (await bus.bus.store.query(check_accounting_now)).balanced
 
 
+@pytest.mark.slow
 async def test_each_failed_target_has_its_reason_and_the_message_ends_when_all_fail() -> None:
     keep = '{ target = "log", do = [{ keep = "body.big", reason = "small" }] }'
     async with open_harness(config_text(f'"erp", {PAY}, {keep}')) as bus:
@@ -77,6 +78,7 @@ async def test_each_failed_target_has_its_reason_and_the_message_ends_when_all_f
         assert got(bus) == {}
 
 
+@pytest.mark.slow
 async def test_a_message_that_one_target_drops_goes_to_the_others_and_is_done() -> None:
     keep = '{ target = "log", do = [{ keep = "body.big", reason = "small" }] }'
     for to, others in ((f'{keep}, "erp"', {"erp": [{"big": False}]}), (f'{keep}, "topic:all"', {}), (keep, None)):
@@ -119,6 +121,7 @@ async def test_no_target_gets_a_message_that_is_refused_to_its_sender() -> None:
         assert got(bus) == {}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("reply", "status"), [('{ from = "erp", timeout = "5s" }', 200), ('"200 after delivered"', 502)]
 )
@@ -132,6 +135,7 @@ async def test_a_sender_waiting_for_one_target_gets_its_answer_and_one_waiting_f
         assert accepted.reply.status == status
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("do", ["", ', { split = "body" }'])
 async def test_a_sender_is_not_asked_to_resend_a_message_that_some_targets_have(do: str) -> None:
     """A source that puts aside what was refused, and rejected rows, would bring it to them twice."""

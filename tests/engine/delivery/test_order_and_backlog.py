@@ -14,6 +14,8 @@ from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import Harness, open_config_harness, open_harness, write_config
 
+pytestmark = pytest.mark.slow
+
 BEGIN = 'esb = 1\n[bus]\nname = "lines"\n[defaults]\nowner = "tests@example.org"\n'
 
 
@@ -79,7 +81,6 @@ SPLITS = (
 )
 
 
-@pytest.mark.slow
 async def test_splits_that_wait_for_room_at_one_target_hold_up_no_split_for_another(monkeypatch) -> None:
     monkeypatch.setattr("esb.engine.staged.part_reader.MAX_CHUNK_PARTS", 200)
     async with open_harness(SPLITS) as bus:

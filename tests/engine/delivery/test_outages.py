@@ -58,6 +58,7 @@ async def test_a_target_that_is_down_is_only_probed_and_gets_everything_when_it_
         assert await failing(bus) == ""
 
 
+@pytest.mark.slow
 async def test_without_a_circuit_breaker_the_first_success_brings_the_others_paced() -> None:
     async with open_harness(config_text('open_after = "never"')) as bus:
         erp = bus.targets["erp"]
@@ -71,6 +72,7 @@ async def test_without_a_circuit_breaker_the_first_success_brings_the_others_pac
         assert len(erp.taken) == 31
 
 
+@pytest.mark.slow
 async def test_bad_messages_hold_up_no_good_one_and_are_not_retried_at_each_success() -> None:
     def choosy(delivery: Delivery) -> str:
         return "500" if delivery.content == b"bad" else "ok"
@@ -86,6 +88,7 @@ async def test_bad_messages_hold_up_no_good_one_and_are_not_retried_at_each_succ
         assert len(erp.received) < 20 + 12 * 10
 
 
+@pytest.mark.slow
 async def test_the_time_that_a_target_asked_for_is_kept() -> None:
     async with open_harness(config_text()) as bus:
         erp = bus.targets["erp"]
@@ -97,6 +100,7 @@ async def test_the_time_that_a_target_asked_for_is_kept() -> None:
         assert len(erp.taken) == 13
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("retry", ["attempts = 3,", 'max_age = "5s",'])
 async def test_the_limits_of_a_retry_policy_keep_their_meaning(retry: str) -> None:
     async with open_harness(config_text(retry=retry)) as bus:
@@ -106,6 +110,7 @@ async def test_the_limits_of_a_retry_policy_keep_their_meaning(retry: str) -> No
         assert len(bus.targets["erp"].received) == 36
 
 
+@pytest.mark.slow
 async def test_probes_go_on_after_a_restart(tmp_path: Path) -> None:
     registry = load_plugins()
     config = load(write_config(tmp_path, config_text(), {}), registry)
@@ -127,6 +132,7 @@ async def test_three_refused_logins_of_one_message_pause_the_target_r17() -> Non
         assert bus.bus.services.healths["target.erp"].state == "down"
 
 
+@pytest.mark.slow
 async def test_a_message_that_is_refused_while_others_are_taken_pauses_nothing_r17() -> None:
     async with open_harness(config_text()) as bus:
         bus.targets["erp"].answer("401", "ok", "401 for 1h")
@@ -135,6 +141,7 @@ async def test_a_message_that_is_refused_while_others_are_taken_pauses_nothing_r
         assert bus.bus.outbound.lanes["erp"].flow.pause is None
 
 
+@pytest.mark.slow
 async def test_a_target_that_is_back_and_rejects_a_message_is_not_reported_as_down() -> None:
     async with open_harness(config_text()) as bus:
         bus.targets["erp"].answer("down for 6s")
@@ -146,6 +153,7 @@ async def test_a_target_that_is_back_and_rejects_a_message_is_not_reported_as_do
         assert await failing(bus) == ""
 
 
+@pytest.mark.slow
 async def test_an_order_that_waited_out_a_pause_is_not_too_old_r12() -> None:
     text = with_three_targets(
         "[retry.p]\ntransient = { first = '1s', max_age = '60s' }\n[target.z]\nmemory = 'z'\nretry = 'p'\n"

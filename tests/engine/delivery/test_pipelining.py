@@ -92,6 +92,7 @@ def attempts(monkeypatch: pytest.MonkeyPatch) -> list[Delivery]:
     return given
 
 
+@pytest.mark.slow
 async def test_a_lane_that_is_cancelled_repeats_only_the_deliveries_without_a_confirm(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -167,6 +168,7 @@ async def test_a_delivery_under_way_at_a_crash_is_repeated_with_its_id_and_marke
     assert sorted(body for body, _ in script.seen) == BODIES
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("window", WINDOWS)
 async def test_a_group_that_was_under_way_at_a_crash_is_parked_where_repeats_do_harm(
     window: str, tmp_path: Path
@@ -178,6 +180,7 @@ async def test_a_group_that_was_under_way_at_a_crash_is_parked_where_repeats_do_
     assert not script.seen
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("way", WAYS)
 async def test_an_attempt_against_a_blocked_broker_records_its_headers(
     way: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch

@@ -18,6 +18,7 @@ TARGETS = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("component", TARGETS, ids=lambda component: component.name)
 async def test_a_header_has_its_secret_and_the_record_has_not(component, monkeypatch):
     def record(delivery):

@@ -8,6 +8,7 @@ import threading
 from collections import Counter
 from pathlib import Path
 
+import pytest
 from support import held_items
 
 from esb.admin.store.dead_letter_queries import Selection
@@ -72,6 +73,7 @@ async def test_when_no_member_is_available_the_delivery_waits_and_begins_with_th
         assert taken(bus) == {"a": 1}
 
 
+@pytest.mark.slow
 async def test_after_a_lost_answer_only_the_same_member_is_tried_again_r16() -> None:
     async with open_harness(config_text()) as bus:
         bus.targets["a"].answer("timeout", "down", "down")
@@ -86,6 +88,7 @@ async def test_after_a_lost_answer_only_the_same_member_is_tried_again_r16() -> 
         assert taken(bus) == {"a": 1}
 
 
+@pytest.mark.slow
 async def test_a_delivery_that_a_removed_member_may_have_goes_to_another_only_when_released_r16() -> None:
     async with open_harness(config_text()) as bus:
         bus.targets["a"].answer("timeout")
@@ -108,6 +111,7 @@ async def test_members_that_share_their_ids_may_get_a_delivery_that_another_may_
         assert bus.targets["b"].taken[0].maybe_sent
 
 
+@pytest.mark.slow
 async def test_a_paused_member_or_one_with_an_open_circuit_is_skipped_and_one_message_probes_it() -> None:
     async with open_harness(config_text(member="open_after = 2\n")) as bus:
         await bus.bus.pauses.pause("target", "b", "repairs", by="test")
@@ -123,6 +127,7 @@ async def test_a_paused_member_or_one_with_an_open_circuit_is_skipped_and_one_me
         assert taken(bus) == {"a": 2, "c": 5}
 
 
+@pytest.mark.slow
 async def test_deliveries_are_shared_out_in_turn_by_weight_and_by_key() -> None:
     async with open_harness(config_text('by = "round-robin"')) as bus:
         await send(bus, *range(6))
@@ -137,6 +142,7 @@ async def test_deliveries_are_shared_out_in_turn_by_weight_and_by_key() -> None:
         assert all(count == 3 for counted in bodies for count in counted.values())
 
 
+@pytest.mark.slow
 async def test_a_share_of_the_keys_goes_to_the_new_member_and_stays_there_when_the_share_grows() -> None:
     moved: list[set[bytes]] = []
     for share in ("20%", "50%"):
@@ -201,6 +207,7 @@ async def test_a_delivery_answered_at_a_crash_is_repeated_at_the_same_member_onl
         assert bus.targets["b"].received == []
 
 
+@pytest.mark.slow
 async def test_an_unrepeatable_delivery_is_parked_when_the_process_dies_before_its_outcome_is_written_r16(
     tmp_path: Path,
 ) -> None:
@@ -216,6 +223,7 @@ SINGLE = config_text().replace('to = ["erp"]', 'to = ["a"]\n[retry.patient]\nunk
 NO_ROOM = "CREATE TEMP TRIGGER full BEFORE UPDATE ON delivery BEGIN SELECT RAISE(ABORT, 'no room'); END"
 
 
+@pytest.mark.slow
 async def test_an_unrepeatable_delivery_is_parked_when_its_outcome_failed_to_commit_before_a_crash_r16(
     tmp_path: Path,
 ) -> None:
@@ -234,6 +242,7 @@ async def test_an_unrepeatable_delivery_is_parked_when_its_outcome_failed_to_com
         assert [letter.state for letter in await held_items.found(bus.bus.store, "parked")] == ["parked"]
 
 
+@pytest.mark.slow
 async def test_an_unrepeatable_delivery_is_parked_when_its_outcome_failed_to_commit_before_a_stop_r16(
     tmp_path: Path,
 ) -> None:
@@ -250,6 +259,7 @@ async def test_an_unrepeatable_delivery_is_parked_when_its_outcome_failed_to_com
         assert [letter.state for letter in await held_items.found(bus.bus.store, "parked")] == ["parked"]
 
 
+@pytest.mark.slow
 async def test_a_member_is_asked_again_when_its_window_opens_or_a_pause_is_over() -> None:
     """No delivery of its own makes a member look whether its pause is over."""
     async with open_harness(config_text(member='window = "06:00-22:00"\n')) as bus:
@@ -263,6 +273,7 @@ async def test_a_member_is_asked_again_when_its_window_opens_or_a_pause_is_over(
         assert taken(bus) == {"a": 2}
 
 
+@pytest.mark.slow
 async def test_a_delivery_that_waits_for_paused_members_does_not_expire_r12() -> None:
     few = 'retry = "few"\n[retry.few]\ntransient = { attempts = 3 }\n'
     async with open_harness(config_text(few)) as bus:
@@ -278,6 +289,7 @@ async def test_a_delivery_that_waits_for_paused_members_does_not_expire_r12() ->
         assert (await bus.bus.store.query(check_accounting_now)).balanced
 
 
+@pytest.mark.slow
 async def test_a_delivery_of_a_group_does_not_age_while_all_of_its_members_are_paused_r12() -> None:
     brief = 'retry = "brief"\n[retry.brief]\ntransient = { max_age = "10m" }\n'
     async with open_harness(config_text(brief)) as bus:
@@ -292,6 +304,7 @@ async def test_a_delivery_of_a_group_does_not_age_while_all_of_its_members_are_p
         assert taken(bus) == {"a": 1}
 
 
+@pytest.mark.slow
 async def test_a_delivery_of_a_group_ages_while_one_member_can_be_tried() -> None:
     brief = 'retry = "brief"\n[retry.brief]\ntransient = { max_age = "10m" }\n'
     async with open_harness(config_text(brief)) as bus:

@@ -16,6 +16,7 @@ from esb.engine.delivery.outbox_relay import PrefetchWindow
 from esb.errors import StoreError
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fails", [False, True], ids=["read", "failed read"])
 @pytest.mark.parametrize("room", [2, 4, 100])
 async def test_rows_that_are_committed_during_a_read_come_behind_its_rows(

@@ -8,6 +8,7 @@ from datetime import datetime
 from pathlib import Path
 from zoneinfo import ZoneInfo
 
+import pytest
 from support.waiting import until
 
 from esb.clock import VirtualClock
@@ -15,6 +16,8 @@ from esb.config.loader import load
 from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import Harness, open_config_harness, write_config
+
+pytestmark = pytest.mark.slow
 
 CONFIG = """
 esb = 1

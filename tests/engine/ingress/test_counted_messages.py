@@ -82,6 +82,7 @@ async def test_delivered_messages_are_counted_but_one_a_second_is_stored():
         await check_accounting(bus, 6)
 
 
+@pytest.mark.slow
 async def test_a_message_that_fails_is_stored_with_its_attempt_and_tried_again():
     async with sampled() as (bus, accept):
         bus.targets["erp"].answer("ok", "down", "422", "ok")
@@ -103,6 +104,7 @@ async def test_an_invalid_message_is_quarantined():
         await check_accounting(bus, 4)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("more", [{"claim": None}, {"maybe_sent": True}, {"once": "k"}, {"checkpoint": b"1"}])
 async def test_a_message_that_needs_its_rows_is_stored(more):
     async with sampled() as (bus, accept):
@@ -126,6 +128,7 @@ async def test_a_repeat_of_a_stored_message_is_recognised():
         assert (result.duplicate, sent(bus)) == (True, [0])
 
 
+@pytest.mark.slow
 async def test_nothing_is_accepted_that_could_not_be_saved_or_counted(monkeypatch):
     async def fail(*_):
         raise StoreError("the disk fails")
@@ -155,6 +158,7 @@ async def test_a_batch_is_not_accepted_when_the_one_before_it_was_refused():
         assert await read_backlog(bus.bus.store) == {}
 
 
+@pytest.mark.slow
 async def test_a_crash_after_any_commit_loses_nothing_and_repeats_with_the_same_ids(tmp_path):
     async with sampled() as (bus, accept):
         bus.targets["erp"].answer("ok", "down", "ok")
@@ -175,6 +179,7 @@ async def test_a_crash_after_any_commit_loses_nothing_and_repeats_with_the_same_
                 assert (await again.bus.store.query(check_accounting_now)).balanced
 
 
+@pytest.mark.slow
 async def test_an_outcome_is_saved_although_the_source_is_cancelled_during_the_commit(monkeypatch):
     async with sampled() as (bus, accept):
         store, is_saving, may_save = bus.bus.store, asyncio.Event(), asyncio.Event()
@@ -218,6 +223,7 @@ class FrugalStep(OwnStep):
     sets_aside = False
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("plugin", "kept"), [(OwnStep(), [0, 1]), (FrugalStep(), [0])], ids=["unknown", "declared"])
 async def test_the_step_of_a_plugin_may_leave_bodies_behind_unless_it_denies_that(plugin, kept):
     async with sampled(CONFIG.replace('{ read = "json" }', '{ own = "x" }'), [plugin]) as (bus, accept):

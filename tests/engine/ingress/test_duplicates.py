@@ -46,6 +46,7 @@ async def fates(bus: Harness) -> list[tuple[str, str]]:
     return found
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("says", "state"), [("drop", "dropped"), ("park", "unmatched")])
 async def test_a_repeat_is_a_message_of_its_own_that_names_its_original_r3(says: str, state: str) -> None:
     async with open_harness(config_text(says)) as bus:
@@ -67,6 +68,7 @@ async def test_a_repeat_gets_the_first_answer_by_default() -> None:
         assert len(await fates(bus)) == 1
 
 
+@pytest.mark.slow
 async def test_a_parked_repeat_that_an_operator_releases_is_sent_and_a_large_one_has_its_body() -> None:
     async with open_harness(config_text("park")) as bus:
         body = json.dumps({"id": 1, "text": LARGE})
@@ -82,6 +84,7 @@ async def test_a_parked_repeat_that_an_operator_releases_is_sent_and_a_large_one
         assert await balanced(bus)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("says", ["answer", "drop", "park"])
 async def test_a_known_key_with_another_body_is_refused_whatever_becomes_of_repeats_r3(says: str) -> None:
     async with open_harness(config_text(says)) as bus:
@@ -91,6 +94,7 @@ async def test_a_known_key_with_another_body_is_refused_whatever_becomes_of_repe
         assert len(await fates(bus)) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("says", "status", "state"), [("drop", 200, "dropped"), ("park", 202, "unmatched")])
 async def test_a_sender_that_waits_gets_the_outcome_of_its_repeat_r6(says: str, status: int, state: str) -> None:
     async with open_harness(config_text(says, ', reply = "200 after delivered"')) as bus:
@@ -100,6 +104,7 @@ async def test_a_sender_that_waits_gets_the_outcome_of_its_repeat_r6(says: str, 
         assert (again.reply.status, json.loads(again.reply.body)) == (status, {"id": again.id, "state": state})
 
 
+@pytest.mark.slow
 async def test_a_message_that_a_source_had_not_acknowledged_at_a_crash_is_no_repeat_r2(tmp_path: Path) -> None:
     registry, clock = load_plugins(), VirtualClock()
     loaded = load(write_config(tmp_path, config_text("park"), {}), registry)
@@ -112,6 +117,7 @@ async def test_a_message_that_a_source_had_not_acknowledged_at_a_crash_is_no_rep
         assert await balanced(bus)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("says", "left"), [("answer", []), ("drop", ["dropped"]), ("park", ["unmatched"])])
 async def test_a_repeat_from_another_route_is_kept_too_and_one_with_another_body_is_parked(
     says: str, left: list[Any]

@@ -100,6 +100,7 @@ async def test_an_invalid_message_is_quarantined_in_its_place_and_advances_the_p
         assert len(await bus.bus.store.query(message_queries.messages, state="quarantined")) == 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("batch_items", [2, 1000])
 async def test_no_message_passes_a_conflict_until_that_is_quarantined(
     monkeypatch: pytest.MonkeyPatch, batch_items: int
@@ -170,6 +171,7 @@ async def test_a_message_that_is_read_again_is_not_parked_as_a_duplicate_of_its_
         assert (await count_rows(bus, "message"), await delivered(bus)) == (2, [0, 1])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("count", [3000, pytest.param(1_000_000, marks=pytest.mark.soak)])
 async def test_records_leave_the_tables_of_ids_and_positions_at_their_size(count: int) -> None:
     async with open_harness(CONFIG) as bus:

@@ -71,6 +71,7 @@ def password(monkeypatch):
     monkeypatch.setenv("LAB_PASSWORD", "correct-horse")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("reply", ["from:lab", "200 after delivered"])
 async def test_a_waiting_sender_gets_the_refusal_of_the_target_without_secrets(tmp_path, reply):
     async def deliver(delivery):
@@ -97,6 +98,7 @@ async def test_a_source_learns_that_a_message_is_stored_before_its_result(tmp_pa
     assert stored == [True]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("is_connected", "code"), [(False, "D414"), (True, "D451")])
 async def test_a_timeout_is_maybe_sent_only_after_the_target_has_connected(tmp_path, caplog, is_connected, code):
     async def deliver(delivery):
@@ -113,6 +115,7 @@ async def test_a_timeout_is_maybe_sent_only_after_the_target_has_connected(tmp_p
     assert ("is parked" in caplog.text) == is_connected
 
 
+@pytest.mark.slow
 async def test_a_source_can_read_the_reply_of_its_configuration():
     text = 'esb = 1\n[target.t]\nmemory = "t"\n[route.r]\nowner = "a"\nto = ["t"]\nfrom = {{ http = "POST /r", reply = "{}" }}'
     for reply in ("201 after stored", "200 after delivered:t", "from:t"):

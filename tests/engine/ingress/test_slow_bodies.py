@@ -124,6 +124,7 @@ def delivered(bus: Harness) -> list[int]:
     return [json.loads(item.body)["n"] for item in bus.targets["erp"].taken]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("route", ["r", "hands"])
 async def test_other_messages_are_accepted_while_the_first_slow_body_is_planned_r18(
     route: str, step: SlowStep, caplog: pytest.LogCaptureFixture
@@ -156,6 +157,7 @@ async def test_a_batch_with_a_slow_body_keeps_its_order_and_its_record_of_crashe
         assert delivered(bus) == [0, 1, 2, 3]
 
 
+@pytest.mark.slow
 async def test_a_route_remembers_a_slow_body_until_its_bodies_are_quick_again_r18(step: SlowStep) -> None:
     async with open_harness(CONFIG, plugins=[Fill()]) as bus:
         step.install(bus)
@@ -173,6 +175,7 @@ async def test_a_route_remembers_a_slow_body_until_its_bodies_are_quick_again_r1
         await until(is_on_loop)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("route", ["plugin", "to-plugin"])
 @pytest.mark.parametrize("count", [1, 2])
 async def test_an_unmarked_step_of_a_plugin_stays_on_the_loop_after_a_slow_body_r18(route: str, count: int) -> None:
@@ -230,6 +233,7 @@ def apply(message):
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cause", ["Finalized()", "weakref.finalize(set(), clean)", "collect()"])
 async def test_the_cleanup_of_garbage_is_never_given_up_r18(cause: str) -> None:
     names: dict[str, Any] = {"events": [], "cause": cause, "seconds": 6 * BUDGET_S}

@@ -14,6 +14,8 @@ from esb import Accept
 from esb.engine.ingress.source_runner import RECOVERY_S
 from esb.testing.harness import Harness, open_harness
 
+pytestmark = pytest.mark.slow
+
 CONFIG = 'esb = 1\n[target.out]\nmemory = "out"\n[route.in]\nowner = "a"\nto = ["out"]\nfrom = {{ {} }}\n'
 
 

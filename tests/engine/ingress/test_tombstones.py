@@ -15,6 +15,7 @@ CONFIG = HEAD + '[target.out]\nmemory = "out"\n[route.a]\nfrom = { memory = "in"
 BYTES = "application/octet-stream"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("count", [1, 3])
 @pytest.mark.parametrize(("about", "media"), [({}, BYTES), ({"tombstone": True}, TOMBSTONE_TYPE)])
 async def test_only_a_source_can_say_that_a_message_is_a_tombstone(

@@ -113,6 +113,7 @@ def any_message(chance: random.Random, number: int) -> Incoming:
     )
 
 
+@pytest.mark.slow
 async def test_messages_that_are_planned_together_get_the_plans_that_they_get_alone() -> None:
     chance, outcomes = random.Random(19), set()
     async with open_harness(CONFIG, plugins=[Watch()]) as bus:
@@ -199,6 +200,7 @@ async def read_queue(bus: Harness) -> None:
     assert {type(result) for result in (*await first, *second)} == {Accepted}
 
 
+@pytest.mark.slow
 async def test_a_crash_between_two_batches_that_overlap_loses_and_repeats_nothing_r2(tmp_path: Path) -> None:
     async def stored_bodies(bus: Harness) -> list[bytes]:
         query = "SELECT data FROM message m JOIN body b ON b.id = m.body ORDER BY m.id"

@@ -15,6 +15,7 @@ from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.testing.harness import open_harness
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("always", ['["arch"]', '["arch", "y"]'])
 async def test_a_message_that_no_case_wants_stays_parked_when_its_always_targets_have_it_r19(always: str) -> None:
     text = with_three_targets(
@@ -54,6 +55,7 @@ async def test_releasing_an_unmatched_message_plans_the_missing_deliveries_and_r
         assert (await bus.bus.store.query(check_accounting_now)).balanced
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("outcome", "state"), [("dead", "dead"), ("park", "unmatched")])
 async def test_a_message_that_a_case_sets_aside_stays_so_beside_other_deliveries_r19(outcome: str, state: str) -> None:
     text = with_three_targets(

@@ -104,6 +104,7 @@ def test_a_function_that_may_read_the_item_is_called_for_each() -> None:
     assert [one["n"] for one in mapping.apply(SCOPE)["r"]] == [1, 2, 3, 4, 5, 6]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "steps",
     [

@@ -23,6 +23,7 @@ TARGETS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("format", [1, 2])
 async def test_an_empty_or_blank_part_of_an_address_is_refused(format):
     text = f'esb = {format}\n[defaults]\nowner = "t@example.org"\n'

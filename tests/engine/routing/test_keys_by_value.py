@@ -129,6 +129,7 @@ async def effects(user: User, spellings: Sequence[str | None]) -> list[Any]:
         ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", USERS)
 async def test_all_spellings_of_a_number_are_one_key_and_a_code_with_zeros_is_another(name: str) -> None:
     user = USERS[name]
@@ -148,11 +149,13 @@ async def test_all_spellings_of_a_number_are_one_key_and_a_code_with_zeros_is_an
             assert found == ["007", *["100"] * len(spellings), "7"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", USERS)
 async def test_all_spellings_of_no_value_have_one_effect(name: str) -> None:
     assert await effects(USERS[name], NO_VALUES) == [USERS[name].no_value] * len(NO_VALUES)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["order_by", "business key"])
 async def test_all_spellings_of_true_and_false_are_one_key_each(name: str) -> None:
     found = await effects(USERS[name], ["false", '"False"', '"FALSE"', "true", '"true"', '"True"', '"TRUE"'])
@@ -191,6 +194,7 @@ ANY_OF = User(
 )  # fmt: skip
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("spellings", [HUNDREDS, NO_VALUES])
 async def test_all_spellings_of_a_key_choose_the_same_member(spellings: list[str | None]) -> None:
     async with open_harness(ANY_OF.config(), files=FILES) as bus:
@@ -209,6 +213,7 @@ def test_a_delivery_that_an_earlier_release_has_planned_still_chooses_its_member
 OLD_SPELLINGS = ["100.0", '" 200"', "3E+2", "true", "[4, 5.0]"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("formats", [(1, 2), (2, 1)])
 @pytest.mark.parametrize("name", ["once", "once of a part"])
 async def test_a_stored_key_stops_its_repeat_after_a_change_of_the_format(name: str, formats: tuple[int, int]) -> None:
@@ -230,6 +235,7 @@ async def test_a_key_of_a_route_that_another_route_sends_to_stops_its_repeat_in_
         assert len(bus.targets["out"].bodies) == len(OLD_SPELLINGS)
 
 
+@pytest.mark.slow
 async def test_an_open_group_takes_its_members_in_format_2() -> None:
     async with open_harness(USERS["gather"].config(1), files=FILES) as bus:
         await send_all(bus, OLD_SPELLINGS)
@@ -249,6 +255,7 @@ async def test_an_open_sequence_goes_on_in_format_2() -> None:
         assert [json.loads(data)["n"] for data in bus.targets["out"].bodies] == [1, 2, 3]
 
 
+@pytest.mark.slow
 async def test_a_new_delivery_waits_behind_one_of_format_1() -> None:
     async with open_harness(USERS["order_by"].config(1), files=FILES) as bus:
         bus.targets["out"].answer("500")
@@ -260,6 +267,7 @@ async def test_a_new_delivery_waits_behind_one_of_format_1() -> None:
         assert [json.loads(data)["n"] for data in bus.targets["out"].bodies] == [1, 2]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["once", "once of a part"])
 async def test_format_1_keeps_two_spellings_apart_and_notes_only_the_second(name: str) -> None:
     async with open_harness(USERS[name].config(1), files=FILES) as bus:

@@ -23,6 +23,8 @@ from esb.plugin.registry import load_plugins
 from esb.plugin.targets import Reply
 from esb.testing.harness import Harness, open_config_harness, open_harness, write_config
 
+pytestmark = pytest.mark.slow
+
 CONFIG = """esb = 1
 [defaults]
 owner = "tests@example.org"
@@ -88,7 +90,6 @@ async def test_each_shape_takes_its_own_steps_and_all_go_on_as_one(
         assert await came(bus, **body) == (state, reason, got)
 
 
-@pytest.mark.slow
 async def test_explain_reports_the_case_and_each_of_its_steps_r20() -> None:
     async with (
         open_harness(CONFIG.replace("STEP", CASES)) as bus,
@@ -115,7 +116,6 @@ async def test_explain_reports_the_case_and_each_of_its_steps_r20() -> None:
         (4000, ', left = "go on"', "done", [{"n": 500}]),
     ],
 )
-@pytest.mark.slow
 async def test_a_loop_ends_with_its_condition_or_at_its_bound(n: int, more: str, state: str, got: list[Any]) -> None:
     async with open_harness(CONFIG.replace("STEP", LOOP.replace("MORE", more))) as bus:
         found, reason, bodies = await came(bus, n=n)

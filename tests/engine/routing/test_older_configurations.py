@@ -64,6 +64,7 @@ def planned(planner: object, body: bytes) -> tuple[str, str]:
     return new.state, given
 
 
+@pytest.mark.slow
 async def test_an_older_configuration_is_built_with_its_own_stylesheets_contracts_and_lookups_r11_r20(
     tmp_path: Path,
 ) -> None:
@@ -102,6 +103,7 @@ async def test_an_older_configuration_is_built_with_the_environment_it_ran_in_r1
         assert planned(await bus.planners.planner("r", config.hash), b'{"id": 1}') == ("open", '{"id":1,"to":"there"}')
 
 
+@pytest.mark.slow
 async def test_a_lack_of_file_descriptors_sets_no_message_of_an_older_configuration_aside_r11(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -24,6 +24,8 @@ from esb.engine.store.journal_chain import OperatorAction
 from esb.message.message import TOMBSTONE_TYPE
 from esb.testing.harness import Harness, open_harness
 
+pytestmark = pytest.mark.slow
+
 ADDRESS = FILES["maps/shop.Address.avsc"]
 ULM = b"\0\0\0\0\x01\x06Ulm"
 DOWN = (500, {"error_code": 50001, "message": "Error in the backend data store"})
@@ -213,7 +215,6 @@ async def test_a_tombstone_stays_one_through_read_and_write(registry: ScriptedRe
         assert (bus.targets["erp"].taken[0].media, registry.requests) == (TOMBSTONE_TYPE, [])
 
 
-@pytest.mark.slow
 async def test_the_registry_is_reached_with_certificates_and_a_login(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -23,6 +23,7 @@ to = ["lab"]
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("flags", "urgency"), [("HH", b'"now"'), ("N~A", b'"later"'), ("A~HH", None)])
 async def test_repetitions_that_no_rule_names_get_the_general_rule(flags: str, urgency: bytes | None) -> None:
     async with open_harness(CONFIG, files={"lookups/urgency.csv": "flag,urgency\nHH,now\n,later\n"}) as bus:

@@ -79,6 +79,7 @@ async def state(bus: Harness, uid: str) -> tuple[str, str]:
     return found.state, found.reason
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("steps", ["", ASKS])
 async def test_the_answer_of_a_target_comes_back_over_several_routes_r6(steps: str) -> None:
     async with open_harness(config_text(HOPS, FROM="erp", STEPS=steps)) as bus:
@@ -91,6 +92,7 @@ async def test_the_answer_of_a_target_comes_back_over_several_routes_r6(steps: s
         assert (await bus.bus.store.query(check_accounting_now)).balanced
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("steps", ["", ASKS])
 async def test_a_reply_in_a_following_route_answers_the_first_sender(steps: str) -> None:
     async with open_harness(config_text(HOPS, FROM="route:erp", STEPS=steps)) as bus:
@@ -99,6 +101,7 @@ async def test_a_reply_in_a_following_route_answers_the_first_sender(steps: str)
         assert (await asked(bus, n=3))[1:] == (200, {"seen": 3})
 
 
+@pytest.mark.slow
 async def test_the_answer_comes_back_through_parts_that_come_together() -> None:
     text = config_text(HOPS, FROM="erp", STEPS="").replace(
         'to = ["route:check", "log"]', f'do = [{{ read = "json" }}, {PARTS} {{ write = "json" }}]\nto = ["erp"]'
@@ -118,6 +121,7 @@ async def test_a_sender_learns_at_once_that_its_message_was_set_aside_on_its_way
         assert (status, body["id"], body["state"]) == (502, uid, "quarantined")
 
 
+@pytest.mark.slow
 async def test_a_dead_delivery_behind_other_routes_is_reported_with_the_id_that_the_sender_knows() -> None:
     async with open_harness(config_text(HOPS, FROM="erp", STEPS="")) as bus:
         bus.targets["erp"].answer(Rejected("status 400"))
@@ -125,6 +129,7 @@ async def test_a_dead_delivery_behind_other_routes_is_reported_with_the_id_that_
         assert (status, body["id"], body["state"]) == (502, uid, "dead")
 
 
+@pytest.mark.slow
 async def test_no_answer_in_time_is_a_202_and_the_late_one_stands_at_the_address_of_the_message_r6() -> None:
     text = config_text(HOPS, FROM="route:erp", STEPS=ASKS)
     async with open_harness(text) as bus:
@@ -150,6 +155,7 @@ async def test_an_answer_that_comes_as_a_message_of_its_own_finds_the_sender_by_
         assert (await bus.bus.store.query(check_accounting_now)).balanced
 
 
+@pytest.mark.slow
 async def test_an_answer_that_is_late_or_for_nobody_is_parked_with_the_reason_r6() -> None:
     async with open_harness(config_text(LATER, KEY="{body.about}")) as bus:
         uid, status, _ = await asked(bus, order=4711)
@@ -169,6 +175,7 @@ async def test_an_answer_that_is_late_or_for_nobody_is_parked_with_the_reason_r6
         assert (await bus.bus.store.query(check_accounting_now)).balanced
 
 
+@pytest.mark.slow
 async def test_after_a_restart_a_repeat_of_the_request_gets_the_answer_that_came_meanwhile_r3(tmp_path: Path) -> None:
     registry, clock = load_plugins(), VirtualClock()
     text = config_text(LATER, KEY="{body.about}").replace(
@@ -217,6 +224,7 @@ async def test_an_answer_that_is_handed_on_twice_under_one_key_is_joined_once_r3
         assert (await bus.bus.store.query(check_accounting_now)).balanced
 
 
+@pytest.mark.slow
 async def test_a_late_answer_of_a_target_of_the_route_itself_stands_at_the_address_too_r6() -> None:
     text = """[route.orders]
 from = { http = "POST /r", reply = { from = "erp", timeout = "20s", late = "deliver" } }
@@ -300,6 +308,7 @@ async def test_a_sender_and_a_repeat_learn_at_once_that_all_parts_of_the_message
         assert (await bus.bus.store.query(check_accounting_now)).balanced
 
 
+@pytest.mark.slow
 async def test_a_sender_waits_while_one_part_may_still_be_answered_r6() -> None:
     async with open_harness(config_text(SPLITS, FROM="erp", STEPS="")) as bus:
         bus.targets["erp"].answer(Rejected("status 400"), "down", Reply(status=200, body=b'{"order": 7}'))
@@ -322,6 +331,7 @@ async def test_a_broken_list_of_parts_is_reported_to_the_sender_r6() -> None:
             assert (status, body["id"], body["state"]) == (502, uid, "quarantined")
 
 
+@pytest.mark.slow
 async def test_parts_are_gathered_as_soon_as_the_last_was_set_aside_after_a_request() -> None:
     async with open_harness(config_text(SPLITS, FROM="erp", STEPS=TOLD + RIGHT + TOGETHER)) as bus:
         bus.targets["crm"].answer(*[Reply(status=200, body=b"{}")] * 2)
@@ -329,6 +339,7 @@ async def test_parts_are_gathered_as_soon_as_the_last_was_set_aside_after_a_requ
         assert bus.targets["erp"].bodies == [b"[]"]
 
 
+@pytest.mark.slow
 async def test_a_repeat_waits_for_the_answer_to_the_gathered_message_r3() -> None:
     text = config_text(SPLITS, FROM="erp", STEPS=TOGETHER).replace(
         'do = [{ read = "json" }]\nonce = "{body.n}"\nto = ["route:parts"]\n[route.parts]\nfrom = { route = true }',
@@ -342,6 +353,7 @@ async def test_a_repeat_waits_for_the_answer_to_the_gathered_message_r3() -> Non
         assert output((await first).reply) == (200, {"order": 7})
 
 
+@pytest.mark.slow
 async def test_a_repeat_learns_that_the_awaited_message_has_expired_r3() -> None:
     async with open_harness(config_text(SPLITS, FROM="erp", STEPS=TOGETHER)) as bus:
         bus.targets["erp"].answer("down for 1h")

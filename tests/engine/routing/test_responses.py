@@ -54,6 +54,7 @@ def pairs(bus: Harness) -> list[Any]:
     return [json.loads(body) for body in bus.targets["ids"].bodies]
 
 
+@pytest.mark.slow
 async def test_a_response_enters_its_route_once_with_the_variables_of_the_request() -> None:
     async with open_harness(CONFIG) as bus:
         bus.targets["erp"].answer("down", BOOKED)
@@ -104,6 +105,7 @@ async def test_a_response_outlives_a_stop_before_its_steps(tmp_path: Path, monke
         assert (bus.targets["erp"].received, pairs(bus)) == ([], [PAIR])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "text",
     [
@@ -123,6 +125,7 @@ async def test_each_part_has_its_response(text: str) -> None:
         assert await balanced(bus)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("answer", "status", "field", "value"),
     [
@@ -141,6 +144,7 @@ async def test_a_waiting_sender_gets_the_reply_of_that_route_or_the_failure(
         assert reply is not None and (reply.status, json.loads(reply.body)[field]) == (status, value)
 
 
+@pytest.mark.slow
 async def test_a_request_expires_with_the_sender_that_waits_for_its_response() -> None:
     async with open_harness(WAITING) as bus:
         bus.targets["erp"].answer("down for 10m")
@@ -149,6 +153,7 @@ async def test_a_request_expires_with_the_sender_that_waits_for_its_response() -
         assert (await fate(bus, (await sending).id))[0] == "expired"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("old", "new", "code"),
     [

@@ -79,6 +79,7 @@ async def test_a_known_key_leaves_no_message_waiting_behind_it_r14() -> None:
         assert [item["id"] for item in bodies(bus)] == [1, 2, 3]
 
 
+@pytest.mark.slow
 async def test_a_key_that_was_handed_over_is_known_to_the_routes_own_source_and_outlives_the_journey_r3() -> None:
     both = ORDERS.replace("{ route = true }", '[{ route = true }, { memory = "b" }]').replace(
         "once =", 'once_for = "30d"\nretain = { body = "1h", journey = "1d" }\nonce ='
@@ -138,6 +139,7 @@ class Boom:
         return {"boom": boom}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("error", [ValueError("v"), SystemExit(3), KeyboardInterrupt(), RecursionError()])
 async def test_a_function_that_raises_anything_ends_its_message_and_not_the_bus(
     error: BaseException,
@@ -152,6 +154,7 @@ async def test_a_function_that_raises_anything_ends_its_message_and_not_the_bus(
         assert (await bus.bus.store.query(check_accounting_now)).balanced
 
 
+@pytest.mark.slow
 async def test_a_fault_of_the_local_disk_is_no_fault_of_a_target() -> None:
     route = '[route.r]\nfrom = { memory = "r" }\nto = ["erp"]\n'
     async with open_harness(BEGIN + ERP + route) as bus:

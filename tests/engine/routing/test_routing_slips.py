@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from esb.admin.store.dead_letters import discard_deliveries, release_deliveries
 from esb.config.loader import load
 from esb.engine.store.journal_chain import OperatorAction
@@ -100,6 +102,7 @@ async def test_a_stop_that_an_operator_discards_is_skipped() -> None:
         assert await states(bus, uid) == ["b dropped", "c delivered"]
 
 
+@pytest.mark.slow
 async def test_a_routing_slip_goes_on_where_it_was_after_a_restart(tmp_path: Path) -> None:
     config = load(write_config(tmp_path, CONFIG, {}), REGISTRY)
     async with open_config_harness(config, REGISTRY, tmp_path) as bus:

@@ -138,6 +138,7 @@ TIMES = [*fields("day", "time"), "today", "now", 'timestamp("2026-10-21T00:00:00
 NOTE = f"{ROW}.note"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("operator", sorted(COMPARISONS))
 def test_a_comparison_does_not_depend_on_the_spelling(bus, operator):
     groups = [[*NUMBERS, '"100"'], TEXTS[:2] + TEXTS[3:4], [*TIMES, '"2026-10-21"']]
@@ -152,6 +153,7 @@ def test_a_comparison_does_not_depend_on_the_spelling(bus, operator):
         assert sum(check_agreement(bus, text) for text in texts) > len(texts) / 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("operator", CEL_FUNCTIONS)
 def test_a_calculation_does_not_depend_on_the_spelling(bus, operator):
     for left, right in product(NUMBERS, repeat=2):
@@ -241,6 +243,7 @@ def arguments_for(function, accepted):
     return [argument for kind in kinds for argument in ARGUMENTS[kind]] + ([NOTE] if "dyn" not in accepted else [])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", [name for name in FUNCTIONS if name in CALLS or not name.startswith(OF_ONE_FORMAT)])
 def test_a_function_does_not_depend_on_the_spelling(bus, name):
     """A new function is called with fields of the types that it declares. If it refuses all, add it to CALLS."""
@@ -341,6 +344,7 @@ async def results_of(folder, routes):
         ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("writer", WRITES)
 async def test_tables_and_a_writer_give_the_same_bytes_for_each_spelling(tmp_path, writer):
     results = await results_of(tmp_path, [route("r", format, f"{BEFORE}, {WRITES[writer]}") for format in READS])
@@ -348,6 +352,7 @@ async def test_tables_and_a_writer_give_the_same_bytes_for_each_spelling(tmp_pat
     assert len(set.union(*results)) == len(SEEDS)
 
 
+@pytest.mark.slow
 async def test_keys_and_a_routing_table_are_the_same_for_each_spelling(tmp_path):
     cases = 'cases = { table = "routing.csv", on = "local.plant" }\n'
     routes = [

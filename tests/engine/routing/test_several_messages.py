@@ -27,6 +27,7 @@ to = ["lab"]
 PATIENT = "\"{default(body.PID.3.1, 'none')}\""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("part", "text"),
     [

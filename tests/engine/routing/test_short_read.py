@@ -137,6 +137,7 @@ def plan_of(planner: Planner, body: bytes, headers: dict[str, str] | None = None
         return str(refusal), refusal.errors
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("snapshot_bytes", [reader._MAX_SNAPSHOT_BYTES, 0], ids=["small", "large"])
 async def test_any_route_plans_any_message_as_with_the_whole_tree(tmp_path, monkeypatch, snapshot_bytes):
     monkeypatch.setattr(reader, "_MAX_SNAPSHOT_BYTES", snapshot_bytes)
@@ -162,6 +163,7 @@ def built(monkeypatch):
     return names
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("count", [200, 20_000])
 async def test_a_result_is_changed_and_passed_on_without_its_observations_being_built(tmp_path, built, count):
     body = ADMISSION + b"OBX|1|NM|GLU^Glucose||5.4\r" * count

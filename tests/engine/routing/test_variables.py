@@ -58,6 +58,7 @@ async def sources(bus: Harness) -> bytes:
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "between",
     [
@@ -75,6 +76,7 @@ async def test_a_variable_keeps_its_value_and_type_through_each_stage(between: s
         assert bus.targets["out"].bodies == [SHOWN]
 
 
+@pytest.mark.slow
 async def test_a_part_keeps_its_variables_through_a_restart_a_release_and_a_dry_run(tmp_path: Path) -> None:
     steps = f'{SET}, {{ split = "body.lines" }}, {{ enrich = "crm", with = "{{body.n}}", into = "local.row" }}, {SHOW}'
     loaded, clock = load(write_config(tmp_path, config(steps), {}), registry()), VirtualClock()
@@ -124,6 +126,7 @@ async def test_neither_a_sender_nor_another_route_gives_a_message_variables() ->
         assert bus.targets["out"].bodies == [b"[0,0]"]
 
 
+@pytest.mark.slow
 async def test_a_python_step_reads_and_sets_variables_and_remove_drops_them(tmp_path: Path) -> None:
     code = "def run(message):\n    return message.with_local('twice', message.local['who'] * 2)\n"
     steps = f"""{SET}, {{ python = "own:run" }}, {{ remove = ["local.at", "local.price"] }}"""
@@ -135,6 +138,7 @@ async def test_a_python_step_reads_and_sets_variables_and_remove_drops_them(tmp_
         assert bus.targets["out"].bodies == [b'["ZoeZoe",{"who":"Zoe","twice":"ZoeZoe"}]']
 
 
+@pytest.mark.slow
 async def test_stored_variables_are_deleted_with_the_body() -> None:
     text = config(f'{SET}, {{ split = "body.lines" }}, {SHOW}', 'retain = { body = "1h", journey = "30d" }')
     async with open_harness(text) as bus:
@@ -145,6 +149,7 @@ async def test_stored_variables_are_deleted_with_the_body() -> None:
         assert VARIABLES_KEY.encode() not in await sources(bus)
 
 
+@pytest.mark.slow
 async def test_variables_that_are_too_large_for_each_part_quarantine_the_message() -> None:
     async with open_harness(config(f'{SET}, {{ split = "body.lines" }}, {SHOW}')) as bus:
         state, reason = await fate(bus, await sent(bus, json.dumps({"who": "x" * 1_000_001, "lines": [1]})))

@@ -71,6 +71,7 @@ async def test_the_lines_of_an_order_become_one_message_when_all_are_there_r21()
         assert (await bus.bus.store.query(check_accounting_now)).balanced
 
 
+@pytest.mark.slow
 async def test_a_group_ends_by_its_time_with_what_it_has() -> None:
     async with open_harness(config_text(ORDERS)) as bus:
         await send(bus, {"order": "a", "lines": 3})
@@ -98,6 +99,7 @@ SPLIT = (
 )
 
 
+@pytest.mark.slow
 async def test_the_parts_of_a_split_come_together_again_and_those_that_failed_are_known() -> None:
     more = """cases = [{ name = "whole", when = 'size(source.gathered.failed) == 0', to = ["x"] }, { name = "rest", otherwise = true, to = ["y"] }]
 [target.y]
@@ -114,6 +116,7 @@ memory = "y"
         assert (await bus.bus.store.query(check_accounting_now)).balanced
 
 
+@pytest.mark.slow
 async def test_numbered_messages_go_on_in_order_and_no_gap_is_waited_for_for_ever() -> None:
     step = '{ resequence = "{body.n}", key = "{body.k}", gap = "1m" }'
     async with open_harness(config_text(step)) as bus:
@@ -312,6 +315,7 @@ async def tenfold(delivery: Delivery) -> Reply | Exception:
     return Rejected("status 404") if number == 2 else Reply(status=200, body=str(10 * number).encode())
 
 
+@pytest.mark.slow
 async def test_messages_that_ask_another_system_first_are_gathered_and_put_in_order_with_its_answers() -> None:
     ask = '{ enrich = "z", with = "{body.n}", into = "body.told" }'
     more = f"""[target.z]
@@ -334,6 +338,7 @@ to = ["x"]
         assert (await bus.bus.store.query(check_accounting_now)).balanced
 
 
+@pytest.mark.slow
 async def test_a_message_that_crashed_the_process_goes_on_when_it_is_released_r15(tmp_path: Path) -> None:
     registry, body = load_plugins(), {"order": "a", "lines": 2, "n": 1}
     loaded = load(write_config(tmp_path, config_text(ORDERS, more='once = "{body.n}"\n'), {}), registry)

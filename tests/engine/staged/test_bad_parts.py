@@ -37,6 +37,7 @@ def control_of(bus: Harness) -> ControlBus:
     return ControlBus(bus.bus.config, writable_access(bus.bus.store), bus.bus)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("limit", "sent"), [('"30%"', 7), ('"29%"', 0), ("3", 7), ("2", 0), ('"any"', 0), ('"0%"', 0)])
 async def test_the_limit_counts_rows_that_fail_at_any_step(limit: str, sent: int) -> None:
     async with open_harness(CONFIG.replace("LIMIT", limit), files=FILES) as bus:
@@ -70,6 +71,7 @@ async def test_a_held_file_tells_each_finding_of_its_field_list_once_and_without
         assert reason.endswith("line 4 (body.Amount); body.Amount is more than 1000; body.Amount is not a number")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("limit", ["-1", '"5"', '"100%"', '"some"'])
 async def test_a_limit_that_means_nothing_is_refused(limit: str) -> None:
     with pytest.raises(ConfigError, match="is no limit for invalid parts"):

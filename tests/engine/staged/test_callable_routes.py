@@ -103,6 +103,7 @@ async def test_a_route_that_ends_without_a_reply_says_so_at_once(called: str, wh
         assert (await bus.bus.store.query(check_accounting_now)).balanced
 
 
+@pytest.mark.slow
 async def test_a_called_route_asks_others_itself() -> None:
     async with open_harness(config_text(ASKING)) as bus:
         bus.targets["crm"].answer("down", Reply(status=200, body=b'{"name": "ACME"}'))
@@ -113,6 +114,7 @@ async def test_a_called_route_asks_others_itself() -> None:
         assert await balanced(bus)
 
 
+@pytest.mark.slow
 async def test_a_restart_in_the_middle_of_a_call_loses_neither_request_nor_answer_r1(tmp_path: Path) -> None:
     registry, clock = load_plugins(), VirtualClock()
     loaded = load(write_config(tmp_path, config_text(ASKING), {}), registry)
@@ -128,6 +130,7 @@ async def test_a_restart_in_the_middle_of_a_call_loses_neither_request_nor_answe
         assert await balanced(bus)
 
 
+@pytest.mark.slow
 async def test_a_reply_that_comes_too_late_goes_to_nobody_and_its_message_says_so() -> None:
     ask = '{ ask = ["route:customer"], with = "{body.customer}", timeout = "5s", missing = "null", into = "body.told" }'
     async with open_harness(config_text(ASKING, step=ask)) as bus:
@@ -145,6 +148,7 @@ async def test_a_reply_that_comes_too_late_goes_to_nobody_and_its_message_says_s
         assert await balanced(bus)
 
 
+@pytest.mark.slow
 async def test_the_reply_of_a_route_is_cached_as_long_as_configured() -> None:
     more = ', cache = "10m", negative = "1m", miss = "null"'
     called = """do = [{ read = "json" }, { reply = "{body}", status = 404, if = "body == 9" }, { reply = "{body}" }]
@@ -184,6 +188,7 @@ async def test_a_message_that_is_released_calls_again() -> None:
         assert got(bus) == [{"customer": {"name": "ACME"}}]
 
 
+@pytest.mark.slow
 async def test_explain_shows_the_answer_of_a_called_route_that_makes_no_request_r20() -> None:
     async with open_harness(config_text()) as bus:
         async with open_replanner(bus.bus.config, bus.bus.registry, bus.clock, bus.bus.watchdog) as rerun:
@@ -256,6 +261,7 @@ do = [{ read = "json" }, { answers = "{body.about}", with = "{body.name}" }]"""
         assert (await bus.bus.store.query(check_accounting_now)).balanced
 
 
+@pytest.mark.slow
 async def test_calls_go_on_after_a_reload_r11() -> None:
     """The question waits by the configuration of its message; the answer of a target is heard by the new one."""
     text = config_text('to = ["crm"]').replace("from = { route = true }", 'from = { route = true, reply = "from:crm" }')
@@ -267,6 +273,7 @@ async def test_calls_go_on_after_a_reload_r11() -> None:
         assert got(bus) == [{"customer": {"name": "ACME"}}]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("answers", "ends"),
     [

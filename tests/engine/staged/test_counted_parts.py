@@ -74,6 +74,7 @@ async def check_accounting(bus, parts=None, deliveries=None):
     assert await read_backlog(store) == {}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_encrypted", [False, True])
 async def test_delivered_parts_are_counted_and_not_stored(tmp_path, is_encrypted):
     async with open_harness(encrypting(CONFIG, tmp_path) if is_encrypted else CONFIG, folder=tmp_path) as bus:
@@ -105,6 +106,7 @@ async def test_a_rejected_part_is_a_dead_letter_that_can_be_sent_again():
         await check_accounting(bus)
 
 
+@pytest.mark.slow
 async def test_a_part_that_fails_at_one_target_is_not_sent_to_the_other_again():
     async with open_harness(CONFIG.replace('to = ["erp"]', 'to = ["erp", "crm"]')) as bus:
         bus.targets["crm"].answer("ok", "down", "ok")
@@ -158,6 +160,7 @@ async def test_parts_for_a_paused_target_are_stored():
         assert (await drop(bus)).parts == {"open": len(IDS)}
 
 
+@pytest.mark.slow
 async def test_a_chunk_whose_commit_fails_is_sent_once_more_and_marked(monkeypatch):
     async with open_harness(CONFIG) as bus:
         store, marks = bus.bus.store, record_marks(bus)
@@ -211,6 +214,7 @@ async def test_after_a_crash_the_chunk_under_way_is_sent_again_with_its_ids(deli
             await check_accounting(again)
 
 
+@pytest.mark.slow
 async def test_a_bus_that_stops_saves_the_chunk_under_way(tmp_path):
     async with open_harness(CONFIG) as model, restarted(model, tmp_path) as bus:
         arrived = asyncio.Event()
@@ -239,6 +243,7 @@ def test_keep_beside_keys_is_a_warning(tmp_path):
     assert "keep has no effect" in CliRunner().invoke(esb, ["check", "-f", str(file)]).output
 
 
+@pytest.mark.slow
 async def test_a_chunk_whose_commit_failed_before_a_clean_stop_is_marked(tmp_path):
     async def fail(progress):
         raise StoreError("the disk fails")

@@ -12,6 +12,8 @@ from support.waiting import until
 
 from esb.testing.harness import open_harness
 
+pytestmark = pytest.mark.slow
+
 CONFIG = """
 esb = 1
 [defaults]

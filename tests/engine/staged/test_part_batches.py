@@ -120,6 +120,7 @@ def comparable(plan: NewMessage) -> NewMessage:
     return replace(plan, part_key=plan.part_key and replace(plan.part_key, other_payload=bytes))
 
 
+@pytest.mark.slow
 async def test_parts_that_are_planned_together_get_the_plans_that_they_get_alone(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

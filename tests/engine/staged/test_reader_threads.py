@@ -26,6 +26,7 @@ to = ["erp"]
 ORDER = f"<Order>{'<Line>1</Line>' * (MAX_CHUNK_PARTS + 10)}</Order>"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("breaks_off", [False, True])
 async def test_each_stream_has_one_thread_until_it_is_closed(breaks_off: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     parts, to_message = XmlCodec.parts, PartReader._to_message

@@ -90,6 +90,7 @@ async def test_a_message_goes_on_with_what_another_system_has_answered_r20() -> 
         assert (len(rows), acted.count) == (2, 1), "a question is not sent again with the message"
 
 
+@pytest.mark.slow
 async def test_a_system_that_is_down_is_asked_again_by_its_retry_policy() -> None:
     async with open_harness(config_text(ENRICH)) as bus:
         bus.targets["catalogue"].answer("down", "down", output(name="Bolt"))
@@ -132,6 +133,7 @@ async def test_an_answer_that_is_no_text_is_bad_data() -> None:
         assert await fate(bus, uid) == ("quarantined", "a response of type image/jpeg is not a text")
 
 
+@pytest.mark.slow
 async def test_a_message_that_is_released_asks_again() -> None:
     async with open_harness(config_text(ENRICH)) as bus:
         bus.targets["catalogue"].answer(Reply(status=404), output(name="Bolt"))
@@ -147,6 +149,7 @@ async def test_a_message_that_is_released_asks_again() -> None:
         assert await balanced(bus)
 
 
+@pytest.mark.slow
 async def test_an_answer_is_cached_as_long_as_configured() -> None:
     more = ', cache = "10m", negative = "1m", miss = "null"'
     async with open_harness(config_text(ENRICH, more)) as bus:
@@ -163,6 +166,7 @@ async def test_an_answer_is_cached_as_long_as_configured() -> None:
         assert len(catalogue.taken) == 4
 
 
+@pytest.mark.slow
 async def test_a_cached_answer_is_dropped_when_its_target_changes() -> None:
     """A wrong address was mended: what the wrong system has said is not worth an hour more."""
     text = config_text(ENRICH.replace("catalogue", "wms"), ', cache = "1h"')
@@ -198,6 +202,7 @@ async def test_the_first_answer_is_enough_where_the_configuration_says_so() -> N
         assert await balanced(bus)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("missing", "state", "reported"),
     [("error", "quarantined", []), ("null", "done", [{"catalogue": None, "wms": {"b": 2}}])],
@@ -237,6 +242,7 @@ async def test_parts_of_a_split_ask_each_for_itself() -> None:
         assert sorted(item["product"]["of"] for item in got(bus)) == ["A", "B"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("to", "asked"), [({"catalogue": "catalogue"}, 1), ({"catalogue": "wms"}, 0), ({}, 0)])
 async def test_a_probe_sends_real_requests_to_the_targets_that_it_names(to: dict[str, str], asked: int) -> None:
     async with open_harness(config_text(ENRICH, ', miss = "null"')) as bus:
@@ -259,6 +265,7 @@ async def test_a_request_is_skipped_when_its_if_is_false() -> None:
         assert bus.targets["catalogue"].received == []
 
 
+@pytest.mark.slow
 async def test_an_answer_that_came_before_the_bus_ended_is_not_asked_for_again_r20(tmp_path: Path) -> None:
     registry, clock = load_plugins(), VirtualClock()
     loaded = load(write_config(tmp_path, config_text(ASK), {}), registry)
@@ -291,6 +298,7 @@ async def test_explain_goes_by_the_answers_that_a_message_has_had_and_says_where
         assert len(bus.targets["catalogue"].received) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("answer", "status", "body"), [(output(name="Bolt"), 200, {"order": 7}), (Reply(status=404), 502, None)]
 )
@@ -321,6 +329,7 @@ async def test_a_message_with_its_answer_goes_on_though_new_ones_keep_coming() -
         assert len(got(bus)) == sent
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("page", [1, 64])
 async def test_one_message_that_cannot_be_committed_holds_up_no_other(
     page: int, monkeypatch: pytest.MonkeyPatch

@@ -71,6 +71,7 @@ async def test_rewritten_rows_are_recognised_by_their_values(before: str, after:
         assert (sent(bus), len(await parked(bus))) == ("abcd", 4)
 
 
+@pytest.mark.slow
 async def test_a_correction_with_another_separator_is_quarantined() -> None:
     async with open_harness(CONFIG) as bus:
         await drop(bus, rows("#", "many"))
@@ -79,6 +80,7 @@ async def test_a_correction_with_another_separator_is_quarantined() -> None:
         assert (sent(bus), sum('delimiter = ";"' in reason for reason in reasons)) == ("acd", 1)
 
 
+@pytest.mark.slow
 async def test_a_fault_in_the_first_chunk_of_a_long_file_is_remembered_by_values() -> None:
     async with open_harness(CONFIG) as bus:
         await drop(bus, rows("0#", "many", "a" * 210))
@@ -86,6 +88,7 @@ async def test_a_fault_in_the_first_chunk_of_a_long_file_is_remembered_by_values
         assert len(sent(bus)) == 210
 
 
+@pytest.mark.slow
 async def test_rows_that_are_only_alike_are_never_dropped() -> None:
     async with open_harness(f'{CONFIG}duplicate = "drop"') as bus:
         await drop(bus, rows("0#", "many"))
@@ -169,6 +172,7 @@ async def test_the_next_daily_file_of_the_same_name_is_sent(before: str, today: 
         assert (len(sent(bus)), await parked(bus)) == (7, [])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("read", "name"), [(0, "orders.csv"), (1, "orders.csv"), (1, "mended.csv"), (3, "mended.csv")])
 async def test_a_correction_is_parked_when_the_second_reading_of_the_faulty_file_broke_off(
     read: int, name: str, monkeypatch: pytest.MonkeyPatch

@@ -95,6 +95,7 @@ async def test_a_key_that_the_whole_message_lacks_names_the_split() -> None:
         assert "beside split" in (await held(bus))[0].reason
 
 
+@pytest.mark.slow
 async def test_a_list_is_found_by_each_item_until_its_message_is_deleted() -> None:
     route = 'keys = { order = "{body.rows.map(r, r.id)}" }\nretain = { body = "1m", journey = "1m" }'
     async with open_harness(config(route)) as bus:
@@ -122,6 +123,7 @@ async def test_known_rows_are_not_stored_again_however_they_are_written() -> Non
         assert (sent(bus), len(others), newest.reason) == ("123", 4, "2 of 2 parts are duplicates")
 
 
+@pytest.mark.slow
 async def test_a_row_is_new_again_after_once_for() -> None:
     async with open_harness(config(f'{ONCE}\nonce_for = "1m"')) as bus:
         await drop(bus, CORRECTED)
@@ -150,6 +152,7 @@ async def test_bad_and_changed_rows_that_are_polled_again_are_held_once() -> Non
         )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("route", "row", "box"), [("", "1,9", "quarantine"), ('duplicate = "park"', "1,5", "parked")])
 async def test_a_held_repeat_is_sent_when_it_is_released(route: str, row: str, box: HeldQueue) -> None:
     async with open_harness(config(f"{ONCE}\n{route}")) as bus:
@@ -165,6 +168,7 @@ async def test_rows_with_an_empty_key_are_no_duplicates_of_each_other() -> None:
         assert ["once" in letter.reason for letter in await held(bus)] == [True, True]
 
 
+@pytest.mark.slow
 async def test_only_new_rows_are_gathered() -> None:
     async with open_harness(config(ONCE, after='{ gather = "split" },')) as bus:
         await drop(bus, CORRECTED)
@@ -202,6 +206,7 @@ async def test_no_row_is_sent_twice_when_sender_and_operator_both_correct_a_file
         assert sent(bus) == "123"
 
 
+@pytest.mark.slow
 async def test_repeated_rows_without_a_key_are_parked_and_can_be_sent() -> None:
     async with open_harness(config()) as bus:
         await drop(bus, FAULTY)
@@ -212,6 +217,7 @@ async def test_repeated_rows_without_a_key_are_parked_and_can_be_sent() -> None:
         assert sent(bus) == "11112333"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("text", "expected"), [(FAULTY, "1133"), ("id,n\n1,5\n4,1\n", "1134")])
 async def test_a_file_that_corrects_nothing_is_sent_whole(text: str, expected: str) -> None:
     async with open_harness(config()) as bus:
@@ -220,6 +226,7 @@ async def test_a_file_that_corrects_nothing_is_sent_whole(text: str, expected: s
         assert sent(bus) == expected
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("edited", ["id,n\n3,7\n", "id,n\n2,6\n3,7\n", "id,n\n0,1\n1,5\n2,6\n3,7\n"])
 async def test_an_edit_that_moves_the_sent_rows_is_quarantined_again(edited: str) -> None:
     async with open_harness(config()) as bus:
@@ -259,6 +266,7 @@ async def test_rows_of_a_broken_message_that_were_never_gathered_are_no_duplicat
         assert is_pruned or "came again" in (await held(bus))[0].reason
 
 
+@pytest.mark.slow
 async def test_a_broken_message_has_its_keys_again_when_it_is_corrected() -> None:
     async with open_harness(config(ONCE, after=GATHER)) as bus:
         await drop(bus, CUT_OFF)
@@ -267,6 +275,7 @@ async def test_a_broken_message_has_its_keys_again_when_it_is_corrected() -> Non
         assert gathered(bus) == ["123", "4"]
 
 
+@pytest.mark.slow
 async def test_no_empty_message_is_gathered_from_known_rows() -> None:
     async with open_harness(config(ONCE, after=GATHER)) as bus:
         await drop(bus, CORRECTED)
@@ -275,6 +284,7 @@ async def test_no_empty_message_is_gathered_from_known_rows() -> None:
         assert (await bus.bus.store.query(message_queries.messages))[0].reason == "3 of 3 parts are duplicates"
 
 
+@pytest.mark.slow
 async def test_a_discarded_row_can_be_corrected_after_it_was_pruned() -> None:
     async with open_harness(config(f"{ONCE}\n{BRIEF}")) as bus:
         await drop(bus, FAULTY)
@@ -292,6 +302,7 @@ async def test_a_returned_row_stays_known_after_its_parked_original_is_discarded
         assert sent(bus) == "123"
 
 
+@pytest.mark.slow
 async def test_a_returned_row_is_sent_when_its_second_correction_is_right() -> None:
     async with open_harness(config()) as bus:
         returned = format_rejected(await bus.bus.store.staged.rejected_parts(await drop(bus, FAULTY))).decode()
@@ -300,6 +311,7 @@ async def test_a_returned_row_is_sent_when_its_second_correction_is_right() -> N
         assert sent(bus) == "123"
 
 
+@pytest.mark.slow
 async def test_a_row_that_was_returned_twice_is_known_in_the_whole_file() -> None:
     async with open_harness(config()) as bus:
         uid = await drop(bus, FAULTY)

@@ -81,6 +81,7 @@ def took(bus: Harness) -> dict[str, int]:
     return {name: len(bus.targets[name].taken) for name in NAMES if bus.targets[name].taken}
 
 
+@pytest.mark.slow
 async def test_systems_are_asked_in_turn_and_each_request_sees_the_earlier_answers() -> None:
     async with open_harness(config_text()) as bus:
         bus.targets["stock"].answer("down", output(id="S1"))
@@ -120,6 +121,7 @@ async def test_finished_steps_are_undone_in_reverse_when_one_system_refuses() ->
         assert await balanced(bus)
 
 
+@pytest.mark.slow
 async def test_a_step_with_an_unknown_outcome_is_undone_too() -> None:
     async with open_harness(config_text()) as bus:
         bus.targets["bank"].answer("timeout", "timeout", "timeout")
@@ -159,6 +161,7 @@ async def test_an_undo_that_cannot_be_made_is_reported_with_its_reason() -> None
         assert reason.startswith("not all undone (unstock: the request cannot be sent: ")
 
 
+@pytest.mark.slow
 async def test_an_undo_is_retried_by_its_policy_after_the_requests_have_timed_out() -> None:
     async with open_harness(config_text(', timeout = "5s"')) as bus:
         bus.targets["bank"].answer("409")
@@ -205,6 +208,7 @@ async def test_a_saga_goes_on_where_it_was_after_a_restart_and_does_nothing_twic
         assert await balanced(bus)
 
 
+@pytest.mark.slow
 async def test_a_message_that_was_undone_and_is_released_begins_again_with_new_ids() -> None:
     async with open_harness(config_text()) as bus:
         bus.targets["bank"].answer("409", output(paid=True))

@@ -85,6 +85,7 @@ async def test_a_corrected_part_waits_for_the_rest_of_its_message() -> None:
         assert gathered(bus) == [[1, 2, 3]]
 
 
+@pytest.mark.slow
 async def test_the_parts_of_a_discarded_message_are_not_kept() -> None:
     async with open_harness(CONFIG.replace("READ", LINES)) as bus:
         await bus.send("orders", '{"lines": [{"n": 1}, {"n": 2')

@@ -34,6 +34,7 @@ def message(number: int, size: int) -> str:
     return json.dumps({"items": [[number, part] for part in range(size)]})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("store_fails", [False, True])
 async def test_the_parts_of_a_later_message_never_come_first_r14(
     store_fails: bool, monkeypatch: pytest.MonkeyPatch

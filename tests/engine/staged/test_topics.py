@@ -198,6 +198,7 @@ async def test_status_says_for_whom_events_stay_beyond_their_time() -> None:
             assert [item["component"] for item in problems if item["component"].startswith("subscription")] == output
 
 
+@pytest.mark.slow
 async def test_a_subscriber_that_is_set_back_gets_the_events_since_then_as_new_messages() -> None:
     async with open_harness(BEGIN + ORDERS + BILLING + SHIPPING) as bus:
         await bus.send("orders", "old")
@@ -229,6 +230,7 @@ async def test_an_event_that_breaks_the_contract_of_its_topic_is_bad_data_of_the
         assert bus.targets["bank"].bodies == [b'{"id": 1}']
 
 
+@pytest.mark.slow
 async def test_the_contract_of_a_topic_applies_to_the_published_body() -> None:
     contract = '{"type": "object", "required": ["id"]}'
     kept = '[topic."order.created"]\ncontract = "order@1"\n[map.m]\nid = "body.number"\n'
@@ -247,6 +249,7 @@ async def test_the_contract_of_a_topic_applies_to_the_published_body() -> None:
         )  # fmt: skip
 
 
+@pytest.mark.slow
 async def test_events_have_the_key_by_which_a_target_keeps_their_order() -> None:
     begin = BEGIN.replace('memory = "bank"', 'memory = "bank"\norder_by = "{source.key}"')
     kept = '[topic."order.created"]\npartition_by = "{body.customer}"\n'

@@ -26,6 +26,7 @@ ENRICH = '{ enrich = "catalogue", with = "{body.sku}", into = "body.product" }, 
 GATHER = '{ gather = "{body.sku}", until = { count = "1" } }, '
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("step", "others"), [("", []), (ENRICH, ["RequestReply"]), (GATHER, ["Aggregator"])], ids=["none", "ask", "gather"]
 )

@@ -24,6 +24,7 @@ def add(db, name, hour, n):
     entries.write(db)
 
 
+@pytest.mark.slow
 def test_the_totals_follow_each_change_in_any_order_of_hours(db, monkeypatch):
     chance = random.Random(1)
     with monkeypatch.context() as patch:

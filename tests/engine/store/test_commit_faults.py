@@ -129,6 +129,7 @@ async def test_a_commit_that_raised_and_is_not_on_disk_is_unknown_to_the_sender_
         await check_books(store)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("when", ["before", "after"])
 async def test_an_outcome_whose_commit_raised_is_settled_once(tmp_path: Path, faulty: type[Faulty], when: str) -> None:
     async with opened(tmp_path) as store:

@@ -37,6 +37,7 @@ async def parked(store: Store) -> list[str]:
     return [reason for (reason,) in rows]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("more", ["", "batch = { count = 2 }"])
 async def test_the_delivery_is_parked_and_holds_no_other(tmp_path: Path, more: str) -> None:
     async with open_harness(
@@ -55,6 +56,7 @@ async def test_the_delivery_is_parked_and_holds_no_other(tmp_path: Path, more: s
             await writable_access(bus.bus.store).read_body(None, file.name)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("step", ['{ split = "body" }', '{ gather = "all", until = { count = "1", max_age = "1h" } }'])
 async def test_a_message_that_waits_for_a_step_is_quarantined(tmp_path: Path, step: str) -> None:
     route = f'[route.pay]\nfrom = {{ memory = "in" }}\ndo = [{{ read = "json" }}, {step}]\nto = ["out"]'

@@ -35,6 +35,7 @@ def stored(folder: Path) -> dict[str, bytes]:
     return {path.name: path.read_bytes() for path in (folder / "bodies").iterdir()}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size", [CHUNK_BYTES + 1, 2 * CHUNK_BYTES - 1, 2 * CHUNK_BYTES, 9 * CHUNK_BYTES + 1])
 async def test_a_body_comes_back_as_it_was_written_in_every_way(tmp_path: Path, size: int) -> None:
     data = os.urandom(size)
@@ -54,6 +55,7 @@ async def test_a_body_comes_back_as_it_was_written_in_every_way(tmp_path: Path, 
     assert not any(data[:16] in content or data[-16:] in content for content in stored(tmp_path).values())
 
 
+@pytest.mark.slow
 async def test_an_unfinished_file_is_encrypted_too_and_memory_stays_bounded(tmp_path: Path) -> None:
     async def pieces() -> AsyncIterator[bytes]:
         for number in range(60):
@@ -93,6 +95,7 @@ DAMAGES: dict[str, Callable[[bytes], bytes]] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("damage", DAMAGES)
 async def test_a_changed_file_is_refused_without_its_hash_and_by_a_backup(tmp_path: Path, damage: str) -> None:
     with bodies(tmp_path, OLD_KEY) as files:

@@ -63,6 +63,7 @@ def test_only_a_whole_sentence_of_the_bus_in_its_place_states_a_fact() -> None:
     assert [(*item[:3], *derive_facts(*item[:3])) for item in RECORDS] == RECORDS
 
 
+@pytest.mark.slow
 @plain_and_encrypted
 async def test_the_migration_stores_the_facts_and_leaves_the_texts(tmp_path: Path, cipher: Cipher) -> None:
     write_old_store(tmp_path, cipher).close()

@@ -74,6 +74,7 @@ async def test_a_journal_that_nobody_has_touched_is_intact(journal: Journal) -> 
     assert (progress.fault, progress.records, progress.link.number) == (None, 10, 10)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("script", "fault"),
     [
@@ -139,6 +140,7 @@ async def test_retention_during_a_verification_is_no_fault(journal: Journal) -> 
     assert progress.fault is None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_before", [True, False])
 @pytest.mark.parametrize(
     ("script", "number"),
@@ -213,6 +215,7 @@ async def test_a_redacted_record_passes_retention_and_its_redaction_leaves_with_
     assert rows_of(tmp_path, "SELECT object FROM action WHERE what = 'redact'") == [("record 5",)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("retained", [2, 40])
 async def test_retention_that_runs_often_seldom_adds_a_record_of_its_own(
     journal: Journal, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, retained: int

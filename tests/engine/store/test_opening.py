@@ -374,6 +374,7 @@ async def test_what_is_submitted_before_the_end_is_written(tmp_path: Path) -> No
     assert [item.state for item in await asyncio.gather(*tasks)] == ["done"] * 20
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("gone", "jump"), [(0.0, 0.0), (7200.0, 0.0), (-7200.0, -7200.0), (400 * 86400.0, 400 * 86400.0)]
 )
@@ -386,6 +387,7 @@ async def test_a_jump_of_the_wall_clock_is_distinguished_from_downtime_r12(
         assert store.start.clock_jump == jump
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ahead", [0.0, 7200.0, -7200.0, 366 * 86400.0])
 async def test_the_boot_clock_measures_a_jump_exactly_r12(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, ahead: float
@@ -400,6 +402,7 @@ async def test_the_boot_clock_measures_a_jump_exactly_r12(
         assert store.start.clock_jump == pytest.approx(ahead, abs=5.0)
 
 
+@pytest.mark.slow
 async def test_a_delivery_under_way_at_three_crashes_is_parked_r15(tmp_path: Path) -> None:
     folder = tmp_path / "0"
     async with opened(folder) as store:

@@ -87,6 +87,7 @@ async def plan(store: Store, query: str) -> list[str]:
     return [row[3] for row in rows]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", QUERIES)
 async def test_no_query_of_the_hot_path_scans_a_table(tmp_path: Path, name: str) -> None:
     async with opened(tmp_path) as store:

@@ -187,6 +187,7 @@ async def test_the_ledger_remembers_how_a_pruned_message_ended(tmp_path: Path) -
         assert rows_of(tmp_path, "SELECT count(*) FROM ledger") == [(0,)]
 
 
+@pytest.mark.slow
 async def test_the_oldest_closed_bodies_go_first_when_space_runs_out(tmp_path: Path) -> None:
     clock = VirtualClock(NOW)
     async with opened(tmp_path, clock) as store:
@@ -218,6 +219,7 @@ async def test_the_space_of_one_route_takes_nothing_from_the_others(tmp_path: Pa
         assert rows_of(tmp_path, left) == [("r0", NOW + 14, 3), ("r1", NOW + 1, 10)]
 
 
+@pytest.mark.slow
 async def test_pruning_goes_in_chunks_until_it_has_caught_up(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(retention, "CHUNK_MESSAGES", 7)
     clock = VirtualClock(NOW)
@@ -248,6 +250,7 @@ async def test_the_file_does_not_grow_when_as_much_goes_as_comes(
     assert sizes[-1] <= sizes[2] * 1.2
 
 
+@pytest.mark.slow
 async def test_free_pages_are_given_back_to_the_file_system(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(retention, "MAX_FREE_PAGES", 10)
     clock = VirtualClock(NOW)
@@ -273,6 +276,7 @@ async def test_a_wal_that_has_grown_is_emptied(tmp_path: Path, monkeypatch: pyte
         assert (tmp_path / "esb.db-wal").exists()
 
 
+@pytest.mark.slow
 async def test_old_entries_of_the_accounts_are_kept_by_the_day(tmp_path: Path) -> None:
     clock = VirtualClock(NOW)
     async with opened(tmp_path, clock) as store:
@@ -300,6 +304,7 @@ def test_the_usual_policy_is_a_week_and_ninety_days() -> None:
     assert RetentionTimes() == RetentionTimes(7 * DAY, 90 * DAY, None)
 
 
+@pytest.mark.slow
 async def test_configurations_that_differ_only_in_rows_are_deleted_when_no_message_needs_them_r11(
     tmp_path: Path,
 ) -> None:

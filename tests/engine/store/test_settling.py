@@ -110,6 +110,7 @@ async def test_of_very_many_attempts_the_first_and_the_last_are_kept_and_all_are
         assert found.attempts == total
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("state", ["delivered", "dead", "expired", "dropped"])
 async def test_settling_twice_changes_nothing(tmp_path: Path, state: str) -> None:
     async with opened(tmp_path) as store:

@@ -42,6 +42,7 @@ def count_ids(folder: Path, source: str = QUEUE) -> int:
     return rows_of(folder, "SELECT count(*) FROM ledger WHERE key >= ?1 || ':' AND key < ?1 || ';'", source)[0][0]
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("small_pages")
 async def test_only_a_source_that_declares_a_lifetime_loses_ids_before_ninety_days(tmp_path: Path) -> None:
     clock = VirtualClock(NOW)

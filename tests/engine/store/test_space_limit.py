@@ -92,6 +92,7 @@ async def test_a_store_that_is_full_of_ids_recovers_when_their_source_declares_a
         assert_newest_bodies_have_their_share(tmp_path, clock, space)
 
 
+@pytest.mark.slow
 async def test_a_quiet_route_keeps_bodies_that_are_newer_than_those_of_a_busy_one(tmp_path: Path) -> None:
     clock = VirtualClock(NOW)
     async with opened(tmp_path, clock) as store:
@@ -126,6 +127,7 @@ async def test_one_run_deletes_all_expired_keys(tmp_path: Path, monkeypatch: pyt
         assert rows_of(tmp_path, "SELECT count(*) FROM ledger") == [(0,)]
 
 
+@pytest.mark.slow
 async def test_runs_that_end_during_a_measurement_keep_the_share_of_bodies_and_reach_the_journeys(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -145,6 +147,7 @@ async def test_runs_that_end_during_a_measurement_keep_the_share_of_bodies_and_r
             await store.maintenance.check_space()
 
 
+@pytest.mark.slow
 async def test_the_report_ends_when_only_bodies_give_way_again(tmp_path: Path) -> None:
     clock = VirtualClock(NOW)
     async with opened(tmp_path, clock) as store:
@@ -159,6 +162,7 @@ async def test_the_report_ends_when_only_bodies_give_way_again(tmp_path: Path) -
         await store.maintenance.check_space()
 
 
+@pytest.mark.slow
 async def test_the_log_says_once_a_day_that_bodies_are_deleted_early(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -54,6 +54,7 @@ async def prune(store: Store, clock: VirtualClock, seconds: float = 10.0) -> Non
     await store.maintenance.run({"orders": Brief()})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_swept", [False, True], ids=["recent", "swept"])
 async def test_a_repeat_is_recognised_for_the_lifetime_of_its_id(tmp_path: Path, is_swept: bool) -> None:
     clock = VirtualClock(NOW)
@@ -127,6 +128,7 @@ async def test_no_uid_is_stored_twice(tmp_path: Path, uid: str) -> None:
             await sweep(store)
 
 
+@pytest.mark.slow
 async def test_the_filter_of_a_large_store_hides_no_entry(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Messages come before, between and after the chunks in which the filter is read."""
     monkeypatch.setattr(uid_filter, "MIN_ENTRIES", 50)
@@ -171,6 +173,7 @@ async def test_uids_with_the_same_first_digits_are_told_apart(tmp_path: Path) ->
     assert found == [[(1,), (2,)], [(2,)], [(1,)], []]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("version", [10, 19, 20])
 def test_a_command_finds_a_message_in_a_store_that_is_not_converted(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, version: int
@@ -186,6 +189,7 @@ def test_a_command_finds_a_message_in_a_store_that_is_not_converted(
             assert reader.query(uid_index.find_row, uid) == 1
 
 
+@pytest.mark.slow
 async def test_a_store_of_format_20_is_read_and_converted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     old, new = tmp_path / "old", tmp_path / "new"
     rows = [(new_uid(NOW), "source"), (NumberedUids("a").uid(1), "part")]

@@ -26,6 +26,7 @@ def long_hold(monkeypatch):
     monkeypatch.setattr(write_queue, "HOLD_S", 3600.0)
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("long_hold")
 @pytest.mark.parametrize("cause", ["job", "dead letter", "large batch"])
 async def test_a_waiting_outcome_is_committed_before_any_other_write(tmp_path, cause):

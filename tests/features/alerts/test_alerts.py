@@ -146,6 +146,7 @@ async def test_a_target_that_is_down_is_one_incident_with_owner_next_step_and_li
         assert [item["name"] for item in (await list_alerts(bus.control, {"all": "1"}))["incidents"]] == [shown["name"]]
 
 
+@pytest.mark.slow
 async def test_repeats_are_folded_until_a_reminder_an_escalation_or_something_worse() -> None:
     alert = 'dead = 1\ndown = true\nrepeat = "4h"\nescalate = { after = "30m", notify = ["pager"] }'
     async with watched(alert + AT_ONCE) as bus:
@@ -177,6 +178,7 @@ async def test_an_alert_without_notify_has_all_channels_but_those_of_its_escalat
         assert bus.bus.config.alerts["all"].spec.notify == notified
 
 
+@pytest.mark.slow
 async def test_a_condition_that_flaps_stays_one_incident() -> None:
     async with watched('quarantined = 1\nfor = "0"') as bus:
         await bus.send(body="{")
@@ -216,6 +218,7 @@ async def test_a_pause_does_not_resolve_a_target_that_was_down() -> None:
         assert await bus.events(MINUTE) == ["ops resolved target.erp"]
 
 
+@pytest.mark.slow
 async def test_the_error_rate_needs_enough_attempts_and_survives_a_restart() -> None:
     async with watched('errors = "20%"\nminimum = 5' + AT_ONCE) as bus:
         await bus.check()
@@ -230,6 +233,7 @@ async def test_the_error_rate_needs_enough_attempts_and_survives_a_restart() -> 
         assert await bus.events(10 * MINUTE) == ["ops resolved target.erp"]
 
 
+@pytest.mark.slow
 async def test_a_notification_that_is_not_accepted_is_a_problem_and_is_sent_again_in_order_after_a_restart() -> None:
     async with watched("dead = 1" + AT_ONCE) as bus:
         bus.hook.script += [answer(500), answer(302, location="/pager")]
@@ -264,6 +268,7 @@ async def test_the_page_shows_a_target_that_fails_and_has_old_deliveries_once() 
         assert [item.title for item in list_incidents(await read_status(bus.control, {}))] == ["Target erp fails"]
 
 
+@pytest.mark.slow
 async def test_an_alert_notifies_once_while_the_store_cannot_be_written(monkeypatch: pytest.MonkeyPatch) -> None:
     async def refuse(change: Any) -> None:
         raise StoreError("the disk is full")
@@ -276,6 +281,7 @@ async def test_an_alert_notifies_once_while_the_store_cannot_be_written(monkeypa
         assert [item["subject"] for item in (await read_status(bus.control, {}))["alerts"]] == ["store"]
 
 
+@pytest.mark.slow
 async def test_checks_that_fail_for_minutes_are_an_incident_and_resolve_no_other() -> None:
     async def unreadable(path: str) -> Any:
         raise StoreError("the store cannot be read")
@@ -294,6 +300,7 @@ async def test_checks_that_fail_for_minutes_are_an_incident_and_resolve_no_other
         assert await bus.events() == ["ops resolved alerts"]
 
 
+@pytest.mark.slow
 async def test_a_missing_member_resolves_nothing_until_a_delivery_shows_that_the_target_works() -> None:
     async with watched("dead = 1\ndown = true" + AT_ONCE) as bus:
         await bus.send(422)
@@ -330,6 +337,7 @@ async def test_a_dead_node_and_a_lost_broker_are_one_incident_each() -> None:
         assert all(item["title"] not in item["also"] for item in sent)
 
 
+@pytest.mark.slow
 async def test_an_alert_and_a_channel_get_only_their_routes_and_owners() -> None:
     more = '\n[alert.team]\ndead = 1\nnotify = ["team"]' + AT_ONCE
     async with watched('dead = 1\nroutes = ["orders"]' + AT_ONCE) as bus:
@@ -344,6 +352,7 @@ async def test_an_alert_and_a_channel_get_only_their_routes_and_owners() -> None
         assert [item["subject"] for item in (await read_status(bus.control, {}))["alerts"]] == ["target.erp"]
 
 
+@pytest.mark.slow
 async def test_silence_counts_only_within_the_hours_of_a_feed() -> None:
     alert = 'routes = ["orders"]\nsilent = "2h"\nwindow = "Mon-Fri 08:00-18:00"\nexcept = "closed.txt"' + AT_ONCE
     async with watched(alert, "2025-06-06T17:00+02:00", files={"lookups/closed.txt": "2025-06-09 Whit Monday"}) as bus:
@@ -383,6 +392,7 @@ MONDAYS = [("2025-03-10T09:00+01:00", 100), ("2025-03-17T09:00+01:00", 900), ("2
 """Before the change to summer time. The route has no message in any other hour."""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("count", "is_unusual"), [(0, True), (54, True), (56, False), (160, False), (170, True)])
 async def test_the_volume_is_compared_with_the_same_local_hour_of_other_weeks(count: int, is_unusual: bool) -> None:
     async with watched('volume = "50%"' + AT_ONCE, "2025-03-31T10:05+02:00") as bus:
@@ -391,6 +401,7 @@ async def test_the_volume_is_compared_with_the_same_local_hour_of_other_weeks(co
         assert [item["title"] for item in await bus.check()] == [title] * is_unusual
 
 
+@pytest.mark.slow
 async def test_a_quiet_hour_neither_opens_nor_resolves_a_low_volume() -> None:
     async with watched('volume = "50%"' + AT_ONCE, "2025-03-31T09:05+02:00") as bus:
         await bus.book(*MONDAYS, ("2025-03-18T09:00+01:00", 50), ("2025-03-25T09:00+01:00", 50))
@@ -402,6 +413,7 @@ async def test_a_quiet_hour_neither_opens_nor_resolves_a_low_volume() -> None:
         assert await bus.events(12 * HOUR) == ["ops resolved source.orders"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("weeks", "closed"), [(MONDAYS[2:], ""), (MONDAYS, "2025-03-31")])
 async def test_the_volume_of_a_new_route_or_a_closed_day_is_not_judged(weeks: Any, closed: str) -> None:
     alert = 'volume = "50%"\nwindow = "Mon-Fri 08:00-18:00"\nexcept = "closed.txt"' + AT_ONCE
@@ -440,6 +452,7 @@ async def test_an_openpgp_key_is_reported_before_it_ends(tmp_path: Path) -> None
         assert [item["title"] for item in await bus.check(10 * DAY)] == ["The key secret:bank ends on 2080-03-04"]
 
 
+@pytest.mark.slow
 async def test_a_certificate_is_reported_before_it_ends_and_when_it_has_ended(tmp_path: Path) -> None:
     pair = Authority(tmp_path).issue("esb", end=20 * DAY)
     ends = datetime.fromtimestamp(not_after(pair.cert.read_text()), UTC)

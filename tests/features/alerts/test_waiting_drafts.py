@@ -38,6 +38,7 @@ async def submit_form(tables):
     return f"/ui/drafts/{draft['draft']}", "/drafts/reject", draft["draft"], draft["revision"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("submit", "condition"), [(submit_table, "drafts"), (submit_form, "problems")])
 async def test_a_submitted_draft_is_notified_with_its_link_and_is_no_problem(tmp_path, submit, condition):
     async with peer() as hook:

@@ -93,6 +93,7 @@ def cut_off(request):
     return Receipt(note="200, the answer was cut off")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "first", ["timeout", MaybeSent("too long", is_answered=True), refusal(502, kind=Unavailable)], ids=str
 )
@@ -107,6 +108,7 @@ async def test_a_delivery_that_has_arrived_is_not_sent_again_and_is_asked_about_
         assert bus.targets["find"].received[0].values["http"] == "GET http://shop.example.org/orders?id=A%201"
 
 
+@pytest.mark.slow
 async def test_a_delivery_that_has_not_arrived_is_sent_again_and_each_lost_response_gets_its_own_question():
     async with open_harness(config()) as bus:
         uid = await lost(bus, NONE, NONE)
@@ -120,6 +122,7 @@ async def test_a_delivery_that_has_not_arrived_is_sent_again_and_each_lost_respo
         assert len({request.id for request in bus.targets["find"].received}) == 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("question", "answer"),
     [
@@ -146,6 +149,7 @@ async def test_an_answer_that_decides_nothing_parks_the_delivery(question, answe
         assert row.reason.startswith("outcome unknown: find ")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("not_arrived", "answer"),
     [
@@ -161,6 +165,7 @@ async def test_the_condition_says_which_answer_means_not_arrived(not_arrived, an
         assert counts(bus) == (2, 1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("failure", ["down", "timeout", "500", "429", "401", cut_off])
 async def test_a_question_without_an_answer_is_asked_again(failure):
     async with open_harness(config()) as bus:
@@ -170,6 +175,7 @@ async def test_a_question_without_an_answer_is_asked_again(failure):
         assert (counts(bus), row.state, codes(row)[1:]) == ((1, 3), "delivered", ["D560", "D563", "D563"])
 
 
+@pytest.mark.slow
 async def test_a_question_that_is_never_answered_parks_at_the_end_of_the_policy():
     shop = 'retry = "short"\n[retry.short]\ntransient = { max_age = "30s" }'
     async with open_harness(config(shop, find=f'{FIND}\noff = "moves"')) as bus:
@@ -178,6 +184,7 @@ async def test_a_question_that_is_never_answered_parks_at_the_end_of_the_policy(
         assert (counts(bus), (await delivery(bus, uid)).state) == ((1, 0), "parked")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("answer", "state"), [(FOUND, "delivered"), (NONE, "dead")])
 async def test_the_last_attempt_is_asked_about_too_whatever_the_policy_says_of_unknown(answer, state):
     shop = 'retry = "once"\n[retry.once]\ntransient = { attempts = 1 }\nunknown = { as = "park" }'
@@ -187,6 +194,7 @@ async def test_the_last_attempt_is_asked_about_too_whatever_the_policy_says_of_u
         assert (counts(bus), (await delivery(bus, uid)).state) == ((1, 1), state)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("answer", "state"), [(FOUND, "delivered"), (NONE, "expired")])
 async def test_a_delivery_expires_only_if_it_has_not_arrived(answer, state):
     async with open_harness(config('expires = "10s"')) as bus:
@@ -204,6 +212,7 @@ async def test_later_deliveries_of_the_key_wait_and_other_keys_go_on_r14():
         assert [json.loads(body)["n"] for body in bus.targets["shop"].bodies] == [3, 1, 2]
 
 
+@pytest.mark.slow
 async def test_each_delivery_of_a_batch_is_asked_about_and_only_the_missing_ones_are_sent_again():
     def find(request):
         return FOUND if request.values["http"].endswith("2") else NONE
@@ -227,6 +236,7 @@ async def test_retrying_now_does_not_shorten_the_wait_but_asks_again_at_once():
         assert await bus.bus.store.write(partial(retry_now, target="shop", limit=10)) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("answer", "sent"), [(FOUND, 1), (NONE, 2), (Reply(), 2)])
 async def test_a_released_delivery_is_asked_about_at_once_and_sent_unless_it_has_arrived(answer, sent):
     async with open_harness(config()) as bus:
@@ -237,6 +247,7 @@ async def test_a_released_delivery_is_asked_about_at_once_and_sent_unless_it_has
         assert (counts(bus), (await delivery(bus, uid)).state) == ((sent, 3), "delivered")
 
 
+@pytest.mark.slow
 async def test_a_replay_is_sent_without_a_question_and_the_first_delivery_is_no_proof_of_its_arrival():
     async with open_harness(config()) as bus:
         uid = await lost(bus, FOUND, first="ok")
@@ -249,6 +260,7 @@ async def test_a_replay_is_sent_without_a_question_and_the_first_delivery_is_no_
         assert "cannot tell this replay from the first delivery" in row.reason
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("given", "body"),
     [
@@ -298,6 +310,7 @@ async def test_a_waiting_sender_gets_the_response_from_the_answer_to_the_questio
         assert (await sender).reply.body == b'{"number":17}'
 
 
+@pytest.mark.slow
 async def test_the_journey_has_no_hidden_value_and_nothing_of_the_answer():
     text = config(bus='hide = ["id"]')
     async with open_harness(text) as bus:
@@ -325,6 +338,7 @@ def opened(folder, text, **more):
     return open_config_harness(load(write_config(folder, text, {}), registry), registry, folder, **more)
 
 
+@pytest.mark.slow
 async def test_the_wait_counts_on_through_a_restart(tmp_path):
     async with opened(tmp_path, config()) as bus:
         await lost(bus, FOUND)
@@ -347,6 +361,7 @@ async def test_questions_do_not_end_the_count_of_crashes_r15():
         assert [await bus.bus.store.write(crash) for _ in range(2)] == [0, 1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("event", ["restore", "power failure"])
 async def test_all_waiting_deliveries_are_asked_about_after_one_wait_when_attempts_are_lost_r29(tmp_path, event):
     shop, folder = 'order_by = "all"', tmp_path / "copy" if event == "restore" else tmp_path
@@ -373,6 +388,7 @@ async def test_all_waiting_deliveries_are_asked_about_after_one_wait_when_attemp
         assert (counts(bus), bus.targets["shop"].bodies) == ((2, 3), [b'{"id":2}', b'{"id":3}'])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("total", "state"), [(0, "parked"), (1, "delivered")])
 async def test_the_first_page_of_a_list_can_show_an_arrival_but_no_absence(total, state):
     page = {"total": total, "@odata.nextLink": "/orders?page=2"}

@@ -144,6 +144,7 @@ async def test_a_quota_survives_a_restart_and_ends_at_local_midnight(tmp_path: P
     assert not [file for file in tmp_path.glob("var/limits/*") if b"ann" in file.read_bytes()]
 
 
+@pytest.mark.slow
 async def test_a_changed_quota_applies_to_what_was_accepted_today(tmp_path: Path):
     async with running(tmp_path, 'door = "x", quota = "2/d"') as (_, door):
         await door.send("ann", 10)
@@ -193,6 +194,7 @@ async def test_a_batch_is_slowed_down_and_the_rest_stays_with_its_source_in_orde
         assert await bus.bus.services.position_reader("route.r") == {"0": 5}
 
 
+@pytest.mark.slow
 async def test_a_source_that_offers_its_whole_page_again_comes_to_its_end(tmp_path: Path):
     async with running(tmp_path, 'queue = "x", limit = "2/s"') as (bus, queue):
         for _ in range(3):
@@ -234,6 +236,7 @@ class Backlog(BrokerSession[int]):
         self.acknowledged += items
 
 
+@pytest.mark.slow
 async def test_messages_of_a_broker_are_acknowledged_in_order_and_only_within_the_quota(tmp_path: Path):
     async with running(tmp_path, 'queue = "x", limit = "2/s", quota = "15/d"', MIDNIGHT - 100) as (bus, queue):
         broker = Backlog()
@@ -248,6 +251,7 @@ async def test_messages_of_a_broker_are_acknowledged_in_order_and_only_within_th
         await asyncio.wait([consuming])
 
 
+@pytest.mark.slow
 async def test_files_wait_also_for_the_next_day():
     files = {f"in/{number}.txt": str(number) for number in range(6)}
     text = CONFIG.format(source='file = "in", limit = "1/m", quota = "4/d"')
@@ -266,6 +270,7 @@ async def test_files_wait_also_for_the_next_day():
         assert sorted(bus.targets["out"].bodies) == [b"%d" % number for number in range(6)]
 
 
+@pytest.mark.slow
 async def test_a_stop_does_not_wait_for_the_quota_and_the_files_come_after_it(tmp_path: Path):
     files = {f"in/{number}.txt": str(number) for number in range(3)}
     registry, bodies = load_plugins(), []

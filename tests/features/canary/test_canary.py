@@ -75,6 +75,7 @@ async def orders(bus: Harness, count: int, customers: int = 10) -> None:
     await bus.settled()
 
 
+@pytest.mark.slow
 async def test_messages_of_one_customer_go_one_way_and_keep_their_configuration_r11(tmp_path: Path) -> None:
     once = ("[route.r]\n", '[route.r]\nonce = "{body.n}"\n')
     text = config_text("share = \"50%\", sticky_by = '{body.customer}', undo_if = []").replace(*once)
@@ -124,6 +125,7 @@ async def test_a_wrong_output_undoes_the_canary_and_later_messages_are_planned_a
             await promote(bus.bus, OperatorAction(what="promote"))
 
 
+@pytest.mark.slow
 async def test_an_undone_canary_is_not_tried_again_without_a_request(tmp_path: Path) -> None:
     text = config_text('share = "100%", undo_if = ["output differs > 0.1%"]')
     async with trying(text, tmp_path) as bus:
@@ -140,6 +142,7 @@ async def test_an_undone_canary_is_not_tried_again_without_a_request(tmp_path: P
         assert trial.evidence.impact.same == 0, "a table that plans alike has nothing to be compared"
 
 
+@pytest.mark.slow
 async def test_a_shadow_is_compared_and_never_sent(tmp_path: Path) -> None:
     async with trying(config_text('share = "0%", undo_if = []'), tmp_path) as bus:
         await orders(bus, 30)
@@ -148,6 +151,7 @@ async def test_a_shadow_is_compared_and_never_sent(tmp_path: Path) -> None:
         assert bus.bus.parts[CanarySlot].trial.evidence.impact.counts == {"body": 30}
 
 
+@pytest.mark.slow
 async def test_deliveries_that_fail_only_under_the_canary_undo_it(tmp_path: Path) -> None:
     text = config_text('share = "100%", undo_if = ["errors > 1%"]')
     async with trying(text, tmp_path) as bus:
@@ -243,6 +247,7 @@ async def started(folder: Path, clock: VirtualClock) -> AsyncIterator[Harness]:
         yield bus
 
 
+@pytest.mark.slow
 async def test_a_start_goes_on_with_the_same_configuration_its_evidence_and_the_rest_of_its_time(
     tmp_path: Path,
 ) -> None:
@@ -290,6 +295,7 @@ async def test_a_version_that_ran_before_is_tried_by_its_hash_and_promoted(tmp_p
         )
 
 
+@pytest.mark.slow
 async def test_a_configuration_that_nobody_signed_is_compared_and_sends_nothing(tmp_path: Path) -> None:
     key, line = new_key("ann")
     (tmp_path / "keys").write_text(line)

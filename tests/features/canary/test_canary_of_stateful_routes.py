@@ -67,6 +67,7 @@ async def lines(bus: Harness, orders: int, *numbers: int) -> None:
     await bus.settled()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("share", ["0%", "100%"])
 async def test_steps_after_a_request_are_compared_by_the_stored_answer_r20(share: str) -> None:
     async with trying(ENRICH, f'share = "{share}", undo_if = ["output differs > 0.1%"]') as bus:
@@ -95,6 +96,7 @@ async def test_a_request_that_only_one_configuration_makes_is_evidence_for_neith
         assert "could not be compared" not in caplog.text
 
 
+@pytest.mark.slow
 async def test_a_request_under_way_at_a_stop_keeps_its_configuration_and_is_compared_later_r11(tmp_path: Path) -> None:
     clock, registry = VirtualClock(), load_plugins()
     text = CONFIG.replace("CANARY", 'canary = { table = "next.toml", share = "100%", undo_if = [] }')
@@ -115,6 +117,7 @@ async def test_a_request_under_way_at_a_stop_keeps_its_configuration_and_is_comp
         assert bus.bus.parts[CanarySlot].trial.evidence.impact.counts == {"body": 1}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("answer", [Reply(status=404), "422"])
 async def test_a_missing_answer_is_compared_too(answer: Reply | str) -> None:
     async with trying(ENRICH, 'share = "100%", undo_if = ["errors > 0.1%"]') as bus:
@@ -126,6 +129,7 @@ async def test_a_missing_answer_is_compared_too(answer: Reply | str) -> None:
         assert (trial.state, trial.evidence.impact.same) == ("tried", 1), "both end in the same way"
 
 
+@pytest.mark.slow
 async def test_parts_that_ask_are_compared_each_by_its_answer() -> None:
     steps = f'{{ split = "body" }}, {ENRICH}'
     async with trying(steps, 'share = "0%", undo_if = []') as bus:
@@ -156,6 +160,7 @@ async def test_a_gathered_message_is_compared_as_it_went_out() -> None:
         assert (group.count, group.details) == (1, ("full: true",))
 
 
+@pytest.mark.slow
 async def test_a_step_that_only_the_tried_configuration_has_keeps_its_state_until_it_is_undone_r21() -> None:
     async with trying('{ remove = ["body.x"] }', 'share = "100%", undo_if = []', GATHER) as bus:
         await lines(bus, 2, 1, 2, 3)

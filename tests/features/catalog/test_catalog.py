@@ -77,6 +77,7 @@ def words(page: Path) -> str:
     return " ".join(html.unescape(re.sub(r"<[^>]+>", " ", page.read_text())).split())
 
 
+@pytest.mark.slow
 def test_a_route_is_described_with_the_policy_of_each_target_and_without_secrets(tmp_path: Path):
     assert write_catalog(tmp_path).output == f"{tmp_path}/site/index.html\n"
     route, bank = words(tmp_path / "site/route-orders.html").split("At bank")
@@ -107,6 +108,7 @@ def test_another_site_is_not_overwritten(tmp_path: Path):
     assert [page.read_text() for page in tmp_path.glob("site/*")] == ["mine"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("example", sorted(file.parent.name for file in EXAMPLES.glob("*/routes.toml")))
 def test_each_link_in_the_catalog_of_an_example_leads_to_a_file(tmp_path: Path, example: str):
     output = write_catalog(tmp_path, EXAMPLES / example / "routes.toml")
@@ -190,6 +192,7 @@ def test_several_configurations_make_one_registry(tmp_path: Path):
         assert [link for link in links if not (file.parent / link).is_file()] == []
 
 
+@pytest.mark.slow
 def test_a_bus_that_has_left_the_registry_leaves_no_page(tmp_path: Path):
     write_registry(tmp_path, "shop", "lab")
     assert write_registry(tmp_path, "lab").exit_code == 0

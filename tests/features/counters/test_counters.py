@@ -46,6 +46,7 @@ async def test_a_counter_is_set_with_a_journal_entry_and_lowered_only_on_request
         assert {item["object"] for item in actions} == {f"counter {PAIR} from {x}" for x in ("none to 50", "51 to 1")}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("name", "number"), [("a", 0), ("a", 10**9), ("a", "5"), ("a", True), ("", 1), ("a\n", 1)])
 async def test_a_wrong_name_or_number_is_refused(name: str, number: object) -> None:
     async with open_harness(shipping()) as bus:
@@ -85,6 +86,7 @@ async def test_after_a_restore_no_counter_gives_a_number_until_it_is_set_or_conf
         assert await problems(bus) == []
 
 
+@pytest.mark.slow
 async def test_a_store_of_format_16_is_read_as_it_is_and_migrated_by_a_change(tmp_path: Path) -> None:
     config = load(write_config(tmp_path, shipping(), {}), load_plugins())
     async with opened(config.data_folder) as store:

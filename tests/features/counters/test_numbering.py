@@ -184,6 +184,7 @@ async def test_a_body_that_is_stored_in_a_file_is_numbered() -> None:
         assert bus.targets["shop"].bodies == [x12(*group("PO", 1, "850", *content), number=1).encode()]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("do", "counter"), [('[{ read = "x12" }]', ", counter = true"), (RENUMBER, "")])
 async def test_a_batch_gets_one_number_and_keeps_it(do: str, counter: str) -> None:
     batch = f'concurrency = 1\nbatch = {{ as = "x12", count = 2{counter} }}'
@@ -223,6 +224,7 @@ async def test_a_target_that_takes_many_deliveries_gets_each_with_its_number() -
     assert isa13(got) == [1, 2]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["997", "999"])
 async def test_acknowledgements_share_the_sequence_of_their_partners(kind: str) -> None:
     route = (
@@ -292,6 +294,7 @@ def after_write(steps: str) -> str:
     return f"{WRITE[:-1]}, {steps}]"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "text",
     [
@@ -310,6 +313,7 @@ async def test_a_step_that_hides_the_places_of_the_numbers_is_refused(text: str,
         assert "has no control numbers yet" in str(reasons)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("steps", ['{ python = "own:sign" }', '{ read = "x12" }, { write = "x12", newline = "\\n" }'])
 async def test_a_step_that_keeps_the_places_of_the_numbers_goes_on(steps: str, tmp_path: Path) -> None:
     note = '{ target = "archive", do = [{ map = "sent" }, { write = "json" }] }'
@@ -336,6 +340,7 @@ async def test_only_the_target_that_answers_uses_numbers_when_two_are_compared()
         assert (b"*UNCOUNTED*" in bus.targets["archive"].bodies[0], (await counters(bus))[PAIR]) == (True, 1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("share", ["0%", "100%"])
 async def test_a_canary_uses_one_number_for_each_interchange(share: str, tmp_path: Path) -> None:
     text = shipping(ORDERED, more=f'[bus]\ncanary = {{ table = "next.toml", share = "{share}" }}')

@@ -27,6 +27,7 @@ to = ["failed"]
 )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size", [10, 300_000])
 async def test_only_a_dead_letter_is_copied_and_it_stays(size):
     body = json.dumps({"id": "x" * size})

@@ -26,6 +26,8 @@ from esb.errors import Busy
 from esb.features.drafts import applying
 from esb.features.drafts.startup import close_interrupted
 
+pytestmark = pytest.mark.slow
+
 SIGNED = CONFIG + '[bus]\napprove = 1\napprovers = "signers"\n[auth.signers]\napi-key = "file:keys"\n'
 KEYS = f"sam, {hashlib.sha256(key_of('sam')[4:].encode()).hexdigest()}, sam\n"
 
@@ -278,7 +280,6 @@ async def test_the_file_is_written_only_with_its_signatures(tmp_path: Path) -> N
         await sign_and_apply(Api(bus.client), tmp_path)
 
 
-@pytest.mark.slow
 def test_all_workers_get_a_signed_draft(tmp_path: Path) -> None:
     async def use() -> None:
         connector = aiohttp.UnixConnector(path=str(tmp_path / "var" / "admin.sock"))

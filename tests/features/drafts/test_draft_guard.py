@@ -33,6 +33,7 @@ def refusal(folder: Path, draft: str, disk: str = "", registry: Registry = REGIS
     return ""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("text", "word"),
     [

@@ -35,6 +35,7 @@ def fill_in(folder: Path, format: int, text: str, fields: dict[str, str]) -> str
     return write_form_route(config, registry, "poll", "north", fields)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("format", [1, 2])
 @pytest.mark.parametrize(
     ("text", "fields", "blamed"),

@@ -53,6 +53,7 @@ async def plan_form(bus, template, **fields):
     return {"draft": draft["draft"], "revision": 1, "plan": plan["hash"]}, list(describe_warnings(plan))
 
 
+@pytest.mark.slow
 async def test_an_approval_makes_the_folder_and_both_people_see_the_state(bus, tmp_path):
     request, notes = await plan_form(bus, "folder", folder="partners/north")
     assert notes == ["route north reads from file: partners/north", "route north gets the new folder partners/north"]
@@ -72,11 +73,13 @@ async def test_the_plan_of_a_file_warns_of_a_missing_folder(bus, tmp_path):
     assert notes[0] == "! route b will be down: the folder b is missing or not readable"
 
 
+@pytest.mark.slow
 async def test_the_plan_warns_of_a_source_on_the_folder_of_a_target(bus):
     _, notes = await plan_form(bus, "folder", folder="./out/")
     assert notes[0].startswith("! route north reads where the target erp writes")
 
 
+@pytest.mark.slow
 async def test_the_plan_warns_of_a_taken_port_and_of_a_server_that_is_missing(bus):
     with socket.create_server(("127.0.0.1", 0)) as server:
         address = f"127.0.0.1:{server.getsockname()[1]}"
@@ -86,6 +89,7 @@ async def test_the_plan_warns_of_a_taken_port_and_of_a_server_that_is_missing(bu
     assert "where no program listens" in (await plan_form(bus, "port", address=address, dial="true"))[1][0]
 
 
+@pytest.mark.slow
 async def test_all_wrong_fields_are_named_at_once_and_without_a_path(bus, tmp_path):
     fields = {"folder": "/etc", "every": "soon", "least": "many"}
     refusal = await post(bus, "/drafts/submit", "erika", template="folder", route="Müller Nord", fields=fields)

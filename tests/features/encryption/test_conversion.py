@@ -97,6 +97,7 @@ async def convert_chunks(store: Store, count: int) -> conversion.Position:
     return [await store.write(lambda tx: conversion.convert_chunk(tx.db)) for _ in range(count)][-1]
 
 
+@pytest.mark.slow
 async def test_a_new_store_has_no_readable_value_and_nothing_to_convert(tmp_path: Path) -> None:
     await fill(tmp_path / "plain")
     assert "esb.db" in readable(tmp_path / "plain")
@@ -106,6 +107,7 @@ async def test_a_new_store_has_no_readable_value_and_nothing_to_convert(tmp_path
         assert (Conversion(store).is_pending, await store.query(describe_progress)) == (False, "")
 
 
+@pytest.mark.slow
 @CHANGES
 async def test_a_conversion_changes_no_value_and_leaves_none_readable(tmp_path: Path, before: tuple[str, ...]) -> None:
     await fill(tmp_path, *before)
@@ -122,6 +124,7 @@ async def test_a_conversion_changes_no_value_and_leaves_none_readable(tmp_path: 
         assert store.bodies.read(name) == b"Jane-file" * 10_000
 
 
+@pytest.mark.slow
 @CHANGES
 async def test_a_conversion_goes_on_after_a_stop_behind_any_chunk(tmp_path: Path, before: tuple[str, ...]) -> None:
     await fill(tmp_path, *before)
@@ -135,6 +138,7 @@ async def test_a_conversion_goes_on_after_a_stop_behind_any_chunk(tmp_path: Path
     assert all(rows == seen[0] for rows in seen)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("before", "at_start"),
     [((), (NEW_KEY,)), ((OLD_KEY,), (NEW_KEY, OLD_KEY)), ((OLD_KEY,), (OLD_KEY,))],
@@ -191,6 +195,7 @@ async def test_progress_names_the_rows_and_the_key_that_is_still_needed(tmp_path
         assert await store.query(describe_progress) == expected
 
 
+@pytest.mark.slow
 async def test_an_earlier_key_is_kept_while_a_value_has_it(tmp_path: Path) -> None:
     await fill(tmp_path, OLD_KEY)
     async with opened(tmp_path, cipher=cipher(NEW_KEY, OLD_KEY)) as store:
@@ -203,6 +208,7 @@ async def test_an_earlier_key_is_kept_while_a_value_has_it(tmp_path: Path) -> No
         assert rows_of(tmp_path, "SELECT id FROM store_key") == [(cipher(NEW_KEY).key_id,)]
 
 
+@pytest.mark.slow
 async def test_a_reader_of_the_old_pages_delays_the_end_and_is_named(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -220,6 +226,7 @@ async def test_a_reader_of_the_old_pages_delays_the_end_and_is_named(
         assert list(readable(tmp_path)) == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("keys", "words"), [((), r"\[bus\] encrypt is not set"), ((NEW_KEY,), "Add the missing key")], ids=["none", "wrong"]
 )
@@ -237,6 +244,7 @@ async def test_without_its_key_a_store_is_neither_opened_nor_migrated_nor_touche
         pass
 
 
+@pytest.mark.slow
 async def test_both_keys_are_needed_until_a_rotation_has_ended(tmp_path: Path) -> None:
     await fill(tmp_path, OLD_KEY)
     async with opened(tmp_path, cipher=cipher(NEW_KEY, OLD_KEY)) as store:
@@ -251,6 +259,7 @@ async def test_both_keys_are_needed_until_a_rotation_has_ended(tmp_path: Path) -
         assert (await order(store, 0)).duplicate
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("version", [11, 16])
 async def test_a_store_of_an_earlier_release_is_migrated_and_encrypted(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, version: int

@@ -30,6 +30,7 @@ async def keys_after(bus: Harness, seconds: float) -> list[str]:
     return [key.material.decode() for key in bus.bus.store.cipher.keys.all]
 
 
+@pytest.mark.slow
 async def test_a_new_key_opens_at_once_seals_later_and_replaces_the_old_one(tmp_path: Path) -> None:
     async with open_bus(tmp_path, keys=OLD_KEY) as bus:
         uids = [await send(bus)]
@@ -47,6 +48,7 @@ async def test_a_new_key_opens_at_once_seals_later_and_replaces_the_old_one(tmp_
             assert SENT in str(await delivery_of(bus, uid))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("keys", [[NEW_KEY], ["short", OLD_KEY], [" "]], ids=["needed key missing", "short", "empty"])
 async def test_a_secret_that_cannot_be_used_changes_nothing_and_is_logged_once(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, keys: list[str]
@@ -67,6 +69,7 @@ async def test_a_key_that_is_corrected_in_time_never_seals(tmp_path: Path) -> No
         assert await keys_after(bus, SETTLE_S) == [NEW_KEY, OLD_KEY]
 
 
+@pytest.mark.slow
 async def test_a_second_rotation_starts_the_conversion_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     check_rows, reached = Conversion._check_rows, []
 
@@ -105,6 +108,7 @@ async def test_a_change_that_fails_is_shown_and_tried_again(tmp_path: Path) -> N
         assert bus.bus.services.healths[HEALTH_COMPONENT].state == "up"
 
 
+@pytest.mark.slow
 async def test_a_change_whose_result_cannot_be_read_is_shown_until_it_is_converted(tmp_path: Path) -> None:
     read = Readers.read
 

@@ -40,6 +40,7 @@ async def waits_in_line(store: Store) -> bool:
     return not (await accept(store, delivery("erp", order_key="Jane"))).deliveries
 
 
+@pytest.mark.slow
 async def test_no_read_and_no_write_sees_a_mixture_of_keys(tmp_path: Path) -> None:
     async def read() -> None:
         while not changing.done():
@@ -104,6 +105,7 @@ async def test_a_reader_of_another_process_fails_when_it_may_have_met_a_key_that
             await key_watcher.use_keys(store, BOTH.keys)
 
 
+@pytest.mark.slow
 async def test_a_large_body_that_began_with_the_old_key_is_converted_too(tmp_path: Path) -> None:
     piece, halfway, go_on = b"Jane" * 20_000, asyncio.Event(), asyncio.Event()
 
@@ -172,6 +174,7 @@ async def test_after_a_commit_with_an_unknown_outcome_the_file_decides(
         assert GROUP in await store.query(aggregates.read_groups, [GROUP])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("secret", [[NEW_KEY, OLD_KEY], [NEW_KEY], ["short"]], ids=["new", "old one missing", "short"])
 async def test_a_worker_seals_shared_files_with_the_key_of_its_store(tmp_path: Path, secret: list[str]) -> None:
     """The secret may have a key that is corrected before the store takes it."""

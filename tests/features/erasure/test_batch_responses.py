@@ -36,6 +36,7 @@ def places(receipt):
     return [place["name"] for place in receipt["not_reached"]]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ann", [False, True])
 @pytest.mark.parametrize("bob", [False, True])
 async def test_the_response_is_not_exported_and_is_erased_at_the_other_members(tmp_path, ann, bob):
@@ -48,6 +49,7 @@ async def test_the_response_is_not_exported_and_is_erased_at_the_other_members(t
         assert other["state"] == ("done" if bob else "dead")
 
 
+@pytest.mark.slow
 async def test_the_receipt_names_the_reason_for_which_a_batch_was_halved(tmp_path):
     async with open_subject_bus(tmp_path, CONFIG) as bus:
         await send_pair(bus, Rejected(f"no customer {ANN}-id"), repeat_mails, repeat_mails)
@@ -55,6 +57,7 @@ async def test_the_receipt_names_the_reason_for_which_a_batch_was_halved(tmp_pat
         assert remains(await call(bus, "erase", subject=SUBJECT)) == {"route.orders": ["attempt.params"]}
 
 
+@pytest.mark.slow
 async def test_a_member_under_a_hold_keeps_its_records(tmp_path):
     async with open_subject_bus(tmp_path, CONFIG) as bus:
         await send_pair(bus, fail, repeat_mails)
@@ -66,6 +69,7 @@ async def test_a_member_under_a_hold_keeps_its_records(tmp_path):
         assert await bus.bus.store.query(read_journey, before["id"]) == journey
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_repeated", [False, True])
 async def test_the_copy_that_a_hold_has_kept_is_erased_after_its_release(tmp_path, is_repeated):
     async with open_subject_bus(tmp_path, CONFIG) as bus:
@@ -100,6 +104,7 @@ async def test_the_copy_of_another_dead_letter_loses_the_response(tmp_path):
         assert (len(bus.targets["failed"].bodies), files_with(tmp_path / "var", ANN)) == (1, [])
 
 
+@pytest.mark.slow
 async def test_a_batch_with_results_by_place_is_repeated_with_all_its_members(tmp_path):
     async with open_subject_bus(tmp_path, CONFIG) as bus:
         await send_pair(bus, "down for 10m")

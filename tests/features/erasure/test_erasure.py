@@ -49,6 +49,7 @@ def read_all_rows(db: sqlite3.Connection) -> str:
     return repr([keys, *(db.execute(f"SELECT * FROM {name}").fetchall() for name in tables)])
 
 
+@pytest.mark.slow
 async def test_no_file_of_the_data_folder_or_of_a_later_backup_has_a_value_of_the_subject(tmp_path: Path) -> None:
     async with open_subject_bus(tmp_path) as bus:
         store = bus.bus.store
@@ -89,6 +90,7 @@ async def test_no_file_of_the_data_folder_or_of_a_later_backup_has_a_value_of_th
         assert files_with(tmp_path / "var", ANN) == []
 
 
+@pytest.mark.slow
 async def test_an_encrypted_store_is_searched_and_erased_like_a_plain_one(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -112,6 +114,7 @@ async def test_an_encrypted_store_is_searched_and_erased_like_a_plain_one(
     assert receipts[0]["targets"] == receipts[1]["targets"]
 
 
+@pytest.mark.slow
 async def test_an_export_has_the_own_messages_and_nothing_of_other_people(tmp_path: Path) -> None:
     async with open_subject_bus(tmp_path) as bus:
         await send_all(bus, (BOB, ANN))
@@ -127,6 +130,7 @@ async def test_an_export_has_the_own_messages_and_nothing_of_other_people(tmp_pa
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "target", ['limit = "1/h"', 'batch = { count = 9, wait = "10m" }', 'order_by = "all"\nlimit = "1/h"']
 )
@@ -177,6 +181,7 @@ async def test_an_attempt_that_is_under_way_is_named_and_its_response_is_not_sto
         assert (await bus.bus.store.query(check_accounting_now)).balanced
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("steps", "route"),
     [('{ gather = "all", until = { count = "2", idle = "1h" } }', KEYS), ("", 'keys = { customer = "{body.all}" }')],
@@ -203,6 +208,7 @@ async def test_a_shared_message_is_delivered_for_the_others_and_erased_afterward
         assert files_with(tmp_path / "var", f"{ANN}@") == files_with(tmp_path / "var", f'{BOB}-id", "{ANN}') == []
 
 
+@pytest.mark.slow
 async def test_an_unreadable_message_that_names_the_value_is_erased_when_it_is_discarded(tmp_path: Path) -> None:
     async with open_subject_bus(tmp_path, small()) as bus:
         uid = (await bus.send("orders", f'{{"customer": "{ANN}-id", ')).id
@@ -226,6 +232,7 @@ async def test_bytes_that_retention_has_deleted_before_are_purged_too(tmp_path: 
         assert files_with(tmp_path / "var", ANN) == []
 
 
+@pytest.mark.slow
 async def test_a_purge_that_a_reader_blocks_is_reported_and_repeated(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -254,6 +261,7 @@ async def test_a_body_file_that_cannot_be_removed_is_named_in_the_receipt(tmp_pa
         assert f"the body {file.name} cannot be removed" in (await call(bus, "erase", subject=SUBJECT))["not_purged"][0]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("encrypt", ["", '[bus]\nencrypt = "secret:key"\n[secrets]\nkey = "file:key"\n'])
 async def test_the_receipt_names_each_place_in_which_the_value_stays(tmp_path: Path, encrypt: str) -> None:
     text = small(f'about = "also for {ANN}-id"').replace("[defaults]", f"{encrypt}[defaults]")
@@ -287,6 +295,7 @@ async def test_a_value_in_other_capitals_or_under_another_name_is_another_subjec
         assert (receipt["items"], receipt["other_spellings"]) == ([], 1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("subject", "error"),
     [
@@ -302,6 +311,7 @@ async def test_a_slip_in_the_subject_is_refused(tmp_path: Path, subject: str, er
             await call(bus, "erase", subject=subject)
 
 
+@pytest.mark.slow
 async def test_an_erasure_amid_splits_and_groups_loses_no_row_of_another_person(tmp_path: Path) -> None:
     steps = '{ split = "body.rows" }, { gather = "all", until = { count = "50", idle = "1m" } }'
     async with open_subject_bus(tmp_path, small(steps=steps)) as bus:

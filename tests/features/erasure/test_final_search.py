@@ -116,6 +116,7 @@ async def test_each_column_of_each_table_is_searched(tmp_path):
     assert "message.body" in full.places["route", ANN].columns
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("encrypt", ["", ENCRYPT])
 async def test_messages_and_files_with_the_value_are_named_and_can_be_erased_or_accepted(tmp_path, encrypt):
     text = (small() + NOTES).replace("[defaults]", f"{encrypt}[defaults]")
@@ -139,6 +140,7 @@ async def test_messages_and_files_with_the_value_are_named_and_can_be_erased_or_
         assert (record.actor, record.why, record.object.endswith("accepted: binary.notes")) == ("ada", "a logo", True)
 
 
+@pytest.mark.slow
 async def test_a_short_value_in_the_messages_of_others_is_no_obstacle(tmp_path):
     async with open_subject_bus(tmp_path, small() + NOTES) as bus:
         for number in range(9):
@@ -186,6 +188,7 @@ async def test_a_backup_is_named_and_is_no_obstacle(tmp_path):
     assert (remains(receipt), named) == ({}, [f"backup {tmp_path}/monday"])
 
 
+@pytest.mark.slow
 async def test_a_copy_of_a_store_is_searched_with_its_wal_and_a_linked_folder_is_named(tmp_path):
     async with open_subject_bus(tmp_path, small()) as bus:
         copy = tmp_path / "var" / "copy"

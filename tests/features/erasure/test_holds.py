@@ -56,6 +56,7 @@ async def has_body(bus: Harness, uid: str) -> bool:
     return journey is not None and journey.body_id is not None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("scope", HOLDS)
 async def test_retention_deletes_nothing_under_a_hold_until_its_release(tmp_path: Path, scope: dict[str, str]) -> None:
     async with open_subject_bus(tmp_path, CONFIG) as bus:
@@ -87,6 +88,7 @@ async def test_a_message_is_not_pruned_before_the_holds_have_looked_at_it(tmp_pa
         assert [await has_body(bus, uid) for uid in uids] == [True, False]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("scope", HOLDS)
 async def test_a_hold_that_fills_the_space_loses_nothing_and_is_reported(tmp_path: Path, scope: dict[str, str]) -> None:
     async with open_subject_bus(tmp_path, BEGIN + 'retain = { space = "1MB" }' + ROUTES) as bus:
@@ -102,6 +104,7 @@ async def test_a_hold_that_fills_the_space_loses_nothing_and_is_reported(tmp_pat
         assert "legal hold" not in bus.bus.maintenance.errors.get("retain.space", "")
 
 
+@pytest.mark.slow
 async def test_a_hold_refuses_the_erasure_of_its_subject_and_delays_that_of_shared_messages(tmp_path: Path) -> None:
     async with open_subject_bus(tmp_path, CONFIG) as bus:
         whole = await send(bus, "file", "rows", rows=[person(ANN), person(BOB)])
@@ -122,6 +125,7 @@ async def test_a_hold_refuses_the_erasure_of_its_subject_and_delays_that_of_shar
         assert ANN not in repr([holds, await bus.bus.store.query(message_queries.actions)])
 
 
+@pytest.mark.slow
 async def test_a_hold_on_a_route_delays_an_erasure(tmp_path: Path) -> None:
     async with open_subject_bus(tmp_path, CONFIG) as bus:
         uid = await send(bus, ANN)
@@ -172,6 +176,7 @@ CONTRACTS = {
 }
 
 
+@pytest.mark.slow
 async def test_the_shortest_time_of_its_classes_holds_for_a_route_and_for_all_behind_it(tmp_path: Path) -> None:
     async with open_subject_bus(tmp_path, CLASSES, CONTRACTS) as bus:
         for route in ("people", "visits", "plain"):

@@ -37,6 +37,7 @@ def splitting(steps, is_handed):
     return f'{ORDERS}{do}\nretain = {{ dead = "30d" }}\nto = ["{to}"]\n{ROW * is_handed}'
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_handed", [False, True])
 async def test_a_row_that_cannot_be_read_is_held_and_erased_with_its_file(tmp_path, is_handed):
     async with open_subject_bus(tmp_path, splitting('{ read = "csv" }', is_handed)) as bus:
@@ -60,6 +61,7 @@ async def test_a_row_that_lacks_another_key_is_found_by_the_one_that_it_has(tmp_
         assert files_with(tmp_path / "var", ANN) == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_handed", [False, True])
 async def test_an_erasure_waits_for_a_file_that_is_not_split_yet(tmp_path, is_handed):
     text = splitting(f'{READ}, {{ ask = ["crm"], into = "body.crm", timeout = "1h" }}', is_handed)
@@ -74,6 +76,7 @@ async def test_an_erasure_waits_for_a_file_that_is_not_split_yet(tmp_path, is_ha
         assert BOB in json.dumps(await call(bus, "export", subject=f"customer={BOB}-id"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_split", [False, True])
 async def test_messages_from_before_their_key_are_found_exported_held_and_erased(tmp_path, is_split):
     def config(keys):
@@ -125,6 +128,7 @@ async def test_a_search_without_time_for_older_messages_names_the_command_that_c
         assert (await call(bus, "find", subject=SUBJECT))["counts"]["messages"] == 1
 
 
+@pytest.mark.slow
 async def test_the_name_of_a_shared_file_leaves_the_row_of_another_person_when_that_is_delivered(tmp_path):
     async with open_subject_bus(tmp_path, splitting(READ, is_handed=False)) as bus:
         bus.targets["erp"].answer("down for 10m")

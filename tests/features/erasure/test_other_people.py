@@ -31,6 +31,7 @@ async def assert_erased(bus: Harness) -> None:
     assert (await bus.bus.store.query(check_accounting_now)).balanced
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_under_way", [False, True])
 async def test_a_batch_that_the_target_may_have_is_repeated_unchanged(tmp_path: Path, is_under_way: bool) -> None:
     begun, ends = asyncio.Event(), asyncio.Event()
@@ -108,6 +109,7 @@ def handing_over(first: str, second: str, to: str = 'to = ["archive", "route:nex
     return f'{orders}[route.next]\nfrom = {{ route = true }}\ndo = [{READ}, {second}]\n{KEYS}\nto = ["erp"]'
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("steps", [('{ split = "body.rows" }', ""), ("", f'{{ split = "body.rows", {KEYS} }}')])
 async def test_a_file_is_shared_when_its_parts_get_keys_in_another_route(
     tmp_path: Path, steps: tuple[str, str]
@@ -146,6 +148,7 @@ to = ["erp"]
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("second", "stays"), [(BOB, ["it is not delivered yet"]), (ANN, [])])
 async def test_the_result_of_a_group_with_other_people_is_shared_whatever_its_key(
     tmp_path: Path, second: str, stays: list[str]
@@ -176,6 +179,7 @@ async def test_a_stream_that_another_business_key_names_keeps_its_next_number(tm
         assert [json.loads(body)["n"] for body in bus.targets["erp"].bodies] == [1, 2, 3]
 
 
+@pytest.mark.slow
 async def test_the_other_parts_of_a_split_are_gathered_without_one_that_waits_for_a_response(tmp_path: Path) -> None:
     steps = f'{{ split = "body.rows", {KEYS} }}, {{ ask = ["crm"], into = "body.crm", timeout = "1h" }}, {{ gather = "split" }}'
     async with open_subject_bus(tmp_path, small('[target.crm]\nhttp = "POST http://127.0.0.1:1/"', steps, "")) as bus:
@@ -193,6 +197,7 @@ SAGA = small(STEPS, '{ saga = [{ ask = "stock", undo = "unstock" }, { ask = "ban
 SLIP = small(STEPS).replace('["erp"]', '{ slip = "{body.slip}", allow = ["stock", "bank", "erp"] }')
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("text", [SAGA, SLIP], ids=["saga", "slip"])
 @pytest.mark.parametrize("answer", ["503", "422"])
 async def test_a_saga_or_routing_slip_ends_where_it_is_and_those_of_others_go_on(

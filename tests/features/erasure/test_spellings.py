@@ -43,6 +43,7 @@ async def found_at(bus: Harness, path: str, **request: Any) -> list[str]:
     return [item["keys"]["k"] for item in response["found" if path == "/search" else "messages"]]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("typed", ["100", "100.0", "1e2"])
 async def test_a_search_a_hold_and_an_erasure_find_the_business_keys_of_both_formats(typed: str) -> None:
     async with open_harness(f"esb = 1{ROUTE}") as bus:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
+import pytest
 from support.order_bus import rewrite_in_version_11
 from support.own_sentences import REASONS
 from support.store_builders import opened, rows_of
@@ -30,6 +31,7 @@ async def test_the_group_of_a_message_is_found_whatever_its_reason_says(tmp_path
             assert await find(bus) == family
 
 
+@pytest.mark.slow
 async def test_a_message_is_erased_whatever_reason_it_was_dropped_with(tmp_path: Path) -> None:
     drops = ",".join(f"{{ keep = 'body.why != {at}', reason = {json.dumps(why)} }}" for at, why in enumerate(REASONS))
     async with open_subject_bus(tmp_path, small(steps=drops)) as bus:
@@ -39,6 +41,7 @@ async def test_a_message_is_erased_whatever_reason_it_was_dropped_with(tmp_path:
         assert rows_of(tmp_path / "var", "SELECT DISTINCT cause, body FROM message") == [("erased", None)]
 
 
+@pytest.mark.slow
 async def test_the_migration_derives_the_facts_that_a_bus_stores(tmp_path: Path) -> None:
     query = "SELECT cause, gathered_into FROM message ORDER BY id"
     async with open_subject_bus(tmp_path) as bus:

@@ -121,6 +121,7 @@ def test_a_hold_goes_to_new_workers_and_erasure_works_in_their_encrypted_stores(
         assert bus.json("subject", "find", SUBJECT)["items"] == []
 
 
+@pytest.mark.slow
 async def test_only_an_admin_may_ask_and_an_export_needs_the_right_to_see_payloads(tmp_path: Path) -> None:
     port = free_port()
     users = USERS + user_section("adam", "admin") + limited_user("rita", '"*" = ["see", "payloads", "apply"]')

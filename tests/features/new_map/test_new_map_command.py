@@ -30,6 +30,7 @@ def typed(line: str) -> Result:
     return CliRunner().invoke(esb, line.split()[1:], prog_name="esb")
 
 
+@pytest.mark.slow
 def test_an_empty_folder_gets_a_project_whose_check_lists_the_marks_and_whose_test_shows_the_gap(file: Path) -> None:
     made = typed(NEW_MAP)
     assert made.exit_code == 0, made.output
@@ -47,6 +48,7 @@ def test_an_empty_folder_gets_a_project_whose_check_lists_the_marks_and_whose_te
     assert Path("in/orders").is_dir()
 
 
+@pytest.mark.slow
 def test_the_test_passes_as_soon_as_the_offered_lookup_closes_the_gap(file: Path) -> None:
     typed(NEW_MAP)
     assert typed("esb test").exit_code == 1
@@ -62,6 +64,7 @@ def test_a_project_keeps_its_byte_order_mark(file: Path) -> None:
     assert file.read_bytes().startswith(before)
 
 
+@pytest.mark.slow
 def test_a_project_keeps_its_text_and_its_names(file: Path) -> None:
     file.write_text(PROJECT + "[target.orders-out]\nmemory = 'a'\n[map.orders]\na = 1\n")
     before = file.read_text()
@@ -74,6 +77,7 @@ def test_a_project_keeps_its_text_and_its_names(file: Path) -> None:
     assert typed("esb test").exit_code == 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("project", "line", "wanted", "said"),
     [

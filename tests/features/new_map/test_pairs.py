@@ -6,6 +6,8 @@ import pytest
 from support.sample_pairs import PAIRS
 from support.suggested_maps import list_wrong_paths, marks_of, suggest
 
+pytestmark = pytest.mark.slow
+
 GUESSES = {
     "JSON to HL7": {"MSH.3", "MSH.5", "MSH.9.1", "MSH.9.2", "MSH.11", "MSH.12"},
     "a filtered list": {"Shop", "Order", "Amount", "Gift"},

@@ -44,6 +44,7 @@ def send(document: str) -> dict:
     return json.loads(typed("esb send orders other.xml --dry --json").stdout)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("units", "declared", "rule"),
     [
@@ -66,6 +67,7 @@ def test_tables_of_the_project_give_their_fields(units: str | bytes, declared: s
     assert (result["buyer"], result["lines"][0]["u"]) == ("D-2090", "M")
 
 
+@pytest.mark.slow
 def test_a_workbook_gives_numbers() -> None:
     book = as_sample(("xlsx", '[{"code":"PCE","factor":471},{"code":"KGM","factor":2.25}]')).content
     wanted = WANTED.replace('"ST"', "471").replace('"KG"', "2.25")
@@ -73,6 +75,7 @@ def test_a_workbook_gives_numbers() -> None:
     assert typed("esb test").exit_code == 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("tables", "source", "path", "reason"),
     [
@@ -96,6 +99,7 @@ def test_a_copy_stays_a_copy() -> None:
     assert "sku = 'item.S'" in Path("routes.toml").read_text()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("tables", [{"units.csv": UNITS}, {}], ids=["existing", "offered"])
 def test_a_field_that_may_be_missing_still_needs_its_row(tables: dict) -> None:
     source = ORDER.replace("</O>", "<L><S>ZZ-377</S></L></O>")
@@ -139,6 +143,7 @@ def test_only_the_identifier_of_the_document_becomes_a_key(form: str, source: st
     assert suggest(((form, source), ("json", '{"town":"Kiel"}'))).keys == keys
 
 
+@pytest.mark.slow
 def test_the_route_has_the_key_and_takes_a_document_without_it() -> None:
     new_map({}, source="<Order><No t='a'>A-1</No><City>Kiel</City></Order>", wanted='{"town":"Kiel"}')
     assert 'keys = { order = "{body.Order.No}" }' in Path("routes.toml").read_text()

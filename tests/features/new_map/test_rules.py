@@ -158,6 +158,7 @@ def document(text: str) -> tuple[str, str]:
     return detect_format("", text.encode()), text
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", CASES)
 def test_a_rule_is_right_for_another_document_or_has_a_mark(name: str) -> None:
     *texts, marked = CASES[name]
@@ -230,6 +231,7 @@ def test_a_gap_keeps_its_column() -> None:
     assert suggestion.results == [b"x,a\r\n,Kiel\r\n,Bonn\r\n"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("source", "wanted", "other", "reason"),
     [

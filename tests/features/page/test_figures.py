@@ -78,6 +78,7 @@ async def read_row(bus: PageBus, name: str) -> dict[str, str]:
     return dict(zip(map(text_of, row.xpath("../../thead/tr/th")), map(text_of, row), strict=True))
 
 
+@pytest.mark.slow
 async def test_a_route_shows_its_figures_and_today_begins_at_local_midnight(tmp_path: Path) -> None:
     async with open_bus(tmp_path) as bus:
         await send(bus, "orders", 2)
@@ -97,6 +98,7 @@ async def test_a_route_shows_its_figures_and_today_begins_at_local_midnight(tmp_
         assert (returns["State"], returns["Route and owner"]) == ("target paused", "returns <b>Service</b>")
 
 
+@pytest.mark.slow
 async def test_each_request_has_the_counts_of_its_moment(tmp_path: Path) -> None:
     async with open_bus(tmp_path) as bus:
 
@@ -114,6 +116,7 @@ async def test_each_request_has_the_counts_of_its_moment(tmp_path: Path) -> None
         assert await read_today() == ["0", "0", "1"]
 
 
+@pytest.mark.slow
 async def test_the_curve_has_each_minute_of_half_an_hour_also_for_messages_of_other_routes(tmp_path: Path) -> None:
     async with open_bus(tmp_path) as bus:
 
@@ -134,6 +137,7 @@ async def test_the_curve_has_each_minute_of_half_an_hour_also_for_messages_of_ot
         assert json.loads(await bus.text("/traffic"))["minutes"] == {}
 
 
+@pytest.mark.slow
 async def test_the_oldest_message_behind_a_long_queue_is_known_by_its_hour(tmp_path: Path) -> None:
     async with open_bus(tmp_path) as bus:
         await pause(bus, "erp")
@@ -175,6 +179,7 @@ async def test_a_failing_target_of_a_step_affects_its_route(tmp_path: Path) -> N
         assert json.loads(await bus.text("/config/target?name=archive"))["routes"] == ["returns", "copies"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("component", "path"), [("clock", "/ui/system"), ("canary", "/ui/config")])
 async def test_the_page_that_a_problem_leads_to_shows_it(tmp_path: Path, component: str, path: str) -> None:
     async with open_bus(tmp_path) as bus:
@@ -215,6 +220,7 @@ async def test_the_map_and_the_recipients_follow_a_change_of_the_configuration(t
         assert await read_recipients() == [["archive"], ["archive"]]
 
 
+@pytest.mark.slow
 async def test_many_routes_are_on_several_pages_with_the_worst_on_the_first(tmp_path: Path) -> None:
     more = "".join(f'[route.r{n}]\nfrom = {{ memory = "r{n}" }}\nto = ["archive"]\n' for n in range(50))
     async with open_bus(tmp_path, CONFIG + more) as bus:
@@ -229,6 +235,7 @@ async def test_many_routes_are_on_several_pages_with_the_worst_on_the_first(tmp_
         assert "No route matches" in await bus.text("/?filter=nothing")
 
 
+@pytest.mark.slow
 async def test_the_kept_totals_follow_every_change_of_the_accounting(tmp_path: Path) -> None:
     async with open_bus(tmp_path) as bus:
         await send(bus, "orders", 2)
@@ -247,6 +254,7 @@ async def test_the_kept_totals_follow_every_change_of_the_accounting(tmp_path: P
     assert kept == summed
 
 
+@pytest.mark.slow
 @given(st.lists(st.floats(0, 1000), max_size=12))
 def test_the_targets_of_the_map_never_overlap(wanted: list[float]) -> None:
     places = spread(sorted(wanted), 60, 50)

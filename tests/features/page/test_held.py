@@ -181,6 +181,7 @@ async def test_a_time_range_is_that_of_the_zone_of_the_bus(tmp_path: Path) -> No
         assert (await bus.client.post("/ui/held/dead/discard", data={"reason": "none is named"})).status == 400
 
 
+@pytest.mark.slow
 async def test_the_replay_of_ticked_items_offers_only_these_again(tmp_path: Path) -> None:
     async with open_plant(tmp_path) as bus:
         ticked, _ = [await order(bus, number, answer="422") for number in range(2)]
@@ -196,6 +197,7 @@ async def test_the_time_of_a_fix_is_in_the_zone_of_the_bus(tmp_path: Path) -> No
         assert "Edited 2025-06-15 17:" in await bus.text(address)
 
 
+@pytest.mark.slow
 async def test_a_text_that_was_made_of_a_masked_or_an_older_body_is_refused(tmp_path: Path) -> None:
     async with open_plant(tmp_path) as bus:
         real = '{"iban": "DE0212", "n": 1}'
@@ -216,6 +218,7 @@ async def test_a_text_that_was_made_of_a_masked_or_an_older_body_is_refused(tmp_
         assert bus.harness.targets["archive"].bodies == [b'{"iban": "DE0212", "n": 2}']
 
 
+@pytest.mark.slow
 async def test_content_and_actions_need_their_rights(tmp_path: Path) -> None:
     async with open_plant(tmp_path, CONFIG + USERS) as bus:
         name = await order(bus, 1, total=987, answer=NO_CURRENCY)
@@ -240,6 +243,7 @@ async def test_the_timeline_says_who_fixed_a_message(tmp_path: Path) -> None:
     assert "a &lt;typo&gt;" in pages[0]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("steps", "body", "kind"),
     [

@@ -76,6 +76,7 @@ async def read(bus: PageBus, path: str, user: str = "paula", status: int = 200) 
     return html.fromstring(await response.text())
 
 
+@pytest.mark.slow
 async def test_the_menu_has_counts_and_only_entries_that_the_person_may_open(bus: PageBus) -> None:
     menus = {}
     for user in ("edda", "vera", "paula"):
@@ -95,6 +96,7 @@ async def test_lists_name_a_message_by_its_keys_without_hidden_ones(bus: PageBus
     assert "Huber" not in page.text_content()
 
 
+@pytest.mark.slow
 async def test_a_command_names_messages_for_a_person_and_keeps_the_columns_of_a_pipe(tmp_path: Path) -> None:
     async with open_page_bus(tmp_path, CONFIG) as own:
         await send_bad_messages(own)
@@ -120,6 +122,7 @@ async def test_the_page_searches_bodies_of_the_last_day_with_the_right_and_a_rec
     assert "/search route lines" in (await read(bus, "/ui/audit")).text_content()
 
 
+@pytest.mark.slow
 async def test_help_has_a_search_and_pictures_and_no_other_files(bus: PageBus) -> None:
     hits = (await read(bus, "/ui/help?q=Circuit+breaker", "edda")).xpath("//h2/a/@href")
     assert hits[0].startswith("/ui/help/tasks/patterns/circuit-breaker.md#")

@@ -160,6 +160,7 @@ async def test_payloads_are_neither_shown_nor_found_without_the_right(tmp_path: 
         assert found == [True, False]
 
 
+@pytest.mark.slow
 async def test_each_message_has_one_address_and_each_limit_is_shown(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -194,6 +195,7 @@ async def test_a_user_cannot_guess_a_hidden_value_by_key_or_in_the_playground(tm
     assert ("hidden:***" in page, re.search("hidden:[0-9a-f]", page)) == (True, None)
 
 
+@pytest.mark.slow
 async def test_a_row_of_a_file_is_found_and_leads_to_its_file(tmp_path: Path) -> None:
     config = CONFIG[: CONFIG.index("[target.erp]")] + (
         '[target.erp]\nmemory = "erp"\n[route.orders]\nfrom = { memory = "orders" }\nto = ["erp"]\n'

@@ -49,6 +49,7 @@ async def test_the_rate_of_a_backlog_begins_when_it_shrinks(tmp_path: Path) -> N
     assert activity["shrinkage_per_s"] == pytest.approx(20 / 10)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("reason", "until", "output"),
     [(" ", "", "a pause needs a reason"), ("update", "2001-02-03T04:05", "is over"), ("update", "soon", "not a time")],
@@ -95,6 +96,7 @@ async def test_no_page_shows_a_login_and_the_plan_no_payload_without_the_right(t
     assert "was 987" not in pages[2]
 
 
+@pytest.mark.slow
 async def test_each_role_gets_only_its_pages_and_actions(tmp_path: Path) -> None:
     async with open_page_bus(tmp_path, PLANT + USERS, FILES) as bus:
 

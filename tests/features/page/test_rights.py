@@ -95,6 +95,7 @@ async def list_views(bus: PageBus, actor: str) -> list[str]:
     return [item["object"] for item in actions if (item["what"], item["actor"]) == ("view payloads", actor)]
 
 
+@pytest.mark.slow
 async def test_nothing_but_the_form_and_static_files_is_open_without_signing_in(bus: PageBus) -> None:
     routes = [(route.method, route.resource.canonical) for route in bus.client.app.router.routes()]
     assert len(routes) > len(list_endpoints()) + len(list_pages())
@@ -105,6 +106,7 @@ async def test_nothing_but_the_form_and_static_files_is_open_without_signing_in(
     assert (await bus.client.get("/worker/users", headers=bearer("ada"))).status == 404
 
 
+@pytest.mark.slow
 async def test_every_endpoint_refuses_the_roles_below_its_own(bus: PageBus) -> None:
     assert {item.path for item in list_endpoints() if item.needed_role == "admin"} >= ADMIN_ONLY
     for endpoint in list_endpoints():
@@ -124,6 +126,7 @@ async def test_the_position_of_a_source_is_a_payload(tmp_path: Path) -> None:
     assert (MARK in str(shown), MARK in str(withheld), len(withheld["sources"])) == (True, False, 1)
 
 
+@pytest.mark.slow
 async def test_every_form_needs_the_token_and_a_viewer_changes_nothing(bus: PageBus) -> None:
     async def list_changes() -> list[Any]:
         actions = (await read(bus, "vera", "/actions?limit=1000"))["actions"]

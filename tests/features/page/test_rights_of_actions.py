@@ -38,6 +38,7 @@ async def post(bus: PageBus, user: str, path: str, **fields: Any) -> Any:
     return await (await bus.client.post(path, json=fields, headers=bearer(user))).json()
 
 
+@pytest.mark.slow
 async def test_failed_attempts_and_replays_quote_values_only_with_the_right(tmp_path: Path) -> None:
     async with open_page_bus(tmp_path, CONFIG + USERS) as bus:
         bus.harness.targets["erp"].answer(Rejected(QUOTING), Rejected(QUOTING))
@@ -52,6 +53,7 @@ async def test_failed_attempts_and_replays_quote_values_only_with_the_right(tmp_
         assert "the 'second' try" in await read(bus, "vera", "/replays")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("field", "user"), [("iban", "ada"), ("name", "vera")])
 async def test_an_order_key_is_hidden_like_the_field_that_it_is_made_of(tmp_path: Path, field: str, user: str) -> None:
     config = CONFIG.replace('memory = "erp"', f'memory = "erp"\norder_by = "{{body.{field}}}"')

@@ -8,6 +8,7 @@ import pytest
 from support.wrong_plant import CONFIG, open_plant
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("through", "content"), [("now", "A1"), ("sent", "WRONG")])
 async def test_an_operator_sends_again_and_a_second_click_sends_nothing(
     tmp_path: Path, through: str, content: str
@@ -28,6 +29,7 @@ async def test_an_operator_sends_again_and_a_second_click_sends_nothing(
         assert f"{uid}.erp.r1/again" in await plant.get(f"/ui/messages/{uid}")
 
 
+@pytest.mark.slow
 async def test_a_dropped_message_goes_out_when_the_configuration_is_mended(tmp_path: Path) -> None:
     async with open_plant(
         tmp_path, CONFIG.replace("{ map", '{ keep = "body.id > 5000", reason = "small" }, { map')

@@ -103,6 +103,7 @@ async def test_another_site_may_link_to_a_page_and_load_nothing(bus: PageBus) ->
         assert (await bus.client.get(path, headers=headers)).status == status
 
 
+@pytest.mark.slow
 async def test_a_reload_changes_rights_and_ends_the_sessions_of_changed_users(bus: PageBus, tmp_path: Path) -> None:
     async def reload(otto: str) -> None:
         (tmp_path / "routes.toml").write_text(CONFIG + SECTIONS["ada"] + otto)

@@ -21,6 +21,7 @@ ANSWER = b'{"error":"<b>pool</b> exhausted","iban":"DE02120300000000202051"}'
 OUTAGE = Throttled("answered 503 Service Unavailable", evidence=ANSWER, after=600)
 
 
+@pytest.mark.slow
 async def test_the_last_answer_needs_the_right_to_payloads_and_stays_masked_text(tmp_path: Path) -> None:
     async with open_plant(tmp_path) as plant:
         plant.harness.targets["erp"].answer(OUTAGE)
@@ -31,6 +32,7 @@ async def test_the_last_answer_needs_the_right_to_payloads_and_stays_masked_text
             assert "exhausted" not in str(await plant.get(path, "otto"))
 
 
+@pytest.mark.slow
 async def test_each_banner_has_the_answer_of_its_own_cause(tmp_path: Path) -> None:
     rejection = Rejected("answered 422", evidence=b"plant 3900 does not exist")
 

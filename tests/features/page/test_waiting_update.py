@@ -28,6 +28,7 @@ def to(targets: str, config: str = CONFIG) -> str:
     return config.replace('to = ["erp"]', f"to = {targets.split()}")
 
 
+@pytest.mark.slow
 async def test_resume_asks_first_and_its_main_button_updates(tmp_path: Path) -> None:
     async with open_plant(tmp_path, CONFIG, 4711, 4712, 5000) as plant:
         assert "would be different" not in await plant.get("/ui/targets/erp")
@@ -49,6 +50,7 @@ async def test_a_resume_by_the_api_goes_through_and_tells_of_old_content(
     assert "1 waiting delivery for erp would be different" in caplog.text
 
 
+@pytest.mark.slow
 async def test_a_viewer_sees_the_count_and_changes_nothing(tmp_path: Path) -> None:
     async with open_plant(tmp_path, CONFIG, 4711) as plant:
         await plant.apply()
@@ -62,6 +64,7 @@ async def test_a_viewer_sees_the_count_and_changes_nothing(tmp_path: Path) -> No
         assert await plant.taken() == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "limit", ["admin.changes.waiting_update.REQUEST_ROWS", "admin.store.outdated_deliveries.SCANNED_ROWS"]
 )
@@ -79,6 +82,7 @@ async def test_a_backlog_beyond_one_request_is_compared_and_updated_whole(
         assert sorted(await plant.taken()) == ["A1"] * 3 + ["B2"] * 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("fields", "said", "sent"), [({"update": "on"}, "was updated", "A1"), ({}, "The pause ends at", "WRONG")]
 )
@@ -106,6 +110,7 @@ async def test_a_delivery_that_may_have_arrived_is_named_and_not_redirected(tmp_
         assert await plant.taken("wms") == []
 
 
+@pytest.mark.slow
 async def test_the_correction_of_a_person_stays(tmp_path: Path) -> None:
     async with open_plant(tmp_path) as plant:
         plant.harness.targets["erp"].answer("422")
@@ -120,6 +125,7 @@ async def test_the_correction_of_a_person_stays(tmp_path: Path) -> None:
         assert await plant.taken() == ["C3"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("before", "after", "finding"),
     [
@@ -159,6 +165,7 @@ async def test_a_redirected_delivery_does_not_follow_a_later_one_of_its_key(tmp_
         assert await plant.taken("wms", "id") == [2, 5000, 5001]
 
 
+@pytest.mark.slow
 async def test_after_an_undo_deliveries_return_once_and_in_order(tmp_path: Path) -> None:
     async with open_plant(tmp_path, ORDERED, 1, 2, 3) as plant:
         await plant.pause("wms")
@@ -177,6 +184,7 @@ async def test_a_change_in_an_earlier_route_is_named_as_not_compared(tmp_path: P
         assert "1 cannot be compared (made of another message" in await plant.post(RESUME)
 
 
+@pytest.mark.slow
 async def test_the_dry_run_advises_the_update_and_a_replay_is_one_action(tmp_path: Path) -> None:
     async with open_plant(tmp_path) as plant:
         plant.harness.targets["erp"].answer("422")
@@ -222,6 +230,7 @@ async def test_a_redirected_delivery_does_not_overtake_the_dead_letter_of_its_ke
         assert (await plant.taken("wms", "id"), await plant.taken()) == ([1, 2, 3], [])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("when_stuck", "sent"), [("skip", [2, 4]), ("block", [])])
 async def test_a_delivery_that_the_update_parks_follows_when_stuck(
     tmp_path: Path, when_stuck: str, sent: list[int]
@@ -234,6 +243,7 @@ async def test_a_delivery_that_the_update_parks_follows_when_stuck(
         assert await plant.taken("erp", "id") == sent
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("before", "after"),
     [
@@ -256,6 +266,7 @@ async def test_messages_that_the_earlier_configuration_still_gathers_are_named(t
         assert (await plant.update(), await plant.update("wms")) == ({"unfinished": 1}, {})
 
 
+@pytest.mark.slow
 async def test_a_file_whose_split_waits_for_room_is_named(tmp_path: Path) -> None:
     config = CONFIG.replace("keys =", "#").replace("{ map", '{ split = "body" }, { map')
     config = config.replace('memory = "erp"', 'memory = "erp"\nbacklog = { rows = 2 }')
@@ -267,6 +278,7 @@ async def test_a_file_whose_split_waits_for_room_is_named(tmp_path: Path) -> Non
         assert (await plant.update())["unfinished"] == 1
 
 
+@pytest.mark.slow
 async def test_a_large_body_that_no_step_reads_is_redirected_and_sent_again_whole(tmp_path: Path) -> None:
     config, body = CONFIG.replace("keys =", "#").replace("do =", "#"), b"x" * 3_000_000
     async with open_plant(tmp_path, config) as plant:
@@ -280,6 +292,7 @@ async def test_a_large_body_that_no_step_reads_is_redirected_and_sent_again_whol
         assert [sent == body for sent in plant.harness.targets["wms"].bodies] == [True, True]
 
 
+@pytest.mark.slow
 async def test_lists_name_a_message_by_its_key_as_text_and_without_hidden_keys(tmp_path: Path) -> None:
     config = CONFIG.replace('order = "{body.id}"', 'iban = "{body.iban}", order = "{body.no}"')
     async with open_plant(tmp_path, config) as plant:

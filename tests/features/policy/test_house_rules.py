@@ -93,6 +93,7 @@ def test_a_class_in_a_field_list_counts_too(tmp_path: Path) -> None:
     assert [problem.code for problem in verdict.problems] == ["E870"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("policy", "code"),
     [
@@ -145,6 +146,7 @@ def test_check_fails_and_the_configuration_cannot_waive_a_rule_itself(tmp_path: 
     assert "2 targets, checked against policy.toml, no errors" in output.stderr
 
 
+@pytest.mark.slow
 def test_a_start_is_no_way_around_a_rule_and_an_ended_waiver_does_not_prevent_it(tmp_path: Path) -> None:
     file = write_config(tmp_path, NO_RUNBOOK, {**FILES, "policy.toml": RULE})
     with pytest.raises(CommandError, match="E870"):
@@ -170,6 +172,7 @@ async def bus(tmp_path: Path) -> AsyncIterator[PageBus]:
         yield opened
 
 
+@pytest.mark.slow
 async def test_a_change_with_a_breach_is_not_applied_but_a_rollback_is(bus: PageBus, tmp_path: Path) -> None:
     running, file = bus.harness.bus, tmp_path / "routes.toml"
     first = running.config.hash
@@ -186,6 +189,7 @@ async def test_a_change_with_a_breach_is_not_applied_but_a_rollback_is(bus: Page
     assert 'route \\"keep\\" breaks the rule' in await bus.text("/status")
 
 
+@pytest.mark.slow
 async def test_a_draft_with_a_breach_shows_it_and_is_not_written(bus: PageBus, tmp_path: Path) -> None:
     draft = await (await bus.client.post("/drafts/open", json={})).json()
     text = WORSE
@@ -227,6 +231,7 @@ ASKS = NEAR + 'ask_first = { target = "far", with = "{body}", arrived = "true", 
 ENRICH = '{ enrich = "far", with = "{body}", into = "body.more" }'
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("step", "to", "near", "far"),
     [

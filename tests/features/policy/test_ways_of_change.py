@@ -22,6 +22,8 @@ from esb.features.canary import control as canary
 from esb.features.canary.promotion import promote
 from esb.features.drafts.startup import close_interrupted
 
+pytestmark = pytest.mark.slow
+
 CONFIG = """esb = 1
 [bus]
 admin = "127.0.0.1:1"
@@ -203,7 +205,6 @@ async def count_records(tables, who):
     return sum(item["what"] in ("reload", "apply", "promote", "table") for item in records)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("way", "version", "files"), [*((way, 2, BROKEN) for way in WAYS), (by_apply, 1, FILES), (by_grid, 1, FILES)]
 )
@@ -222,7 +223,6 @@ async def test_each_way_refuses_a_new_breach_and_records_another_change(tmp_path
         assert [await count_records(tables, name) for name in WAYS[way]] == [1] * len(WAYS[way])
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("way", [by_apply, by_canary, by_form, by_schedule, by_approval])
 async def test_a_start_after_a_kill_records_the_change_that_it_completes(tmp_path, monkeypatch, way):
     """A copy of the folder after a rename is what a kill there would leave."""

@@ -124,6 +124,7 @@ async def test_drift_is_in_status_until_an_operator_agrees_also_after_a_restart_
         assert [act["what"] for act in (await list_actions(control, {}))["actions"]] == ["agree"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("header", "row", "news"),
     [

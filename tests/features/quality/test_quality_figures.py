@@ -27,6 +27,7 @@ def open_route(folder, steps):
     return open_config_harness(load(folder / "routes.toml", registry), registry, folder)
 
 
+@pytest.mark.slow
 async def test_a_new_field_is_reported_when_all_messages_come_at_once(tmp_path):
     async with open_route(tmp_path, '{ read = "json" }') as bus:
         for number in range(240):

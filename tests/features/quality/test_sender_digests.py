@@ -59,6 +59,7 @@ async def received_digests(bus: Harness) -> list[Any]:
     return [json.loads(item.body) for item in bus.targets["desk"].received]
 
 
+@pytest.mark.slow
 async def test_a_digest_names_each_quarantined_message_of_its_sender_once_and_nothing_else_r2(tmp_path: Path) -> None:
     (tmp_path / "contracts").mkdir()
     (tmp_path / "contracts" / "order@1.toml").write_text(CONTRACT)

@@ -37,6 +37,7 @@ async def finish_replays(plant: Plant) -> None:
         await plant.harness.advance(1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("config", [CONFIG, HANDED_OVER, MAPPED_THEN_SPLIT], ids=["direct", "handed over", "split"])
 async def test_the_button_at_a_target_sends_only_the_changed_ones_and_only_once(tmp_path: Path, config: str) -> None:
     async with open_plant(tmp_path, config) as plant:
@@ -85,6 +86,7 @@ async def test_a_download_keeps_texts_and_has_values_only_with_the_right_and_a_r
         assert (await plant.bus.client.post(LIST, data={"name": "x"}, headers=bearer("vera"))).status == 403
 
 
+@pytest.mark.slow
 async def test_a_change_of_a_table_finds_only_the_deliveries_with_its_old_value(tmp_path: Path) -> None:
     async with open_table_bus(tmp_path) as tables:
         await tables.order(1)
@@ -107,6 +109,7 @@ async def test_a_change_of_a_table_finds_only_the_deliveries_with_its_old_value(
         assert tables.sent() == ["Bonn", "Bern", "Köln", "Bonn", "Bonn"]
 
 
+@pytest.mark.slow
 async def test_an_editor_sees_the_number_and_five_messages_and_gets_no_download_that_lacks_rows(tmp_path: Path) -> None:
     async with open_table_bus(tmp_path) as tables:
         for number in range(6):

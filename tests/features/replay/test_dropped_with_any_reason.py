@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from support.own_sentences import REASONS
 from support.reason_bus import ROWS, cases, config, send
 
@@ -12,6 +13,7 @@ from esb.features.replay.send_again import send_message_again
 from esb.testing.harness import open_harness
 
 
+@pytest.mark.slow
 async def test_a_dropped_message_can_be_sent_again() -> None:
     async with open_harness(config(cases("drop"))) as bus:
         uids = await send(bus, *ROWS)

@@ -92,6 +92,7 @@ async def replay_times(operator: Operator, count: int, **more: Any) -> list[floa
     return sorted(row.at for row in actions if row.what == "replay")
 
 
+@pytest.mark.slow
 async def test_a_replay_sends_one_then_two_then_as_many_as_the_rate_allows(tmp_path: Path) -> None:
     async with operate(tmp_path) as operator:
         steps = Counter(await replay_times(operator, 9, rate="3/s"))
@@ -99,6 +100,7 @@ async def test_a_replay_sends_one_then_two_then_as_many_as_the_rate_allows(tmp_p
         assert max(steps) - min(steps) >= 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("pace", [{"rate": "20/m"}, {"rate": "1/s", "total": "9"}], ids=["rate", "share of a worker"])
 async def test_a_rate_under_one_a_second_is_kept(tmp_path: Path, pace: dict[str, str]) -> None:
     async with operate(tmp_path) as operator:
@@ -138,6 +140,7 @@ async def test_a_corrected_body_is_new_content_until_it_has_failed_too(tmp_path:
         assert (await preview_replay(operator.control, as_stored))["counts"] == {"same": 2}
 
 
+@pytest.mark.slow
 async def test_a_second_request_and_a_second_replay_send_nothing_twice(tmp_path: Path) -> None:
     async with operate(tmp_path) as operator:
         await operator.refuse(5)
@@ -162,6 +165,7 @@ async def test_a_stopped_replay_sends_no_more(tmp_path: Path) -> None:
         assert (run["phase"], run["note"], run["left"], operator.arrived) == ("stopped", "stopped by bob", 2, [0])
 
 
+@pytest.mark.slow
 async def test_after_a_stop_of_the_bus_the_rest_is_still_held_and_goes_out_once(tmp_path: Path) -> None:
     async with operate(tmp_path) as first:
         await first.refuse(3)
@@ -200,6 +204,7 @@ async def test_quarantined_messages_that_still_fail_stay_and_the_others_go_out(t
         assert (run["phase"], run["skipped"], run["succeeded"], operator.arrived) == ("done", 1, 2, [1, 2])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["dead", "quarantine"])
 async def test_an_item_discarded_or_released_during_a_replay_is_not_sent_by_the_replay(
     tmp_path: Path, kind: str

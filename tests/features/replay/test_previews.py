@@ -22,6 +22,8 @@ from esb.engine.store import unsaved_messages
 from esb.features.replay.handlers import preview_replay
 from esb.testing.harness import open_config_harness, open_harness, write_config
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.parametrize("copy", ["body.email", "'A long text that is cut in a list: ' + body.email"])
 @pytest.mark.parametrize("is_wrapped", [False, True])

@@ -89,6 +89,7 @@ async def test_the_report_has_volume_causes_by_cost_slow_targets_and_unused_case
     assert lines[1].startswith("! the store has no message from before ")
 
 
+@pytest.mark.slow
 async def test_earlier_messages_and_probes_do_not_count():
     async with open_harness(CONFIG.replace('"2h"', '"2d"')) as bus:
         await fill(bus)
@@ -104,6 +105,7 @@ async def test_earlier_messages_and_probes_do_not_count():
     assert (found["causes"], [item["hits"] for item in found["cases"]]) == ([], [0, 0, 1])
 
 
+@pytest.mark.slow
 async def test_deleted_messages_stay_in_the_counts_and_the_report_says_what_it_cannot_know(printed: Printer):
     async with open_harness(CONFIG) as bus:
         await fill(bus)
@@ -116,6 +118,7 @@ async def test_deleted_messages_stay_in_the_counts_and_the_report_says_what_it_c
     assert "orders big 2 messages; unknown for 2 deleted" in lines
 
 
+@pytest.mark.slow
 async def test_the_reports_of_two_nodes_add_up(printed: Printer):
     async with open_harness(CONFIG) as one, open_harness(CONFIG) as other:
         await fill(one)

@@ -112,6 +112,7 @@ async def test_a_message_that_the_old_target_refuses_goes_to_no_other_and_is_com
         assert await count_differences(bus) == {"alike": 1, "delivered, was dead": 1}
 
 
+@pytest.mark.slow
 async def test_the_old_target_retries_by_its_policy_and_an_ended_comparison_waits_for_nothing() -> None:
     text = config_text().replace(
         "compare = true", 'compare = true\nretry = "short"\n[retry.short]\ntransient = { attempts = 3 }'
@@ -130,6 +131,7 @@ async def test_the_old_target_retries_by_its_policy_and_an_ended_comparison_wait
         assert await bus.bus.store.query(queries.count_waiting) == {}
 
 
+@pytest.mark.slow
 async def test_only_a_share_of_the_keys_is_compared_and_the_old_target_gets_all() -> None:
     async with open_harness(config_text("30%")) as bus:
         await send(bus, *range(30))
@@ -190,6 +192,7 @@ async def test_a_message_that_is_set_aside_later_is_not_sent_to_the_new_target()
         assert [bus.targets[name].received for name in ("old", "new")] == [[], []]
 
 
+@pytest.mark.slow
 async def test_answers_that_wait_for_the_other_side_and_kinds_of_differences_are_bounded(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

@@ -115,6 +115,7 @@ async def test_rows_are_read_applied_and_stored_with_their_configuration_r11(fol
         assert b'"Bolt","1.5"' in decode_companion_files(kept)["lookups/products.sql.csv"]
 
 
+@pytest.mark.slow
 async def test_a_rollback_takes_the_configuration_before_and_not_the_rows_before(folder: Path) -> None:
     async with running(folder) as bus:
         await until(lambda: not bus.config.stopped_routes)
@@ -128,6 +129,7 @@ async def test_a_rollback_takes_the_configuration_before_and_not_the_rows_before
         assert "a slip" not in bus.config.file_texts["routes.toml"]
 
 
+@pytest.mark.slow
 async def test_a_database_that_is_away_leaves_the_last_rows_and_status_says_so(folder: Path) -> None:
     async with running(folder) as bus:
         await until(lambda: not bus.config.stopped_routes)

@@ -16,6 +16,7 @@ async def tables(tmp_path):
         yield opened
 
 
+@pytest.mark.slow
 async def test_every_kind_of_table_is_listed_with_its_routes(tables):
     listed = (await tables.get("", "vera"))["tables"]
     assert [(item["name"], item["kind"], item["routes"], bool(item["read_only"])) for item in listed] == [
@@ -29,6 +30,7 @@ async def test_every_kind_of_table_is_listed_with_its_routes(tables):
     assert b64decode((await tables.get("/download", table="plants", format="file"))["content"]) == PLANTS
 
 
+@pytest.mark.slow
 async def test_rows_count_real_messages_across_changes_but_no_reviews(tables):
     await tables.order(1)
     draft = await tables.draft(code="B", plant="Ulm")
@@ -40,6 +42,7 @@ async def test_rows_count_real_messages_across_changes_but_no_reviews(tables):
         assert [(row["used"], bool(row["last"])) for row in rows] == [(count, count > 0) for count in used]
 
 
+@pytest.mark.slow
 async def test_a_change_applies_its_table_alone_and_keeps_the_form_of_the_file(tables, tmp_path):
     (tmp_path / "lookups/partners.csv").write_text("key,drop\na,gone\n")
     (tmp_path / "routes.toml").write_text("half written [")
@@ -52,6 +55,7 @@ async def test_a_change_applies_its_table_alone_and_keeps_the_form_of_the_file(t
     assert len(tables.bus.config.targets["wms"].window.out) == 2
 
 
+@pytest.mark.slow
 async def test_the_review_names_the_orders_that_would_go_elsewhere(tables):
     await tables.order(4711)
     await tables.order(4712, partner="b")
@@ -62,6 +66,7 @@ async def test_the_review_names_the_orders_that_would_go_elsewhere(tables):
     assert [item["name"] for item in effect["messages"]] == ["order 4712"]
 
 
+@pytest.mark.slow
 async def test_errors_stand_at_their_cell_and_hold_the_draft_back(tables):
     for table, cells, column, text in [
         ("plants", {"code": "X", "size": "big"}, "size", "is not a whole number"),
@@ -78,6 +83,7 @@ async def test_errors_stand_at_their_cell_and_hold_the_draft_back(tables):
         await tables.act("/apply", edited["draft"], status=400)
 
 
+@pytest.mark.slow
 async def test_a_moved_rule_is_a_change_and_the_loaders_warning_has_its_cell(tables):
     edited = await tables.post("/edit", table="terms", edits=[{"op": "move", "row": 1}])
     review = await tables.get("/review", draft=edited["draft"]["id"])
@@ -95,6 +101,7 @@ async def test_every_way_of_changing_a_draft_checks_its_revision(tables):
     await tables.post("/edit", status=409, table="plants", version="older")
 
 
+@pytest.mark.slow
 async def test_two_drafts_are_a_conflict_that_shows_both(tables):
     first, second = await tables.draft(code="B", plant="Ulm", size="7"), await tables.draft(code="B", plant="Hof")
     clash = {"key": "B", "column": "plant", "draft": "Hof", "other": "Ulm"}
@@ -107,6 +114,7 @@ async def test_two_drafts_are_a_conflict_that_shows_both(tables):
     assert (await tables.get("/rows", table="plants"))["rows"][1]["cells"] == ["B", "Hof", "7"]
 
 
+@pytest.mark.slow
 async def test_a_file_that_changed_on_disk_is_not_overwritten(tables, tmp_path):
     draft, file = await tables.draft(code="B", plant="Ulm"), tmp_path / "lookups/plants.csv"
     file.write_bytes(PLANTS + b"H;Hof;3\r\n")
@@ -117,6 +125,7 @@ async def test_a_file_that_changed_on_disk_is_not_overwritten(tables, tmp_path):
     assert file.read_bytes() == PLANTS.replace(b"Bonn", b"Ulm") + b"H;Hof;3\r\n"
 
 
+@pytest.mark.slow
 async def test_an_undo_keeps_later_changes_and_does_not_overwrite_them(tables):
     first, second = await tables.change(code="B", plant="Ulm"), await tables.change(code="K", plant="Kiel")
     await tables.change(code="K", plant="Kehl")
@@ -128,6 +137,7 @@ async def test_an_undo_keeps_later_changes_and_does_not_overwrite_them(tables):
     assert (await tables.get("/history", table="plants"))["history"][0]["undoes"] == first["change"]
 
 
+@pytest.mark.slow
 async def test_a_draft_is_applied_at_its_time_or_becomes_a_problem(tables):
     for seconds, plant in ((60, "Ulm"), (61, "Hof")):
         await tables.act("/apply", await tables.draft(code="B", plant=plant), at=str(tables.bus.clock.now() + seconds))
@@ -139,6 +149,7 @@ async def test_a_draft_is_applied_at_its_time_or_becomes_a_problem(tables):
     assert "was not applied at its time" in await (await tables.client.get("/status", headers=bearer("vera"))).text()
 
 
+@pytest.mark.slow
 async def test_a_message_names_its_missing_row_and_is_released_by_it(tables):
     for number, fields in enumerate([{"partner": "c"}, {"code": "X"}, {"code": "Y"}, {"total": -1}]):
         await tables.order(number, **fields)
@@ -154,6 +165,7 @@ async def test_a_message_names_its_missing_row_and_is_released_by_it(tables):
     assert [row["cells"] for row in (await tables.get("/missing", table="plants"))["missing"]] == [{"code": "Y"}]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("at_once", [True, False])
 async def test_an_editor_updates_what_waits_and_replays_only_what_the_change_alters(tables, at_once):
     tables.harness.targets["erp"].answer(Rejected("plant"), Rejected("other"))

@@ -14,6 +14,8 @@ from esb.dry_run.impact import impact_on
 from esb.engine.store.journal_chain import OperatorAction
 from esb.features.tables import changes
 
+pytestmark = pytest.mark.slow
+
 CHANGED = PLANTS.replace(b"Bonn", b"Ulm")
 
 
@@ -29,7 +31,6 @@ def make_read_only(monkeypatch):
     monkeypatch.setattr(changes, "write_whole", refuse)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("case", ["plain", "read-only", "rolled back"])
 async def test_a_kill_at_each_step_leaves_the_old_or_the_new_table_everywhere(tmp_path, monkeypatch, case):
     """A copy of the folder before each rename, and after each commit, is what a kill there would leave."""

@@ -15,6 +15,8 @@ from esb.errors import ConfigError
 from esb.features.tables.applying import apply_draft, submit_draft
 from esb.features.tables.draft import read_drafts
 
+pytestmark = pytest.mark.slow
+
 ALLOWING = CONFIG.replace('on = "body.partner",', 'on = "body.partner", allow = ["erp"],')
 SSO = """[auth.sso]
 oidc = "http://127.0.0.1:1/corp"

@@ -8,6 +8,8 @@ from pathlib import Path
 import pytest
 from support.table_bus import CONFIG, open_table_bus
 
+pytestmark = pytest.mark.slow
+
 FILES = {
     "lookups/plants.csv": b"code,plant,size\n100,Ulm,1\n1.1,Hof,1\n1.10,Au,1\n",
     "lookups/partners.csv": b"key,to,map,drop\n100,erp,order,\nb,wms,,\n",

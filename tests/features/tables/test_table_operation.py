@@ -18,6 +18,8 @@ from esb.features.canary.control import start_configured
 from esb.features.canary.slot import CanarySlot
 from esb.plugin.on_demand import table_writer
 
+pytestmark = pytest.mark.slow
+
 
 def action(what):
     return OperatorAction(what=what, actor="ada")

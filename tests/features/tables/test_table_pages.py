@@ -15,6 +15,8 @@ from support.page_bus import PageBus, open_page_bus
 from support.table_shop import FILES, PARTNERS, shop_config
 from support.users import sign_in
 
+pytestmark = pytest.mark.slow
+
 TABLE = "/ui/tables/partners.csv"
 CHANGED = PARTNERS.replace("Acme,erp", "Acme,wms")
 
@@ -57,7 +59,6 @@ async def test_only_an_editor_of_the_table_changes_it(bus: PageBus, user: str) -
         assert (await bus.client.post(f"{TABLE}/{action}", data=form)).status == 403
 
 
-@pytest.mark.slow
 async def test_each_link_that_an_editor_sees_leads_to_a_page(bus: PageBus) -> None:
     await bus.harness.send("returns", b'{"id": 7, "partner": "acme"}')
     review = await upload(bus, "emil", CHANGED)
@@ -74,7 +75,6 @@ async def test_each_link_that_an_editor_sees_leads_to_a_page(bus: PageBus) -> No
     assert {"edit", "review", "history", "messages"} <= {path.partition("?")[0].rpartition("/")[2] for path in seen}
 
 
-@pytest.mark.slow
 async def test_a_stated_time_is_in_the_zone_of_the_bus_and_a_refusal_keeps_the_reason(bus: PageBus) -> None:
     page = await submit(bus, await upload(bus, "edith", CHANGED), "apply", reason="next year", at="soon")
     assert "Nothing was done" in page
@@ -84,7 +84,6 @@ async def test_a_stated_time_is_in_the_zone_of_the_bus_and_a_refusal_keeps_the_r
     assert "The draft is discarded" in await submit(bus, await submit(bus, page, "reject"), "discard")
 
 
-@pytest.mark.slow
 async def test_add_this_row_releases_a_parked_message(bus: PageBus) -> None:
     await bus.harness.send("returns", b'{"id": 7, "partner": "dora"}')
     await bus.harness.settled()
@@ -105,7 +104,6 @@ async def test_add_this_row_releases_a_parked_message(bus: PageBus) -> None:
     assert "Add this row" not in await bus.text(TABLE)
 
 
-@pytest.mark.slow
 async def test_two_drafts_show_each_other_and_the_second_is_combined_with_the_first(
     bus: PageBus, tmp_path: Path
 ) -> None:
@@ -119,7 +117,6 @@ async def test_two_drafts_show_each_other_and_the_second_is_combined_with_the_fi
     assert (tmp_path / "lookups/partners.csv").read_text() == CHANGED.replace("since May", "ended")
 
 
-@pytest.mark.slow
 async def test_each_kind_of_table_has_its_rows_its_grid_and_its_download(tmp_path: Path) -> None:
     async with open_page_bus(tmp_path, table_bus.CONFIG, table_bus.FILES) as bus:
         await sign_in(bus.client, "", "ada")

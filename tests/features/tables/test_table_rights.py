@@ -13,6 +13,7 @@ SIGNED = CONFIG.replace(
 )
 
 
+@pytest.mark.slow
 async def test_only_editors_and_admins_change_a_table(tmp_path):
     async with open_table_bus(tmp_path) as tables:
         change = {"table": "plants.csv", "change": (await tables.change(code="B", plant="Ulm"))["change"]}
@@ -31,6 +32,7 @@ async def test_only_editors_and_admins_change_a_table(tmp_path):
         await tables.get("/review", status=404, draft=draft["id"])
 
 
+@pytest.mark.slow
 async def test_an_editor_reads_only_own_tables_and_a_viewer_no_hidden_column(tmp_path):
     async with open_table_bus(tmp_path, CONFIG.replace("[bus]", '[bus]\nhide = ["size", "partner"]')) as tables:
         assert [item["name"] for item in (await tables.get("", "abe"))["tables"]] == ["terms.csv"]
@@ -48,6 +50,7 @@ async def test_an_editor_reads_only_own_tables_and_a_viewer_no_hidden_column(tmp
             assert bool(effect["details"]) == (user == "ada")
 
 
+@pytest.mark.slow
 async def test_the_effect_of_a_change_shows_no_hidden_value(tmp_path):
     async with open_table_bus(tmp_path, CONFIG.replace("[bus]", '[bus]\nhide = ["no"]')) as tables:
         tables.harness.targets["erp"].answer("422 no")
@@ -59,6 +62,7 @@ async def test_the_effect_of_a_change_shows_no_hidden_value(tmp_path):
         assert review["effects"] and affected["held"] and "Zaunkoenig" not in f"{review} {affected}"
 
 
+@pytest.mark.slow
 async def test_an_approval_is_by_a_second_person_and_for_the_submission_that_was_seen(tmp_path):
     async with open_table_bus(tmp_path) as tables:
         await tables.act("/apply", await tables.draft("terms", "abe", total=">= 0", days="1"), "abe", 400)
@@ -77,6 +81,7 @@ async def test_an_approval_is_by_a_second_person_and_for_the_submission_that_was
         assert (change["authors"], change["approver"], change["reason"]) == (["edda"], "abe", "moved")
 
 
+@pytest.mark.slow
 async def test_a_bus_with_signatures_changes_only_tables_that_have_approvers(tmp_path):
     text = SIGNED.replace('editors = ["edda"]', "editors = []")
     async with open_table_bus(tmp_path, text, {"keys": b""}) as tables:

@@ -9,6 +9,8 @@ from support.table_bus import CONFIG, bearer, open_table_bus
 
 from esb.features.tables import uploads
 
+pytestmark = pytest.mark.slow
+
 PLANTS = b"code,plant,size\nHH,0400,1\nK,3900,2\n"
 PRICES = (
     CONFIG + '\n[lookup.prices]\ncsv = "prices.csv"\nkey = "sku"\neditors = ["edda"]\ntypes = { price = "decimal" }\n'

@@ -118,6 +118,7 @@ async def test_fields_that_nothing_uses_are_marked() -> None:
     ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "content", "path"),
     [
@@ -162,6 +163,7 @@ async def test_a_split_shows_its_first_part_and_the_errors_of_all_parts() -> Non
     assert next(list_leaves(tried["inputs"][0]["root"]))[0] == "body.Article"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "wanted",
     [

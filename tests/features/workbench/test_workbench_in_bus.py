@@ -94,6 +94,7 @@ class TestInOneProcess:
         assert len((await call(bus, "open", {"route": "invoices"}))["samples"]) == 1
         assert (await call(bus, "open", {"route": "invoices"}, "adam"))["samples"] == []
 
+    @pytest.mark.slow
     async def test_a_draft_names_the_tests_of_its_route_that_will_fail(self, bus: PageBus, tmp_path: Path) -> None:
         (tmp_path / "tests").mkdir()
         test = '[[test]]\nname = "{}"\nroute = "{}"\ngiven = {{ file = "in.xml" }}\nexpect.delivered.books = {}\n'
@@ -122,6 +123,7 @@ class TestInOneProcess:
         tried = await call(bus, "try", edited(await call(bus, "open", {"route": "invoices"}), samples=[sample()]))
         assert (tried["faults"], len(tried["outputs"])) == ([], 1)
 
+    @pytest.mark.slow
     async def test_a_stored_message_comes_masked_and_only_with_the_right_for_its_route(self, bus: PageBus) -> None:
         own, other = [(await bus.harness.send(route, INVOICE)).id for route in ("invoices", "other")]
         for user, uid, status in (("adam", own, 403), ("olaf", own, 403), ("olaf", other, 200), ("ada", "none", 404)):
@@ -147,6 +149,7 @@ class TestInOneProcess:
         assert "Qz" not in f"{opened}{tried}"
         assert base64.b64decode(json.loads(tried["outputs"][0]["text"])["x"]) == b"***"
 
+    @pytest.mark.slow
     async def test_saving_makes_one_draft_whose_apply_writes_the_text_the_table_and_the_test(
         self, bus: PageBus, tmp_path: Path
     ) -> None:
@@ -161,6 +164,7 @@ class TestInOneProcess:
         assert bus.harness.targets["books"].bodies == [(tmp_path / "tests/invoices-invoice.books.json").read_bytes()]
         assert b"Liter" in bus.harness.targets["books"].bodies[0]
 
+    @pytest.mark.slow
     async def test_a_test_for_an_unchanged_route_has_a_plan_and_is_written(self, bus: PageBus, tmp_path: Path) -> None:
         opened, before = await call(bus, "open", {"route": "invoices"}), (tmp_path / "routes.toml").read_text()
         saved = await call(bus, "save", edited(opened, samples=[sample()], versions=opened["versions"]))
@@ -171,6 +175,7 @@ class TestInOneProcess:
             header, f"# Tested in tests/invoices-invoice.toml\n{header}"
         )
 
+    @pytest.mark.slow
     @pytest.mark.parametrize("field", ["x = 'var.password'", 'City = "***1"'])
     async def test_a_result_with_a_hidden_value_says_so_and_is_no_wanted_result(self, bus: PageBus, field: str) -> None:
         opened = await call(bus, "open", {"route": "invoices"})
@@ -180,6 +185,7 @@ class TestInOneProcess:
         request["versions"] = opened["versions"]
         assert "add the wanted result" in (await call(bus, "save", request, status=400))["title"]
 
+    @pytest.mark.slow
     @pytest.mark.parametrize("was_there", [False, True])
     async def test_a_failed_apply_removes_only_the_new_files(
         self, bus: PageBus, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, was_there: bool
@@ -194,6 +200,7 @@ class TestInOneProcess:
         await apply(bus, saved, 503)
         assert [name for name in saved["files"][1:] if (tmp_path / name).exists()] == ["lookups/units.csv"] * was_there
 
+    @pytest.mark.slow
     async def test_no_draft_overwrites_a_file_or_names_one_elsewhere(self, bus: PageBus, tmp_path: Path) -> None:
         await save(bus, 400, tables={"../units.csv": "a\n"})
         assert "has changed on disk" in (await save(bus, 409, versions={"routes.toml": "old"}))["title"]

@@ -54,6 +54,7 @@ async def open_folder(folder: Path) -> AsyncIterator[Call]:
         yield call
 
 
+@pytest.mark.slow
 async def test_saving_keeps_comments_line_ends_and_marks_and_can_be_repeated(tmp_path: Path) -> None:
     file, table = tmp_path / "routes.toml", tmp_path / "lookups/units.csv"
     file.write_bytes(before := codecs.BOM_UTF8 + WITH_LOOKUP.replace("\n", "\r\n").encode())
@@ -123,6 +124,7 @@ async def test_a_text_that_looks_like_a_mark_is_tried_as_it_is(tmp_path: Path) -
     assert '"article": "***1234"' in tried["outputs"][0]["text"]
 
 
+@pytest.mark.slow
 async def test_a_suggestion_leaves_the_maps_of_other_routes_and_all_tables(tmp_path: Path) -> None:
     shared = CONFIG.replace('"other" }', '"other" }\ndo = [{ read = "xml" }, { map = "invoice" }, { write = "json" }]')
     (tmp_path / "routes.toml").write_text(shared)

@@ -27,6 +27,8 @@ from esb.plugin.registry import load_plugins
 from esb.plugin.sources import Incoming
 from esb.testing.harness import Double, with_doubles, write_config
 
+pytestmark = pytest.mark.slow
+
 HEAD = """esb = 1
 [bus]
 name = "crew"
@@ -131,7 +133,6 @@ async def test_a_worker_that_missed_a_promotion_catches_up_r27(tmp_path: Path) -
         assert two.config.hash == one.config.hash
 
 
-@pytest.mark.slow
 async def test_a_canary_is_promoted_in_all_workers_only_when_it_has_enough_evidence_r27(tmp_path: Path) -> None:
     auto = CANARY.replace("undo_if", 'for = "1ms", promote = "auto", undo_if').replace("5%", "100%")
     write_config(tmp_path, HEAD % (auto, "ONE"), {"next.toml": HEAD % ("", "TWO")})

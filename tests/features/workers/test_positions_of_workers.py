@@ -48,6 +48,7 @@ async def count(bus: Bus, rows: str) -> int:
     return await bus.store.read(lambda db: db.execute(f"SELECT count(*) FROM {rows}").fetchone()[0])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("text", [PLAIN, BY_KEY, ORDERED], ids=["plain", "once", "order_by"])
 async def test_each_worker_knows_the_positions_and_recognises_a_repeat(tmp_path: Path, text: str) -> None:
     async with worker(tmp_path, 1, text) as one, worker(tmp_path, 2, text) as two:
@@ -69,6 +70,7 @@ async def test_the_position_of_a_worker_that_is_away_is_known(tmp_path: Path) ->
         assert [type(item) for item in await acceptor(two).many(RECORDS[10:])] == [Accepted] * 10
 
 
+@pytest.mark.slow
 async def test_a_position_stops_before_the_first_message_whose_owner_is_away(tmp_path: Path) -> None:
     async with worker(tmp_path, 1, BY_KEY) as one:
         results = await acceptor(one).many(RECORDS)
@@ -82,6 +84,7 @@ async def test_a_position_stops_before_the_first_message_whose_owner_is_away(tmp
             assert await count(one, "message") + await count(two, "message") == 20
 
 
+@pytest.mark.slow
 async def test_only_the_first_worker_asks_for_the_lag(tmp_path: Path) -> None:
     text = PLAIN.replace('memory = "log"', 'log = "log.json"') + 'paused = "later"\n'
     log_source.change_log(tmp_path / "log.json", end=4)
@@ -92,6 +95,7 @@ async def test_only_the_first_worker_asks_for_the_lag(tmp_path: Path) -> None:
         assert two.parts[SourceLags].reading(SOURCE).lag is None
 
 
+@pytest.mark.slow
 async def test_a_run_of_repeats_is_recognised_to_its_end_also_one_by_one_and_in_a_pipeline(tmp_path: Path) -> None:
     async def is_committed() -> None:
         return

@@ -74,6 +74,7 @@ async def test_a_failed_request_is_reported_to_the_caller_and_the_next_is_answer
         assert await other.request(1, int) == 1
 
 
+@pytest.mark.slow
 async def test_a_frame_of_many_megabytes_arrives_whole(tmp_path: Path) -> None:
     async def answer(asked: Raw) -> int:
         return len(msgspec.msgpack.decode(asked, type=bytes))

@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 
+import pytest
 from support.nodes import BEGIN
 from support.waiting import until
 
@@ -16,6 +17,8 @@ from esb.features.workers.worker_group import WorkerGroup
 from esb.plugin.registry import load_plugins
 from esb.plugin.sources import Incoming
 from esb.testing.harness import Double, with_doubles, write_config
+
+pytestmark = pytest.mark.slow
 
 CONFIG = (
     BEGIN.format(group="crew") + '[retry.patient]\nauth = { pause = "target", probe = "1s" }\n'

@@ -24,6 +24,8 @@ from esb.features.workers.workers_api import WorkersApi, WorkersClient
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import Double, with_doubles, write_config
 
+pytestmark = pytest.mark.slow
+
 CONFIG = (
     BEGIN.format(group="workers")
     + '[target.erp]\nmemory = "erp"\n[route.orders]\nfrom = { memory = "one-worker" }\nto = ["erp"]\n'
@@ -54,7 +56,6 @@ async def is_settled(node: Node) -> bool:
     return await node.unsettled() == 0
 
 
-@pytest.mark.slow
 async def test_the_page_of_the_supervisor_adds_up_all_workers_also_in_its_stream(tmp_path: Path) -> None:
     write_config(tmp_path, CONFIG, {})
     async with AsyncExitStack() as stack:

@@ -22,6 +22,7 @@ def test_the_owner_of_a_key_is_the_same_for_every_worker_r27(key: str, count: in
     assert 1 <= owners.pop() <= count
 
 
+@pytest.mark.slow
 def test_keys_are_dealt_out_evenly_and_few_move_when_a_worker_is_added_r27() -> None:
     three, four = WorkerGroup(1, 3, Path()), WorkerGroup(1, 4, Path())
     keys = [f"order-{number}" for number in range(6000)]

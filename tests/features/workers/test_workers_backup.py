@@ -55,6 +55,7 @@ async def test_all_stores_are_copied_as_they_are_while_none_is_written_r27(tmp_p
     assert rows_of(worker_folder(tmp_path / "copy", 2), "SELECT source FROM cursor") == [("a",)]
 
 
+@pytest.mark.slow
 async def test_the_stores_of_workers_are_put_back_together_and_each_is_another_generation_r29(tmp_path: Path) -> None:
     async with AsyncExitStack() as stack:
         one, two = await crew(stack, tmp_path / "var")

@@ -122,6 +122,7 @@ async def serving(text: str, folder: Path, files: Mapping[str, Any] = {}, listen
         yield Served(harness, port, client)
 
 
+@pytest.mark.slow
 async def test_each_kind_admits_its_callers_with_their_scopes_and_nobody_else(
     provider: IdentityProvider, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -157,6 +158,7 @@ auth.own = {{ plugin = "badge", options = {{ badge = "secret:acme" }} }}
         assert secret not in caplog.text and secret.encode() not in stored
 
 
+@pytest.mark.slow
 async def test_each_refusal_of_a_token_has_its_status_and_challenge(provider: IdentityProvider, tmp_path: Path) -> None:
     async with serving(jwt_login(provider) + route("orders", 'auth = "jwt", scopes = ["a"]'), tmp_path) as bus:
 
@@ -228,6 +230,7 @@ async def test_guessing_gets_429_and_raises_an_alert_that_ends_by_itself(tmp_pat
         assert await alerts() == []
 
 
+@pytest.mark.slow
 async def test_a_certificate_names_its_caller_by_subject_or_alternative_name(tmp_path: Path) -> None:
     authority, port = Authority(tmp_path / "tls"), free_port()
     authority.issue("server")

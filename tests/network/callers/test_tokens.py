@@ -78,6 +78,7 @@ async def test_a_valid_token_gives_the_caller_its_scopes_and_claims(check: Check
         await check.authenticate(Credentials())
 
 
+@pytest.mark.slow
 async def test_each_wrong_claim_is_refused_with_its_reason(check: Check, provider: IdentityProvider) -> None:
     now = provider.now()
     for wrong, reason in [
@@ -129,6 +130,7 @@ async def test_a_provider_that_is_down_refuses_nobody_as_unknown(
     assert (await log_in(check, token)).id == "acme"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("answer", [(200, b"<html>"), (200, []), (200, {}), (401, {}), (302, "/other"), (500, {})])
 async def test_a_response_that_is_none_of_a_provider_counts_as_down(
     check: Check, provider: IdentityProvider, answer: tuple[int, Any]

@@ -56,6 +56,7 @@ async def test_requests_with_the_same_per_share_a_number() -> None:
         assert given(bus) == [("a", 1), ("b", 2), ("a", 1)]
 
 
+@pytest.mark.slow
 async def test_a_message_that_is_released_from_quarantine_keeps_its_number() -> None:
     async with open_harness(invoices(steps=ENRICH + ', { set = { "body.x" = "body.missing" } }')) as bus:
         await ship(bus, '{"company": "a"}')
@@ -78,6 +79,7 @@ async def test_msh_13_of_hl7_is_counted() -> None:
 SPLIT = f'{{ split = "body.all" }}, {ENRICH}'
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("steps", [SPLIT, SPLIT + ', { gather = "split" }'], ids=["parts", "gathered"])
 async def test_a_plan_uses_the_numbers_that_parts_have_got(steps: str) -> None:
     async with open_harness(invoices(steps=steps)) as bus:

@@ -38,6 +38,7 @@ async def read(docs, name, options='name = "{body}"', miss='"error"'):
         return json.loads(bodies[0])["found"] if bodies else await fate(bus, uid)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "content", "option", "found"),
     [
@@ -64,6 +65,7 @@ async def test_a_name_that_a_mac_has_written_is_found(docs):
     assert await read(docs, "ü.txt") == "x"
 
 
+@pytest.mark.slow
 async def test_the_newest_file_is_not_one_that_is_being_uploaded(docs):
     for age, name in enumerate(["c.txt.part", "a.TXT", "b.txt"]):
         (docs / name).write_text(name)
@@ -72,12 +74,14 @@ async def test_the_newest_file_is_not_one_that_is_being_uploaded(docs):
     assert await read(docs, "", 'newest = ["*.md", "b.*"]') == "b.txt"
 
 
+@pytest.mark.slow
 async def test_a_missing_file_is_a_miss_but_a_missing_folder_is_an_outage(docs):
     assert await read(docs, "a.txt", miss='"null"') is None
     docs.rmdir()
     assert await read(docs, "a.txt", miss='"null"') == ("open", "")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "name",
     ["../routes.toml", "/routes.toml", ".hidden", "", "link", "out/routes.toml", "pipe", "sub", "large", "bytes"],

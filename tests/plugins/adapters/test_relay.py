@@ -190,6 +190,7 @@ def codes(file, plugins):
     return [problem.code for problem in load_with_warnings(file, plugins, {}, file.parent)[1]]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("source", SOURCES)
 @pytest.mark.parametrize("out", TARGETS)
 def test_the_key_of_any_source_is_the_default_in_format_2_and_a_warning_in_format_1(source, out, tmp_path):

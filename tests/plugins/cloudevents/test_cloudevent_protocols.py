@@ -89,6 +89,7 @@ async def receiver(*statuses: int) -> AsyncIterator[tuple[str, list[http.HTTPMes
         await runner.cleanup()
 
 
+@pytest.mark.slow
 @MODES
 async def test_events_pass_over_http(tmp_path: Path, mode: str) -> None:
     port = free_port()

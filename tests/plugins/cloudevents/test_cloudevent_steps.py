@@ -70,6 +70,7 @@ def as_received(binding: Any, mode: str, event: CloudEvent) -> tuple[bytes, dict
     return made.body, {"headers": made.headers}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("mode", ["binary", "structured"])
 @pytest.mark.parametrize("binding", [http, kafka, amqp, rabbitmq], ids=lambda module: module.__name__)
 async def test_an_event_of_the_sdk_is_sent_on_with_its_attributes_and_data(binding: Any, mode: str) -> None:
@@ -232,6 +233,7 @@ async def test_attributes_come_from_the_message_and_a_mapped_body_is_json() -> N
         assert event.get_time().tzinfo is not None
 
 
+@pytest.mark.slow
 async def test_the_data_of_a_binary_event_can_be_split_and_each_part_has_its_own_id() -> None:
     parts = f'{READ}, {{ read = "json" }}, {{ split = "body.data" }}'
     async with running(

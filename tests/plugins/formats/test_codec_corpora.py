@@ -77,6 +77,7 @@ def test_well_formed_xml_is_accepted_and_other_xml_refused() -> None:
     assert list(wrong("xmlconf-nodtd", xml_codec())) == [f"{COLON_NAMES}: M210 instead of accept"]
 
 
+@pytest.mark.slow
 def test_a_document_with_a_doctype_is_refused_only_for_its_entities() -> None:
     codec = xml_codec()
     texts = {case["id"]: body(case).replace(b"\0", b"") for case in cases("xmlconf-dtd")}
@@ -86,6 +87,7 @@ def test_a_document_with_a_doctype_is_refused_only_for_its_entities() -> None:
     assert harmless - accepted == set()
 
 
+@pytest.mark.slow
 def test_streaming_gives_the_same_verdicts_on_xml() -> None:
     codec = xml_codec()
     differing = []
@@ -111,6 +113,7 @@ def test_rows_equal_the_json_twin_of_csv_spectrum() -> None:
             assert csv_codec().decode(body(case)).tree == {"rows": twin}, case["id"]
 
 
+@pytest.mark.slow
 def test_wild_csv_is_read_or_refused_with_its_line_and_never_shifted() -> None:
     for case in cases("csv-wild"):
         codec = csv_codec()
@@ -140,6 +143,7 @@ def test_business_documents_are_canonically_equal_after_passing_through(corpus: 
         assert canonical(codec.encode(decoded.tree, decoded.memory)) == canonical(data), case["id"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("corpus", ["ubl", "iso20022", "camt"])
 def test_business_documents_keep_every_value_when_written_again(corpus: str) -> None:
     for case in cases(corpus):

@@ -9,6 +9,8 @@ from support.open_codecs import csv_codec, json_codec, xml_codec
 
 from esb import DecodeError, EncodeError
 
+pytestmark = pytest.mark.slow
+
 NO_XML = re.compile("[\x00-\x08\x0b\x0c\x0e-\x1f\ufffe\uffff]")
 """Characters that XML 1.0 does not have."""
 
@@ -30,7 +32,6 @@ texts = st.lists(MEANINGFUL | st.text(st.characters(exclude_categories=["Cs"]), 
 
 
 @given(texts, texts)
-@pytest.mark.slow
 def test_a_text_comes_through_unchanged_or_is_refused(one, other):
     rows, doc = {"rows": [{"a": one, "b": other}, {"a": other, "b": one}]}, {"doc": {"@a": one, "b": other}}
     for codec, tree, unknown in ((json_codec(), rows, None), (csv_codec(), rows, "\0"), (xml_codec(), doc, NO_XML)):

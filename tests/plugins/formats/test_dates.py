@@ -31,6 +31,7 @@ to = ["out"]
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("day", "written"),
     [

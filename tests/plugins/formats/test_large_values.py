@@ -69,6 +69,7 @@ def test_a_large_hl7_message_has_the_tree_and_the_faults_of_a_small_one(monkeypa
         Hl7Codec(Options()).decode(HEAD + b"OBX|1|\xc5")
 
 
+@pytest.mark.slow
 def test_an_hl7_message_of_many_segments_is_read_and_written_in_a_few_times_its_size() -> None:
     line = b"OBX|%d|ST|2345-7^Glucose^LN||%0200d|mg/dL|70-99|N|||F\r"
     body, codec = HEAD + b"".join(line % (number, number) for number in range(2000)), Hl7Codec(Options())
@@ -85,6 +86,7 @@ def test_an_hl7_message_of_many_segments_is_read_and_written_in_a_few_times_its_
 ENDS = st.sampled_from(["\r", "\r", "\n", "\r\n", "\r\r", "\n\r", "\r ", "\x1c\r", "\x1a", ""])
 
 
+@pytest.mark.slow
 @given(
     ENDS,
     st.lists(st.tuples(st.sampled_from(["OBX|1|é", "NTE|a^b~c", "NTE|\\H\\a", "ZZZ|", "text"]), st.none() | ENDS)),

@@ -4,12 +4,16 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from esb.clock import VirtualClock
 from esb.config.loader import load
 from esb.engine.store.journeys import read_journey
 from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import open_config_harness, open_harness, write_config
+
+pytestmark = pytest.mark.slow
 
 CONFIG = """esb = 1
 [defaults]

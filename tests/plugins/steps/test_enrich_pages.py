@@ -118,6 +118,7 @@ NUMBERS = 'items = "body.data", page = "page"'
 GRAPHQL = 'items = "body.nodes", cursor = "body.hasNextPage ? body.endCursor : null", page = "body.variables.after"'
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("habit", "options", "call", "requests"),
     [
@@ -139,6 +140,7 @@ async def test_the_items_of_all_pages_are_one_list(habit, options, call, request
         assert len(api.requests) == requests
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("more", "method"), [("", "GET"), (', next_method = "POST"', "POST")])
 async def test_a_next_address_is_requested_with_get_unless_the_step_says_post(more, method):
     async with asking(by_link, enrich(LINK + more), call="POST URL/v1/rows") as (bus, api, _):
@@ -150,6 +152,7 @@ def second_page(response):
     return lambda request: response if "at" in request.query else by_link(request)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("habit", "options", "reason"),
     [
@@ -171,6 +174,7 @@ async def test_a_list_that_is_not_whole_holds_the_message_whatever_miss_says(hab
         assert reason in text
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("body", "found"), [({"data": []}, []), ({"other": ROWS}, "none")])
 async def test_an_empty_list_is_a_result_and_an_absent_one_is_a_miss(body, found):
     async with asking(lambda _: body, enrich(f'{NUMBERS}, miss = "none"')) as (bus, _, _):
@@ -192,6 +196,7 @@ async def test_a_released_message_reads_all_pages_again():
         assert lists(bus) == [ROWS]
 
 
+@pytest.mark.slow
 async def test_after_a_stop_the_step_goes_on_with_the_next_page(tmp_path):
     stopped, registry = threading.Event(), load_plugins()
 
@@ -235,6 +240,7 @@ PARTS = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("user", USERS)
 @pytest.mark.parametrize("response", PARTS)
 async def test_one_page_is_not_taken_for_the_whole(user, response, caplog):
@@ -247,6 +253,7 @@ async def test_one_page_is_not_taken_for_the_whole(user, response, caplog):
         assert "further page" in reason
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("user", USERS)
 @pytest.mark.parametrize(("more", "warns"), [({"format": 1}, True), ({"target": "partial = true"}, False)])
 async def test_format_1_goes_on_and_warns_and_a_target_can_allow_it(user, more, warns, caplog):
@@ -261,6 +268,7 @@ async def test_a_released_response_goes_on():
         assert [json.loads(body) for body in bus.targets["out"].bodies] == [ROWS]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("response", "is_whole"),
     [
@@ -323,6 +331,7 @@ async def test_a_next_address_that_repeats_a_secret_is_stored_without_it_and_sen
         )
 
 
+@pytest.mark.slow
 async def test_the_work_for_a_page_does_not_grow_with_the_pages_before_it(monkeypatch):
     reads, decode, tree = [], sequential_requests._answer, Answer.tree
     monkeypatch.setattr(sequential_requests, "_answer", lambda data: reads.append("store") or decode(data))
@@ -340,6 +349,7 @@ def until_page(last):
     return lambda request: {"data": part(2 * min(int(request.query.get("page", 1)), last) - 2)}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("last", "more", "rows"), [(1, "", None), (2, "", None), (3, "", 5), (1, ", repeats = true", 2)]
 )
@@ -350,6 +360,7 @@ async def test_a_repeated_page_ends_the_list_only_if_it_is_short_or_the_step_say
         assert ("repeats = true" in (await fate(bus, uid))[1]) == (rows is None)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("more", "found"), [("", []), (", end = [422]", [ROWS[:2]])])
 async def test_a_refusal_of_an_announced_page_is_no_end_by_default(more, found):
     def habit(request):

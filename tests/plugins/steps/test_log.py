@@ -13,6 +13,7 @@ from esb.plugin.registry import load_plugins
 from esb.testing.harness import open_config_harness
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "text",
     ["{body.no} for {body.buyer}", "{body.no} {body.buyer.upperAscii()}", "{body.no} {body.copy}", "{body}"],

@@ -12,6 +12,8 @@ from typing import Any
 import pytest
 from support.shapes import after, hl7, message_of, remove_step, set_step, value_of
 
+pytestmark = pytest.mark.slow
+
 Items = list[list[str]]
 """Repetitions, each with its parts. A part may be empty."""
 SEEDS = range(15)

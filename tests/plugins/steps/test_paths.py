@@ -156,6 +156,7 @@ async def test_item_exists_only_behind_a_choice() -> None:
             pass
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("path", "parts"), [("body.ZPI", [{"1": "a"}]), ("body.PID.3", [{"1": "7", "4": "N"}])])
 async def test_a_split_takes_a_segment_or_a_field_that_came_once(path: str, parts: list[object]) -> None:
     steps = (

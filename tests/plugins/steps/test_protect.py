@@ -61,6 +61,7 @@ def explain(folder: Path, step: str, content: str, format: str = "json") -> str:
     return run_command("explain", "a", "--input", str(folder / "input"), "-f", str(config))[1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("step", "is_equal"), [("tokenize", True), ("encrypt", False)])
 async def test_a_target_gets_no_value_and_decrypt_restores_it(tmp_path: Path, step: str, is_equal: bool) -> None:
     async with bus(tmp_path, f'{{ {step} = ["body.iban"] }}') as harness:
@@ -101,6 +102,7 @@ async def test_with_key_id_a_new_first_key_changes_nothing(tmp_path: Path) -> No
         assert await sent(harness, ORDER) == old
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("content", "reason"), [("", "is empty"), ("short", "32 random"), (NEW, f"only {NEW_ID}")])
 async def test_without_its_key_a_step_leaves_the_message_with_the_sender(
     tmp_path: Path, content: str, reason: str
@@ -148,6 +150,7 @@ def test_a_value_that_was_changed_or_cut_is_refused() -> None:
 HL7 = "MSH|^~\\&|A|B|C|D|20260101||ADT^A40|1|P|2.5\rPID|1||11||Ann^Meyer~Ann^Roth\rPID|2||22||Ann\r"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("format", "path", "content", "count"),
     [
@@ -207,6 +210,7 @@ def test_a_path_that_reaches_nothing_is_reported(tmp_path: Path) -> None:
     assert "done; nothing at body.mail" in explain(tmp_path, '{ hash = ["body.mail"] }', '{"id":1}')
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("step", ["tokenize", "encrypt", "hash"])
 async def test_a_plan_sees_a_change_only_when_the_configuration_names_another_key(tmp_path: Path, step: str) -> None:
     async with bus(tmp_path, f'{{ {step} = ["body.iban"] }}') as harness:
@@ -258,6 +262,7 @@ WAYS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("way", WAYS)
 async def test_canary_plan_and_replay_see_no_change_where_there_is_none(tmp_path: Path, way: str) -> None:
     text = f'{HEAD}[target.crm]\nhttp = "POST http://127.0.0.1:1/"\n{SECRETS}{WAYS[way]}'
@@ -294,6 +299,7 @@ async def test_canary_plan_and_replay_see_no_change_where_there_is_none(tmp_path
                 assert (impact.same, impact.groups) == (impact.examined, []) != (0, [])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("option", "outcome"), [("", "changes"), (f', key_id = "{OLD_ID}"', "same")])
 async def test_a_replay_after_a_rotation_shows_a_change_unless_the_step_names_its_key(
     tmp_path: Path, option: str, outcome: str
@@ -307,6 +313,7 @@ async def test_a_replay_after_a_rotation_shows_a_change_unless_the_step_names_it
         assert shown["counts"] == {outcome: 1}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("text", "expected"),
     [

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
 from esb_plugins.steps.resequence import MAX_RELEASED, Resequence, ResequenceOptions
 from hypothesis import given
 from hypothesis import strategies as st
@@ -55,6 +56,7 @@ class Stream:
             self.out += freed
 
 
+@pytest.mark.slow
 @given(st.permutations(range(1, 13)), st.lists(st.integers(1, 12), max_size=5))
 def test_numbers_in_any_order_come_out_sorted_and_each_once(order: list[int], again: list[int]) -> None:
     stream = Stream()
@@ -65,6 +67,7 @@ def test_numbers_in_any_order_come_out_sorted_and_each_once(order: list[int], ag
     assert stream.state["wait"] == []
 
 
+@pytest.mark.slow
 @given(st.permutations(range(1, 13)), st.integers(1, 11))
 def test_a_number_that_never_comes_holds_up_the_others_for_its_gap_alone(order: list[int], lost: int) -> None:
     stream = Stream(gap=Duration(60))

@@ -42,6 +42,7 @@ async def fate(text: str, body: str, files: dict[str, str] | None = None) -> tup
         return state.state, state.reason
 
 
+@pytest.mark.slow
 async def test_keep_drops_what_is_false_with_its_reason() -> None:
     text = config_text('{ read = "json" }', "{ keep = 'body.n > 1', reason = \"too small\" }")
     assert await fate(text, '{"n": 1}') == ("dropped", "too small")
@@ -116,6 +117,7 @@ async def test_check_names_every_error_with_its_path() -> None:
     assert len(refused.value.errors) == 2
 
 
+@pytest.mark.slow
 async def test_check_with_note_goes_on_and_with_dead_does_not() -> None:
     files = {"contracts/order@1.json": SCHEMA}
     note = config_text('{ read = "json" }', '{ check = "order@1", bad = "note" }')
@@ -188,6 +190,7 @@ async def test_a_map_whose_fields_contradict_each_other_is_bad_data_and_no_fault
     assert "own code" not in reason
 
 
+@pytest.mark.slow
 async def test_set_with_an_empty_optional_sets_nothing() -> None:
     text = config_text('{ read = "json" }', "{ set = { \"body.x\" = 'optional(body.y)' } }", '{ write = "json" }')
     assert await through(text, '{"a":1}') == [b'{"a":1}']

@@ -41,6 +41,7 @@ LARGE = json.dumps({"id": 7, "text": "x" * 90_000})
 SMALL = '{"id": 8}'
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("do", ["", '{ read = "json" }, { set = { "body.n" = "1" } }, '])
 async def test_a_reference_travels_and_the_body_comes_back_where_it_is_wanted(do: str) -> None:
     async with open_harness(CONFIG.replace("DO", do)) as bus:
@@ -62,6 +63,7 @@ async def test_a_small_body_travels_itself() -> None:
         assert bus.targets["index"].bodies == bus.targets["archive"].bodies == [SMALL.encode()]
 
 
+@pytest.mark.slow
 async def test_a_reference_that_comes_back_from_outside_is_good_after_a_restart(tmp_path: Path) -> None:
     registry, clock = load_plugins(), VirtualClock()
     loaded = load(write_config(tmp_path, CONFIG.replace("DO", ""), {}), registry)
@@ -75,6 +77,7 @@ async def test_a_reference_that_comes_back_from_outside_is_good_after_a_restart(
         assert bus.targets["archive"].bodies == [LARGE.encode()]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("guess", ["../esb.db", "{uid}", "{uid}.90022.{zeros}"])
 async def test_only_a_holder_of_the_reference_can_load_the_body(guess: str) -> None:
     async with open_harness(CONFIG.replace("DO", "")) as bus:
@@ -87,6 +90,7 @@ async def test_only_a_holder_of_the_reference_can_load_the_body(guess: str) -> N
         assert (state, reason.endswith("is not kept here, or no longer")) == ("quarantined", True)
 
 
+@pytest.mark.slow
 async def test_an_expired_body_is_reported_as_gone_r10() -> None:
     text = CONFIG.replace("DO", "").replace("[route.r]", '[route.r]\nretain = { body = "1h", journey = "1d" }')
     async with open_harness(text) as bus:
@@ -117,6 +121,7 @@ async def test_a_target_that_is_asked_gets_a_valid_reference() -> None:
         assert json.loads(bus.targets["archive"].bodies[-1]) == {**json.loads(LARGE), "n": 1}
 
 
+@pytest.mark.slow
 async def test_a_stored_body_stays_while_its_message_is_under_way_r10() -> None:
     async with open_harness(CONFIG.replace("DO", '{ read = "json" }, { set = { "body.n" = "1" } }, ')) as bus:
         await bus.bus.pauses.pause("target", "index", "repairs")

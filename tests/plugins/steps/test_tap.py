@@ -111,6 +111,7 @@ async def test_a_masked_copy_has_no_secret_in_body_or_header() -> None:
         assert b"4111" in bus.targets["erp"].bodies[0]
 
 
+@pytest.mark.slow
 async def test_the_id_of_a_message_decides_whether_it_is_sampled_r20() -> None:
     text = config_text('{ tap = "lab", sample = "50%" }', more='once = "{body.id}"')
     seen = []

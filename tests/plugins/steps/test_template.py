@@ -42,6 +42,7 @@ async def made(step: str, *bodies: Any, read: str = "json") -> list[bytes | str]
     return results
 
 
+@pytest.mark.slow
 async def test_a_letter_repeats_its_lines_and_a_tag_takes_its_line_with_it() -> None:
     text = "Dear {body.name},\n  {each body.lines}\n- {item.sku}{if item.n > 1} x{item.n}{end}\n{else}\nnothing\n{end}\n{{ok}}"
     lines = [{"sku": "A", "n": 1}, {"sku": "B", "n": 2}]
@@ -58,6 +59,7 @@ async def test_an_element_is_repeated_whether_it_came_never_once_or_twice() -> N
     assert await made(step, *bodies, read="xml") == [b".", b"[A:x;].", b"[A:x;][A:x;]."]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("format", "text", "expected"),
     [
@@ -94,6 +96,7 @@ async def test_a_field_of_hl7_keeps_its_components_under_the_separators_of_the_t
     assert body.endswith(b"\rPID#1##1!!!N~2##DO\\F\\E!JANE\r")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("step", "value", "reason"),
     [
@@ -130,6 +133,7 @@ def test_the_file_of_a_template_counts_for_the_version(tmp_path: Path) -> None:
     assert len(hashes) == 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("format", "content", "error"),
     [

@@ -23,6 +23,7 @@ ZEROS = [
 MAP = "[map.m]\n" + "".join(f"f{number} = '{zero}'\n" for number, zero in enumerate(ZEROS))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("write", ['"json"', '"xml", root = "R"', '"csv"', '"yaml"', '"form"'])
 async def test_a_calculated_zero_is_written_without_a_minus(write: str) -> None:
     [body] = await written('{"a": "0.00"}', f'{{ read = "json" }}, {{ map = "m" }}, {{ write = {write} }}', MAP)
@@ -30,6 +31,7 @@ async def test_a_calculated_zero_is_written_without_a_minus(write: str) -> None:
     assert b"-0" not in body
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "last",
     [
@@ -65,6 +67,7 @@ async def test_an_amount_of_xml_is_a_number_in_a_workbook() -> None:
     assert json.loads(sent) == {"net": 100.5, "qty": 3, **texts}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("read", ["", ', decimal = ","'])
 async def test_thousands_of_a_file_with_semicolons_do_not_become_a_fraction(read: str) -> None:
     steps = f'{{ read = "csv", delimiter = ";"{read} }}, {{ write = "csv", delimiter = "|", decimal = "," }}'

@@ -11,6 +11,7 @@ FULL = '{"a": 0, "b": null, "c": " ", "d": {"e": [], "f": {"g": ""}}, "h": [fals
 BARE = '{"a": 0, "h": [false], "i": {"j": "x"}}'
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "write", ['"json"', '"jsonl"', '"xml", root = "R"', '"yaml"', '"msgpack"', '"form", nested = "brackets"']
 )

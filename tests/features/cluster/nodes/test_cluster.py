@@ -217,6 +217,7 @@ async def test_a_once_key_holds_for_the_group_and_its_repeat_at_another_node_is_
         assert await two.balanced()
 
 
+@pytest.mark.slow
 async def test_a_source_runs_at_the_node_that_the_configuration_names_r28(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

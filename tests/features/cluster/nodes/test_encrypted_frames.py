@@ -92,6 +92,7 @@ def problem(one: Node) -> str:
     return "" if health is None else health.reason
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("first", "second"),
     [
@@ -118,6 +119,7 @@ async def test_deliveries_and_their_outcomes_pass_between_nodes(
     assert bool(whole_marks(b"".join(frames))) == (not first)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("keys", [[], [NEW_KEY]], ids=["missing", "wrong"])
 async def test_a_node_without_the_key_returns_deliveries_and_says_so(
     cluster: Cluster, frames: list[bytes], tmp_path: Path, keys: list[str]
@@ -134,6 +136,7 @@ async def test_a_node_without_the_key_returns_deliveries_and_says_so(
         assert await one.balanced()
 
 
+@pytest.mark.slow
 async def test_a_frame_whose_key_is_given_up_is_sent_again_with_the_new_one(cluster: Cluster, tmp_path: Path) -> None:
     async with origin(tmp_path, cluster, [OLD_KEY]) as one:
         sent = await one.send(BODY)

@@ -80,6 +80,7 @@ async def _state(one: Node, uid: str, state: str) -> bool:
     return await one.state(uid) == state
 
 
+@pytest.mark.slow
 async def test_a_released_dead_letter_reaches_the_node_at_which_it_failed_r23(cluster: Cluster, tmp_path: Path) -> None:
     async with pair(tmp_path, cluster) as (one, two):
         two.targets["erp"].answer(Rejected("no"))
@@ -193,6 +194,7 @@ async def test_a_delivery_settled_before_its_resend_is_not_forwarded_again_r23(
         assert [sum(item.id.encode() in body for body in bodies) for item in (sent, following)] == [1, 1]
 
 
+@pytest.mark.slow
 async def test_a_routing_slip_goes_on_from_the_stop_that_another_node_delivered_r23(
     cluster: Cluster, tmp_path: Path
 ) -> None:
@@ -207,6 +209,7 @@ async def test_a_routing_slip_goes_on_from_the_stop_that_another_node_delivered_
         assert len([*one.targets["wms"].taken, *two.targets["wms"].taken]) == 1
 
 
+@pytest.mark.slow
 async def test_a_delivery_is_parked_when_another_node_cannot_know_which_member_may_have_it_r16(
     cluster: Cluster, tmp_path: Path
 ) -> None:
@@ -283,6 +286,7 @@ async def test_a_pause_that_is_over_holds_up_nothing_where_no_delivery_waited_at
         await until(lambda: _state(one, sent.id, "done"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "step", ["", '{{ enrich = "route:number", with = "{{body.n}}", into = "body.n" }}, {{ write = "json" }},']
 )
@@ -302,6 +306,7 @@ async def test_a_sender_gets_the_answer_of_a_target_behind_another_route_though_
         assert len(two.targets["erp"].taken) == 1
 
 
+@pytest.mark.slow
 async def test_a_response_enters_its_route_though_another_node_delivers_r23(cluster: Cluster, tmp_path: Path) -> None:
     text = PLAIN.replace('"nodes" }}', '"nodes", reply = "from:route:booked" }}').replace(
         'to = ["erp"]',
@@ -316,6 +321,7 @@ async def test_a_response_enters_its_route_though_another_node_delivers_r23(clus
         assert len(two.targets["erp"].taken) == 1
 
 
+@pytest.mark.slow
 async def test_a_delivery_that_a_dead_node_had_under_way_is_marked_as_a_possible_repeat_r16(
     cluster: Cluster, tmp_path: Path
 ) -> None:
@@ -362,6 +368,7 @@ async def test_a_delivery_that_comes_again_while_an_outdated_copy_returns_is_not
         assert len(one.targets["erp"].received) == 2
 
 
+@pytest.mark.slow
 async def test_a_delivery_that_another_node_may_have_begun_is_parked_after_it_came_back_unstarted_r16(
     cluster: Cluster, tmp_path: Path
 ) -> None:
@@ -397,6 +404,7 @@ async def test_a_delivery_that_another_node_may_have_begun_is_parked_after_it_ca
 ORDERED = PLAIN.replace('memory = "erp"', 'memory = "erp"\norder_by = "{{body.k}}"\npartitions = 1', 1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("restarts", [False, True])
 async def test_deliveries_whose_frame_the_broker_has_lost_are_sent_again_in_their_order_r23(
     cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, restarts: bool

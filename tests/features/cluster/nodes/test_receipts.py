@@ -6,6 +6,7 @@ import asyncio
 from pathlib import Path
 from typing import Any
 
+import pytest
 from support.store_builders import opened
 
 from esb.features.cluster.nodes.receipts import Receipts
@@ -52,6 +53,7 @@ async def sent(folder: Path, answers: list[bytes]) -> tuple[list[bytes], dict[in
     return broker.frames, {item.row: item.reply for frame in broker.frames for item in decode_receipts(frame).receipts}
 
 
+@pytest.mark.slow
 async def test_answers_of_targets_never_make_a_frame_that_the_broker_refuses(tmp_path: Path) -> None:
     frames, arrived = await sent(tmp_path, [b"x" * 1_000_000] * 40)
     assert max(len(frame) for frame in frames) < LARGEST

@@ -186,6 +186,7 @@ async def test_a_full_queue_is_tried_again_until_it_has_room(broker: Rabbit, que
             await until(done)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "options",
     [

@@ -55,6 +55,7 @@ def test_a_body_in_another_compression_is_not_called_json() -> None:
     assert (incoming.body, incoming.media_type) == (b"PK\3\4", "application/zip")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("step", "has_own_reader"), [("", False), ('{ read = "json" }', False), ('{ run = ["/bin/gzip", "-d"] }', True)]
 )

@@ -21,6 +21,7 @@ def header(flags: int, properties: bytes) -> bytes:
     return struct.pack(">HHQH", 60, 0, 5, flags) + properties
 
 
+@pytest.mark.slow
 @given(st.integers(0, 0xFFFE), st.binary(max_size=300))
 def test_any_bytes_as_properties_still_give_a_message(flags: int, properties: bytes) -> None:
     size, found = parse_content_header(header(flags, properties))

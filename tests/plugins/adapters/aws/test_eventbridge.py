@@ -22,6 +22,7 @@ async def results_of(batch: list[Any], **handlers: Any) -> tuple[list[Any], list
         return await target.deliver_many(batch), [request["Entries"] for request in peer.calls("PutEvents")]
 
 
+@pytest.mark.slow
 async def test_each_entry_gets_its_own_result_although_the_request_succeeds() -> None:
     codes = ("InternalFailure", "ThrottlingException", "MalformedDetail", "NotAuthorizedForSourceException")
     answer = {"FailedEntryCount": 4, "Entries": [{"EventId": "e"}, *({"ErrorCode": code} for code in codes), {}]}

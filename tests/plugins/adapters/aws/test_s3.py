@@ -99,6 +99,7 @@ def large(megabytes: int) -> Any:
     return delivery(content=None, size=megabytes << 20, stream=stream, values={"name": "a"})
 
 
+@pytest.mark.slow
 async def test_objects_that_stay_are_read_once_on_all_pages_also_with_one_time_and_after_a_restart() -> None:
     accept, services = FakeAccept(), new_services()
     async with bucket_with() as bucket:
@@ -116,6 +117,7 @@ async def test_objects_that_stay_are_read_once_on_all_pages_also_with_one_time_a
     assert accept.taken[1].incoming.about["key"] == "in/c d+e"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("after", ["move", "delete"])
 async def test_an_object_that_is_replaced_while_it_is_stored_is_not_removed_unread(after: str) -> None:
     accept = FakeAccept()
@@ -142,6 +144,7 @@ async def test_an_object_stays_while_the_bus_is_full_and_is_the_same_message_lat
     assert any("cannot be moved or deleted" in reason for _, _, reason in services.healths)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "answer", [s3_error("InvalidObjectState", 403), Answer(200, b"1", {"content-length": "3", "connection": "close"})]
 )
@@ -157,6 +160,7 @@ async def test_an_archived_or_cut_object_is_reported_and_holds_up_no_other(answe
     assert "/shop/in/a" in services.healths[0][2]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("page", [b"<html></html>", b"<R><IsTruncated>true</IsTruncated></R>", b"no XML"])
 async def test_an_incomplete_listing_is_a_problem_and_not_an_empty_folder(page: bytes) -> None:
     services = new_services()
@@ -193,6 +197,7 @@ async def test_an_upload_whose_answer_is_lost_is_found_and_not_written_twice() -
     assert {path: found.content for path, found in bucket.objects.items()} == {"/shop/in/a": b"1"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("exists", "contents"), [("number", [b"1", b"2"]), ("replace", [b"2"]), ("error", [b"1"])])
 async def test_another_body_with_the_same_id_and_size_is_no_repeat(exists: str, contents: list[bytes]) -> None:
     """A `once` key that is used again after its lifetime gives the same delivery id."""
@@ -203,6 +208,7 @@ async def test_another_body_with_the_same_id_and_size_is_no_repeat(exists: str, 
     assert [found.content for found in bucket.objects.values()] == contents
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("status", [301, 303, 307])
 async def test_a_redirect_is_not_followed_and_confirms_nothing(status: int) -> None:
     async with (
@@ -225,6 +231,7 @@ async def test_a_request_is_signed_again_for_the_region_that_the_bucket_names() 
     assert bucket.objects["/shop/in/a"].content == b"1"
 
 
+@pytest.mark.slow
 async def test_an_announced_object_that_cannot_be_read_keeps_its_notification_and_holds_up_no_other() -> None:
     accept, services = FakeAccept(), new_services()
     answers = [{"Messages": list(map(announcing, ("a", "b", "done/b", "gone")))}]
@@ -252,6 +259,7 @@ async def test_keys_that_may_only_write_can_deliver_and_replace_nothing() -> Non
             await target.deliver(named(b"2"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["../a", "a//b", "a/", "a\n", "/".join(["x" * 250] * 5)])
 async def test_a_name_that_cannot_be_a_key_in_the_folder_is_a_dead_letter(name: str) -> None:
     async with bucket_with() as bucket, opened(S3_TARGET, bucket.endpoint, url=URL) as target:
@@ -260,6 +268,7 @@ async def test_a_name_that_cannot_be_a_key_in_the_folder_is_a_dead_letter(name: 
     assert not bucket.requests
 
 
+@pytest.mark.slow
 async def test_an_upload_in_parts_is_aborted_after_an_error_and_at_a_timeout() -> None:
     second_parts = [hang(), Answer(500)]
     async with (
@@ -334,6 +343,7 @@ def test_options_that_cannot_work_are_refused_by_the_check(given: dict[str, Any]
         configured(S3_SOURCE, "http://127.0.0.1", **({"url": URL} | given))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("megabytes", [1, 9])
 @pytest.mark.parametrize("page", [b"<html><body>Please log in</body></html>", b"", s3_error("InternalError", 200).body])
 async def test_a_success_that_names_no_object_confirms_nothing(page: bytes, megabytes: int) -> None:
@@ -357,6 +367,7 @@ async def test_an_object_is_not_deleted_when_its_copy_fails_after_the_status_200
     assert (list(bucket.objects), services.healths[0][1]) == (["/shop/in/a"], "degraded")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("good_listings", [0, 1], ids=["from the start", "later"])
 @pytest.mark.parametrize(
     "listing", [Answer(404), s3_error("NoSuchBucket", 404), s3_error("NoSuchKey", 404), Answer(200, b"<html></html>")]
@@ -380,6 +391,7 @@ async def test_an_object_that_is_listed_and_not_found_is_not_gone() -> None:
     assert (deleted, state) == ([], "degraded")
 
 
+@pytest.mark.slow
 async def test_objects_that_are_gone_are_counted_unless_the_source_has_taken_them() -> None:
     def event(key: str) -> dict[str, str]:
         place = {"bucket": {"name": "shop"}, "object": {"key": f"in/{key}"}}
@@ -446,12 +458,14 @@ async def read_objects(objects: dict[str, StoredObject], version: int = 2, reads
     return sorted(accept.taken, key=lambda taken: taken.incoming.about["name"])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("value", ["=?UTF-8?Q?M=C3=BCller?=", "=?UTF-8?B?TcO8bGxlcg==?=", "=?UTF-8?B?TcODwrxsbGVy?="])
 async def test_metadata_beyond_ascii_is_decoded(value: str) -> None:
     [taken] = await read_objects({"a": StoredObject(b"1", {"x-amz-meta-customer": value})})
     assert taken.incoming.headers["customer"] == "Müller"
 
 
+@pytest.mark.slow
 async def test_the_encoding_of_an_object_is_undone_or_named() -> None:
     packed, gzipped = gzip.compress(b"[1]"), {"content-encoding": "gzip,aws-chunked"}
     objects = {

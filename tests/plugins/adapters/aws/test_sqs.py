@@ -149,6 +149,7 @@ async def test_a_fifo_message_does_not_pass_a_failed_one_of_its_group() -> None:
     assert [isinstance(result, Unavailable) for result in results] == [True, True, False, False]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("answer", "kind", "code"),
     [

@@ -29,6 +29,7 @@ to = ["out"]
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("concurrency", [1, 8])
 async def test_all_waiting_lines_are_written_in_order_with_one_sync(tmp_path: Path, concurrency: int) -> None:
     lines, file = [b"line %d\n" % number for number in range(60)], tmp_path / "out" / "all.txt"

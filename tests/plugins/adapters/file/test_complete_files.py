@@ -38,6 +38,7 @@ def test_a_pattern_can_name_an_ending_of_uploads() -> None:
     assert not file_names.matches("a.tmp", "*.tmp")
 
 
+@pytest.mark.slow
 async def test_status_names_an_incomplete_file_until_somebody_moves_it(tmp_path: Path) -> None:
     bad, done = tmp_path / "drop/bad", tmp_path / "drop/done"
     async with file_bus(tmp_path, CONFIG) as bus:
@@ -86,6 +87,7 @@ to = ["out"]
     assert [line[:1] for line in text.splitlines()] == (["1", "2", "3"] if "csv" in write else ["{"] * 3)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("more", ["", ", recursive = true", ', trigger = "NAME.ok"'])
 async def test_one_file_that_cannot_be_moved_holds_up_no_other(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, more: str
@@ -113,6 +115,7 @@ async def test_one_file_that_cannot_be_moved_holds_up_no_other(
         await until(lambda: healths["route.files"].state == "up")
 
 
+@pytest.mark.slow
 async def test_one_subfolder_that_cannot_be_written_holds_up_no_other(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -132,6 +135,7 @@ async def test_one_subfolder_that_cannot_be_written_holds_up_no_other(
         await until(lambda: "b/b.txt cannot be moved" in bus.services.healths["route.files"].reason)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("match", "name"),
     [
@@ -159,6 +163,7 @@ to = ["out"]
 )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("place", ["B.CSV", f"work/{'0' * 32}.B.CSV"], ids=["new", "claimed"])
 async def test_a_file_in_capitals_waits_for_its_own_route(tmp_path: Path, place: str) -> None:
     (tmp_path / "drop/work").mkdir(parents=True)
@@ -179,6 +184,7 @@ async def test_capitals_can_separate_two_routes(tmp_path: Path) -> None:
         await until(lambda: {path.name for path in (tmp_path / "drop/upper").glob("*")} == {"B.CSV", "D.CSV"})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "source",
     [

@@ -56,6 +56,7 @@ async def all_done(bus: Bus) -> None:
     await until(are_done)
 
 
+@pytest.mark.slow
 async def test_good_rows_go_out_bad_ones_come_back_with_line_and_reason_r5(tmp_path: Path) -> None:
     async with running(tmp_path) as bus:
         (tmp_path / "drop" / "a.csv").write_text("id,n\n1,x\n2\n3,skip\n4,y\n")
@@ -107,6 +108,7 @@ async def test_a_claimed_file_that_no_route_takes_any_more_is_reported(tmp_path:
         assert list(work.iterdir())
 
 
+@pytest.mark.slow
 async def test_bad_rows_of_a_file_whose_name_comes_again_are_put_beside_the_ones_before(tmp_path: Path) -> None:
     bad, done = tmp_path / "drop" / "bad", tmp_path / "drop" / "done"
     async with running(tmp_path):
@@ -139,6 +141,7 @@ async def test_a_claim_that_a_crash_left_is_finished_at_the_next_start_r2(tmp_pa
     assert len(list((tmp_path / "out").iterdir())) == 1
 
 
+@pytest.mark.slow
 async def test_a_growing_file_is_waited_for_and_links_fifos_and_hidden_names_are_never_taken(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -186,6 +189,7 @@ def test_a_file_is_settled_when_it_was_seen_unchanged_for_that_long(
     assert [item.name for item in source._scan(tmp_path)[1]] == ["a"]
 
 
+@pytest.mark.slow
 async def test_a_file_that_still_grows_after_it_was_taken_goes_to_bad_with_its_message(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -228,6 +232,7 @@ async def test_a_folder_that_vanishes_is_down_and_goes_on_when_it_is_back(tmp_pa
         await until(lambda: healths["route.files"].state == "up")
 
 
+@pytest.mark.slow
 async def test_strange_names_go_through_and_the_same_name_again_gets_a_number(tmp_path: Path) -> None:
     async with running(tmp_path):
         for name in ("-rf.csv", "new\nline.csv", "ü" * 100 + ".csv"):
@@ -250,6 +255,7 @@ async def test_the_same_content_twice_changes_nothing_with_once_r3(tmp_path: Pat
         assert len(list((tmp_path / "out").iterdir())) == 1, made
 
 
+@pytest.mark.slow
 async def test_one_file_that_cannot_be_read_stops_no_other_and_is_taken_when_it_can(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -399,6 +405,7 @@ def test_a_move_never_overwrites(tmp_path: Path) -> None:
     assert durable_files.move_file(tmp_path / "a", tmp_path / "done", "a.x").name == "a-2.x"
 
 
+@pytest.mark.slow
 async def test_a_file_system_without_hard_links_takes_and_puts_away_files_all_the_same(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

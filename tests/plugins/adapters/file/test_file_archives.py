@@ -101,6 +101,7 @@ async def test_each_member_is_a_message_in_the_archives_order_and_the_archive_go
     assert delivered(tmp_path) == {front + name.replace("/", "_"): data for name, data in MEMBERS.items()}
 
 
+@pytest.mark.slow
 async def test_a_gz_is_one_member_and_a_plain_file_beside_it_goes_as_it_is(tmp_path: Path) -> None:
     text = CONFIG.replace("{source.archive}-{source.member.replace('/', '_')}", "{source.name}").replace(
         'keys = { member = "{source.member}" }', ""
@@ -127,6 +128,7 @@ async def test_headers_and_source_name_archive_and_member(tmp_path: Path) -> Non
     assert list(delivered(tmp_path)) == ["day.zip sub:a.txt a.txt"]
 
 
+@pytest.mark.slow
 async def test_a_crash_in_the_middle_of_an_archive_gives_no_second_message_r2(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -157,6 +159,7 @@ async def test_a_crash_in_the_middle_of_an_archive_gives_no_second_message_r2(
     assert delivered(tmp_path) == {f"day.zip-{name}": data for name, data in members.items()}
 
 
+@pytest.mark.slow
 async def test_the_same_archive_again_is_new_messages_unless_once_says_otherwise_r3(tmp_path: Path) -> None:
     data = zipped({"a": b"1"})
     async with running(tmp_path, CONFIG.replace("-{source.member", "{message.id}-{source.member")) as bus:
@@ -272,6 +275,7 @@ async def test_an_archive_that_is_not_wholly_sound_is_bad_as_a_whole_with_its_re
     assert not delivered(tmp_path)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "data", "limits", "why"),
     [
@@ -329,6 +333,7 @@ async def test_a_member_that_cannot_be_read_comes_back_by_itself_and_the_others_
     assert "esb quarantine show" in (bad / "day.zip-2-b.csv.reason.txt").read_text()
 
 
+@pytest.mark.slow
 async def test_rejected_rows_of_a_member_come_back_under_its_name_r5(tmp_path: Path) -> None:
     text = CONFIG.replace(
         'to = ["out"]', 'do = [{ read = "csv" }, { split = "rows" }, { write = "json" }]\nto = ["out"]'
@@ -339,6 +344,7 @@ async def test_rejected_rows_of_a_member_come_back_under_its_name_r5(tmp_path: P
     assert (tmp_path / "drop" / "bad" / "day.zip-1-a.bad.csv").read_text().startswith("id,line,reason\n2,3,3,")
 
 
+@pytest.mark.slow
 async def test_a_member_returned_before_a_crash_is_not_returned_again(tmp_path: Path) -> None:
     """The member lies in `bad` already; only the archive did not get to `done`."""
     (tmp_path / "drop" / "work").mkdir(parents=True)

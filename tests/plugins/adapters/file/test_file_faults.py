@@ -47,6 +47,7 @@ async def accepted(bus: Bus) -> int:
     return sum(item.entries.get("accepted", 0) for item in account.sums if item.book == "messages")
 
 
+@pytest.mark.slow
 async def test_a_done_folder_on_another_device_gets_the_whole_file(tmp_path: Path) -> None:
     with small_disk(tmp_path / "drop" / "done", "1m"):
         assert (tmp_path / "drop").stat().st_dev != (tmp_path / "drop" / "done").stat().st_dev
@@ -61,6 +62,7 @@ async def test_a_done_folder_on_another_device_gets_the_whole_file(tmp_path: Pat
             assert await accepted(bus) == 2
 
 
+@pytest.mark.slow
 async def test_a_full_done_folder_holds_the_file_back_and_accepts_it_once(tmp_path: Path) -> None:
     done = tmp_path / "drop" / "done"
     with small_disk(done, "1m"):
@@ -136,6 +138,7 @@ async def test_a_move_that_a_crash_cut_off_is_finished_and_not_made_twice(tmp_pa
     assert [path.name for path in (drop / "done").iterdir()] == ["a.xml"]
 
 
+@pytest.mark.slow
 async def test_files_that_vanish_and_folders_that_come_again_stop_nothing(tmp_path: Path) -> None:
     """A sender that takes its files back again and again, and a folder that is removed with what lies in it."""
     drop = tmp_path / "drop"

@@ -187,6 +187,7 @@ def test_a_half_line_of_another_worker_is_cut_off_before_the_next_line(tmp_path:
 THREE = [Lines("1.book", b"h\none\n", 2), Lines("2.book", b"h\ntwo\n", 2), Lines("3.book", b"h\nthree\n", 2)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_moved", [False, True])
 @pytest.mark.parametrize("file", [NOTES, "all.jsonl"])
 def test_a_kill_at_any_byte_of_a_shared_write_loses_doubles_and_tears_no_line(

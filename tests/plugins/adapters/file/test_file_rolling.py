@@ -309,6 +309,7 @@ async def test_the_header_goes_through_the_bus_once_a_file_also_after_a_roll(tmp
     }
 
 
+@pytest.mark.slow
 async def test_a_delivery_that_waited_through_a_restart_still_knows_its_header(tmp_path: Path) -> None:
     """Small bodies and large ones: what of a body is its header is on disk with the delivery."""
     (tmp_path / "out").write_text("in the way")

@@ -71,6 +71,7 @@ async def test_a_marker_without_its_file_waits_and_is_never_taken_for_one(tmp_pa
         assert not left(tmp_path)
 
 
+@pytest.mark.slow
 async def test_one_marker_for_all_releases_what_is_there_and_nothing_that_comes_after(tmp_path: Path) -> None:
     drop = tmp_path / "drop"
     async with running(tmp_path, ALL):

@@ -52,6 +52,7 @@ async def test_with_the_service_unit_the_group_reads_the_files_but_not_the_store
     assert (tmp_path / "var").stat().st_mode & 0o777 == 0o700
 
 
+@pytest.mark.slow
 def test_a_nightly_backup_is_dated_and_only_old_backups_are_deleted(tmp_path):
     async def make_store():
         async with file_bus(tmp_path, HEAD + ROUTE):

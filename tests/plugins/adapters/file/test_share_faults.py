@@ -41,6 +41,7 @@ def state(bus: Bus) -> str:
     return "" if health is None else health.state
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fault", [errno.ESTALE, errno.EIO, errno.EACCES, errno.ETIMEDOUT])
 async def test_a_share_that_cannot_be_read_is_away_and_not_empty(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, fault: int
@@ -63,6 +64,7 @@ async def test_a_share_that_cannot_be_read_is_away_and_not_empty(
     assert delivered(tmp_path) == [b"a"]
 
 
+@pytest.mark.slow
 async def test_a_share_that_is_no_longer_mounted_is_away_though_its_folder_is_there(tmp_path: Path) -> None:
     """The empty folder that the mount lay over is of the bus's own disk: what somebody puts there is not of the share."""
     drop = tmp_path / "drop"
@@ -84,6 +86,7 @@ async def test_a_share_that_is_no_longer_mounted_is_away_though_its_folder_is_th
             await until(lambda: delivered(tmp_path) == [b"a", b"b"])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("call", ["rename", "unlink"])
 @pytest.mark.parametrize("fault", [errno.ENOENT, errno.EIO])
 async def test_a_change_that_succeeded_but_reported_failure_is_checked_before_it_is_repeated(

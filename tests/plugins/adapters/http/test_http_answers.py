@@ -62,6 +62,7 @@ async def test_json_that_is_called_text_is_json_for_enrich(media: str, tmp_path:
     assert await comes_out(tmp_path, ENRICHED, output) == {"sku": "A", "product": {"price": 12}}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("media", TEXT)
 async def test_json_that_is_called_text_is_json_for_a_poll(media: str, tmp_path: Path) -> None:
     output = answer(200, ' {"data": [{"no": 1}]}', **({"Content_Type": media} if media else {}))
@@ -113,6 +114,7 @@ def test_the_option_ok_names_the_type_of_an_answer_without_fields() -> None:
     assert "(Content-Type: text/plain)" in judged('reply.status == "ok"', b"fine", "text/plain")
 
 
+@pytest.mark.slow
 async def test_a_packed_answer_is_unpacked(tmp_path: Path) -> None:
     packed = {"Content_Type": "application/json", "Content_Encoding": "gzip"}
     output = answer(200, gzip.compress(b'{"price": 12}'), **packed)

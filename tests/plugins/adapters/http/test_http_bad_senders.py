@@ -104,6 +104,7 @@ MALFORMED = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", MALFORMED)
 async def test_a_request_that_is_not_well_formed_is_400_and_never_a_message(name: str) -> None:
     async with open_source(header_timeout="300ms", body_timeout="300ms") as there:

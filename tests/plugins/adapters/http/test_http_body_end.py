@@ -42,6 +42,7 @@ def serve(listener: socket.socket, tls: ssl.SSLContext | None, end: str, arrived
                 connection.unwrap()  # type: ignore[attr-defined]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("new_loop", [asyncio.SelectorEventLoop, uvloop.new_event_loop])
 @pytest.mark.parametrize(
     ("scheme", "end", "close_notify", "is_complete"),
@@ -116,6 +117,7 @@ async def test_cut_json_without_close_notify_is_incomplete(certificates: tuple[s
             assert not (await client.send("GET", url, {})).is_complete
 
 
+@pytest.mark.slow
 async def test_a_poll_takes_a_page_without_close_notify_only_when_it_comes_twice_alike(
     tmp_path: Path, certificates: tuple[str, ssl.SSLContext]
 ) -> None:

@@ -146,6 +146,7 @@ to = ["erp"]
         assert len(list(bodies.iterdir())) == 2  # as it came, and as it goes out
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("path", "charset", "status"),
     [("csv", "utf-8", 415), ("csv", "windows-1252", 202), ("csv", "us-ascii", 202), ("json", "utf-16", 415)],
@@ -196,6 +197,7 @@ async def test_a_sender_that_waits_gets_the_targets_answer(tmp_path: Path, regis
         assert await running_bus.post("/ask/1", b"1") == (201, {"number": 7})
 
 
+@pytest.mark.slow
 async def test_a_large_body_goes_through_as_it_is(tmp_path: Path, registry: Registry) -> None:
     body = bytes(range(256)) * 4000
 

@@ -137,6 +137,7 @@ async def test_a_caller_without_a_key_sees_only_the_open_routes(tmp_path: Path, 
         assert await door.ask("acme.wrong-wrong-wrong-wrong") == (status, document)
 
 
+@pytest.mark.slow
 async def test_a_key_opens_its_routes_with_their_contracts(tmp_path: Path, registry: Registry) -> None:
     async with opened(tmp_path, registry) as door:
         _, document = await door.ask(door.key)

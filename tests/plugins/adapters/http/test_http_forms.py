@@ -107,6 +107,7 @@ async def test_a_body_that_curl_labels_as_a_form_but_is_none_is_accepted(
     assert (status, len(out)) == (202, files)
 
 
+@pytest.mark.slow
 async def test_an_option_takes_the_file_out_of_a_form(tmp_path: Path) -> None:
     status, _, out = await posted(tmp_path, "/upload", uploaded(note="urgent"), files=2)
     assert (status, [json.loads(row)["sku"] for row in out]) == (202, ["A-1", "B-2"])

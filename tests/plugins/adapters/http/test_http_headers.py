@@ -121,6 +121,7 @@ async def test_a_poll_does_not_ask_for_a_path_that_its_state_has_left_empty(tmp_
     assert [seen.line for seen in there.seen] == ["GET /after/1 HTTP/1.1"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("value", "media", "expected"),
     [

@@ -52,6 +52,7 @@ def asked(there: Peer) -> list[str]:
     return [seen.line.split()[1] for seen in there.seen]
 
 
+@pytest.mark.slow
 async def test_pages_follow_one_another_and_the_state_is_kept_with_the_last_item_r2(tmp_path: Path) -> None:
     first = page({"n": 1, "at": 3}, {"n": 2, "at": 5}, next="/more?cursor=a%2Fb")
     async with peer(first, page({"n": 3, "at": 9}), *[page()] * 1000) as there:
@@ -67,6 +68,7 @@ async def test_pages_follow_one_another_and_the_state_is_kept_with_the_last_item
     assert [item["n"] for item in taken(tmp_path)] == [1, 2, 3]
 
 
+@pytest.mark.slow
 async def test_a_page_that_breaks_off_is_asked_for_again_and_no_item_comes_twice_r2(tmp_path: Path) -> None:
     one, two = {"n": 1, "at": 1}, {"n": 2, "at": 2}
     refused = answer(404, "the cursor has expired")
@@ -77,6 +79,7 @@ async def test_a_page_that_breaks_off_is_asked_for_again_and_no_item_comes_twice
     assert [item["n"] for item in taken(tmp_path)] == [1, 1, 2], "two items that are alike are two"
 
 
+@pytest.mark.slow
 async def test_pages_are_counted_until_one_is_empty(tmp_path: Path) -> None:
     more = 'items = "body.data", page = "p"'
     script = [page({"n": 1}), page({"n": 2}), *[page()] * 1000]
@@ -85,6 +88,7 @@ async def test_pages_are_counted_until_one_is_empty(tmp_path: Path) -> None:
     assert asked(there)[:4] == ["/orders?size=1", "/orders?size=1&p=1", "/orders?size=1&p=2", "/orders?size=1"]
 
 
+@pytest.mark.slow
 async def test_an_unchanged_response_is_no_message(tmp_path: Path) -> None:
     """RFC 9110, 13.1.2: the tag of the last answer is shown, and 304 ends the round."""
     tagged = answer(200, '{"n": 1}', Content_Type="application/json", ETag='"v1"')
@@ -93,6 +97,7 @@ async def test_an_unchanged_response_is_no_message(tmp_path: Path) -> None:
     assert {seen.headers.get("if-none-match") for seen in there.seen[1:]} == {'"v1"'}
 
 
+@pytest.mark.slow
 async def test_a_200_with_the_same_tag_makes_messages_only_of_changed_items(tmp_path: Path) -> None:
     script = [page({"n": n}, headers={"ETag": '"v1"'}, at=at) for at, n in enumerate((1, 1, 1, 2, 2))]
     async with peer(*script, *[answer(304)] * 1000) as there:
@@ -102,6 +107,7 @@ async def test_a_200_with_the_same_tag_makes_messages_only_of_changed_items(tmp_
         assert taken(tmp_path) == [{"n": 1}, {"n": 2}]
 
 
+@pytest.mark.slow
 async def test_an_unchanged_response_is_no_message_after_a_restart_either(tmp_path: Path) -> None:
     tagged = answer(200, '{"n": 1}', Content_Type="application/json", ETag='"v1"')
     async with peer(tagged, *[answer(304)] * 1000) as there:
@@ -113,6 +119,7 @@ async def test_an_unchanged_response_is_no_message_after_a_restart_either(tmp_pa
     assert there.seen[before].headers.get("if-none-match") == '"v1"'
 
 
+@pytest.mark.slow
 async def test_the_validator_of_a_page_counts_only_for_that_page_and_only_after_it_was_stored(tmp_path: Path) -> None:
     """304 ends the round: it would leave out what was not asked for yet."""
     tag = {"ETag": '"v1"'}

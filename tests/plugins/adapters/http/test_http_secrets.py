@@ -34,6 +34,7 @@ def api(url, more=""):
     return f'{SECRETS}[target.api]\nhttp = "POST {url}"\nid_header = "Idempotency-Key"\n{more}\n{ROUTE}'
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("status", [200, 302, 400])
 async def test_a_secret_is_sent_and_neither_stored_nor_shown(tmp_path, caplog, status):
     echo = json.dumps({"url": f"/bot{SPELT}", "key": KEY, "pin": "q7Zx" * (status != 200)})
@@ -66,6 +67,7 @@ async def test_a_batch_and_an_upload_hide_their_secrets(tmp_path):
     assert KEY.encode() in there.seen[0].body
 
 
+@pytest.mark.slow
 async def test_without_its_secret_nothing_is_sent_and_a_test_does_not_need_it(tmp_path, monkeypatch):
     monkeypatch.delenv("SHOP_KEY")
     async with peer() as there:
@@ -89,6 +91,7 @@ async def test_a_ping_has_the_secrets(tmp_path):
     assert (there.seen[0].line, there.seen[0].headers["x-shop"]) == ("HEAD /q7Zx/orders/ HTTP/1.1", "q7Zx")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "spelt", "echo"), [("shop", SPELT, SPELT.replace(":", "%3A")), ("pin", "q7Zx", "q7Zx")]
 )
@@ -154,6 +157,7 @@ def test_a_body_without_a_place_for_the_secret_is_rejected(media, body):
     assert caught.value.code == "D532"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("plain", ["winter", "471100"])
 @pytest.mark.parametrize("polls", [False, True])
 async def test_data_that_equals_a_plain_secret_stays_and_an_echo_is_reported(

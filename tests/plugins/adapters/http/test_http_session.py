@@ -190,6 +190,7 @@ async def test_a_challenge_that_cannot_be_answered_is_a_refused_login(headers, r
             await erp.deliver(delivery())
 
 
+@pytest.mark.slow
 async def test_the_login_is_bound_to_the_certificate_of_the_server(tmp_path):
     authority = Authority(tmp_path)
     pair = authority.issue("erp")

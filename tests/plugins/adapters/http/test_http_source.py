@@ -165,6 +165,7 @@ REFUSALS = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("error", "status", "code", "after"), REFUSALS, ids=lambda value: type(value).__name__)
 async def test_each_refusal_has_its_status_and_says_nothing_of_the_inside(
     running_bus: BusProcess, error: Exception, status: int, code: str, after: str | None
@@ -256,6 +257,7 @@ async def test_gzip_is_unpacked_within_the_limit() -> None:
         assert (status, output["code"]) == (415, "A315")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("media", "status"),
     [

@@ -85,6 +85,7 @@ async def test_the_answer_of_an_old_server_is_read(name: str, size: int) -> None
     assert (reply.status, reply.headers, reply.body) == (200, {"etag": "a b"}, b"o\n\nk")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("status", [b"200 OK\r\n\r\n", b"204 Open\n\n"])
 async def test_an_ipv6_address_has_its_brackets_in_a_tunnel(status: bytes, tmp_path: Path) -> None:
     authority = Authority(tmp_path)
@@ -111,6 +112,7 @@ def tunnel_to(port: int, status: bytes = b"200 OK\r\n\r\n") -> Any:
     return tunnel
 
 
+@pytest.mark.slow
 async def test_a_proxy_with_https_is_spoken_to_by_tls(tmp_path: Path) -> None:
     authority = Authority(tmp_path)
     tls = authority.issue("both").server()
@@ -188,6 +190,7 @@ async def test_an_idempotency_key_with_another_body_is_answered_with_422(port: i
     assert [status for status, _, _ in output] == [202, 202, 422]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("text", ["x", "x" * 70_000], ids=["in a row", "in a file"])
 async def test_a_repeat_may_have_its_keys_in_another_order_but_no_other_value(
     text: str, port: int, tmp_path: Path
@@ -208,6 +211,7 @@ async def test_a_wrong_signature_is_answered_with_a_challenge(port: int, tmp_pat
     assert (status, headers["www-authenticate"]) == (401, "Signature")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("coding", "status"), [("gzip, chunked", 501), ("Chunked", 202)])
 async def test_another_transfer_coding_is_refused(coding: str, status: int, port: int, tmp_path: Path) -> None:
     packed = gzip.compress(b"1")

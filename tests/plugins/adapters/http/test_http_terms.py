@@ -117,6 +117,7 @@ def terms(response: aiohttp.ClientResponse) -> dict[str, str]:
     return {name: text for name, text in response.headers.items() if name.startswith(("Rate", "Retry", "Dep", "Sun"))}
 
 
+@pytest.mark.slow
 async def test_each_response_has_the_limits_and_after_retry_after_the_caller_gets_through(tmp_path: Path):
     async with running(tmp_path) as client:
         assert terms(await client.post("/limited")) == {
@@ -194,6 +195,7 @@ async def test_the_report_names_who_calls_which_version_and_adds_up_over_workers
     ]
 
 
+@pytest.mark.slow
 async def test_the_counts_of_very_many_callers_stay_bounded_and_complete(tmp_path: Path):
     async with running(tmp_path) as client:
         bus, counts = client.bus.bus, client.bus.bus.parts[CallerCounts]

@@ -37,11 +37,13 @@ async def post(url: str, settings: ClientSettings) -> int:
         return (await client.send("POST", url, {}, b"<Order/>", seconds=60)).status
 
 
+@pytest.mark.slow
 async def test_a_peer_of_our_own_authority_is_trusted(authority: Authority) -> None:
     async with peer(tls=authority.issue("good").server()) as there:
         assert await post(there.url(scheme="https"), ClientSettings(ca=str(authority.cert))) == 200
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "host", "begin", "end", "why"),
     [
@@ -59,6 +61,7 @@ async def test_a_certificate_that_is_wrong_gets_nothing(
         assert (caught.value.code, there.seen) == ("D413", [])
 
 
+@pytest.mark.slow
 async def test_an_unknown_authority_and_a_self_signed_certificate_get_nothing(
     authority: Authority, tmp_path: Path
 ) -> None:
@@ -89,6 +92,7 @@ async def test_a_plain_peer_behind_https_gets_nothing() -> None:
         assert there.seen == []
 
 
+@pytest.mark.slow
 async def test_a_peer_may_ask_for_our_certificate(authority: Authority) -> None:
     strict = authority.issue("strict").server()
     strict.load_verify_locations(authority.cert)
@@ -99,6 +103,7 @@ async def test_a_peer_may_ask_for_our_certificate(authority: Authority) -> None:
         assert await post(there.url(scheme="https"), known) == 200
 
 
+@pytest.mark.slow
 async def test_a_peer_that_ends_tls_over_our_certificate_has_read_nothing(authority: Authority) -> None:
     strict = authority.issue("alerting").server()
     strict.load_verify_locations(authority.cert)
@@ -171,6 +176,7 @@ def replace_files(source: Any, cert: Path, key: Path, moment: float) -> None:
         os.utime(place, (moment, moment))
 
 
+@pytest.mark.slow
 async def test_a_rotated_certificate_is_served_without_a_restart(authority: Authority, tmp_path: Path) -> None:
     cert, key = tmp_path / "cert.pem", tmp_path / "key.pem"
     replace_files(authority.issue("first"), cert, key, time.time() - 100)
@@ -240,6 +246,7 @@ async def test_a_listener_without_its_certificate_is_down_with_the_reason(tmp_pa
         assert services.healths[0][1] == "down"
 
 
+@pytest.mark.slow
 async def test_a_listener_may_ask_for_client_certificates(authority: Authority, tmp_path: Path) -> None:
     own = authority.issue("listener")
     ours = authority.issue("client", "client.local")

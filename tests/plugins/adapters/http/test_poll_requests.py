@@ -80,6 +80,7 @@ async def polling(folder, api, options, clock=None, format=2):
 SINCE = 'a "b" \\ & <c>'
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("body", "place", "media", "read"),
     [
@@ -108,6 +109,7 @@ state = {{ since = '"later"' }}\nstart = {{ since = '{SINCE}' }}"""
     assert read(api.requests[-1].body)["since"] == "later"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("format", "more", "numbers"), [(2, "", []), (2, "partial = true", [0]), (1, "", [0])])
 @pytest.mark.parametrize("response", [Response(ROWS[:1], 206), Response(ROWS[:1], 200, {"Link": "</2>; rel=next"})])
 async def test_a_poll_without_next_does_not_take_one_page_for_all(tmp_path, caplog, response, format, more, numbers):
@@ -139,6 +141,7 @@ def window(keys='start = "2026-10-25"'):
 items = "body.rows"\ncursor = "body.next"\npage = "at"\nperiod = {{ {keys} }}"""
 
 
+@pytest.mark.slow
 async def test_windows_follow_each_other_also_when_summer_time_ends(tmp_path):
     clock = VirtualClock(MIDNIGHT + 165 * 60)
     with serving(changes := Changes(clock.now)) as api:
@@ -148,6 +151,7 @@ async def test_windows_follow_each_other_also_when_summer_time_ends(tmp_path):
     assert changes.windows == [(0, 60), (60, 120), (120, 165), (165, 175), (175, 185)]
 
 
+@pytest.mark.slow
 async def test_an_overlap_and_a_delay_give_each_item_once(tmp_path):
     clock = VirtualClock(MIDNIGHT + 720)
     with serving(changes := Changes(clock.now)) as api:
@@ -159,6 +163,7 @@ async def test_an_overlap_and_a_delay_give_each_item_once(tmp_path):
     assert changes.windows == [(0, 10), (0, 20), (5, 30)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("failure", [Response({}, 503), Response({}, 400), {"data": None, "errors": ["busy"]}])
 @pytest.mark.parametrize("page", [None, "2"])
 @pytest.mark.parametrize("restarts", [False, True])
@@ -188,6 +193,7 @@ async def test_the_first_window_begins_at_the_first_start_also_after_a_restart(t
     assert changes.windows == [(10, 30)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_date", [True, False])
 async def test_a_clock_that_was_ahead_leaves_no_gap(tmp_path, has_date):
     options = window('start = "2026-10-25", overlap = "1s"')
@@ -199,6 +205,7 @@ async def test_a_clock_that_was_ahead_leaves_no_gap(tmp_path, has_date):
             assert source.numbers == [2, 3, 4, 5]
 
 
+@pytest.mark.slow
 async def test_a_clock_that_is_behind_is_reported_and_waited_for(tmp_path):
     with serving(changes := Changes(lambda: MIDNIGHT + 3600)) as api:
         async with polling(tmp_path, api, window(), VirtualClock(MIDNIGHT + 1800)):
@@ -245,6 +252,7 @@ async def test_a_post_has_its_secrets_in_its_body(tmp_path, monkeypatch):
     assert api.requests[0].json == {"all": True, "key": "a-long-key-4711"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("more", "format", "is_down"), [("", 2, True), ("end = [422]", 2, False), ("", 1, False)])
 async def test_the_refusal_of_an_announced_page_is_no_end_by_default(tmp_path, caplog, more, format, is_down):
     def habit(request):
@@ -257,6 +265,7 @@ async def test_the_refusal_of_an_announced_page_is_no_end_by_default(tmp_path, c
     assert ("further page" in caplog.text) == (format == 1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("last", [1, 3])
 async def test_a_full_page_that_comes_twice_is_reported_once(tmp_path, caplog, last):
     with serving(lambda request: ROWS[2 * min(int(request.query["p"]), last) - 2 :][:2]) as api:

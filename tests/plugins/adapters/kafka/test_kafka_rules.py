@@ -89,6 +89,7 @@ def test_the_check_of_a_configuration_does_not_load_the_library(tmp_path: Path) 
     subprocess.run([sys.executable, "-c", f"{code}; assert 'confluent_kafka' not in sys.modules"], check=True)
 
 
+@pytest.mark.slow
 @given(
     st.binary() | st.text("aä\n\t\0\u2028").map(str.encode) | st.text("AQ=").map(lambda text: f"base64:{text}".encode())
 )
@@ -107,6 +108,7 @@ def passed(headers, *patterns):
     return HeaderFilter(patterns, logging.getLogger(), repeats=True).select(delivery).headers
 
 
+@pytest.mark.slow
 @given(st.lists(st.tuples(st.text("aA#1\n", max_size=3), st.none() | st.binary(max_size=3)), max_size=6))
 def test_any_headers_come_back_with_their_names_and_in_their_order(pairs: list[tuple[str, bytes | None]]) -> None:
     assert [(item.name, passed_bytes(item)) for item in passed(message_headers(pairs), "*")] == pairs

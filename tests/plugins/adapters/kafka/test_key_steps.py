@@ -21,6 +21,7 @@ KEYS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("format", KEYS)
 async def test_a_key_is_written_with_its_schema_and_read_again_also_for_a_tombstone(format, tmp_path: Path) -> None:
     file, schema, record = KEYS[format]

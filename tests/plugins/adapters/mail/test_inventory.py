@@ -228,6 +228,7 @@ def test_a_part_that_is_not_whole_refuses_its_mail(part: bytes, cause: str) -> N
         files(multipart(PDF, part))
 
 
+@pytest.mark.slow
 def test_a_changed_byte_in_a_container_gives_messages_or_a_refusal() -> None:
     chance = random.Random(1)
     for name, data in [(b"winmail.dat", WINMAIL), (b"smime.p7m", signed(multipart(PDF), streamed=True))] * 300:
@@ -236,6 +237,7 @@ def test_a_changed_byte_in_a_container_gives_messages_or_a_refusal() -> None:
             assert files(attachment(name, data[:at] + chance.randbytes(1) + data[at + 1 :]))[0]
 
 
+@pytest.mark.slow
 def test_reading_a_mail_takes_little_more_memory_than_its_attachment() -> None:
     content = random.Random(1).randbytes(4_000_000)
     mail = multipart(b"Content-Type: a/b\r\n" + BASE64 + base64.encodebytes(content))

@@ -55,6 +55,7 @@ def test_a_damaged_mail_is_refused_with_its_cause(mail: bytes, content: MailCont
         extract(mail, content)
 
 
+@pytest.mark.slow
 def test_a_changed_byte_gives_messages_or_a_refusal() -> None:
     chance, mail = random.Random(1), mail_with({"ä.csv": b"1,2"})
     for _ in range(300):

@@ -121,6 +121,7 @@ async def test_a_connection_is_used_again_and_replaced_when_the_server_has_close
     assert (len(box.envelopes), len(box.sessions)) == (3, 2)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("scheme", ["smtp", "smtps"])
 async def test_the_login_goes_over_tls_to_a_trusted_server_only(scheme: str, tmp_path: Path) -> None:
     secure = Authority(tmp_path).issue("server", "mail.test").server()

@@ -62,6 +62,7 @@ async def answers_to(steps: str, asks: str = "|", source: str = OWN) -> list[byt
     return answers
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("code", "asks", "codes"),
     [("CA", "|", "CA"), ("CE", "|", "CE"), ("CR", "AL|NE", "CR"), ("AE", "AL|AL", "CA AE"), ("AA", "AL|NE", "CA")],
@@ -80,6 +81,7 @@ async def test_a_message_for_which_the_step_is_skipped_gets_the_usual_answer() -
     assert await answers_to("""{ hl7_ack = "AE", if = 'source.event == "A99"' }""") == [b"MSA|AA|1\r"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "value",
     ["""{ {'MSH': {'9': 'ACK'}, 'MSA': {'1': 'CA', '3': 'ok'}} }""", "MSH|^~\\\\&\\rMSA|CA|{source.control_id}|ok"],
@@ -88,6 +90,7 @@ async def test_a_reply_may_be_a_tree_of_segments_or_a_text(value: str) -> None:
     assert await answers_to(f'{{ reply = "{value}" }}') == [b"MSA|CA|1|ok\r"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("steps", "asks", "words"),
     [('{ reply = "{source.event}" }', "|", "is no acknowledgement"), ('{ hl7_ack = "AE" }', "AL|NE", "MSH-16")],

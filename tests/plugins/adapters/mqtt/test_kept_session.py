@@ -76,6 +76,7 @@ def from_1_in_each_connection(last: int, taken: set[int], is_first: bool) -> int
     return next(n for n in count(1 if is_first else last + 1) if n not in taken)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("next_id", [counting, lowest_free, from_1_in_each_connection])
 def test_two_equal_readings_never_share_an_id(next_id: Callable[[int, set[int], bool], int]) -> None:
     """Connections break at random, with messages and acknowledgements on their way."""

@@ -29,6 +29,7 @@ def short_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("esb.network.consumer.RETRY_DELAY_S", 0.02)
 
 
+@pytest.mark.slow
 async def test_a_repeat_after_a_start_is_a_duplicate_and_an_equal_reading_is_not_r2(tmp_path: Path) -> None:
     async with scripted_broker() as broker:
         async with running(tmp_path, source(broker.url)) as (_, before):
@@ -46,6 +47,7 @@ async def test_a_repeat_after_a_start_is_a_duplicate_and_an_equal_reading_is_not
     assert broker.acknowledged == [1, 2, 3, 2, 3, 4, 5]
 
 
+@pytest.mark.slow
 async def test_an_equal_reading_under_a_reused_packet_id_is_delivered(tmp_path: Path) -> None:
     async with scripted_broker() as broker:
         for start in (1, 2):
@@ -149,6 +151,7 @@ async def test_odd_topics_and_bodies_are_stored_and_acknowledged_in_order(tmp_pa
     assert [dict(item.headers) for item in doubles["erp"].taken] == [{"topic": "plant/\\xe7"}]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("extra", [b"\x26\0\1a\0\1\x92", b"\x26\0\1a\0\3\xef\xbb\xbf"])
 async def test_a_property_that_the_library_cannot_read_is_reported(tmp_path: Path, extra: bytes) -> None:
     async with scripted_broker() as broker, running(tmp_path, source(broker.url)) as (bus, _):
@@ -159,6 +162,7 @@ async def test_a_property_that_the_library_cannot_read_is_reported(tmp_path: Pat
     assert broker.acknowledged == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("settings", "expected"),
     [
@@ -201,6 +205,7 @@ async def test_a_silent_connection_is_replaced(tmp_path: Path) -> None:
         await until(lambda: doubles["erp"].taken)
 
 
+@pytest.mark.slow
 async def test_a_value_cannot_add_a_level_or_a_wildcard_or_close_the_connection(tmp_path: Path) -> None:
     more = 'topic = "{header.a}/order"\nsubtopic = "{header.b}"\nheaders = { c = "{header.c}" }'
     async with scripted_broker() as broker, running(tmp_path, target(broker.url, more)) as (bus, _):
@@ -218,6 +223,7 @@ async def test_a_value_cannot_add_a_level_or_a_wildcard_or_close_the_connection(
     assert len(broker.writers) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("reason", "code"), [(b"\x87", "D930"), (b"\x97", "D420"), (b"\x80", "D487")])
 async def test_the_reason_code_of_an_acknowledgement_is_read(tmp_path: Path, reason: bytes, code: str) -> None:
     async with scripted_broker(reason=lambda _: reason) as broker, running(tmp_path, target(broker.url)) as (bus, _):
@@ -278,6 +284,7 @@ async def test_the_size_of_a_packet_is_known_before_it_is_sent(size: int) -> Non
 URL = "mqtt://127.0.0.1:1"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("text", "problem"),
     [

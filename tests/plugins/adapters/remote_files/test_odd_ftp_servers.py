@@ -29,6 +29,7 @@ async def read(peer: FtpServer) -> tuple[str, list[bytes]]:
         return await got.poll(), got.bodies
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("reply", "health"),
     [

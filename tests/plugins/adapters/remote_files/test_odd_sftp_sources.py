@@ -97,6 +97,7 @@ SERVERS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", SERVERS)
 async def test_a_file_is_read_to_its_end_whatever_the_server_reports(tmp_path: Path, kind: str) -> None:
     (tmp_path / "sub").mkdir()
@@ -131,6 +132,7 @@ async def test_a_cut_file_is_neither_stored_nor_deleted(tmp_path: Path, kind: An
     assert (got.bodies, tree(tmp_path)) == ([], {"a": REPORT})
 
 
+@pytest.mark.slow
 async def test_a_file_without_a_size_is_stored_only_when_two_readings_are_equal(tmp_path: Path) -> None:
     clock, pieces = Clock(), [b"12", b"12"]
     clock.during_pause = lambda: (tmp_path / "a").write_bytes(pieces.pop())
@@ -144,6 +146,7 @@ async def test_a_file_without_a_size_is_stored_only_when_two_readings_are_equal(
     assert got.bodies == [b"12"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["no size", "size 0"])
 async def test_a_file_without_a_size_is_not_deleted_when_it_has_grown_since_it_was_read(tmp_path: Path, kind: str):
     class Growing(Polled):
@@ -157,6 +160,7 @@ async def test_a_file_without_a_size_is_not_deleted_when_it_has_grown_since_it_w
     assert tree(tmp_path) == {"a": b"12"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("after", ["move", "delete"])
 async def test_a_renamed_file_without_a_size_that_grows_later_is_reported(tmp_path: Path, after: str) -> None:
     clock = Clock()
@@ -189,6 +193,7 @@ async def test_a_file_that_can_be_read_only_once_is_not_lost(tmp_path: Path) -> 
     assert got.bodies == [REPORT]
 
 
+@pytest.mark.slow
 async def test_max_size_holds_without_a_listed_size_and_stops_no_other_file(tmp_path: Path) -> None:
     (tmp_path / "a").write_bytes(REPORT)
     (tmp_path / "b").write_bytes(b"b")
@@ -269,6 +274,7 @@ def zipped(**members: bytes) -> bytes:
     return packed.getvalue()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("after", "left"), [("move", ["done/day.zip"]), ("delete", []), ("leave", ["day.zip"])])
 async def test_an_archive_stays_until_each_of_its_files_is_stored_once(tmp_path: Path, after: str, left: list[str]):
     (tmp_path / "day.zip").write_bytes(zipped(a=b"1", b=b"2", c=b"3"))

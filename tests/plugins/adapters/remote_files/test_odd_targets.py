@@ -54,6 +54,7 @@ async def failure(target: Any, **fields: Any) -> DeliveryError:
     return failed.value
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("when", "given"), [("close", {}), ("close", {"verify": False}), ("rename", {})])
 async def test_a_vanished_upload_is_parked_until_it_is_released(tmp_path: Path, when: str, given: Any) -> None:
     taken: list[str] = []
@@ -66,6 +67,7 @@ async def test_a_vanished_upload_is_parked_until_it_is_released(tmp_path: Path, 
     assert len(taken) == 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("when", "given"), [("close", {}), ("renamed", {}), ("close", {"rename": False})])
 async def test_a_file_that_was_taken_while_the_answer_was_lost_is_not_sent_again(tmp_path: Path, when: str, given: Any):
     taken: list[str] = []
@@ -95,6 +97,7 @@ async def test_without_rename_a_file_that_is_taken_at_once_is_delivered(tmp_path
     assert taken == ["a.csv"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("refused", "option"), [(("rename", "posix_rename", "remove"), "rename"), (("lstat", "stat", "fstat"), "verify")]
 )
@@ -117,6 +120,7 @@ async def test_a_server_that_allows_only_writing_gets_the_file(tmp_path: Path) -
     assert tree(tmp_path) == {"a.csv": BODY}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size", [None, 0, 512])
 async def test_an_upload_is_read_back_when_its_reported_size_differs(tmp_path: Path, size: int | None) -> None:
     kept = [5, len(BODY)]
@@ -134,6 +138,7 @@ async def test_an_upload_is_read_back_when_its_reported_size_differs(tmp_path: P
     assert tree(tmp_path) == {"a.csv": BODY}
 
 
+@pytest.mark.slow
 async def test_without_rename_no_other_file_is_replaced_and_a_repeat_makes_no_further_one(tmp_path: Path) -> None:
     async with sftp_server(tmp_path) as server:
         async with opened_at("target", server, rename=False, exists="number") as target:
@@ -145,6 +150,7 @@ async def test_without_rename_no_other_file_is_replaced_and_a_repeat_makes_no_fu
     assert sorted(tree(tmp_path).values()) == [b"x", b"y", b"z"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_restarted", [False, True])
 async def test_without_rename_an_incomplete_file_is_written_again(tmp_path: Path, is_restarted: bool) -> None:
     class Full(asyncssh.SFTPServer):

@@ -130,6 +130,7 @@ async def test_explicit_tls_checks_the_name_and_is_not_optional() -> None:
         await round_trip(server)
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:ssl.TLSVersion:DeprecationWarning")
 async def test_old_tls_is_used_only_by_choice(tmp_path: Path) -> None:
     authority = Authority(tmp_path)

@@ -33,6 +33,7 @@ def blocks(body: bytes) -> dict[str, str]:
     return {etree.QName(item).localname: item.text for item in etree.fromstring(body).iterfind("{*}Header/*")}
 
 
+@pytest.mark.slow
 async def test_header_blocks_pass_the_bus_in_both_directions_and_between_versions():
     async with between(target_wsdl=WSDL_1_2) as bus:
         response = http_response(envelope(header=OPTIONS.replace('"1"', '"true"') + TENANT, version="1.2"))

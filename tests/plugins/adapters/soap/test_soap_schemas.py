@@ -28,6 +28,7 @@ def more(content: str) -> str:
     return UPLOAD.replace("</Name>", f"</Name><More>{content}</More>")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("types", BROKEN)
 async def test_a_type_that_does_not_compile_stops_only_the_operation_that_uses_it(tmp_path, types):
     async with lab(tmp_path, using(types), operation="Ping") as service:
@@ -49,6 +50,7 @@ async def test_many_broken_types_do_not_stop_the_others(tmp_path):
             await service.call(body=more("x"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("types", "right", "wrong"),
     [
@@ -92,6 +94,7 @@ async def test_a_broken_type_of_the_response_is_named_in_the_note(tmp_path):
     assert "the response is not checked" in receipt.note and receipt.reply.body == DONE.encode()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "wsdl",
     [

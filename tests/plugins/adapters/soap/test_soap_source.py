@@ -109,6 +109,7 @@ async def listening(served: Served) -> None:
     )
 
 
+@pytest.mark.slow
 async def test_zeep_loads_the_wsdl_with_its_schemas_and_calls_both_versions_and_styles():
     async with serving(FROM_OUT) as served:
         price = '<o:PriceResponse xmlns:o="urn:orders"><amount>1.5</amount></o:PriceResponse>'
@@ -126,6 +127,7 @@ async def test_zeep_loads_the_wsdl_with_its_schemas_and_calls_both_versions_and_
         ]
 
 
+@pytest.mark.slow
 async def test_a_wrong_request_gets_a_fault_and_is_not_stored():
     scanned = envelope(ORDER.replace("</Count>", f"</Count>{include('a')}"))
     wrong = [
@@ -176,6 +178,7 @@ async def test_a_repeated_message_id_is_routed_once():
         assert len(await served.routed()) == 2
 
 
+@pytest.mark.slow
 async def test_attachments_are_read_and_sent():
     scan = f"<Scan>{b64encode(SCAN).decode()}</Scan>"
     async with serving(f'{FROM_OUT}, mtom = ["Scan"]') as served:
@@ -187,6 +190,7 @@ async def test_attachments_are_read_and_sent():
         assert (await served.call("PlaceOrder", "A", 1, port="Soap12")).Scan == SCAN
 
 
+@pytest.mark.slow
 async def test_the_fault_of_a_target_goes_back_to_the_sender_in_its_version():
     async with soap_server() as server:
         erp = f'[target.erp]\nsoap = "contracts/orders.wsdl"\noperation = "PlaceOrder"\nurl = "{server.url}"'
@@ -205,6 +209,7 @@ async def test_the_fault_of_a_target_goes_back_to_the_sender_in_its_version():
                 )
 
 
+@pytest.mark.slow
 async def test_a_stored_request_without_a_fitting_reply_gets_a_fault_that_says_so():
     async with serving(FROM_OUT) as served:
         served.out.answer("422", xml("<Other/>"), "ok", xml('<OutOfStock xmlns="urn:orders">A</OutOfStock>'))
@@ -214,6 +219,7 @@ async def test_a_stored_request_without_a_fitting_reply_gets_a_fault_that_says_s
             assert caught.value.detail[0].tag == detail
 
 
+@pytest.mark.slow
 async def test_a_username_token_names_the_caller_and_is_not_stored():
     old = UsernameToken("shop", "s3cret-of-shop", use_digest=True, created=datetime(2020, 1, 1, tzinfo=UTC))
     async with serving(f'{FIXED}, users = {{ shop = "secret:shop" }}') as served:
@@ -281,6 +287,7 @@ async def test_only_the_signed_body_is_routed(tmp_path: Path):
         assert (await served.post(signed(envelope(ORDER), Signature(shop.key, shop.cert)))).status_code == 200
 
 
+@pytest.mark.slow
 async def test_routes_share_a_path_and_a_paused_one_keeps_its_operation():
     notices = '[target.log]\nmemory = "log"\n[route.notices]\nto = ["log"]\nfrom = { soap = "contracts/orders.wsdl", operation = "Notify" }\n'
     notice = envelope('<Notice xmlns="urn:orders">late</Notice>')
@@ -300,6 +307,7 @@ async def test_a_route_with_auth_shows_nothing_to_a_stranger():
         assert (await asyncio.to_thread(served.session.get, f"{served.url}?wsdl")).status_code == 401
 
 
+@pytest.mark.slow
 async def test_a_changed_schema_takes_effect_with_the_configuration_and_a_broken_one_does_not():
     long = envelope(ORDER.replace("Größe", "much too long"))
     async with serving(FIXED) as served:

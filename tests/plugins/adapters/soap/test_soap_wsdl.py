@@ -28,6 +28,7 @@ route.orders = {{ from = {{ soap = "contracts/orders.wsdl"{source} }}, to = ["er
     return "\n".join(str(problem) for problem in problems if problem.severity == "error")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("target", "source", "output"),
     [

@@ -66,6 +66,7 @@ def got(bus: Harness) -> list[Any]:
     return [json.loads(body) for body in bus.targets["out"].bodies]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("step", "row"),
     [
@@ -95,6 +96,7 @@ async def test_a_released_message_runs_its_query_again(db: Server) -> None:
         assert got(bus) == [{"name": "a", "row": {"id": 7}}]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("target", [INSERT, ONCE], ids=["alone", "with id_table"])
 async def test_a_released_message_repeats_no_insert_even_if_its_steps_have_moved(db: Server, target: str) -> None:
     second = ENRICH.replace("body.row", "body.other")
@@ -109,6 +111,7 @@ async def test_a_released_message_repeats_no_insert_even_if_its_steps_have_moved
     assert db.run("SELECT * FROM t") == ["1|a", "2|a"]
 
 
+@pytest.mark.slow
 async def test_a_request_whose_outcome_stayed_unknown_has_the_same_id_after_a_release(db: Server) -> None:
     step = '{ ask = ["db"], with = "{body.name}", timeout = "5s", into = "body.row" }'
     async with open_harness(config(db, ONCE, step)) as bus:
@@ -120,6 +123,7 @@ async def test_a_request_whose_outcome_stayed_unknown_has_the_same_id_after_a_re
         assert bus.targets["db"].taken and {item.id for item in bus.targets["db"].received} == {f"{uid}.db.q1"}
 
 
+@pytest.mark.slow
 async def test_an_insert_whose_outcome_the_store_has_lost_is_not_repeated(db: Server, tmp_path: Path) -> None:
     """A store from before the request is what a kill between the two commits leaves."""
     loaded, clock = load(write_config(tmp_path, config(db, ONCE, ENRICH), {}), registry()), VirtualClock()

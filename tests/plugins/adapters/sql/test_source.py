@@ -238,6 +238,7 @@ class SqlServer(StandIn):
         return self.BEGIN + timedelta(microseconds=microseconds)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("digits", "seconds", "shown"),
     [(3, "2 / 300.0", "007000"), (3, "1 / 300.0", "003000"), (3, "0.001", "001000"), (7, "0.1234567", "1234567")],
@@ -389,6 +390,7 @@ async def test_a_row_among_the_older_ones_is_a_problem_although_others_are_delet
     assert source.problem.startswith("1 row has appeared")
 
 
+@pytest.mark.slow
 async def test_more_rows_than_the_memory_holds_are_read_once(db: Server, monkeypatch: pytest.MonkeyPatch) -> None:
     for module, limit in ((late_rows, "MAX_WATCHED_ROWS"), (known_rows, "MAX_KNOWN_ROWS"), (pages, "KEY_PAGE_ROWS")):
         monkeypatch.setattr(module, limit, 4)
@@ -607,6 +609,7 @@ async def test_a_row_that_leaves_a_query_and_returns_is_a_new_message(db: Server
     assert source.taken("state") == ["open", "open"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [0, 1, 2, 34])
 @pytest.mark.parametrize("growing", ["id", "at"])
 async def test_any_history_gives_each_row_or_version_once(seed: int, growing: str) -> None:

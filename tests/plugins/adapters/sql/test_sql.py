@@ -149,6 +149,7 @@ async def restart(bus: Harness) -> None:
     await polled(bus)
 
 
+@pytest.mark.slow
 @on_all
 async def test_a_growing_column_gives_each_row_once_with_equal_values_at_the_edge_of_a_page(db: Server) -> None:
     time = "datetime(6)" if db.kind == "mariadb" else "timestamp" if db.port else "text"
@@ -186,6 +187,7 @@ async def test_a_late_commit_is_read_and_the_floor_follows_after_the_overlap(db:
         await slow.close()
 
 
+@pytest.mark.slow
 @on_sqlite
 async def test_rows_that_cannot_be_a_position_are_reported_and_hide_no_others(db: Server) -> None:
     db.run("CREATE TABLE t (id int, at text); INSERT INTO t VALUES (1, '2025-01-01'), (2, '2099-01-01')")
@@ -224,6 +226,7 @@ async def test_an_operator_sees_the_position_and_resets_it(db: Server) -> None:
         assert taken(bus) == [2, 3, 3, 10, 10]
 
 
+@pytest.mark.slow
 @on_all
 async def test_a_row_that_cannot_be_marked_holds_up_no_other_and_an_unmarked_row_is_sent_again(db: Server) -> None:
     db.run("CREATE TABLE t (id int PRIMARY KEY, sent int, shop int DEFAULT 7, CHECK (id <> 2 OR sent = 0))")
@@ -256,6 +259,7 @@ async def test_a_mark_without_effect_on_where_sends_nothing(db: Server) -> None:
         assert (taken(bus), db.run("SELECT done FROM t")) == ([], ["0"])
 
 
+@pytest.mark.slow
 @on_all
 async def test_an_outbox_is_emptied_and_a_bad_payload_is_quarantined(db: Server) -> None:
     db.run("CREATE TABLE t (id int PRIMARY KEY, kind text, body text)")
@@ -477,6 +481,7 @@ async def test_a_bad_delivery_of_a_batch_holds_up_no_other_and_a_repeat_writes_n
     assert db.run("SELECT n, delivery FROM t ORDER BY n") == ["1|d0", "3|d2", "4|d3", "5|d3/2", "6|d5"]
 
 
+@pytest.mark.slow
 @on_sqlite
 @pytest.mark.parametrize(
     "bodies",
@@ -669,6 +674,7 @@ async def test_a_table_without_transactions_is_refused(db: Server) -> None:
     assert db.run("SELECT id FROM t") == ["1"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("source", "waits"),
     [

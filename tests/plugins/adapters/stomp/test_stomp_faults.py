@@ -60,6 +60,7 @@ def parse(data, size, limit=1000):
     return [frame for begin in range(0, len(data), size) for frame in parser.feed(data[begin : begin + size])]
 
 
+@pytest.mark.slow
 @given(st.dictionaries(TEXTS, TEXTS, max_size=3), st.binary(max_size=20), st.integers(1, 40))
 def test_headers_and_bodies_survive_any_cutting_of_the_stream(headers, body, size):
     headers = {**headers, "content-length": str(len(body))}

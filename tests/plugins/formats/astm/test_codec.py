@@ -71,6 +71,7 @@ def test_a_result_without_patient_and_order_has_the_usual_shape() -> None:
     assert patient["O"][0]["R"][0]["4"] == "4"
 
 
+@pytest.mark.slow
 def test_a_change_of_one_field_changes_nothing_else_and_a_text_stays_a_text() -> None:
     choose = random.Random(1)
     for _ in range(200):

@@ -126,6 +126,7 @@ def test_a_value_that_the_schema_refuses_is_reported_with_its_field(
     assert (raised.value.code, raised.value.place) == (code, f"body.rows[0].{place}".rstrip("."))
 
 
+@pytest.mark.slow
 @settings(max_examples=40, deadline=None)
 @given(where=st.integers(0, 10_000), byte=st.integers(0, 255), framing=st.sampled_from(["file", "record"]))
 def test_a_damaged_body_is_read_or_refused(folder: Path, where: int, byte: int, framing: str) -> None:
@@ -169,6 +170,7 @@ def doubled(depth: int) -> Any:
     return {"type": "record", "name": f"R{depth}", "fields": fields}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("make", "code"),
     [

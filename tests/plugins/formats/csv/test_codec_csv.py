@@ -69,6 +69,7 @@ def test_without_quotes_a_table_is_the_same_or_refused(rows: list[dict[str, str]
     assert codec.decode(written).tree == {"rows": rows}
 
 
+@pytest.mark.slow
 @given(tables())
 def test_crossing_into_json_and_back_keeps_every_cell(rows: list[dict[str, str]]) -> None:
     codec, over = csv_codec(), json_codec()

@@ -26,6 +26,7 @@ to = ["out"]
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("count", [1, 2])
 async def test_a_file_without_its_title_is_set_aside_and_a_returned_one_is_taken(tmp_path: Path, count: int) -> None:
     drop, numbers = tmp_path / "drop", range(count)

@@ -71,6 +71,7 @@ def test_a_decimal_comma_is_refused_with_the_option_that_reads_it(text: str, has
     assert ('decimal = ","' in str(caught.value)) == has_hint
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("total", "target"), [("25.000", None), ("25,000", "small"), ("2500", "big")])
 async def test_thousands_that_a_map_has_copied_are_not_taken_for_a_fraction(total: str, target: str | None) -> None:
     text = CONFIGURATION.replace("OPTIONS", "").replace("CALL(body.total)", 'body.total.replace(",", ".")')
@@ -137,6 +138,7 @@ async def test_copied_thousands_at_the_end_of_a_large_group_are_refused() -> Non
         assert "fraction" in letter.reason
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("expression", "total", "expected"),
     [

@@ -25,6 +25,7 @@ to = ["out"]
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("steps", "body"),
     [

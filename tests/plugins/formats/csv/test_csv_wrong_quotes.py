@@ -42,6 +42,7 @@ def test_several_rows_with_wrong_quotes_are_bad_one_by_one() -> None:
     assert (good, [line for line, _ in bad]) == (["5"], [2, 3, 4, 5])
 
 
+@pytest.mark.slow
 def test_an_open_quote_in_a_large_file_costs_one_row() -> None:
     text = 'no,name\n1,"open\n' + "2,x\n" * 50_000
     good, bad = read(text, 65_536, max_row="50kB")

@@ -177,6 +177,7 @@ def test_a_fault_is_named(body: bytes, old: bytes, new: bytes, code: str, text: 
         assert [text in fault for fault in codec_of(body, tolerate=(kind,)).decode(broken).tree["faults"]] == [True]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("body", [ORDERS.rstrip(b"'\n"), PURCHASES[:-1]], ids=["edifact", "x12"])
 def test_a_body_that_is_cut_off_anywhere_is_refused(body: bytes) -> None:
     for end in range(len(body)):
@@ -198,6 +199,7 @@ def test_paths_find_values_and_never_half_of_one() -> None:
         assert not isinstance(caught.value, MissingField)
 
 
+@pytest.mark.slow
 @settings(max_examples=60, derandomize=True, deadline=None, database=None)
 @given(st.lists(st.lists(st.text("a ä?+:'*.", min_size=1), min_size=1, max_size=3), min_size=1, max_size=3))
 def test_any_text_stays_text_for_us_and_for_pydifact(elements: list[list[str]]) -> None:
@@ -322,6 +324,7 @@ cases = [
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("before", ["", "{ keep = 'true', reason = 'never' },"], ids=["from bytes", "from the tree"])
 async def test_a_route_splits_an_interchange_and_a_batch_joins_it_again(before: str) -> None:
     async with open_harness(CONFIG.replace("BEFORE", before)) as bus:
@@ -348,6 +351,7 @@ async def test_an_acknowledgement_gets_no_answer_but_reaches_the_other_recipient
         assert (bus.targets["all"].bodies, bus.targets["one"].bodies) == ([], [answer])
 
 
+@pytest.mark.slow
 async def test_an_x12_acknowledgement_can_get_a_control_number_of_the_user() -> None:
     route = """from = { memory = "in" }
 to = ["one"]

@@ -56,6 +56,7 @@ def written_after_changes(seed: int) -> bytes | str:
         return str(error)
 
 
+@pytest.mark.slow
 def test_any_change_gives_the_bytes_of_the_writer_that_takes_each_value_by_itself(monkeypatch):
     seeds = range(200)
     found = list(map(written_after_changes, seeds))

@@ -177,6 +177,7 @@ def test_a_changed_body_has_right_feet() -> None:
 STYLES = [(edifact, "ORDERS", "+:*'", ["a", "", "?+b", "?c", "??", "1 "]), (x12, "850", "*:^~", ["a", "", "b?", "1 "])]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("make", "kind", "signs", "texts"), STYLES, ids=["edifact", "x12"])
 def test_a_change_of_one_path_changes_nothing_else(make: Any, kind: str, signs: str, texts: list[str]) -> None:
     chance = random.Random(26)
@@ -202,6 +203,7 @@ def test_a_change_of_one_path_changes_nothing_else(make: Any, kind: str, signs: 
         assert edit(before, f"A{path[0]}.{path[1] + 1}[{path[2]}].{component + 1}", "new") == spelled(segments)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("make", "kind", "signs", "texts"), STYLES, ids=["edifact", "x12"])
 def test_one_repetition_gives_what_two_give_for_the_first(make: Any, kind: str, signs: str, texts: list[str]) -> None:
     chance, (element, component, again, end) = random.Random(26), signs

@@ -61,6 +61,7 @@ ACCEPTING = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("form", ACCEPTING)
 async def test_an_accepted_interchange_is_no_problem_and_its_answer_may_come_twice(form: str) -> None:
     async with watching() as bus:
@@ -77,6 +78,7 @@ REFUSING = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("reason", REFUSING)
 async def test_a_refusal_names_partner_number_and_message_until_it_is_closed(reason: str) -> None:
     async with watching() as bus:
@@ -111,6 +113,7 @@ async def test_an_overdue_interchange_is_a_problem_after_a_restart_until_its_ans
         assert await problems(bus) == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "foreign",
     [
@@ -129,6 +132,7 @@ async def test_an_answer_to_something_else_is_a_dead_letter_and_ends_no_wait(for
         assert len(await states(bus)) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("body", ["{}", functional_ack(1, "AK2*856*0001"), functional_ack(1).partition("SE*")[0]])
 async def test_an_unreadable_answer_is_a_dead_letter(body: str) -> None:
     async with watching() as bus:
@@ -137,6 +141,7 @@ async def test_an_unreadable_answer_is_a_dead_letter(body: str) -> None:
         assert ("cannot be read" in reason, len(await states(bus))) == (True, 1)
 
 
+@pytest.mark.slow
 async def test_an_answer_counts_before_the_delivery_is_settled() -> None:
     async with watching() as bus:
 
@@ -155,6 +160,7 @@ async def test_an_answer_counts_before_the_delivery_is_settled() -> None:
         assert (len(bus.targets["shop"].taken), await states(bus)) == (1, [])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("script", "count"), [(["400"], 0), (["timeout", "400"], 1), (["down", "ok"], 1)])
 async def test_the_time_runs_only_when_the_partner_may_have_the_interchange(script: list[str], count: int) -> None:
     async with watching() as bus:
@@ -184,6 +190,7 @@ async def test_each_answer_ends_one_wait_when_own_numbers_repeat() -> None:
         assert await states(bus) == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("answers", "left", "dead"),
     [

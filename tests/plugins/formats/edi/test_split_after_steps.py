@@ -22,6 +22,7 @@ async def parts(*steps: str) -> list[str]:
         return [body.decode() for body in bus.targets["shop"].bodies]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("step", "kind"), [(HEADER, "220"), ("""{ set = { "body.BGM.1" = '"221"' } }""", "221")])
 async def test_a_part_keeps_its_una_and_its_line_ends(step: str, kind: str) -> None:
     counted = """{ keep = 'part.count == 2 && parent.count == 2', reason = "uncounted" }"""

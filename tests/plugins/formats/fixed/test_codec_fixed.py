@@ -151,6 +151,7 @@ def test_an_ambiguous_layout_is_refused(text: str, tmp_path: Path) -> None:
     assert raised.value.problems[0].code == "E385"
 
 
+@pytest.mark.slow
 def test_a_large_file_is_read_in_constant_memory(folder: Path) -> None:
     codec = opened(FIXED, folder, layout="kinds.toml")
     feed = Feed(b"LA1   0003\n" * 40_000)

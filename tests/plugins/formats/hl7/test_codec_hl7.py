@@ -83,6 +83,7 @@ def test_a_change_leaves_all_other_bytes_and_the_order_of_segments() -> None:
     assert [line[:3] for line in CODEC.encode(TREE).split(b"\r")] == [line[:3] for line in RESULT.split(b"\r")]
 
 
+@pytest.mark.slow
 def test_any_text_comes_back_as_it_was_written_also_for_another_parser() -> None:
     chance = random.Random(1)
     for _ in range(200):

@@ -87,6 +87,7 @@ def written_after_changes(seed: int) -> bytes | str:
         return error.code
 
 
+@pytest.mark.slow
 def test_any_change_gives_the_bytes_of_the_writer_that_looks_at_every_field(monkeypatch):
     seeds = range(500)
     found = list(map(written_after_changes, seeds))
@@ -117,6 +118,7 @@ def test_a_tree_that_is_changed_in_place_between_two_writes_is_written_as_it_is_
         assert codec.encode(decoded.tree, decoded.memory) == ADMISSION.replace(b"EXAMPLE", name.encode())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("tree", ["message.body", "message.origin.tree"])
 async def test_a_python_step_that_changes_a_tree_in_place_gets_its_change_written(tmp_path, tree):
     code = f'def rename(message):\n    {tree}["PID"]["5"]["1"] = "OTHER"\n    return message.with_body({tree})\n'

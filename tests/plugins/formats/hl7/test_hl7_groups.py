@@ -39,6 +39,7 @@ def path(text: str) -> TreePath:
     return TreePath.parse(text, ("body",), choices=True)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("kind", "version", "names", "groups"),
     [
@@ -243,6 +244,7 @@ def test_the_xml_form_has_the_same_groups_and_parts() -> None:
     ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("before", ["", '{ keep = "true", reason = "all" }, ', '{ remove = ["body.OBR[3=99]"] }, '])
 @pytest.mark.parametrize("copies", [1, 2])
 async def test_a_route_splits_by_order_and_keeps_the_bytes_also_after_other_steps(before: str, copies: int) -> None:
@@ -265,6 +267,7 @@ order_by = "all"
         assert bus.targets["out"].bodies == parts * copies
 
 
+@pytest.mark.slow
 def test_no_segment_is_lost_or_moved_in_any_order_of_segments() -> None:
     chance = random.Random(3)
     names = "PID PD1 PV1 NK1 ORC ORC:PR OBR OBR OBX OBX NTE NTE SPM TQ1 IN1 IN2 RXO RXE RXA RXR RXC FT1 PR1 DG1 ZZZ PRT"
@@ -298,6 +301,7 @@ def test_the_messages_of_the_corpus_come_back_from_their_groups() -> None:
         assert not body.startswith(b"MSH") or rewritten(body) == body
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("steps", "expected"),
     [

@@ -72,6 +72,7 @@ order_by = "all"
         return list(bus.targets["out"].bodies)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "steps",
     [
@@ -88,6 +89,7 @@ async def test_a_map_and_a_copy_keep_the_bytes_of_a_field(steps: str) -> None:
     assert await sent(f"{READ}, {steps}, {WRITE}", *bodies) == bodies
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("between", ["", '{ write = "json" }, { read = "json" },', '{ split = "body.messages" },'])
 async def test_a_field_that_is_moved_keeps_its_escapes(between: str) -> None:
     move = """{ set = { "body.OBX[*].7" = 'item["5"]' } }, { remove = ["body.OBX.5"] }"""
@@ -96,6 +98,7 @@ async def test_a_field_that_is_moved_keeps_its_escapes(between: str) -> None:
     assert found == [MSH + b"OBX|1|FT|||||%b\r" % field for field in ESCAPES]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "steps",
     [
@@ -109,6 +112,7 @@ async def test_a_step_that_stores_the_tree_keeps_the_bytes_of_a_field(steps: str
     assert await sent(f"{steps}, {WRITE}", *bodies) == bodies
 
 
+@pytest.mark.slow
 async def test_a_map_of_json_keeps_the_escapes_that_the_json_has_from_hl7() -> None:
     bodies = [report(field) for field in ESCAPES]
     trees = [json.dumps(CODEC.decode(body).tree).encode() for body in bodies]
@@ -124,6 +128,7 @@ def test_the_other_components_of_a_changed_field_keep_their_bytes(field: bytes) 
     assert CODEC.encode(tree, decoded.memory) == report(b"new^" + field)
 
 
+@pytest.mark.slow
 def test_any_field_comes_back_from_json_and_from_the_xml_form() -> None:
     chance = random.Random(1)
     pieces = [*"^~&\\|aä ", "\\H\\", "\\E\\", "\\X41\\", "\\X0a\\", "\\.br\\", "\\XE4\\", "\\T\\", "\\Z1\\"]
@@ -163,6 +168,7 @@ def test_a_spelling_from_a_sender_cannot_make_a_text_into_separators() -> None:
             assert (written.count(b"|"), written.count(b"\r"), written.count(b"\n")) == (4, 2, 0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("step", ['{ remove = ["body.OBX.5"] }', """{ set = { "body.OBX.5" = '"***"' } }"""])
 async def test_nothing_remains_of_a_field_that_is_removed_or_masked(step: str) -> None:
     body = report(rb"\H\HIV\N\ \X706F73\ \Zsecret\ ")

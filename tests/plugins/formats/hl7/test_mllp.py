@@ -222,6 +222,7 @@ async def test_a_sender_that_takes_silence_for_success_gets_an_error_for_a_fault
         assert (await line.ask(message(asks="ER|NE")))["MSA.1"] == "CE"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("asks", ["|", "AL|AL"])
 async def test_the_repeat_of_a_message_that_has_expired_is_delivered(asks: str) -> None:
     port = free_port()

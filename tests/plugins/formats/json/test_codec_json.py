@@ -56,6 +56,7 @@ marks = st.sampled_from(
 )
 
 
+@pytest.mark.slow
 @given(st.lists(marks, max_size=14).map("".join) | st.text('{}[]",:\\u0d81eE.+-truefalsn \t', max_size=20))
 def test_the_fast_and_the_full_parser_read_alike(text: str) -> None:
     reader = Reader()

@@ -52,6 +52,7 @@ async def run(steps: str, *bodies: bytes) -> tuple[list[Any], list[str]]:
         return sorted(map(json.loads, bus.targets["out"].bodies), key=repr), [letter.reason for letter in held]
 
 
+@pytest.mark.slow
 @IN_MEMORY
 @pytest.mark.parametrize("path", ["body", "rows"])
 async def test_each_line_becomes_a_message(path: str, between: str) -> None:
@@ -108,6 +109,7 @@ async def test_null_and_nothing_are_an_empty_list(format: str, between: str, cap
     assert (sent, len(held), caplog.text.count("the split found no parts")) == ([], 1, 2)
 
 
+@pytest.mark.slow
 @IN_MEMORY
 async def test_arrays_makes_a_list_of_one_item(between: str) -> None:
     steps = f'{{ read = "json", arrays = ["items", "items.n"] }}, {between} {{ split = "body.items" }}'

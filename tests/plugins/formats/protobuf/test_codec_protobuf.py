@@ -173,6 +173,7 @@ def test_the_deepest_message_is_read_and_a_deeper_one_is_not_written(codec: Any)
         codec.encode({"items": [tree]})
 
 
+@pytest.mark.slow
 @settings(max_examples=150)
 @given(at=st.integers(0, 60), noise=st.binary(min_size=1, max_size=4))
 def test_a_damaged_message_is_read_or_refused(codec: Any, at: int, noise: bytes) -> None:

@@ -41,6 +41,7 @@ def route(steps: str, target: str = 'memory = "out"') -> str:
     return f'{HEAD}[target.out]\n{target}\n[route.r]\nfrom = {{ memory = "in" }}\ndo = [{steps}]\nto = ["out"]\n'
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("split", ["", '{ split = "rows" },'])
 async def test_a_date_stays_a_date_through_a_map(split: str) -> None:
     row = "body" if split else "body.rows[0]"
@@ -103,6 +104,7 @@ async def test_rejected_rows_come_back_as_a_workbook_and_replace_those_in_the_qu
     assert (tmp_path / "out" / "2.json").read_text() == '{"no":2,"zip":"=A1","qty":2,"due":"2026-03-01"}'
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cells", [["#REF!"], ["=1+1"], [1234567890123450000], [1, "note"], ["x"]], ids=str)
 def test_a_row_that_comes_back_without_a_correction_is_rejected_again(cells: list[Any]) -> None:
     codec = xlsx_codec(types={"reason": "int"})

@@ -151,6 +151,7 @@ def test_siblings_that_differ_only_by_namespace_are_refused_without_prefixes() -
     assert xml_codec().decode(b'<a xmlns:p="u1"><x/><b><p:x/></b></a>').tree == {"a": {"x": "", "b": {"x": ""}}}
 
 
+@pytest.mark.slow
 def test_names_of_two_namespaces_in_different_places_cost_no_more(monkeypatch: pytest.MonkeyPatch) -> None:
     """The children of an element are searched for such names once, not once for each of them."""
     searched: list[str] = []

@@ -228,6 +228,7 @@ def with_wrong_shape(monkeypatch: pytest.MonkeyPatch, wrong_from: int, tree: Any
     return reader, texts
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("wrong_from", [1, CHECKED_FIRST, CHECK_EVERY, 2 * CHECK_EVERY])
 def test_a_wrong_shape_is_switched_off_and_logged_and_its_document_gets_the_tree_of_the_parser(
     wrong_from: int, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture

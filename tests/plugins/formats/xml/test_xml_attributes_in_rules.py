@@ -131,6 +131,7 @@ async def test_keys_tables_contracts_and_maps_see_the_text() -> None:
     assert json.loads(body) == {"who": "K7", "tags": ["a", "b"], "name": "Ada", "terms": "cash", "lines": lines}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("steps", "kept"),
     [
@@ -143,6 +144,7 @@ async def test_a_map_keeps_attributes_that_are_used(steps: str, kept: bytes) -> 
     assert kept in await sent(steps)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("option", "count"), [("", 1), (", attributes = false", 0)])
 async def test_a_map_warns_once_of_an_attribute_that_it_leaves_out(
     option: str, count: int, caplog: pytest.LogCaptureFixture

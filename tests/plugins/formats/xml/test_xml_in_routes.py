@@ -26,6 +26,7 @@ SET = '{ read = "xml" }, { set = { "body.Pump.B" = "2" } }'
 PUMP = "<Pump><A>1</A><C>3</C></Pump>"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("body", "steps", "more"),
     [
@@ -102,12 +103,14 @@ field = 'default(body.Order.Lines.Note, "none")'
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("lines", ["<Lines/>", "<Lines>\n  </Lines>", '<Lines n="0">\n</Lines>'])
 async def test_a_blank_element_is_an_empty_list(lines: str) -> None:
     sent = await written(f"<Order>{lines}</Order>", '{ read = "xml" }, { map = "m" }, { write = "json" }', MAP)
     assert sent == [b'{"each":[],"loop":[],"size":0,"sum":0,"field":"none"}']
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("names", "read", "then", "warns"),
     [
@@ -134,6 +137,7 @@ def test_convert_names_the_loss_of_the_order_of_siblings(capsys: pytest.CaptureF
     assert '"h" is between other elements' in capsys.readouterr().err
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("end", ["/>", "></Line>", ">\n  </Line>"])
 async def test_a_single_line_with_its_data_in_attributes_is_an_item_in_any_layout(end: str) -> None:
     steps = """{ read = "xml" }, { map = "m", each = 'body.R.Line' }, { write = "json" }"""

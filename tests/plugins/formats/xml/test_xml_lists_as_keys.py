@@ -54,6 +54,7 @@ async def test_attributes_do_not_change_a_once_key() -> None:
         assert len(bus.targets["erp"].bodies) == 2
 
 
+@pytest.mark.slow
 async def test_attributes_do_not_change_an_order_key() -> None:
     async with open_harness(config(target='order_by = "{body.O.Ref}"')) as bus:
         bus.targets["erp"].answer("500")
@@ -64,6 +65,7 @@ async def test_attributes_do_not_change_an_order_key() -> None:
         assert bus.targets["erp"].bodies[-2:] == [PLAIN.encode(), MARKED.encode()]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("step", "count"),
     [
@@ -79,6 +81,7 @@ async def test_attributes_do_not_change_a_group(step: str, count: int) -> None:
         assert len(bus.targets["erp"].bodies) == count
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "step",
     [

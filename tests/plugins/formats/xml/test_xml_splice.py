@@ -74,6 +74,7 @@ def content_of(written: bytes) -> bytes:
     return etree.tostring(etree.fromstring(written).getroottree(), method="c14n")
 
 
+@pytest.mark.slow
 def test_spliced_values_give_the_document_of_the_full_writer() -> None:
     chance, spliced = random.Random(42), 0
     for number in range(900):

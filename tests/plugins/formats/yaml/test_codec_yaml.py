@@ -95,6 +95,7 @@ def test_ambiguous_yaml_is_refused_with_its_line(body: bytes, code: str, line: i
     assert (raised.value.code, raised.value.line) == (code, line)
 
 
+@pytest.mark.slow
 @settings(deadline=None)
 @given(st.text('ab:-[]{},&*!|>#\n "%@?0.', max_size=20))
 def test_any_text_is_a_tree_or_a_decode_error(text: str) -> None:
@@ -108,6 +109,7 @@ def test_an_alias_gives_its_value_again() -> None:
     assert opened(YAML).decode(b"a: &x {n: 1}\nb: [*x, *x]").tree == {"a": {"n": 1}, "b": [{"n": 1}, {"n": 1}]}
 
 
+@pytest.mark.slow
 def test_a_large_list_is_read_in_constant_memory() -> None:
     codec = opened(YAML)
     feed = Feed(codec.encode([{"text": "x" * 1000}] * 1000))

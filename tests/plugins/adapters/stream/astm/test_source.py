@@ -66,6 +66,7 @@ SESSIONS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("frames", "messages"), SESSIONS.values(), ids=SESSIONS)
 async def test_a_message_is_its_records_however_they_are_framed(frames: list[bytes], messages: list[bytes]) -> None:
     accept = FakeAccept()
