@@ -41,6 +41,7 @@ from esb.errors import BodyDamaged, MessageError, NotReady, StoreError, counted,
 from esb.message.causes import Cause
 from esb.message.message import PROBE_HEADER
 from esb.plugin.sources import PlanResult
+from esb.plugin.thread_shares import threads_of
 
 MAX_NAMED_PARTS: Final = 10
 """Parts of one chunk that get a line of their own: a wrong file has no good row."""
@@ -48,11 +49,8 @@ _EVENT: Final = "message.quarantined"
 
 log = logging.getLogger("esb.routing")
 
-MAX_CONCURRENT = 6
-"""Messages that are planned at the same time."""
-
-MAX_OF_ROUTE = 4
-"""As many of them may be of one route, so that its long splits do not hold up all others."""
+MAX_CONCURRENT = 4
+"""Messages that are planned at the same time. Beyond that each route has one, so that it never waits for others."""
 
 ORDER_WAIT_S = 0.2
 """The longest wait for the earlier messages of a route. Then the other routes go first."""
@@ -161,7 +159,6 @@ class Splitter:
         self._context = context
         self._loop = StageLoop(context.clock, context.planning_wakeup, "staged messages", keeps_delay=True)
         self._planning_waiters: dict[str, list[asyncio.Future[None]]] = {}
-        self._slots = asyncio.Semaphore(MAX_CONCURRENT)
         self._running: set[int] = set()
         self._of_route: defaultdict[str, dict[int, asyncio.Task[Exception | None]]] = defaultdict(dict)
         self._ended: set[int] = set()
@@ -175,8 +172,10 @@ class Splitter:
     @property
     def is_idle(self) -> bool:
         """Whether every remaining message waits for room at a target or for the store."""
-        planning = len(self._running) - sum(self._blocked.values())
-        return self._loop.is_idle and not planning
+        return self._loop.is_idle and not self._count_planning()
+
+    def _count_planning(self) -> int:
+        return len(self._running) - self._blocked.total()
 
     async def run(self) -> None:
         """Processes the staged messages, then waits for more. Runs until cancelled."""
@@ -199,21 +198,20 @@ class Splitter:
                 if self._blocked[row.route] or not await self._wait_for_turn(row.route):
                     passed.add(row.route)
                     continue
-                await self._slots.acquire()
                 if row.row in self._ended or self._blocked[row.route]:
-                    self._slots.release()
                     continue
                 self._running.add(row.row)
-                task = tasks.create_task(self._continue_in_slot(row), name=f"planning {row.uid}")
+                with threads_of(f"staged {row.route}"):
+                    task = tasks.create_task(self._continue_in_slot(row), name=f"planning {row.uid}")
                 self._of_route[row.route][row.row] = task
                 if any(planner.route.is_ordered for planner in self._context.current_planners(row.route)):
                     self._latest[row.route] = task
 
     async def _wait_for_turn(self, route: str) -> bool:
-        """Waits for the latest message of an ordered route, or for any of a route that has all its slots. False when
+        """Waits for the latest message of an ordered route, or for any of a route when no slot is free. False when
         that takes long or the message has to be tried again; the loop is then woken later."""
         latest, running = self._latest.get(route), self._of_route[route]
-        if latest is None and len(running) < MAX_OF_ROUTE:
+        if latest is None and (not running or self._count_planning() < MAX_CONCURRENT):
             return True
         awaited = list(running.values()) if latest is None else [latest]
         if not any(task.done() for task in awaited) and route not in self._overdue:
@@ -229,7 +227,6 @@ class Splitter:
         self._running.discard(row.row)
         del self._of_route[row.route][row.row]
         self._ended.add(row.row)
-        self._slots.release()
         if row.route in self._overdue:
             self._overdue.discard(row.route)
             self._context.planning_wakeup.set()
@@ -438,12 +435,10 @@ class Splitter:
         if self._context.store.admission_error(planner.route.targets) is None:
             return
         self._blocked[route] += 1
-        self._slots.release()
         while self._context.store.admission_error(planner.route.targets) is not None:
             await self._context.clock.sleep(RETRY_DELAY_S)
         self._blocked[route] -= 1
         self._context.planning_wakeup.set()
-        await self._slots.acquire()
 
     async def _commit(self, progress: Progress, split: Planner | None = None) -> None:
         """Commits a chunk, and wakes the tasks that continue it. `split` is the planner of its parts."""

@@ -9,6 +9,7 @@ import pytest
 from support.small_configs import HEAD
 from support.waiting import be_slow, until
 
+from esb.engine.staged import splitter
 from esb.engine.staged.splitter import Splitter
 from esb.engine.staged.store.staged_messages import StagedMessages
 from esb.errors import StoreError
@@ -92,17 +93,19 @@ async def test_the_clock_of_a_test_waits_for_a_read_that_runs_beside_a_failure(m
         assert len(bus.targets["out"].bodies) == 2
 
 
-async def test_many_long_splits_of_one_route_hold_up_no_other_route(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_many_long_splits_of_some_routes_hold_up_no_other_route(monkeypatch: pytest.MonkeyPatch) -> None:
     split, goes_on = Splitter._split, asyncio.Event()
 
     async def held(self, planner, row):
-        if row.route == "free":
+        if row.route != "r":
             await goes_on.wait()
         await split(self, planner, row)
 
     monkeypatch.setattr(Splitter, "_split", held)
-    async with open_harness(HEAD + CONFIG) as bus:
-        for number, route in enumerate(["free"] * 20 + ["r"]):
+    monkeypatch.setattr(splitter, "ORDER_WAIT_S", 0.001)
+    free = CONFIG[CONFIG.index("[route.free]") : CONFIG.index("[target.out]")]
+    async with open_harness(HEAD + CONFIG + free.replace("free", "other")) as bus:
+        for number, route in enumerate(["free", "other"] * 10 + ["r"]):
             await bus.send(route, message(number, 1))
         await until(lambda: bus.targets["out"].bodies)
         goes_on.set()
