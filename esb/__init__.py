@@ -191,6 +191,7 @@ __all__ = [
     "check_egress",
     "compile_proto",
     "connect",
+    "connect_socket",
     "describe",
     "dial_connections",
     "dial_frames",

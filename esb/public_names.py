@@ -76,7 +76,7 @@ from esb.network.client_pool import ClientPool
 from esb.network.components import pool_target, port_source
 from esb.network.connection import Connection
 from esb.network.consumer import Consumer
-from esb.network.dialing import connect, unreachable
+from esb.network.dialing import connect, connect_socket, unreachable
 from esb.network.egress import check_egress
 from esb.network.frames import BrokenFrame, FrameBuffer, Frames, LengthPrefix
 from esb.network.ldap_connection import open_ldap

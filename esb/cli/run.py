@@ -46,6 +46,7 @@ from esb.hooks import call_hook, esb_cli
 from esb.network.egress import enforce_egress
 from esb.plugin.registry import Registry
 from esb.plugin.stragglers import GIVE_UP_S
+from esb.plugin.thread_shares import SharedThreads
 
 log = logging.getLogger("esb")
 
@@ -125,6 +126,7 @@ def _run_loop(config: Config, main: Coroutine[object, object, int]) -> int:
         enforce_egress(config.bus.egress, overrides=True),
         asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner,
     ):
+        runner.get_loop().set_default_executor(SharedThreads())
         code = runner.run(main)
         _close_or_exit(runner, code)
     return code

@@ -55,7 +55,6 @@ from esb.hooks import enter_hook, esb_open, esb_slots
 from esb.network.egress import enforce_egress
 from esb.plugin.registry import Registry
 from esb.plugin.secret_readers import fetch_secrets
-from esb.plugin.thread_shares import share_threads
 from esb.plugin.watchdog import Stall, Watchdog
 
 log = logging.getLogger("esb.runtime")
@@ -333,7 +332,6 @@ async def open_bus(
     if problems := find_missing_features(config):
         raise ConfigError(problems)
     clock = clock or SystemClock()
-    share_threads()
     async with AsyncExitStack() as stack:
         stack.enter_context(enforce_egress(config.bus.egress))
         await fetch_secrets(config.secrets)

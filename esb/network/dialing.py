@@ -8,6 +8,8 @@ import socket
 import ssl
 from pathlib import Path
 
+from aiohappyeyeballs import start_connection
+
 from esb.errors import Unavailable
 from esb.network.addresses import split_address
 from esb.network.connection import Connection
@@ -26,12 +28,22 @@ async def connect(
     name = None if tls is None else tls.server_name or host
     try:
         async with asyncio.timeout(seconds):
+            connected = await connect_socket(host, port)
             _, connection = await asyncio.get_running_loop().create_connection(
-                lambda: Connection(frames, address), host, port, ssl=secure, server_hostname=name
+                lambda: Connection(frames, address), sock=connected, ssl=secure, server_hostname=name
             )
     except OSError as error:
         raise unreachable(error, address, seconds, host=host) from error
     return connection
+
+
+async def connect_socket(host: str, port: int) -> socket.socket:
+    """Returns a connected socket. Several addresses are tried in parallel (RFC 8305), so that an unreachable one does
+    not use up the timeout."""
+    loop = asyncio.get_running_loop()
+    # uvloop resolves two names at a time for the whole process: one that hangs would hold up all other targets.
+    addresses = await asyncio.to_thread(socket.getaddrinfo, host, port, type=socket.SOCK_STREAM)
+    return await start_connection(addresses, happy_eyeballs_delay=0.25, interleave=1, loop=loop)
 
 
 def unreachable(error: OSError, name: str, seconds: float, *, host: str = "") -> Unavailable:

@@ -11,6 +11,7 @@ from contextvars import ContextVar
 from typing import Final, TypeVar
 
 from esb.plugin.loop_budget import BUDGET_S
+from esb.plugin.thread_shares import THREADS_OF_OWNER
 
 QUICK_IN_A_ROW = 16
 """After so many quick bodies in threads, a route's bodies are planned on the event loop again."""
@@ -50,11 +51,12 @@ for _subject in ("esb.steps", "esb.routing"):
 
 class SlowBodies:
     """Remembers that a route has slow bodies. Bodies of at least `from_bytes` are planned in threads, each in one of
-    the `turns`."""
+    the `turns`. Large bodies have the `large_turns`, which leave half of the threads to other routes."""
 
     def __init__(self) -> None:
         self.from_bytes = float("inf")
         self.turns = asyncio.Semaphore(MAX_THREADS)
+        self.large_turns = asyncio.Semaphore(THREADS_OF_OWNER // 2)
         self._quick = 0
 
     def add(self, size: int) -> None:

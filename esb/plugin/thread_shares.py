@@ -1,11 +1,11 @@
 """The threads of `asyncio.to_thread`, with a share for each target and source.
 
 In asyncio's own pool a few calls that hang, for example on a lost mount, would hold up the calls of all others.
+`esb run` makes this the default executor of its loop. The loop of a test keeps its own.
 """
 
 from __future__ import annotations
 
-import asyncio
 import os
 import threading
 from collections import Counter, deque
@@ -16,7 +16,6 @@ from contextvars import ContextVar
 from functools import partial
 from queue import SimpleQueue
 from typing import Any, Final, ParamSpec, TypeVar
-from weakref import WeakSet
 
 from esb.plugin.activity import as_followed
 
@@ -28,14 +27,6 @@ THREADS_OF_OWNER: Final = min(32, (os.cpu_count() or 1) + 4)
 """As many as asyncio has for all."""
 
 _owner: ContextVar[str] = ContextVar("owner of threads", default="bus")
-_sharing_loops: WeakSet[asyncio.AbstractEventLoop] = WeakSet()
-
-
-def share_threads() -> None:
-    """Replaces the default executor of the running loop, once."""
-    if (loop := asyncio.get_running_loop()) not in _sharing_loops:
-        _sharing_loops.add(loop)
-        loop.set_default_executor(_SharedThreads())
 
 
 @contextmanager
@@ -49,9 +40,9 @@ def threads_of(owner: str) -> Iterator[None]:
         _owner.set(before)  # `reset` would raise when an abandoned task is closed from another one
 
 
-class _SharedThreads(ThreadPoolExecutor):
-    """Starts a thread when a call is within its owner's share and no thread is idle. asyncio requires the base class,
-    whose own threads are not used."""
+class SharedThreads(ThreadPoolExecutor):
+    """Starts a thread when a call is within its owner's share and no thread is idle. A pool for each owner would keep
+    idle threads for each. asyncio requires the base class, whose own threads are not used."""
 
     def __init__(self) -> None:
         super().__init__()

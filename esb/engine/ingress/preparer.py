@@ -260,7 +260,8 @@ class Preparer:
         planner, size = item.planner, item.body.size
         arguments = (item.message, item.body, _SOURCE, item.may_refuse, item.incoming.once)
         if planner.route.blocking or (size > THREAD_DECODE_BYTES and not planner.route.ignores_body):
-            return await self._run_in_thread(item, planner.plan, *arguments)
+            async with nullcontext() if planner.blocks else planner.slow.large_turns:
+                return await self._run_in_thread(item, planner.plan, *arguments)
         is_given_up = type(item.result) is GivenUp
         if not is_given_up and planner.begins_on_loop(size):
             try:

@@ -17,6 +17,7 @@ from esb.engine.staged.store.stages import stages_of
 from esb.engine.store.records import NewMessage
 from esb.engine.tasks import Tasks
 from esb.plugin.sources import PlanResult
+from esb.plugin.thread_shares import threads_of
 
 
 class StagedWork:
@@ -46,7 +47,8 @@ class StagedWork:
         """Starts all of them."""
         tasks.start(self.splitter.run(), name="splitter")
         tasks.start(self.aggregator.run(), name="aggregator")
-        tasks.start(self.request_reply.run(), name="request and reply")
+        with threads_of("requests"):  # each slow message of a page takes a thread
+            tasks.start(self.request_reply.run(), name="request and reply")
         tasks.start(self._wake_all_on_recheck(), name="recheck of staged messages")
 
     async def _wake_all_on_recheck(self) -> None:

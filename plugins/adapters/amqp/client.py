@@ -24,7 +24,7 @@ from msgspec import Struct
 from pamqp import commands, frame
 from pamqp.base import Frame
 
-from esb import check_egress
+from esb import check_egress, connect_socket
 
 M = TypeVar("M", bound=Frame)
 
@@ -158,7 +158,8 @@ class Client(asyncio.Protocol):
     async def open(self, login: Login) -> None:
         """Connects, logs in and opens the channel. Raises ConnectionEnded, OSError or Unavailable."""
         check_egress(login.host, login.port)
-        tcp_transport, _ = await self._loop.create_connection(lambda: self, login.host, login.port)
+        connected = await connect_socket(login.host, login.port)
+        tcp_transport, _ = await self._loop.create_connection(lambda: self, sock=connected)
         self._tcp_transport = tcp_transport
         if login.tls is not None:
             self._transport = await self._loop.start_tls(tcp_transport, self, login.tls, server_hostname=login.host)

@@ -1,15 +1,12 @@
-"""Parses URLs and connects sockets."""
+"""Parses URLs."""
 
 from __future__ import annotations
 
-import asyncio
 import re
-import socket
 from functools import lru_cache
 from typing import Final
 from urllib.parse import urlsplit
 
-from aiohappyeyeballs import start_connection
 from msgspec import Struct
 
 _NOT_URL: Final = re.compile(r"[^\x21-\x7e]")
@@ -50,12 +47,3 @@ def split_url(url: str) -> tuple[Origin, str]:
         start = query if query >= 0 else len(url)
     path = url[start:]
     return parse_origin(url[:start]), path if path.startswith("/") else f"/{path}"
-
-
-async def connect_socket(host: str, port: int) -> socket.socket:
-    """Returns a connected socket. Several addresses are tried in parallel (RFC 8305), so that an unreachable one does
-    not use up the timeout."""
-    loop = asyncio.get_running_loop()
-    # uvloop resolves two names at a time for the whole process: one that hangs would hold up all other targets.
-    addresses = await asyncio.to_thread(socket.getaddrinfo, host, port, type=socket.SOCK_STREAM)
-    return await start_connection(addresses, happy_eyeballs_delay=0.25, interleave=1, loop=loop)

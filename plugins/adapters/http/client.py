@@ -18,13 +18,13 @@ from pathlib import Path
 from typing import Final, cast
 from urllib.parse import urlencode
 
-from esb_plugins.adapters.http.address import Origin, connect_socket, parse_origin, split_url
+from esb_plugins.adapters.http.address import Origin, parse_origin, split_url
 from esb_plugins.adapters.http.connection import END_OF_HEAD, ClientConnection, Response
 from esb_plugins.adapters.http.options import CONTROL_CHARACTER
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb import Decompressor, Rejected, Tls, Unavailable, check_egress, unreachable
+from esb import Decompressor, Rejected, Tls, Unavailable, check_egress, connect_socket, unreachable
 
 _PACKED_BEGINS: Final = (b"\x1f\x8b", b"x\x01", b"x\x9c", b"x\xda")
 

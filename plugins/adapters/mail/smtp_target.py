@@ -10,7 +10,6 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from typing import Final
 
-import aiohappyeyeballs
 from aiosmtplib import SMTP, SMTPException, SMTPResponse, SMTPResponseException
 from esb_plugins.adapters.mail.compose import Composer, Mail
 from esb_plugins.adapters.mail.oauth import TokenLogin, token_login
@@ -29,6 +28,7 @@ from esb import (
     Unavailable,
     access_token,
     check_egress,
+    connect_socket,
     describe,
     one_line,
     unreachable,
@@ -172,8 +172,7 @@ class MailSender:
 
     async def _greet(self, client: SMTP) -> None:
         server = self._server
-        found = await asyncio.get_running_loop().getaddrinfo(server.host, server.port, type=socket.SOCK_STREAM)
-        await client.connect(sock=await aiohappyeyeballs.start_connection(found, happy_eyeballs_delay=0.25))
+        await client.connect(sock=await connect_socket(server.host, server.port))
         try:
             await client.ehlo()
         except SMTPResponseException:
