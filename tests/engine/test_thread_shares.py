@@ -160,6 +160,31 @@ async def test_the_members_of_a_group_have_a_share_each(mount: LostMount) -> Non
         await until(mount.is_back.is_set)
 
 
+@pytest.mark.parametrize(
+    "work",
+    ["staged.splitter.Splitter._split", "staged.request_reply.RequestReply._resume", "inbound.run_source"],
+    ids=["a split", "requests", "a source"],
+)
+async def test_work_that_hangs_in_threads_leaves_the_store_its_threads(
+    mount: LostMount, monkeypatch: pytest.MonkeyPatch, work: str
+) -> None:
+    async def hang(*_: object) -> None:
+        await asyncio.gather(*(asyncio.to_thread(mount.touch) for _ in range(MANY)))
+        await asyncio.Future()
+
+    monkeypatch.setattr(f"esb.engine.{work}", hang)
+    text = TARGETS.replace('to = ["lost"]', 'do = [{ read = "json" }, { split = "body" }]\nto = ["good"]')
+    async with open_harness(HEAD + text) as bus:
+        await bus.send("lost", "[]")
+        await mount.until_share_is_used()
+        sending = asyncio.create_task(bus.send("good", bytes(100_000)))
+        try:
+            await until(sending.done)
+        finally:
+            mount.is_back.set()
+        await sending
+
+
 async def test_a_bus_in_a_test_leaves_the_executor_of_the_loop_alone() -> None:
     asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(thread_name_prefix="own"))
     async with open_harness(HEAD + TARGETS):
