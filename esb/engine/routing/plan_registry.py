@@ -103,7 +103,15 @@ class PlanRegistry:
     async def build(self, config: Config, services: BusServices) -> RoutePlanners:
         """The planners of a new configuration. Raises ConfigError."""
         compiler = RouteCompiler(config, services.environment, services.open, AsyncExitStack(), services.numberings)
-        return await compile_planners(config, compiler, services.zone)
+        planners = await compile_planners(config, compiler, services.zone)
+        for name, planner in planners.items():
+            if planner.blocks and planner.affinity.is_bound and not planner.route.blocking:
+                log.warning(
+                    'route "%s" hands messages to a blocking step, which holds the event loop because other code of a '
+                    "plugin on that way is not marked as blocking: mark that code",
+                    name,
+                )
+        return planners
 
     async def store_config(self, config: Config) -> None:
         """Stores the text of a configuration. Call this before a message refers to its hash."""

@@ -173,12 +173,13 @@ async def test_a_route_without_the_code_of_a_plugin_still_moves_r18(tmp_path: Pa
 
 @pytest.mark.parametrize("step", [SET, '{ own = "x" }', '{ write = "own" }'])
 async def test_a_blocking_step_of_a_following_route_takes_no_unmarked_code_into_a_thread_r18(
-    step: str, tmp_path: Path
+    step: str, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     route = f'do = [{READ}, {step}]\nto = ["route:next"]\n[route.next]\nfrom = {{ route = true }}\n'
     async with open_bus(tmp_path, route + steps('{ waits = "x" }'), plugin := Own()) as bus:
         await bus.send("r", b'{"n": 1}')
     assert len(plugin.on_loop) >= 2 and all(plugin.on_loop)
+    assert 'route "r" hands messages to a blocking step' in caplog.text and 'route "next" hands' not in caplog.text
 
 
 @pytest.mark.parametrize("count", [1, 2])
