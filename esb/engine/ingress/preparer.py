@@ -14,6 +14,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.engine.ingress.ingress_context import IngressContext
+from esb.engine.routing.plan_registry import warn_of_blocked_loop
 from esb.engine.routing.planner import Plan, Planner
 from esb.engine.routing.step_runner import DecisionLog, with_first_notes
 from esb.engine.store.outbox.handed_over import KEY_PENDING
@@ -274,6 +275,7 @@ class Preparer:
             async with nullcontext() if planner.blocks else planner.slow.turns:
                 return await self._run_in_thread(item, run_moved, planner.affinity, measured)
         except GivenUp:
+            warn_of_blocked_loop(planner)
             return self._run_on_loop(item, rerun, plan)
 
     def _run_on_loop(self, item: Planning, plan: Callable[..., Plan], *arguments: object) -> Plan:

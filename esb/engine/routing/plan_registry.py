@@ -82,6 +82,16 @@ def _choose_threads(planners: Mapping[str, Planner], handovers: RouteGraph) -> N
         planner.blocks, planner.affinity.is_bound = name in blocking, name in bound
 
 
+def warn_of_blocked_loop(planner: Planner) -> None:
+    """Logs that a blocking step of a following route runs on the event loop, if it does."""
+    if planner.blocks and planner.begins_on_loop(0):
+        log.warning(
+            'route "%s" hands messages to a blocking step, which holds the event loop because other code of a plugin '
+            "on that way is not marked as blocking: mark that code",
+            planner.route.spec.name,
+        )
+
+
 def _needs_loop(route: CompiledRoute) -> bool:
     tapped = (step for target in route.taps.values() for step in with_inner_steps(target.steps))
     return any(step.needs_loop for step in (*all_steps(route), *tapped))
@@ -104,13 +114,8 @@ class PlanRegistry:
         """The planners of a new configuration. Raises ConfigError."""
         compiler = RouteCompiler(config, services.environment, services.open, AsyncExitStack(), services.numberings)
         planners = await compile_planners(config, compiler, services.zone)
-        for name, planner in planners.items():
-            if planner.blocks and planner.affinity.is_bound and not planner.route.blocking:
-                log.warning(
-                    'route "%s" hands messages to a blocking step, which holds the event loop because other code of a '
-                    "plugin on that way is not marked as blocking: mark that code",
-                    name,
-                )
+        for planner in planners.values():
+            warn_of_blocked_loop(planner)
         return planners
 
     async def store_config(self, config: Config) -> None:
