@@ -101,10 +101,9 @@ class Registry(Struct, frozen=True, kw_only=True):
 
     def bound_functions(self) -> dict[str, Callable[..., Any]]:
         """The functions for expressions. A function of others keeps to the event loop, unless it is blocking."""
+        shipped = self.shipped_components()
         return {
-            name: call
-            if getattr(call, "blocking", False) or f"function {name}" in self.shipped_components()
-            else LoopBound(call)
+            name: call if getattr(call, "blocking", False) or f"function {name}" in shipped else LoopBound(call)
             for name, call in self.functions.items()
         }
 
