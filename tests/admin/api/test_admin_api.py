@@ -14,6 +14,7 @@ import aiohttp
 import pytest
 from aiohttp import web
 from playwright.async_api import async_playwright
+from support.servers.chromium import launch_chromium
 from support.waiting import until
 
 from esb.admin.api.http_api import AdminApi
@@ -252,11 +253,7 @@ async def test_the_page_is_readable_without_javascript_and_escapes_what_senders_
     status, _ = await served.post("/pause", {"scope": "target", "name": "out", "reason": NAUGHTY})
     assert status == 200
     async with async_playwright() as playwright:
-        options = "--no-sandbox --disable-gpu --disable-quic --no-first-run --disable-background-networking"
-        browser = await playwright.chromium.launch(
-            executable_path="/usr/bin/chromium",
-            args=[*options.split(), "--disable-component-update", "--disable-sync"],
-        )
+        browser = await launch_chromium(playwright)
         headers = {"Authorization": f"Bearer {'k' * 32}"}
         context = await browser.new_context(java_script_enabled=False, extra_http_headers=headers)
         page = await context.new_page()

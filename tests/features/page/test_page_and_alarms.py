@@ -10,6 +10,7 @@ import pytest
 from aiohttp.test_utils import TestClient, TestServer
 from playwright.async_api import async_playwright
 from prometheus_client.parser import text_string_to_metric_families
+from support.servers.chromium import launch_chromium
 
 from esb import Acknowledgement, Awaited
 from esb.admin.api.http_api import AdminApi
@@ -78,8 +79,7 @@ async def text_of(client: Any, path: str) -> str:
 @pytest.mark.chromium
 async def test_a_browser_signs_in_and_sees_the_worst_problem_first(plant: Harness, client: Any) -> None:
     async with async_playwright() as playwright:
-        options = ["--no-sandbox", "--disable-gpu", "--disable-background-networking", "--disable-component-update"]
-        browser = await playwright.chromium.launch(executable_path="/usr/bin/chromium", args=options)
+        browser = await launch_chromium(playwright)
         page = await browser.new_page(java_script_enabled=False)
         await page.goto(str(client.make_url("/")))
         await page.get_by_label("Password or key").fill(KEY)

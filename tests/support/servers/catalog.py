@@ -49,7 +49,7 @@ SERVERS = {
     "activemq": Server(JAVA, "usr/bin/mvn", (), ("activemq",), "activemq", is_shared=True),
     "apicurio": Server(JAVA, "usr/bin/mvn", (), ("apicurio",), "apicurio", is_shared=True),
     "artemis": Server(JAVA, "usr/bin/mvn", ("artemis",), ("artemis",), "artemis", is_shared=True),
-    "chromium": Server("chromium", "usr/bin/chromium", ("chromium", "run-driver"), ("browser",)),
+    "chromium": Server("chromium-headless-shell", "usr/bin/chromium-headless-shell", ("run-driver",), ("browser",)),
     "curl": Server("curl", "usr/bin/curl", ("curl",)),
     "dovecot": Server("dovecot-imapd", "usr/lib/dovecot/imap", ("dovecot",), ("imap_server",)),
     "gnupg": Server("gnupg", "usr/bin/gpg", ("gpg", "gpgconf")),
