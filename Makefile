@@ -36,8 +36,9 @@ test-page: $(DEV)
 
 # The engine needs no feature: with this path no process can import one.
 test-engine: TIERS := quick slow
+test-engine: OF := tests/engine
 test-engine: $(DEV)
-	PYTHONPATH=$(CURDIR)/tests/support/without_features $(PYTEST) $(SPREAD) $(TIERS:%=--tier %) tests/engine
+	PYTHONPATH=$(CURDIR)/tests/support/without_features $(PYTEST) $(SPREAD) $(TIERS:%=--tier %) $(OF)
 
 test-slow: $(DEV)
 	$(PYTEST) $(SPREAD) --tier slow $(OF)

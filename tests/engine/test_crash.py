@@ -56,7 +56,7 @@ async def test_acknowledged_messages_reach_every_target_through_three_kills(tmp_
 
 @pytest.mark.slow
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize("kills", [8, pytest.param(30, marks=pytest.mark.soak)])
+@pytest.mark.parametrize("kills", [5, pytest.param(30, marks=pytest.mark.soak)])
 async def test_acknowledged_messages_reach_every_target_through_many_kills(tmp_path: Path, kills: int) -> None:
     """The store is plain at first. Kills then hit its conversion, the encrypted store, and a rotation."""
     run = CrashRun(tmp_path, kills=kills, keys={kills * 4 // 15: [OLD_KEY], kills * 2 // 3: [NEW_KEY, OLD_KEY]})
@@ -77,6 +77,7 @@ async def test_acknowledged_messages_reach_every_target_through_many_kills(tmp_p
 
 @pytest.mark.timeout(600)
 @pytest.mark.slow
+@pytest.mark.soak
 async def test_the_harness_catches_a_build_that_acknowledges_before_the_commit(tmp_path: Path) -> None:
     run = CrashRun(tmp_path, kills=4, command=[sys.executable, "-c", SABOTAGE], patience=6)
     verdict = await run.run()

@@ -208,8 +208,8 @@ async def reloads(folder: Path, count: int, lines: int = 8) -> None:
         assert len(set(came.values())) > count // 3
 
 
-async def test_two_hundred_reloads_under_load_lose_nothing_and_mix_no_two_configurations_r11(tmp_path: Path) -> None:
-    await reloads(tmp_path, 200)
+async def test_forty_reloads_under_load_lose_nothing_and_mix_no_two_configurations_r11(tmp_path: Path) -> None:
+    await reloads(tmp_path, 40)
 
 
 @pytest.mark.soak

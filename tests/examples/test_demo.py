@@ -68,6 +68,7 @@ def all_gone(*names: str) -> list[str]:
 
 
 @pytest.mark.rabbitmq
+@pytest.mark.soak
 def test_the_demo_on_rabbitmq_loses_nothing_and_ends_by_ctrl_c_with_all_its_processes() -> None:
     with made("demo-rabbit", "KEEP=1") as process:
         output = read_until(process, "esb runs until Ctrl-C")

@@ -30,7 +30,7 @@ def installed(tmp_path_factory: pytest.TempPathFactory) -> Path:
     python = room / "venv" / "bin" / "python"
     subprocess.run([sys.executable, "-m", "venv", "--without-pip", str(room / "venv")], check=True)
     pip = [sys.executable, "-m", "pip", "--python", str(python), "install", "--quiet", "--disable-pip-version-check"]
-    subprocess.run([*pip, "--no-deps", "--no-index", *map(str, dist.glob("esb-*.whl"))], check=True)
+    subprocess.run([*pip, "--no-deps", "--no-index", "--no-compile", *map(str, dist.glob("esb-*.whl"))], check=True)
     place = [str(python), "-c", "import sysconfig; print(sysconfig.get_path('purelib'))"]
     site = subprocess.run(place, check=True, capture_output=True, text=True).stdout.strip()
     (Path(site) / "locked.pth").write_text(f"{packages}\n")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import re
 import subprocess
+from collections import Counter
 from collections.abc import Collection, Iterator
 from pathlib import Path
 from typing import Any
@@ -33,6 +34,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 def pytest_configure(config: pytest.Config) -> None:
     for name, meaning in TIERS.items():
         config.addinivalue_line("markers", f"{name}: {meaning}")
+    config.addinivalue_line("markers", "sampled(step): the cases repeat one guarantee; all but each step-th are soak")
     for name, server in SERVERS.items():
         config.addinivalue_line("markers", f"{name}: needs {server.needs}")
 
@@ -60,8 +62,21 @@ def in_tiers(items: list[pytest.Item], tiers: Collection[str]) -> list[pytest.It
     return [item for item in items if tier_of(item) in tiers]
 
 
+def mark_repeats(items: list[pytest.Item]) -> None:
+    """Of a function with `sampled(3)`, the first, the fourth and each further third case keep their tier."""
+    counts: Counter[str] = Counter()
+    for item in items:
+        if (mark := item.get_closest_marker("sampled")) and tier_of(item) != "soak":
+            function = item.nodeid.partition("[")[0]
+            if counts[function] % mark.args[0]:
+                item.add_marker("soak")
+            counts[function] += 1
+
+
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    if config.args_source is not config.ArgsSource.ARGS:  # a named folder or file has all its cases
+        mark_repeats(items)
     config.stash[COLLECTED] = list(items)
     tiers = config.getoption("--tier") or TIERS.keys() - {"soak"}
     config.hook.pytest_deselected(items=in_tiers(items, TIERS.keys() - tiers))

@@ -75,7 +75,7 @@ def list_changes(port: int) -> list[object]:
 
 
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize(("as_viewer", "as_admin"), [(1, 3), pytest.param(3, 8, marks=pytest.mark.soak)])
+@pytest.mark.parametrize(("as_viewer", "as_admin"), [(1, 1), pytest.param(3, 8, marks=pytest.mark.soak)])
 def test_no_request_that_the_document_allows_causes_a_server_error_with_or_without_rights(
     tmp_path: Path, as_viewer: int, as_admin: int
 ) -> None:

@@ -53,6 +53,7 @@ async def test_the_bodies_stand_in_the_envelope_and_a_refusal_has_its_own_result
     assert "first" not in ends[1][1]
 
 
+@pytest.mark.sampled(4)
 @pytest.mark.slow
 @pytest.mark.parametrize("batch", [RECORDS, f"{RECORDS}, each = 'result.ok'", "each = 'reply[i].ok'"])
 @pytest.mark.parametrize("response", [[{"ok": True}] * 2, [{"ok": True}] * 4, [], {"ok": True}, None])

@@ -72,14 +72,17 @@ async def come(bus: Harness) -> None:
     await bus.advance(900)
 
 
+@pytest.mark.parametrize("step", [pytest.param(5, id="each fifth"), pytest.param(1, id="all", marks=pytest.mark.soak)])
 @pytest.mark.parametrize("name", DO)
-async def test_after_a_kill_at_any_commit_every_system_gets_the_same_requests_once(name: str, tmp_path: Path) -> None:
+async def test_after_a_kill_at_any_commit_every_system_gets_the_same_requests_once(
+    name: str, step: int, tmp_path: Path
+) -> None:
     async with open_harness(config_text(name)) as bus:
         left = await deaths(bus, tmp_path, asyncio.ensure_future(come(bus)), NAMES)
         made, end = taken(bus, NAMES), bus.clock.now()
         assert len({item for item in made if item.endswith((".x", ".unstock.2002"))}) == 3
         assert len(left) > 3
-        for place, before in left:
+        for place, before in left[::step]:
             async with open_config_harness(bus.bus.config, bus.bus.registry, place, clock=VirtualClock(end)) as again:
                 await come(again)
                 assert {**before, **taken(again, NAMES)} == made

@@ -48,6 +48,7 @@ async def kept(folder: Path) -> tuple[set[str], bool]:
         return {row.uid for row in rows}, (await store.query(check_accounting_now)).balanced
 
 
+@pytest.mark.sampled(3)
 @pytest.mark.parametrize("at", [6, 7, 20, 30])
 async def test_after_a_failed_fsync_no_lost_message_is_acknowledged(tmp_path: Path, at: int) -> None:
     await made(tmp_path)

@@ -31,6 +31,7 @@ def make_read_only(monkeypatch):
     monkeypatch.setattr(changes, "write_whole", refuse)
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("case", ["plain", "read-only", "rolled back"])
 async def test_a_kill_at_each_step_leaves_the_old_or_the_new_table_everywhere(tmp_path, monkeypatch, case):
     """A copy of the folder before each rename, and after each commit, is what a kill there would leave."""

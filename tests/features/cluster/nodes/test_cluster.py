@@ -131,6 +131,7 @@ async def test_the_keys_of_a_target_are_dealt_to_partitions_with_one_consumer_ea
         assert len(partitions) == 4
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("order", ["", 'order_by = "{{body.k}}"'])
 async def test_a_node_that_stops_leaves_nothing_half_done_to_the_others(
     order: str, broker: Rabbit, tmp_path: Path
@@ -174,6 +175,7 @@ async def test_a_second_node_with_a_copy_of_the_store_does_not_start_r29(
         await settled(one, (await one.send("{}")).id)
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("limit", ['limit = "500/s"', "concurrency = 4"])
 async def test_a_target_with_a_limit_or_a_breaker_is_delivered_by_one_node_at_a_time_r27(
     limit: str, broker: Rabbit, tmp_path: Path
@@ -286,6 +288,7 @@ async def test_a_large_delivery_goes_to_no_broker_r24(broker: Rabbit, tmp_path: 
 
 
 @pytest.mark.rabbitmq
+@pytest.mark.soak
 async def test_sources_are_accepted_while_the_broker_is_away(tmp_path: Path) -> None:
     with closing(Rabbit(tmp_path / "rabbit")) as own:
         async with node(tmp_path, own.url, PLAIN, group()) as one:

@@ -17,6 +17,7 @@ from support.waiting import until
 
 
 @pytest.mark.timeout(300)
+@pytest.mark.soak
 async def test_a_target_that_dedupes_batches_sees_each_message_once_on_rabbitmq_r13(
     tmp_path: Path, broker: Rabbit
 ) -> None:

@@ -29,8 +29,7 @@ pytestmark = pytest.mark.slow
 FAST = '[retry.patient]\ntransient = {{ first = "5ms", cap = "20ms", jitter = "50%" }}\n'
 SEEDS = [
     0,
-    1,
-    *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(2, int(os.environ.get("ESB_SEEDS", "4")))),
+    *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(1, int(os.environ.get("ESB_SEEDS", "4")))),
 ]
 """More of them find rarer faults: `ESB_SEEDS=200` with `--tier soak`, a second each."""
 

@@ -163,6 +163,7 @@ async def test_an_overlap_and_a_delay_give_each_item_once(tmp_path):
     assert changes.windows == [(0, 10), (0, 20), (5, 30)]
 
 
+@pytest.mark.sampled(5)
 @pytest.mark.slow
 @pytest.mark.parametrize("failure", [Response({}, 503), Response({}, 400), {"data": None, "errors": ["busy"]}])
 @pytest.mark.parametrize("page", [None, "2"])

@@ -814,6 +814,7 @@ async def test_workers_share_the_partitions_and_read_them_again_after_a_reset(
         assert_in_order_by_key(records)
 
 
+@pytest.mark.soak
 async def test_an_outage_of_the_broker_is_shown_and_then_source_and_target_go_on_in_order(
     kafka: Kafka, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -149,6 +149,7 @@ async def restart(bus: Harness) -> None:
     await polled(bus)
 
 
+@pytest.mark.sampled(3)
 @pytest.mark.slow
 @on_all
 async def test_a_growing_column_gives_each_row_once_with_equal_values_at_the_edge_of_a_page(db: Server) -> None:

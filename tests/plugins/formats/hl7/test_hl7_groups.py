@@ -285,6 +285,7 @@ def _usual_names(definition: Any, times: int) -> list[str]:
     return names
 
 
+@pytest.mark.sampled(5)
 @pytest.mark.slow
 @pytest.mark.parametrize("version", sorted(hl7apy.SUPPORTED_LIBRARIES))
 def test_every_structure_of_the_standard_is_read_and_written(version: str) -> None:
