@@ -13,6 +13,7 @@ PAGE = ROOT / "docs" / "reference" / "plugins" / "plugin-interface.md"
 
 
 def test_the_page_is_fresh() -> None:
+    assert all(hasattr(esb, name) for name in esb.__all__)  # this imports each class, with its old names
     assert PAGE.read_text() == render_page(), "run make docs"
 
 

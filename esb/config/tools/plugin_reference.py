@@ -22,6 +22,7 @@ from esb.network.broker_session import BrokerSession
 from esb.network.client_pool import ClientPool
 from esb.network.consumer import Consumer
 from esb.network.frames import BrokenFrame
+from esb.network.options import PortOptions
 from esb.plugin import steps
 from esb.plugin.callers import Caller, Credentials
 from esb.plugin.codecs import Codec
@@ -31,6 +32,7 @@ from esb.plugin.effects import StepEffect
 from esb.plugin.members import AdapterMembers, CodecMembers, FoldMembers, StepMembers
 from esb.plugin.numbering import Acknowledgement, Awaited, Numbering
 from esb.plugin.old_names import OLD_EXPORTS, OLD_NAMES
+from esb.plugin.remote_steps import RemoteStep
 from esb.plugin.samples import PeerServer, Sample, Script, SourcePeer
 from esb.plugin.sources import Accept, Accepted, Incoming, Lag, Position, Seek, Source
 from esb.plugin.targets import BatchTarget, Receipt, Reply, Target
@@ -140,7 +142,8 @@ def _old_name_lines() -> Iterator[str]:
     about = "These names still work, also in a plugin that implements or overrides them."
     yield from ("", "## Old names", "", about, "", _row("old", "now"), _row("---", "---"))
     yield from (_row(f"`{old}`", f"`{new}`") for old, new in OLD_EXPORTS.items())
-    for kind in sorted(OLD_NAMES, key=lambda kind: kind.__name__):
+    # A class enters its old names when it is imported, and these two have no section on the page.
+    for kind in sorted({*OLD_NAMES, PortOptions, RemoteStep}, key=lambda kind: kind.__name__):
         yield from (_row(f"`{kind.__name__}.{old}`", f"`{new}`") for old, new in OLD_NAMES[kind].items())
 
 
