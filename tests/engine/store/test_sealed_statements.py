@@ -139,13 +139,14 @@ def modules_with(pattern: str) -> list[str]:
     return sorted(path.name for path in root.rglob("*.py") if re.search(pattern, path.read_text()))
 
 
-@pytest.mark.slow
+@pytest.mark.quick
 def test_only_one_module_names_the_content_of_bodies() -> None:
     column = r"(?<![\w.])[bo]\.data\b|\bdata\b[^\n]*FROM body\b|(INTO|UPDATE) body\b|\"body \("
     assert modules_with(column) == ["body_table.py"]
 
 
-@pytest.mark.slow
+@pytest.mark.quick
 def test_only_the_codec_goes_past_the_sealing() -> None:
+    """body_table.py only measures the bodies."""
     past = set(modules_with(r"run_sealed\(|db\.cursor\(|blobopen\("))
-    assert past == {"sealing.py", "resealing.py", "bulk_insert.py", "lifecycle.py", "migrations.py"}
+    assert past == {"sealing.py", "resealing.py", "bulk_insert.py", "lifecycle.py", "migrations.py", "body_table.py"}

@@ -6,6 +6,7 @@ from __future__ import annotations
 import sqlite3
 from typing import Final
 
+from esb.engine.store.encryption.sealing import run_sealed
 from esb.engine.store.sqlite.bulk_insert import BulkInsert
 from esb.engine.store.sqlite.selects import Columns
 
@@ -23,6 +24,11 @@ def locate(db: sqlite3.Connection, number: int) -> tuple[bytes | None, str | Non
     """A body's bytes or its file; None when it was pruned."""
     found: tuple[bytes | None, str | None] | None = db.execute(_LOCATE, (number,)).fetchone()
     return None if found is None or found == (None, None) else found
+
+
+def stored_bytes(db: sqlite3.Connection) -> int:
+    """The size of all bodies in the table as they are stored. No key is needed."""
+    return int(run_sealed(db, "SELECT total(length(data)) FROM body").fetchone()[0])
 
 
 _LOCATE: Final = f"SELECT {content()} FROM body b WHERE id = ?"

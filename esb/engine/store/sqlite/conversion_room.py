@@ -8,7 +8,7 @@ import sqlite3
 from pathlib import Path
 from typing import Final
 
-from esb.engine.store.encryption.sealing import run_sealed
+from esb.engine.store.sqlite import body_table
 from esb.engine.store.sqlite.migrations import needs_migration
 from esb.errors import StoreFull
 
@@ -31,9 +31,8 @@ def migration_bytes(db: sqlite3.Connection) -> int:
     writes, and the file then takes the new indexes. No migration touches the bodies."""
     if not needs_migration(db):
         return 0
-    bodies = run_sealed(db, "SELECT total(length(data)) FROM body").fetchone()[0]
     factor = 3 if db.execute("PRAGMA user_version").fetchone()[0] < INDEXED_VERSION else 2
-    return int(factor * (used_bytes(db) - bodies)) + MB
+    return factor * (used_bytes(db) - body_table.stored_bytes(db)) + MB
 
 
 def require_room(folder: Path, needed: int, work: str) -> None:
