@@ -151,11 +151,15 @@ class MirroredNode:
                 await self.start()
                 yield
             finally:
-                self.signal_all(signal.SIGKILL)
+                await self._kill()
 
     async def start(self) -> None:
         self.bus.start()
         await self.bus.ready(self.port)
+
+    async def _kill(self) -> None:
+        self.signal_all(signal.SIGKILL)
+        await asyncio.to_thread(self.bus.process.wait)
 
     def signal_all(self, number: int) -> None:
         assert self.bus.process is not None
@@ -187,7 +191,7 @@ class MirroredNode:
 
     async def switch_off(self) -> None:
         """Kills the frozen machine. The mirror takes the place of its disk."""
-        self.signal_all(signal.SIGKILL)
+        await self._kill()
         await asyncio.to_thread(self.disk.switch_to_mirror)
 
     # The operator

@@ -17,6 +17,6 @@ from support.paths import ROOT
     ],
 )
 def test_the_slow_tests_of_a_page_are_chosen_and_no_others(page, files, wanted):
-    options = ["--collect-only", "-q", "-m", "slow or server", f"--page={page}", f"tests/docs/test_{files}.py"]
+    options = ["--collect-only", "-q", "--tier=slow", "--tier=server", f"--page={page}", f"tests/docs/test_{files}.py"]
     found = subprocess.run([sys.executable, "-m", "pytest", *options], cwd=ROOT, capture_output=True, text=True).stdout
     assert [line.partition("::")[2] for line in found.splitlines() if "::" in line] == wanted

@@ -16,6 +16,7 @@ from support.waiting import until
 from esb import Incoming
 from esb.admin.control_bus import create_control_bus
 from esb.admin.messages import search
+from esb.admin.messages.message_words import single_hit
 from esb.admin.monitoring.journal import list_actions
 from esb.admin.request_parsing import BadRequest, Forbidden, UnknownName
 from esb.admin.store import message_search
@@ -105,7 +106,7 @@ async def test_old_open_and_held_messages_are_found(
 async def test_only_one_exact_hit_leads_straight_to_the_message(tmp_path: Path) -> None:
     async with open_bus(tmp_path) as bus:
         one, *_ = [await send(bus, *item) for item in [("1", "eil.csv"), ("7", "a1.csv"), ("7", "b1.csv")]]
-        hits = [search.single_hit(await ask(bus, q=text)) for text in ("1", one, "EIL.csv", "eil", "7", "")]
+        hits = [single_hit(await ask(bus, q=text)) for text in ("1", one, "EIL.csv", "eil", "7", "")]
     assert hits == [one, one, one, None, None, None]
     assert '> {"number":"1","who":"Huber"}' in await command(tmp_path, "messages", "search", "1")
     listed = await command(tmp_path, "messages", "search", "1.csv", "--limit", "1")
@@ -214,7 +215,7 @@ async def test_a_key_or_an_id_is_found_as_people_type_it(
             f"…{third[-12:]}": [third], third[:23].upper(): [third],
         }  # fmt: skip
         assert {text: await find(bus, q=text) for text in expected} == expected
-        assert [search.single_hit(await ask(bus, q=text)) for text in ("p-4725-3", "öl")] == [third, None]
+        assert [single_hit(await ask(bus, q=text)) for text in ("p-4725-3", "öl")] == [third, None]
 
 
 @pytest.mark.slow

@@ -808,8 +808,9 @@ async def test_workers_share_the_partitions_and_read_them_again_after_a_reset(
                 assert code == 0, output
             again = await thread(kafka.read, second, 1200)
             assert len({dict(record.headers())["delivery-id"] for record in again}) == 1200
+        # Before the stop: Kafka refuses the last commit of a worker while the other one leaves the group.
+        await until_committed(kafka, first, 600)
         assert await thread(bus.stop) == 0
-    assert sum((await thread(kafka.committed, first, first)).values()) == 600
     if not order:
         assert_in_order_by_key(records)
 
