@@ -159,6 +159,8 @@ class PermanentLocks:
     def __init__(self) -> None:
         self.connection_count = 0
         self._channel = ReopenedChannel()
+        self._turn = asyncio.Lock()
+        """A refusal ends all requests on the channel, and another request would read it as its own answer."""
 
     def on_connected(self, connection: AbstractConnection) -> None:
         """Takes over a new connection."""
@@ -168,8 +170,7 @@ class PermanentLocks:
     async def is_held(self, name: str) -> bool:
         """Whether any node holds the lock."""
         try:
-            with naming_closure():
-                await (await self._channel.get()).declare_exchange(name, passive=True, timeout=CONNECT_TIMEOUT_S)
+            await self._declare(name, passive=True)
         except aiormq.exceptions.ChannelNotFoundEntity:
             return False
         return True
@@ -178,20 +179,19 @@ class PermanentLocks:
         """Returns the holder of the lock, which is `holder` when the lock was free. Raises one of CONNECTION_ERRORS,
         TimeoutError."""
         try:
-            with naming_closure():
-                await (await self._channel.get()).declare_exchange(
-                    name,
-                    aio_pika.ExchangeType.DIRECT,
-                    durable=True,
-                    arguments={"alternate-exchange": holder},
-                    timeout=CONNECT_TIMEOUT_S,
-                )
+            await self._declare(name, durable=True, arguments={"alternate-exchange": holder})
         except aiormq.exceptions.ChannelPreconditionFailed as error:
             match = _HOLDER.search(str(error))
             if match is None:
                 raise ConnectionError(f"the broker does not name the owner of {name}: {error}") from error
             return match[1]
         return holder
+
+    async def _declare(self, name: str, **options: Any) -> None:
+        async with self._turn:
+            with naming_closure():
+                channel = await self._channel.get()
+                await channel.declare_exchange(name, aio_pika.ExchangeType.DIRECT, timeout=CONNECT_TIMEOUT_S, **options)
 
 
 class DuplicateNode(ConnectionError):
