@@ -143,7 +143,8 @@ def _old_name_lines() -> Iterator[str]:
     yield from ("", "## Old names", "", about, "", _row("old", "now"), _row("---", "---"))
     yield from (_row(f"`{old}`", f"`{new}`") for old, new in OLD_EXPORTS.items())
     # A class enters its old names when it is imported, and these two have no section on the page.
-    for kind in sorted({*OLD_NAMES, PortOptions, RemoteStep}, key=lambda kind: kind.__name__):
+    kinds: set[type] = {*OLD_NAMES, PortOptions, RemoteStep}
+    for kind in sorted(kinds, key=lambda kind: kind.__name__):
         yield from (_row(f"`{kind.__name__}.{old}`", f"`{new}`") for old, new in OLD_NAMES[kind].items())
 
 
