@@ -15,19 +15,21 @@ set -u
 . {ROOT}/.ci/stages
 begin "$PWD/results" "$@"
 work() {{ echo "$1" >>ran; echo "about $1"; test ! -e "$1.fault"; }}
-first() {{ stage "a check" work check; stage "tests" make --silent; }}
+first() {{ stage "a check" work check; stage "tests" make --silent; stage "last" work last; }}
 second() {{ stage "wheel" work wheel; stage_after "wheel" "smoke" work smoke; stage "site" work site; }}
 side_by_side first second
 finish
 """
 MAKEFILE = f"test:\n\t{sys.executable} -m pytest -q -p support.tiers $(PYTEST_ARGS)\n"
 TESTS = """
-import pathlib, pytest
+import os, pathlib, pytest, signal
 
 @pytest.mark.parametrize("name", ["one", "two", "three"])
 def test_it(name):
     with open("ran", "a") as ran:
         print(name, file=ran)
+    if name == "two" and pathlib.Path("interrupt.fault").exists():
+        os.killpg(0, signal.SIGINT)
     assert not pathlib.Path(f"{name}.fault").exists()
 """
 
@@ -40,15 +42,15 @@ def run_ci(folder: Path, faults: str, *options: str) -> tuple[int, str, set[str]
     for name, text in files.items():
         (folder / name).write_text(text)
     environment = {"PATH": os.environ["PATH"], "PYTHONPATH": str(ROOT / "tests"), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
-    command = ["bash", "-c", SCRIPT, "run", *options]
-    run = subprocess.run(command, cwd=folder, env=environment, capture_output=True, text=True)
+    command = ["env", "--default-signal=INT", "bash", "-c", SCRIPT, "run", *options]
+    run = subprocess.run(command, cwd=folder, env=environment, capture_output=True, text=True, process_group=0)
     return run.returncode, run.stdout.partition("==== failures")[2], set((folder / "ran").read_text().split())
 
 
 @pytest.mark.slow
 def test_one_run_lists_all_failures_and_the_next_one_repeats_only_those(tmp_path: Path) -> None:
     code, failures, ran = run_ci(tmp_path, "check wheel one two")
-    assert (code, ran) == (1, {"check", "wheel", "site", "one", "two", "three"})
+    assert (code, ran) == (1, {"check", "wheel", "site", "last", "one", "two", "three"})
     for line in ("FAILED: a check", "about wheel", "NOT RUN: smoke", "test_it[one]", "test_it[two]"):
         assert line in failures
     code, failures, ran = run_ci(tmp_path, "two", "--failed")
@@ -59,9 +61,10 @@ def test_one_run_lists_all_failures_and_the_next_one_repeats_only_those(tmp_path
 
 @pytest.mark.slow
 def test_all_tests_of_an_interrupted_stage_run_again(tmp_path: Path) -> None:
-    run_ci(tmp_path, "one")
-    (tmp_path / "results" / "tests.failed").unlink()
-    assert run_ci(tmp_path, "", "--failed") == (0, "", {"one", "two", "three"})
+    code, _, ran = run_ci(tmp_path, "one interrupt")
+    assert code != 0 and "one" in ran and not {"three", "last"} & ran
+    code, _, ran = run_ci(tmp_path, "", "--failed")
+    assert code == 0 and {"one", "two", "three", "last"} <= ran
 
 
 @pytest.mark.parametrize("option", ["--failed", "--faild"])
