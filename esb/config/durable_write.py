@@ -13,10 +13,11 @@ from uuid import uuid4
 from esb.errors import StoreError, StoreFull
 
 
-def write_whole(path: Path, content: str | bytes) -> None:
+def write_whole(path: Path, content: str | bytes, *, is_shared: bool = False) -> None:
     """Replaces the file in one step: a running bus may read it at any moment, and a crash leaves the old or the new
-    content. Raises OSError."""
-    temporary = path.with_name(f".{path.name}.part")
+    content. `is_shared`: others may write it at the same time, so each needs a temporary file of its own, which a
+    crash leaves behind. Raises OSError."""
+    temporary = path.with_name(f".{path.name}.{uuid4().hex}.part" if is_shared else f".{path.name}.part")
     try:
         with temporary.open("wb") as file:
             if path.exists():

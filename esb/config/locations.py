@@ -138,7 +138,7 @@ def reject_files(config: Config, reason: str) -> None:
     reason accepts them again."""
     place = config.data_folder / _REJECTED_FILE
     if reason:
-        write_whole(place, f"{hash_files(config.file)}\n{reason}")
+        write_whole(place, f"{hash_files(config.file)}\n{reason}", is_shared=True)  # each worker writes it
     else:
         place.unlink(missing_ok=True)
 
