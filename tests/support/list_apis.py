@@ -70,7 +70,7 @@ def serving(habit: Callable[[Request], Any]) -> Iterator[Api]:
             self.end_headers()
             self.wfile.write(body)
 
-        do_POST = do_PATCH = do_GET
+        do_POST = do_PUT = do_PATCH = do_DELETE = do_GET
 
     class Server(ThreadingHTTPServer):
         request_queue_size = 64

@@ -56,6 +56,11 @@ def spell_order(lines, format, seed):
     rng = random.Random(f"{format} {seed}")
     has_types = format in ("json", "yaml", "msgpack", "xlsx")
     rows = [{name: _spell(value, rng, format, has_types) for name, value in line.items()} for line in lines]
+    return write_rows(rows, format, rng)
+
+
+def write_rows(rows, format, rng):
+    """The document of a format with these values, each as it is."""
     if format in ("csv", "comma", "xlsx"):
         rows = [{name: None if value is ABSENT else value for name, value in row.items()} for row in rows]
         return _workbook(rows) if format == "xlsx" else _table(rows, ";" if format == "comma" else ",")
