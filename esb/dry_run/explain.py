@@ -17,9 +17,9 @@ from esb.config.pseudonyms import build_mask
 from esb.config.writes import describe_changes, describe_handovers
 from esb.dry_run.explain_lines import ExplainLine, ExplainWriter
 from esb.dry_run.field_findings import FieldFindings, builds_body
-from esb.dry_run.guess_lines import GuessLog
 from esb.dry_run.replan import Replanner, ReplanResult
 from esb.engine.routing.compiled_route import CompiledChoice, CompiledRoute, CompiledStep, hidden_fields
+from esb.engine.routing.guess_places import MAX_PLACE_CHARS, MadeGuess, format_line, list_lines, locate_guess
 from esb.engine.routing.masked_text import with_message
 from esb.engine.routing.previews import previewing
 from esb.engine.routing.route_reads import CASES, PointKey
@@ -28,11 +28,11 @@ from esb.engine.staged.store.stages import OpenMessage
 from esb.engine.store.records import NewDelivery
 from esb.errors import Closing, counted
 from esb.message.config_format import describe_difference
-from esb.message.guesses import noting_guesses
 from esb.message.ids import new_uid
 from esb.message.masking import Mask
 from esb.message.message import Message, MessageScope
 from esb.message.topic_names import TOPIC_PREFIX
+from esb.redaction import one_line
 
 MAX_PARTS = 10_000
 """Parts of one message that are planned, so that a running bus is not kept busy."""
@@ -100,19 +100,14 @@ def _explain(
     writer = ExplainWriter(config, mask)
     outcomes = PartOutcomes()
     listener = FirstPartListener(writer, outputs, FieldFindings(route))
-    guesses = GuessLog(config, row.route)
-    with previewing(), noting_guesses(guesses.add):
+    with previewing():
         result = replanner.plan(row, listener, outcomes.add)
     listener.add_findings()
     for handed in result.inner:
         writer.lines.append(_made_line(result, handed))
     writer.lines += outcomes.lines()
     writer.lines += _changing_steps(config, route)
-    writer.lines += [ExplainLine("guess", mask.text(place), mask.text(text)) for place, text in guesses.describe()]
-    writer.lines += [
-        ExplainLine("format", "another result with esb = 2", mask.text(describe_difference(*shown)))
-        for shown in result.differences
-    ]
+    writer.lines += _guess_lines(config, result.guesses, mask)
     parts = f"{'the first ' if result.cut else ''}{counted(outcomes.count, 'part')}"
     parts_made = "" if not outcomes.count else f"{parts} made: " if result.reason else parts
     targets = outcomes.targets.union(*(_targets(item) for item in result.with_inner()))
@@ -126,6 +121,19 @@ def _explain(
         config.hash,
         duplicate=route.spec.duplicate,
     )
+
+
+def _guess_lines(config: Config, guesses: Sequence[MadeGuess], mask: Mask) -> Iterator[ExplainLine]:
+    """A line for each guess with its place and its remedy, and for each difference between the formats."""
+    lines = list_lines(config) if guesses else ()
+    for made in guesses:
+        if (guess := made.guess).difference:
+            text = describe_difference(guess.difference, guess.place)
+            yield ExplainLine("format", "another result with esb = 2", mask.text(text))
+        else:
+            line = format_line(config, locate_guess(made, config, lines).problems[0])
+            place = line + one_line(mask.text(guess.place or f"route {made.route}"), MAX_PLACE_CHARS)
+            yield ExplainLine("guess", place, mask.text(f"{guess.meaning}; {guess.remedy}"))
 
 
 def _changing_steps(config: Config, route: CompiledRoute) -> Iterator[ExplainLine]:

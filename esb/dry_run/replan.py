@@ -19,6 +19,7 @@ from esb.config.route_graph import DIRECT_EDGES, RouteGraph
 from esb.dry_run.replayed_requests import Output, RecordedReplies, output_of, replay_requests
 from esb.engine.routing.compiled_route import RouteCompiler
 from esb.engine.routing.component_services import BusServices
+from esb.engine.routing.guess_places import MadeGuess, add_origin
 from esb.engine.routing.plan_registry import compile_planners
 from esb.engine.routing.planner import Planner
 from esb.engine.routing.row_use import MissedRow, noting_missed_rows
@@ -29,7 +30,7 @@ from esb.engine.staged.resume import plan_unsplit, read_body, replan, stored_mes
 from esb.engine.staged.store.stages import OpenMessage, Stage
 from esb.engine.store.records import NewBody, NewDelivery, NewMessage
 from esb.errors import ConfigError, Invalid, MessageError, describe
-from esb.message.config_format import noting_differences_apart
+from esb.message.guesses import WORK, Guess, call_with, noting_guesses
 from esb.plugin.codecs import Codec
 from esb.plugin.registry import Registry
 from esb.plugin.remote_steps import ROUTE_PREFIX, Answer
@@ -48,7 +49,7 @@ class ReplanResult(Struct, frozen=True):
     `state` is "refused" when the sender would get an error, with the HTTP status in `reason`. `inner`: the parts of a
     split message, the messages for other routes, and copies that steps send aside (`tapped`). `cut`: there are more
     parts than were planned. `unread` is the stored message when planning did not need its file; `body` is empty
-    then. `differences` are those between the formats that the message has shown, each with its place.
+    then. `guesses` has each guess that the message has needed once, also the differences between the formats.
 
     Only a plan for a comparison has `outputs`, `keys` (those of idempotency), the key of the `group` that it joins,
     and called routes in `inner`."""
@@ -67,7 +68,7 @@ class ReplanResult(Struct, frozen=True):
     tapped: bool = False
     missed_rows: Sequence[MissedRow] = ()
     unread: OpenMessage | None = None
-    differences: Sequence[tuple[str, str]] = ()
+    guesses: Sequence[MadeGuess] = ()
     outputs: tuple[Output, ...] = ()
     keys: tuple[object, ...] = ()
     group: str | None = None
@@ -139,9 +140,16 @@ class Replanner:
 
         Raises KeyError for a route that the configuration does not have or that this machine cannot run, and for a part
         or an aggregated message that this configuration does not make. Raises BodyDamaged and OSError."""
-        with noting_missed_rows() as missed, noting_differences_apart() as shown:
-            result = self._plan(row, listener, each, to_compare)
-        return replace(result, missed_rows=missed, differences=tuple(shown))
+        guesses: dict[object, MadeGuess] = {}
+
+        def keep(guess: Guess) -> None:
+            made = add_origin(guess)
+            guesses.setdefault((made.key, made.guess.place), made)
+
+        with noting_missed_rows() as missed, noting_guesses(keep):
+            work = self.planners[row.route].work_on(row.uid)
+            result = call_with(WORK, work, self._plan, row, listener, each, to_compare)
+        return replace(result, missed_rows=missed, guesses=tuple(guesses.values()))
 
     def _plan(
         self, row: OpenMessage, listener: PlanListener | None, each: Callable[[ReplanResult], bool] | None,

@@ -28,13 +28,13 @@ from esb.engine.delivery.hidden_values import HiddenValues
 from esb.engine.delivery.lane import Lane
 from esb.engine.delivery.lane_context import LaneContext, LocalOutcomes, keeps_sent, policies_of, replies_of
 from esb.engine.delivery.outbox_relay import OutboxRelay
-from esb.engine.format_notes import FormatNotes
 from esb.engine.inbound import Inbound
 from esb.engine.ingress.ingress_context import IngressContext
 from esb.engine.ingress.source_runner import SourceState, source_id_lifetimes, stop_sources
 from esb.engine.lane_manager import LaneManager, limit_backlogs
 from esb.engine.maintenance import Job, Maintenance, check_clock
 from esb.engine.metrics import Counters, NullCounters
+from esb.engine.notices import Notices
 from esb.engine.outbound import Outbound
 from esb.engine.pauses import Pauses
 from esb.engine.process_memory import release_free_memory
@@ -85,8 +85,8 @@ class Bus:
         self.started = clock.now()
         self.accepting = True
         self.change_lock = asyncio.Lock()
-        self.format_notes = FormatNotes(running, clock)
-        services.format.on_note = self.format_notes.add
+        self.notices = Notices(running, clock)
+        services.format.on_note = self.notices.add
         self.counters = slots.counters
 
         lanes: dict[str, Lane] = {}

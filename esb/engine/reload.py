@@ -147,7 +147,7 @@ def _swap(bus: Bus, ready: NewConfig, moved: Mapping[str, str]) -> Leftovers:
         step.before_swap()
     running = bus.running
     running.config, running.registry, running.services = config, ready.registry, ready.services
-    bus.format_notes.apply_config(before)
+    bus.notices.apply_config(before)
     sources = _swap_sources(bus, before, ready)
     bus.planners.activate(config, ready.registry, ready.planners)
     for step in ready.steps:

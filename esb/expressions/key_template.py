@@ -108,7 +108,7 @@ class KeyTemplate:
         if not is_declared and (key.other is None or not any(map(has_thousands, values))):
             return key
         pairs = zip(values, self._are_in_payload, strict=True)
-        untyped = self._spell([plain_tree(value) if is_in else value for value, is_in in pairs], scope, key_of)[1]
+        untyped = self._spell([plain_tree(value) if is_in else value for value, is_in in pairs], scope, _unnoted_key)[1]
         other = key.other if untyped == key.text else SharedKey(untyped) if is_declared else untyped
         return FilledKey(key.text, other, True, is_declared)
 
@@ -152,7 +152,7 @@ class KeyTemplate:
         items = [item for item in _flatten(values[0]) if element_text(item) is not None]
         if not self.is_by_value:
             return list(map(key_text, items))
-        return [key for item in items if (key := _searched_key(item, mark_of_scope(scope)))] or None
+        return [key for item in items if (key := _searched_key(item, mark_of_scope(scope), self.text))] or None
 
     def fill_for_hash(self, scope: Mapping[str, Any]) -> str:
         """The key of a single placeholder whose hash makes a choice. Each other text can change that choice."""
@@ -185,13 +185,13 @@ class KeyTemplate:
         return [value.value if type(value) is Optional else value for value in values]
 
     def _spell(
-        self, values: Sequence[Any], scope: Mapping[str, Any], spell_key: Callable[[Any, str], str] = guessed_key
+        self, values: Sequence[Any], scope: Mapping[str, Any], spell_key: Callable[[Any, str, str], str] = guessed_key
     ) -> tuple[str, str]:
         """The text of format 1, and that of format 2."""
-        spell_key = spell_key if self.is_by_value else key_of  # format 1 makes no guess
+        spell_key = spell_key if self.is_by_value else _unnoted_key
         if self._is_single:
             value = values[0]
-            return "" if value is None else key_text(value), spell_key(value, mark_of_scope(scope))
+            return "" if value is None else key_text(value), spell_key(value, mark_of_scope(scope), self.text)
         written, keys, given = [], [], iter(values)
         for segment in self.segments:
             if isinstance(segment, str):
@@ -200,7 +200,7 @@ class KeyTemplate:
                 text, key = value if isinstance(value, str) else "", ""
             else:
                 text = placeholder_text(value, None, segment.text, segment.offset)
-                key = text if type(value) is bytes else spell_key(value, mark_of_scope(scope))
+                key = text if type(value) is bytes else spell_key(value, mark_of_scope(scope), self.text)
             written.append(text)
             keys.append(key)
         return "".join(written), "".join(keys)
@@ -223,9 +223,14 @@ class KeyTemplate:
             self._format.note("keys of messages", self.text)
 
 
-def _searched_key(value: Any, decimal_mark: str) -> str:
+def _unnoted_key(value: Any, decimal_mark: str, _place: str) -> str:
+    """A key that is only compared with the one that counts, and so makes no guess."""
+    return key_of(value, decimal_mark)
+
+
+def _searched_key(value: Any, decimal_mark: str, place: str) -> str:
     """A search has no decimal mark, so the customer `1.250` must keep its letters."""
-    return value.strip() if has_thousands(value) else guessed_key(value, decimal_mark)
+    return value.strip() if has_thousands(value) else guessed_key(value, decimal_mark, place)
 
 
 def _is_own_key(value: Any) -> bool:

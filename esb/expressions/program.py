@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import inspect
 from collections.abc import Callable, Iterator, Mapping
 from decimal import Decimal
 from functools import lru_cache
-from types import CodeType, FrameType
+from types import CodeType
 from typing import Any, Final
 
 from esb.errors import ExpressionError, MissingField
@@ -158,10 +159,16 @@ def build_function(
     return errors, load_function(source, namespace)
 
 
-def running_part(frame: FrameType) -> Any:
-    """The part of an expression that a frame of generated code is at; None for any other frame."""
-    lines = frame.f_globals.get("lines") if frame.f_code.co_filename == CODE_FILE_NAME else None
-    return None if lines is None else lines[frame.f_lineno - 1].node
+def find_running_part() -> Any:
+    """The innermost part of an expression that this thread evaluates; None outside of expressions. The line of the
+    generated code shows it. A variable would have to be set by each operator, also when nobody asks."""
+    frame = inspect.currentframe()
+    while frame is not None:
+        lines = frame.f_globals.get("lines") if frame.f_code.co_filename == CODE_FILE_NAME else None
+        if lines is not None and (node := lines[frame.f_lineno - 1].node) is not None and node.rules is not None:
+            return node
+        frame = frame.f_back
+    return None
 
 
 class Program:

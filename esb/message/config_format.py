@@ -2,17 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager
-from contextvars import ContextVar
+from collections.abc import Mapping
 from typing import Final
 
 from msgspec import Struct
 
+from esb.message.guesses import LISTENER, Guess, Listener, ignore_guess
+
 FORMATS: Final = (1, 2)
 LATEST_FORMAT: Final = FORMATS[-1]
 MAX_NOTES: Final = 200
-"""Places with a difference that a bus remembers. Further ones are not reported."""
+"""Notices that a bus remembers. Further ones are not reported."""
 
 
 class Difference(Struct, frozen=True):
@@ -351,26 +351,12 @@ DIFFERENCES: Final[Mapping[str, Difference]] = {
 }
 """All differences, by the name that the code uses for each."""
 
-_SHOWN_APART: ContextVar[dict[tuple[str, str], None] | None] = ContextVar("differences_apart", default=None)
-
 
 def describe_difference(name: str, place: str) -> str:
     """A place with its entry of `DIFFERENCES`, as plain text."""
     item = DIFFERENCES[name]
     example = f"{item.example} (format 1: {item.in_format_1}; format 2: {item.in_format_2})"
     return f"{place} depends on the format, like {example.replace('`', '')}"
-
-
-@contextmanager
-def noting_differences_apart() -> Iterator[Mapping[tuple[str, str], None]]:
-    """Collects the differences that planning in this block shows, with their places. The running bus does not get
-    them."""
-    shown: dict[tuple[str, str], None] = {}
-    token = _SHOWN_APART.set(shown)
-    try:
-        yield shown
-    finally:
-        _SHOWN_APART.reset(token)
 
 
 class ConfigFormat:
@@ -385,8 +371,8 @@ class ConfigFormat:
         self.noted: dict[tuple[str, str], None] = {}
         """Each difference that a message has shown, with its place, in the order of their first occurrence."""
         self._places: set[str] = set()
-        self.on_note: Callable[[str, str], None] | None = None
-        """Called once for each new entry of `noted`, in the thread that plans the message."""
+        self.on_note: Listener = ignore_guess
+        """Takes the notices for the running bus, in the thread that makes them."""
 
     def applies(self, difference: str) -> bool:
         """Whether the rule of format 2 holds for this entry of `DIFFERENCES`."""
@@ -396,7 +382,7 @@ class ConfigFormat:
     def is_noted(self, place: str) -> bool:
         """Whether a difference is known at a place, so that the work of looking for one can be spared. A preview always
         looks: it neither sees nor hides the notes of real messages."""
-        return place in self._places and _SHOWN_APART.get() is None
+        return place in self._places and LISTENER.get() in (None, ignore_guess)
 
     def forget(self) -> None:
         """Lets the next message note every difference again."""
@@ -408,10 +394,13 @@ class ConfigFormat:
         such as the expression. It never has a value of the message."""
         if self.applies(difference):
             return
-        if (apart := _SHOWN_APART.get()) is not None:
-            apart[difference, place] = None
-        elif (difference, place) not in self.noted and len(self.noted) < MAX_NOTES:
+        if LISTENER.get() is None:
+            if (difference, place) in self.noted or len(self.noted) >= MAX_NOTES:
+                return
             self.noted[difference, place] = None
             self._places.add(place)
-            if self.on_note is not None:
-                self.on_note(difference, place)
+        self.report(Guess("", "write esb = 2 and see esb plan", place, True, difference))
+
+    def report(self, guess: Guess) -> None:
+        """Gives a notice to the bus that runs this configuration. In a preview only the preview gets it."""
+        (LISTENER.get() or self.on_note)(guess)

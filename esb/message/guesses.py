@@ -1,11 +1,11 @@
-"""Records where a value without a type got its meaning from its letters or its name, for `esb explain`."""
+"""Passes on what esb has assumed for a message: to an explanation, or to the notices of the running bus."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
-from typing import Any, TypeVar
+from typing import Any, Final, TypeVar
 
 from msgspec import Struct
 
@@ -13,42 +13,71 @@ T = TypeVar("T")
 
 
 class Guess(Struct, frozen=True):
-    """One guess: the `meaning` that was taken, and the `remedy` that ends it. `place` is a text of the configuration or
-    the name of a field; "" stands for the running expression or step. No part has a value of the message."""
+    """One guess: the `meaning` that was taken, and the `remedy` that ends it. `place` is a text or a path of the
+    configuration; "" stands for the running expression, step, target or source. No part has a value of the message.
+
+    A running bus reports a guess with `is_notice`. A result of format 1 has the name of its `difference`."""
 
     meaning: str
     remedy: str
     place: str = ""
+    is_notice: bool = False
+    difference: str = ""
 
 
-_LISTENER: ContextVar[Callable[[Guess], None] | None] = ContextVar("guess_listener", default=None)
+Listener = Callable[[Guess], None]
 
 
-def note_guess(meaning: str, remedy: str, place: str = "") -> None:
-    """Tells `esb explain` of a guess, and does nothing in a running bus. In an expression, `FIELD` in `remedy` stands
-    for each operand that is a field without a type."""
-    if (listener := _LISTENER.get()) is not None:
-        listener(Guess(meaning, remedy, place))
+class Work(Struct, frozen=True, gc=False):
+    """The code that runs for a bus: the `place` of its step, target or source, and its message, as far as there is one.
+    `report` takes the notices of that bus."""
+
+    report: Listener
+    place: tuple[str | int, ...] = ()
+    route: str = ""
+    uid: str = ""
+
+
+def ignore_guess(guess: Guess) -> None:
+    """The listener for code whose result decides nothing."""
+
+
+WORK: Final[ContextVar[Work]] = ContextVar("work", default=Work(ignore_guess))  # noqa: B039
+LISTENER: Final[ContextVar[Listener | None]] = ContextVar("guess_listener", default=None)
+"""Takes all guesses in place of the running bus."""
+
+
+def note_guess(meaning: str, remedy: str, place: str = "", *, is_notice: bool = False) -> None:
+    """Tells `esb explain` what esb has assumed, and how to say what is meant. With `is_notice` a running bus reports it
+    too, once for each line. In an expression, `FIELD` in `remedy` stands for each operand that is a field."""
+    if (listener := LISTENER.get()) is not None or is_notice:
+        (listener or WORK.get().report)(Guess(meaning, remedy, place, is_notice))
 
 
 def is_noting_guesses() -> bool:
-    """Whether guesses are recorded, so that the work of finding one can be spared."""
-    return _LISTENER.get() is not None
+    """Whether guesses that are no notices are recorded, so that the work of finding one can be spared."""
+    return LISTENER.get() not in (None, ignore_guess)
+
+
+def call_with(variable: ContextVar[Any], value: Any, call: Callable[..., T], *arguments: Any) -> T:
+    """Calls a function while a variable has this value. A context manager would take five times as long."""
+    token = variable.set(value)
+    try:
+        return call(*arguments)
+    finally:
+        variable.reset(token)
 
 
 def without_guesses(call: Callable[..., T], *arguments: Any) -> T:
     """Calls a function whose result decides nothing, such as a rule of the other format."""
-    if not is_noting_guesses():
-        return call(*arguments)
-    with noting_guesses(lambda _guess: None):
-        return call(*arguments)
+    return call_with(LISTENER, ignore_guess, call, *arguments)
 
 
 @contextmanager
-def noting_guesses(listener: Callable[[Guess], None]) -> Iterator[None]:
-    """Calls `listener` for each guess in this block, at the moment when it is made."""
-    token = _LISTENER.set(listener)
+def noting_guesses(listener: Listener) -> Iterator[None]:
+    """Calls `listener` for each guess in this block, at the moment when it is made. The running bus gets none."""
+    token = LISTENER.set(listener)
     try:
         yield
     finally:
-        _LISTENER.reset(token)
+        LISTENER.reset(token)

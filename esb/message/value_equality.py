@@ -53,7 +53,8 @@ def are_equal(left: Any, right: Any, zone: tzinfo = UTC) -> bool:
         return False
     is_equal = _are_equal_readings(left, right, zone)
     if is_equal and are_texts:
-        note_guess("two different texts are equal as numbers or times", "write decimal(FIELD) or string(FIELD)")
+        remedy = "write decimal(FIELD) or string(FIELD)"
+        note_guess("two different texts are equal as numbers or times", remedy, is_notice=True)
     return is_equal
 
 

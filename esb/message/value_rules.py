@@ -94,11 +94,11 @@ def letters_of(value: Any) -> str:
     return value.strip() if isinstance(value, str) else key_of(value)
 
 
-def guessed_key(value: Any, decimal_mark: str = "") -> str:
+def guessed_key(value: Any, decimal_mark: str = "", place: str = "") -> str:
     """Like `key_of`, for a key that decides something. Records the guess that the text `1.10` is the number 1.1."""
     key = key_of(value, decimal_mark)
     if isinstance(value, str) and key != value and key != value.strip() and not isinstance(value, TimeText):
-        note_guess("a text has the key of a number or a time, such as 1.1 for 1.10", _DECLARE_KEY)
+        note_guess("a text has the key of a number or a time, such as 1.1 for 1.10", _DECLARE_KEY, place)
     return key
 
 

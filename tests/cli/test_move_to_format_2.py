@@ -85,6 +85,6 @@ async def test_a_preview_and_a_real_message_do_not_hide_a_difference_from_each_o
         for notes in (0, 1):
             explained = await explain(live, example_message("orders", body.encode(), {}, 0.0))
             assert [line.kind for line in explained.lines].count("format") == 1
-            assert len(bus.bus.format_notes.list_open()) == notes
+            assert len(bus.bus.notices.list_open()) == notes
             await bus.send("orders", body)
             await bus.settled()

@@ -81,5 +81,5 @@ cases = [{ when = 'body.a < body.b || body.b > body.a', to = ["out"] }]
     (tmp_path / "input").write_text("no,a,b\n1.10,9,10\n1.20,9,10\n")
     _, output = run_command("explain", "a", str(tmp_path / "input"), "-f", str(tmp_path / "routes.toml"), "--json")
     found = {line["name"]: line["text"] for line in json.loads(output)["lines"] if line["kind"] == "guess"}
-    assert found.keys() == {"routes.toml:11 {body.no}", "routes.toml:12 body.a < body.b", "column no"}
+    assert found.keys() == {"routes.toml:11 {body.no}", "routes.toml:12 body.a < body.b", "routes.toml:11 column no"}
     assert "decimal(body.a) or string(body.a), and the same for body.b" in found["routes.toml:12 body.a < body.b"]

@@ -174,7 +174,7 @@ def test_only_texts_without_a_type_are_a_guess_and_only_in_format_2(text, a, b):
         found = []
         with noting_guesses(found.append):
             outcome(text, *arguments)
-        return len(found)
+        return sum(not guess.difference for guess in found)
 
     typed = [guesses(*map(kind, (a, b))) for kind in (DeclaredText, Decimal)]
     assert (guesses(a, b), typed, guesses(a, b, Environment())) == (1, [0, 0], 0)

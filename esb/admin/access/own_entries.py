@@ -10,7 +10,7 @@ from esb.admin.access.named_routes import has_other_backlog, read_routes
 from esb.admin.access.route_scope import ALL_ROUTES, Fields, Limit
 from esb.admin.store import dead_letter_queries, part_activity
 
-_OF_ROUTE: Final = frozenset({"route", "source", "drift", "format", "review", "subscription"})
+_OF_ROUTE: Final = frozenset({"route", "source", "drift", "format", "guess", "review", "subscription"})
 """Kinds of components whose name begins with a route's name."""
 _STATUS_FIELDS: Final = (
     "bus", "running", "started", "accepting", "table", "hash", "totals_balance", "nodes", "queues_gone",

@@ -12,10 +12,10 @@ from esb.admin.monitoring.subscription_lag import overdue_problems
 from esb.admin.request_types import NoParameters
 from esb.admin.serializers import ProblemJson
 from esb.config.locations import rejection_reason
-from esb.engine.format_notes import format_reason, format_title
+from esb.engine.notices import notice_reason, notice_title
 from esb.hooks import call_hook, esb_status
 
-MAX_FORMAT_PROBLEMS: Final = 10
+MAX_NOTICE_PROBLEMS: Final = 10
 
 
 class Health(TypedDict):
@@ -67,23 +67,25 @@ async def list_problems(control: ControlBus) -> list[ProblemJson]:
         *_maintenance_problems(control),
         *await overdue_problems(control.config, control.query, control.current_time),
         *await _disk_config_problems(control),
-        *_format_problems(control),
+        *_notice_problems(control),
         *[problem for part in call_hook(esb_status) for problem in await part.problems(control)],
     ]
 
 
-def _format_problems(control: ControlBus) -> list[ProblemJson]:
-    """The first lines at which format 2 would have given a message another result. The bus stays ready. Only title and
-    command name the message, so that equal problems of several workers become one."""
-    notes = [] if control.bus is None else control.bus.format_notes.list_open()
+def _notice_problems(control: ControlBus) -> list[ProblemJson]:
+    """The first notices. The bus stays ready. Only title and command name the message, so that equal problems of
+    several workers become one."""
+    notices = [] if control.bus is None else control.bus.notices.list_open()
     return [
         {
-            "component": f"format.{note.route}".rstrip("."), "state": "degraded", "title": format_title(note),
-            "reason": format_reason(control.config, problem),
-            "command": f"esb explain {note.uid}" if note.uid else f"esb docs {problem.code}",
+            "component": f"{'format' if made.guess.difference else 'guess'}.{made.route}".rstrip("."),
+            "state": "degraded",
+            "title": notice_title(made),
+            "reason": notice_reason(control.config, problem),
+            "command": f"esb explain {made.uid}" if made.uid else f"esb docs {problem.code}",
         }
-        for note, problem in notes[:MAX_FORMAT_PROBLEMS]
-    ]  # fmt: skip
+        for made, problem in notices[:MAX_NOTICE_PROBLEMS]
+    ]
 
 
 async def _disk_config_problems(control: ControlBus) -> list[ProblemJson]:

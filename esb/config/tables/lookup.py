@@ -85,7 +85,8 @@ class Lookup(Struct, frozen=True):
             raise MessageError(text, code="M351", place=f"lookup.{self.name}")
         if any(map(is_other_text, parts, equal[0])):
             remedy = 'write types = { COLUMN = "text" } for a key that is a code, or look up decimal(x)'
-            note_guess("a text finds the row of the same number, such as 1.1 for 1.10", remedy, f"lookup.{self.name}")
+            meaning = "a text finds the row of the same number, such as 1.1 for 1.10"
+            note_guess(meaning, remedy, f"lookup.{self.name}", is_notice=True)
         return equal[0]
 
     def key_of(self, value: Any) -> Key:

@@ -10,6 +10,7 @@ from typing import Any, TypeVar
 
 from esb.config.model import TargetSpec
 from esb.errors import MaybeSent, Unavailable
+from esb.message.guesses import WORK, Listener, Work
 from esb.message.message import Delivery
 from esb.plugin.members import AdapterMembers
 from esb.plugin.stragglers import Stragglers
@@ -85,6 +86,7 @@ class TargetConnection:
         open_target: Callable[[], AbstractAsyncContextManager[Target]],
         watchdog: Watchdog,
         stragglers: Stragglers,
+        report: Listener,
     ) -> None:
         self.target: Target | None = None
         self.was_opened = asyncio.Event()
@@ -95,6 +97,7 @@ class TargetConnection:
         self.members = AdapterMembers()
         self._name = f"target.{spec.name}"
         self._stragglers = stragglers
+        self.work = Work(report, ("target", spec.name))
         self._is_trusted = spec.component.trusted
         self._is_foreign = not self._is_trusted
         self._deadlines = Deadlines(float(spec.timeout))
@@ -104,6 +107,7 @@ class TargetConnection:
     @asynccontextmanager
     async def open(self) -> AsyncIterator[None]:
         """Opens the adapter and closes it afterwards. Raises Unavailable when that takes longer than the timeout."""
+        WORK.set(self.work)  # the workers of the lane inherit it
         async with AsyncExitStack() as stack:
             opening = (
                 self._open_target() if self._is_trusted else self._stragglers.hold(self._name, self._open_target())

@@ -27,6 +27,7 @@ from esb.engine.delivery.target_limits import UnlimitedSlots
 from esb.engine.store.records import StoredDelivery
 from esb.engine.store.sqlite.inflight_journal import MAX_CRASHES
 from esb.errors import DeliveryError, MaybeSent, StoreError, Unavailable, describe
+from esb.message.guesses import WORK
 from esb.plugin.targets import Receipt
 from esb.plugin.thread_shares import threads_of
 
@@ -304,13 +305,16 @@ class Lane:
     async def send_for_group(self, row: StoredDelivery, task: asyncio.Task[Any]) -> Receipt | None:
         """Sends a delivery of a group, or the question of another target, within the rate limit of this target."""
         self._under_way += 1
+        before = WORK.get()
         try:
+            WORK.set(self.connection.work)
             await self._rate_limit.acquire()
             if self.connection.target is None:
                 raise Unavailable("it was closed in the meantime")
             with threads_of(f"target.{self.name}"):
                 return await self._grouping.sender.send(row, task)
         finally:
+            WORK.set(before)
             self._under_way -= 1
             self._notify_if_idle()
 

@@ -48,7 +48,7 @@ def make_lane(
     flow = FlowControl(spec, context.clock, context.pause_store, context.health, context.zone)
     component_context = services.context(spec, f"target.{spec.name}")
     open_target = partial(blocking_adapter.open_component, spec.component, spec.options, component_context)
-    connection = TargetConnection(spec, open_target, context.watchdog, services.stragglers)
+    connection = TargetConnection(spec, open_target, context.watchdog, services.stragglers, services.format.report)
     templates = compile_templates(spec, services.environment.compile_template)
     secrets = SecretWriter(services.secrets, services.format)
     builder = DeliveryBuilder(spec, templates, context.store, context.replies, secrets)

@@ -20,6 +20,7 @@ from esb.engine.routing.compiled_route import CompiledRoute, all_steps, first_re
 from esb.engine.routing.component_services import BusServices
 from esb.engine.routing.planner import Planner
 from esb.errors import EsbError, describe
+from esb.message.guesses import WORK, Work
 from esb.message.source_names import source_name
 from esb.plugin import blocking_adapter as threads
 from esb.plugin.members import AdapterMembers
@@ -277,6 +278,7 @@ def _sibling_options(state: SourceState, config: Config) -> list[object]:
 
 
 async def _open_and_run(state: SourceState, runner: SourceRunner, share: Share, acceptor: ClosableAccept) -> None:
+    WORK.set(Work(runner.services.format.report, (*state.route.place, "from"), state.route.name))
     encoding = declared_encoding(runner.planner(state.route.name))
     accepted_format = RouteFormat(lambda: runner.planner(state.route.name), state.spec)
     context = replace(

@@ -45,6 +45,7 @@ from esb.expressions.key_template import KeyTemplate
 from esb.expressions.url_query import join_filled
 from esb.message.config_format import ConfigFormat
 from esb.message.delivery_marks import placeholder_key
+from esb.message.guesses import Guess
 from esb.message.masking import Mask
 from esb.message.topic_names import topic_matches
 from esb.plugin.component import Trait
@@ -244,6 +245,11 @@ class CompiledRoute(Struct, frozen=True, kw_only=True, dict=True):
         """The targets that get parts of many rows."""
         recipients = _all_recipients(self.cases, self.always) if any(it.effect.rows > 1 for it in self.steps) else ()
         return {to.name: to.target for to in recipients if to.target is not None and to.target.takes_rows}
+
+    def report_guess(self, guess: Guess) -> None:
+        """Gives a notice to the bus of this route."""
+        if self.format is not None:
+            self.format.report(guess)
 
     @property
     def has_keys_by_value(self) -> bool:

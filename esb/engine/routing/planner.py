@@ -64,6 +64,7 @@ from esb.errors import Invalid, MessageError, describe
 from esb.expressions.key_template import KeyTemplate
 from esb.message.causes import Cause
 from esb.message.delivery_marks import REPEATABLE_KEY, REQUEST_ID_KEY, without_variables
+from esb.message.guesses import WORK, Work, call_with
 from esb.message.ids import derived_uid
 from esb.message.message import HOPS_HEADER, PROBE_HEADER, Headers, Message, MessageScope
 from esb.plugin.loop_affinity import LoopAffinity
@@ -184,6 +185,7 @@ class Planner:
         # No bound method: a planner that refers to itself is freed by the garbage collector, which blocks the loop.
         self.scope = partial(scope_of, var, zone, route)
         self._routes = routes
+        self._report = route.report_guess
         self._group = group
         self.listener: PlanListener | None = None  # for plans that are made without a listener of their own
         self._steps = StepRunner(route, self.scope, AbsenceWatch(route))
@@ -197,7 +199,13 @@ class Planner:
         stores_bodies = any(step.members.stores_bodies for step in all_steps(route))
         self._must_store = has_responses or stores_bodies or has_order(route.spec)
         self._split_at = route.split_index or 0
+        # The codec of a streamed split is the one component that runs outside of its step.
+        self._work_place = route.steps[self._split_at - 1].spec.place if route.streaming else route.spec.place
         self._sections = {after: route.section_after(after) for after in route.stops}
+
+    def work_on(self, uid: str) -> Work:
+        """The work on a message outside of its steps, by which its guesses are located."""
+        return Work(self._report, self._work_place, self.spec.name, uid)
 
     def begins_on_loop(self, size: int) -> bool:
         """Whether the planning of a small body of this size begins on the event loop."""
@@ -281,7 +289,7 @@ class Planner:
     def plan_parts(self, parts: Sequence[Unplanned], take_turns: TakeTurns = iter) -> list[NewMessage]:
         """Plans parts from the step after the split. Each gets the plan that it would get alone."""
         for part in take_turns(parts if self._has_part_keys else [part for part in parts if part.error is not None]):
-            self._check_part(part)
+            call_with(WORK, self.work_on(part.message.uid), self._check_part, part)
         self._plan_together([part for part in parts if part.plan is None], "part", self._split_at, take_turns)
         plans = cast(list[NewMessage], [part.plan for part in parts])
         if not self._has_part_keys:
@@ -482,7 +490,9 @@ class Planner:
                 message = self._steps.run((route.short_read,), [message], context)[0]
             elif self._leading_steps:
                 message = self._steps.run(self._leading_steps, [message], context)[0]
-            key, keys = self._compute_keys(message, once, context) if self._has_keys else (once, {})
+            key, keys = once, context.keys
+            if self._has_keys:
+                key, keys = call_with(WORK, self.work_on(message.uid), self._compute_keys, message, once, context)
         except (PlanEnded, Invalid):
             if route.keys:
                 context.keys = fill_present_keys(route.keys, self.scope(context.failed_message or message))
@@ -526,10 +536,11 @@ class Planner:
     def _route_messages(self, messages: Sequence[Message], whole: Message, context: PlanContext) -> Fate:
         """Routes the messages that the steps made of a `whole` message. Returns "open" or "done", or the state and
         reason of a message that has no deliveries or lacks some."""
+        work = self.work_on(whole.uid)
         if len(messages) == 1:
-            state = self._route_message(messages[0], context)
+            state = call_with(WORK, work, self._route_message, messages[0], context)
         else:
-            state = _worst_state([self._route_message(message, context) for message in messages])
+            state = _worst_state([call_with(WORK, work, self._route_message, item, context) for item in messages])
         if context.failed_recipients:
             state = _worst_state([state, self._partial_failure(whole, context)])
         if state is None:

@@ -9,7 +9,7 @@ from contextlib import contextmanager
 from contextvars import ContextVar
 
 from esb.config.model import Place
-from esb.message.config_format import noting_differences_apart
+from esb.message.guesses import ignore_guess, noting_guesses
 from esb.message.message import Message
 
 IS_PREVIEW: ContextVar[bool] = ContextVar("is_preview", default=False)
@@ -24,7 +24,7 @@ def previewing() -> Iterator[None]:
     """The block must not await or start tasks: a trial previews with the steps that also plan real messages."""
     token = IS_PREVIEW.set(True)
     try:
-        with noting_differences_apart():
+        with noting_guesses(ignore_guess):
             yield
     finally:
         IS_PREVIEW.reset(token)

@@ -23,6 +23,7 @@ from esb.engine.routing.route_reads import PointKey
 from esb.engine.store.records import BusinessKeys, MessageState, NewBody, NewDelivery, NewMessage, Turn
 from esb.errors import Invalid, MessageError, NotReady, Problem, StepTimeout, describe
 from esb.expressions.key_template import KeyTemplate, former_text
+from esb.message.guesses import WORK, Work
 from esb.message.joined_rows import PartRows
 from esb.message.message import Headers, Message, MessageScope, ReplyMark, with_caseless_headers
 from esb.message.tree import copy_tree
@@ -291,16 +292,21 @@ class StepRunner:
         self._route = route
         self._numberings = route.numberings
         self._scope = scope
+        self._report = route.report_guess
         self._logged_faults: set[tuple[str, type[BaseException]]] = set()
 
     def run(
         self, steps: Sequence[CompiledStep], messages: Sequence[Message], context: PlanContext
     ) -> Sequence[Message]:
         for step in steps:
-            if len(messages) == 1:
-                messages = self._run_step(step, messages[0], context)
-            else:
-                messages = [after for message in messages for after in self._run_step(step, message, context)]
+            token = WORK.set(Work(self._report, step.spec.place, self._route.spec.name, messages[0].uid))
+            try:
+                if len(messages) == 1:
+                    messages = self._run_step(step, messages[0], context)
+                else:
+                    messages = [after for message in messages for after in self._run_step(step, message, context)]
+            finally:
+                WORK.reset(token)
         return messages
 
     def _run_step(self, step: CompiledStep, message: Message, context: PlanContext) -> Sequence[Message]:

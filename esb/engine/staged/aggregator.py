@@ -44,6 +44,7 @@ from esb.engine.store.outbox.engine_queries import message_state
 from esb.engine.store.records import MessageState, NewDelivery
 from esb.errors import BodyDamaged, MessageError, NotReady
 from esb.message.causes import Cause
+from esb.message.guesses import WORK, call_with
 
 log = logging.getLogger("esb.routing")
 T = TypeVar("T")
@@ -260,9 +261,11 @@ class Aggregator:
         return Progress(message=item.row, deliveries=[delivery])
 
     def _find_arrivals(self, found: Sequence[tuple[Planner, OpenMessage]]) -> list[Arrival | Progress]:
-        guard = self._context.watchdog.guard_in_thread
+        guard, json = self._context.watchdog.guard_in_thread, self._context.json
         return [
-            guard(f"route {row.route}", row.size, find_arrival, planner, row, self._context.json)
+            call_with(
+                WORK, planner.work_on(row.uid), guard, f"route {row.route}", row.size, find_arrival, planner, row, json
+            )
             for planner, row in found
         ]
 
@@ -272,6 +275,7 @@ class Aggregator:
             if isinstance(item, Progress):
                 batch.progress.append(item)
                 continue
+            WORK.set(item.planner.work_on(item.row.uid))
             last = item.planner.route.steps[item.stop].step.of_parts and item.row.parent in complete
             self._context.watchdog.guard_in_thread(f"route {item.row.route}", item.row.size, batch.add, item, last=last)
 
@@ -369,7 +373,7 @@ class Aggregator:
             owner = f"route {group.name.route}"
             try:
                 released_to = await self._context.watchdog.run_in_thread(
-                    owner, 0, batch.close_group, group, planner, stop
+                    owner, 0, call_with, WORK, planner.work_on(""), batch.close_group, group, planner, stop
                 )
             except NotReady:
                 raise

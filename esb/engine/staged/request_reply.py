@@ -32,6 +32,7 @@ from esb.engine.store.outbox.accounting import ENDED_STATES
 from esb.engine.store.records import PLAN_IN_TURN, StoredDelivery, has_unplanned
 from esb.errors import MessageError, StoreError
 from esb.message.causes import Cause
+from esb.message.guesses import WORK
 
 log = logging.getLogger("esb.routing")
 
@@ -197,6 +198,7 @@ class RequestReply:
 
     def _plan_turn(self, planner: Planner, row: OpenMessage, found: StepState) -> RequestTurn | None:
         """Plans the next requests, or continues the message with its replies. None: it waits on."""
+        WORK.set(planner.work_on(row.uid))
         (state, release), data = found, read_body(row)
         if row.stage == PLAN_IN_TURN:
             return RequestTurn(plan_in_turn(planner, row, data, self._context.json))

@@ -39,6 +39,7 @@ from esb.engine.store.outbox.rows import pack, unpack_values
 from esb.engine.store.records import NewMessage, file_name
 from esb.errors import BodyDamaged, MessageError, NotReady, StoreError, counted, describe
 from esb.message.causes import Cause
+from esb.message.guesses import WORK
 from esb.plugin.sources import PlanResult
 from esb.plugin.thread_shares import threads_of
 
@@ -219,6 +220,7 @@ class Splitter:
         self.notify(row.uid)
 
     async def _continue_at_stage(self, planner: Planner, row: OpenMessage) -> None:
+        WORK.set(planner.work_on(row.uid))
         match Stage.parse(row.stage):
             case Stage("release" | "plan"):
                 with self._context.track(row):

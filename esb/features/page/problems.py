@@ -31,7 +31,7 @@ _CANARY_ADVICE: Final = (
     "Correct the new configuration, then start another trial."
 )
 _DRIFT_COMMAND: Final = "esb quality"
-_OF_ROUTE: Final = frozenset({"route", "source", "drift", "format", "review", "subscription"})
+_OF_ROUTE: Final = frozenset({"route", "source", "drift", "format", "guess", "review", "subscription"})
 """Kinds of components whose name begins with a route's name."""
 _PAGES: Final = {
     "table": ("Open the configuration", "/ui/config"),
@@ -71,7 +71,7 @@ class Problem(Struct, frozen=True, kw_only=True):
     def needs_shell(self) -> bool:
         """Whether it has a command for which no page has a button."""
         return bool(self.command) and (
-            self.page == _SYSTEM_PAGE or self.component.startswith(("drift", "format", "ack", "canary"))
+            self.page == _SYSTEM_PAGE or self.component.startswith(("drift", "format", "guess", "ack", "canary"))
         )
 
     @property

@@ -10,7 +10,7 @@ import msgspec
 from msgspec import Struct
 
 from esb.config.model import Config, RouteSpec, ScenarioSpec, TestSpec
-from esb.engine.format_notes import format_reason
+from esb.engine.notices import notice_reason
 from esb.engine.store.journeys import DeliveryRow, Journey, MessageRow, list_deliveries, read_journey
 from esb.errors import Conflict, Invalid
 from esb.plugin.option_types import Duration
@@ -80,7 +80,7 @@ async def run_test(harness: Harness, spec: TestSpec, body: bytes) -> MessageOutc
         await harness.settled()
         if earlier.done() and not isinstance(earlier.exception(), Invalid):
             earlier.result()
-    harness.bus.format_notes.clear()
+    harness.bus.notices.clear()
     start = harness.clock.now()
     limit = float(Duration.parse(spec.expect.get("within", f"{MAX_VIRTUAL_S}s")))
 
@@ -138,5 +138,5 @@ async def _collect_outcome(
         journey=journey,
         is_finished=is_finished,
         seconds=seconds,
-        differences=[format_reason(harness.bus.config, item) for _, item in harness.bus.format_notes.list_open()],
+        differences=[notice_reason(harness.bus.config, item) for _, item in harness.bus.notices.list_open()],
     )

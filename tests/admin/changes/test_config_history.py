@@ -84,9 +84,9 @@ async def test_a_bus_that_dies_during_a_rollback_starts_with_the_restored_config
             data = bus.bus.config.data_folder
             seen.append(((data / "rolled-back").is_file(), (data / "last-good" / "routes.toml").read_text()))
 
-        bus.bus.format_notes.apply_config, follow = dies, bus.bus.format_notes.apply_config  # type: ignore[method-assign]
+        bus.bus.notices.apply_config, follow = dies, bus.bus.notices.apply_config  # type: ignore[method-assign]
         await history.roll_back(bus.bus, "", BACK)
-        bus.bus.format_notes.apply_config = follow  # type: ignore[method-assign]
+        bus.bus.notices.apply_config = follow  # type: ignore[method-assign]
         assert seen == [(True, first["routes.toml"])]
 
 

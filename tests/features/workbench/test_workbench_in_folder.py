@@ -162,3 +162,13 @@ async def test_the_command_opens_in_an_empty_folder_and_leaves_it_empty(tmp_path
         finally:
             served.send_signal(signal.SIGTERM)
     assert list(tmp_path.iterdir()) == []
+
+
+async def test_the_guesses_of_a_sample_are_notes_with_their_line(tmp_path: Path) -> None:
+    (tmp_path / "routes.toml").write_text(CONFIG)
+    async with open_folder(tmp_path) as call:
+        opened = await call("open", {"route": "invoices"})
+        request = edited(opened, "item.Article", "size(item.Article)", samples=[sample()])
+        [note] = (await call("try", request))["notes"]
+    line = next(at for at, text in enumerate(request["text"].splitlines(), 1) if "size(item.Article)" in text)
+    assert note.startswith(f"Line {line}: item.Article: a single value is taken for its characters; write ")

@@ -16,6 +16,7 @@ from esb.dry_run.explain import example_message, outcome_text
 from esb.dry_run.replan import Replanner, ReplanResult
 from esb.dry_run.result_format import find_result_format
 from esb.engine.routing.compiled_route import CompiledStep, RouteCompiler
+from esb.engine.routing.guess_places import list_lines, locate_guess
 from esb.engine.routing.plan_registry import compile_planners
 from esb.engine.routing.previews import previewing
 from esb.engine.routing.route_reads import RouteReads
@@ -189,7 +190,7 @@ class _TrialView:
         is_empty = not outputs and self._recorder.last is not None and self._recorder.last[1] == {}
         is_known = is_empty or (self._recorder.rejected and any(item["code"] == UNMET for item in self._loaded.faults))
         self._faults += () if is_known else self._describe_step_errors()
-        notes = list(self._result.decision.notes)
+        notes = [*self._result.decision.notes, *self._describe_guesses()]
         if self._result.state == "unknown":
             notes.append(f"The route would now wait for {self._result.reason}. The workbench sends no request.")
         elif is_empty:
@@ -203,6 +204,13 @@ class _TrialView:
         if not outputs and self._recorder.last is not None and self._recorder.inputs:
             outputs = [self._describe_unwritten(*self._recorder.last)]
         return {"faults": self._faults, "inputs": self._describe_inputs(), "outputs": outputs, "notes": notes}
+
+    def _describe_guesses(self) -> Iterator[str]:
+        lines = list_lines(self._config) if self._result.guesses else ()
+        for made in self._result.guesses:
+            problem = locate_guess(made, self._config, lines).problems[0]
+            line = self._loaded.describe(problem)["line"]
+            yield f"{f'Line {line}' if line else 'Guess'}: {problem.message}; {problem.hint}."
 
     def _add_rejected(self) -> None:
         """A result that breaks its contract is shown too."""

@@ -1,4 +1,4 @@
-"""In format 1, the first message that format 2 would treat differently makes a problem. Nothing else changes."""
+"""The first message that needs a doubtful guess, or that format 2 would treat differently, makes a notice."""
 
 from __future__ import annotations
 
@@ -10,14 +10,15 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from esb_plugins.formats.json import JsonCodec
 from msgspec import Struct
 
-from esb import Component, Context, Message, hook
+from esb import Component, Context, Message, hook, note_guess
 from esb.admin.api.merge_responses import merge_responses
 from esb.admin.api.merge_rules import MemberResponse
 from esb.admin.control_bus import create_control_bus
 from esb.admin.endpoints import find_endpoint
-from esb.admin.monitoring.health import MAX_FORMAT_PROBLEMS, read_readiness
+from esb.admin.monitoring.health import MAX_NOTICE_PROBLEMS, read_readiness
 from esb.admin.monitoring.status import read_status
 from esb.cli.check import check_config
 from esb.cli.status_problems import list_problems
@@ -28,7 +29,7 @@ from esb.features.page.problems import list_problems as list_page_problems
 from esb.message.config_format import MAX_NOTES, ConfigFormat
 from esb.plugin.registry import load_plugins
 from esb.testing.config_tests import run_tests
-from esb.testing.harness import Harness, open_harness, write_config
+from esb.testing.harness import Double, Harness, open_harness, write_config
 
 CONFIG = """esb = 1
 [defaults]
@@ -152,9 +153,9 @@ async def test_the_number_of_problems_is_bounded() -> None:
         for number in range(MAX_NOTES + 5):
             bus.bus.services.format.note("division", f"text {number}")
         status = await status_of(bus)
-        assert len(status["problems"]) == MAX_FORMAT_PROBLEMS
-        assert len(bus.bus.format_notes.list_open()) == len(bus.bus.services.format.noted) == MAX_NOTES
-        assert len({item.id for item in list_page_problems(status, [], {})}) == MAX_FORMAT_PROBLEMS
+        assert len(status["problems"]) == MAX_NOTICE_PROBLEMS
+        assert len(bus.bus.notices.list_open()) == len(bus.bus.services.format.noted) == MAX_NOTES
+        assert len({item.id for item in list_page_problems(status, [], {})}) == MAX_NOTICE_PROBLEMS
 
 
 async def test_explain_names_the_difference_and_makes_no_problem() -> None:
@@ -238,3 +239,121 @@ async def test_each_test_names_the_differences_of_its_own_message(tmp_path: Path
     results = await run_tests(load(write_config(tmp_path, CONFIG + tests, {}), registry), registry)
     assert [(item.passed, len(item.notes)) for item in results] == [(True, 1), (True, 0), (True, 1)]
     assert results[0].notes[0].startswith("routes.toml:8 W480 ")
+
+
+GUESSING = """esb = 2
+[defaults]
+owner = "tests@example.org"
+[target.erp]
+memory = "erp"
+[map.m]
+less = 'body.a < body.b'
+same = 'body.a == body.b'
+[route.orders]
+from = { memory = "orders" }
+do = [{ read = "json" }, { map = "m" }, { write = "json" }]
+to = ["erp"]
+"""
+TWINS = '{"a": "71.10", "b": "71.1"}'
+
+
+def open_lines(bus: Harness) -> list[tuple[str, int]]:
+    return [(problem.code, problem.line) for _, problem in bus.bus.notices.list_open()]
+
+
+async def test_a_guess_that_joins_two_values_is_one_notice_and_a_harmless_one_is_none(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    other = GUESSING[GUESSING.index("[route") :].replace("orders", "returns")
+    async with running(GUESSING + other) as bus:
+        await bus.send("orders", '{"a": "9", "b": "10"}')
+        assert list_problems(await status_of(bus)) == []
+        first = await bus.send("orders", TWINS)
+        await asyncio.gather(bus.send("orders", TWINS), bus.send("returns", TWINS))
+        status = await status_of(bus)
+        [line] = list_problems(status)
+        assert line.startswith(f"! Message {first.id} of route orders needed a guess: routes.toml:8 W481 body.a == ")
+        assert "write decimal(body.a) or string(body.a)" in line and "71.1" not in line
+        assert [item.getMessage() for item in caplog.records if item.levelno >= logging.WARNING] == [line[2:]]
+        [shown] = list_page_problems(status, [], {})
+        assert (shown.severity, [route["name"] for route in shown.routes]) == ("attention", ["orders"])
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "lines", "lines_then"),
+    [
+        ("[map.m]", "# more\n[map.m]", [9], [9]),
+        ("body.a == body.b", "decimal(body.a) == decimal(body.b)", [], []),
+        ('read = "json"', 'read = "json", types = { a = "text", b = "text" }', [], []),
+        ("body.a < body.b", "body.a > body.b", [], [8]),
+        (
+            'to = ["erp"]',
+            'to = ["erp"]\n' + WAIVER.format(at="map.m", until="2999-01-01").replace("480", "481"),
+            [],
+            [],
+        ),
+    ],
+)
+async def test_the_notice_of_a_guess_ends_with_its_remedy_or_a_waiver(
+    before: str, after: str, lines: list[int], lines_then: list[int]
+) -> None:
+    async with running(GUESSING) as bus:
+        await bus.send("orders", TWINS)
+        await bus.settled()
+        await bus.apply_config(GUESSING.replace(before, after))
+        assert [line for _, line in open_lines(bus)] == lines
+        await bus.send("orders", TWINS)
+        await bus.settled()
+        assert [line for _, line in open_lines(bus)] == lines_then
+
+
+async def test_explain_lists_the_line_of_a_notice_and_makes_none() -> None:
+    async with running(GUESSING) as bus:
+        live = Replanner(bus.bus.config, bus.bus.planners.all(), bus.bus.services.codec, bus.bus.watchdog)
+        explained = await explain(live, example_message("orders", TWINS.encode(), {}, 0.0))
+        assert "routes.toml:8 body.a == body.b" in [line.name for line in explained.lines if line.kind == "guess"]
+        await bus.settled()
+        assert open_lines(bus) == []
+
+
+@pytest.mark.parametrize("version", [1, 2])
+@pytest.mark.parametrize(
+    ("owner", "method", "place"),
+    [
+        (JsonCodec, "decode", "route.orders.do.0"),
+        (Differs, "apply", "route.orders.do.1"),
+        (Double, "deliver", "target.erp"),
+    ],
+)
+async def test_a_codec_a_step_and_a_target_make_a_notice_at_their_own_line(
+    owner: type, method: str, place: str, version: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    original = getattr(owner, method)
+
+    def guessing(*arguments: Any) -> Any:
+        note_guess("a unit is missing", "write unit", is_notice=True)
+        return original(*arguments)
+
+    monkeypatch.setattr(owner, method, guessing)
+    async with running(CONFIG.replace("esb = 1", f"esb = {version}")) as bus:
+        await asyncio.gather(bus.send("orders", USUAL), bus.send("orders", USUAL))
+        await bus.settled()
+        assert [(problem.code, problem.place) for _, problem in bus.bus.notices.list_open()] == [("W481", place)]
+
+
+@pytest.mark.parametrize(
+    "steps",
+    [
+        'do = [{ read = "json" }]\ncases = [{ when = "SAME", to = ["erp"] }]',
+        'do = [{ read = "json" }]\nonce = "{SAME}"\nto = ["erp"]',
+        'do = [{ read = "json" }, { split = "body.parts", once = "{SAME}" }]\nto = ["erp"]',
+        'do = [{ read = "json" }, { gather = "{SAME}", until = { count = "1", max_age = "1h" } }]\nto = ["erp"]',
+    ],
+)
+async def test_an_expression_outside_of_the_plain_steps_makes_a_notice_too(steps: str) -> None:
+    config = GUESSING[: GUESSING.index("do = ")] + steps.replace("SAME", "body.b == body.a")
+    async with running(config) as bus:
+        await bus.send("orders", f'{TWINS[:-1]}, "parts": [{TWINS}]}}')
+        await bus.settled()
+        [(made, problem)] = bus.bus.notices.list_open()
+        assert made.route == "orders" and "body.b == body.a" in config.splitlines()[problem.line - 1]

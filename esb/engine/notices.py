@@ -1,0 +1,121 @@
+"""The notices of a running bus: the guesses that may have given a message a wrong result, and in format 1 the results
+that format 2 would change."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from contextlib import suppress
+from datetime import datetime
+
+from msgspec.structs import replace
+
+from esb.clock import Clock
+from esb.config.model import Config
+from esb.config.sections.waivers import is_waived
+from esb.config.tools.affected_routes import affected_routes, changed_targets, routes_reaching
+from esb.engine.routing.guess_places import GuessLines, MadeGuess, add_origin, format_line, list_lines, locate_guess
+from esb.engine.running_config import RunningConfig
+from esb.errors import Problem
+from esb.message.config_format import MAX_NOTES
+from esb.message.guesses import Guess
+
+log = logging.getLogger("esb.config")
+
+
+class Notices:
+    """Collects the notices in memory, and logs each once. After a start the next such message makes it again."""
+
+    def __init__(self, running: RunningConfig, clock: Clock) -> None:
+        self._running = running
+        self._clock = clock
+        self._loop = asyncio.get_running_loop()
+        self._seen: set[object] = set()
+        self._notices: dict[MadeGuess, GuessLines] = {}
+
+    def add(self, guess: Guess) -> None:
+        """Takes a guess while it is made. Any thread may call it."""
+        made = add_origin(guess)
+        if made.key not in self._seen and len(self._notices) < MAX_NOTES:
+            self._seen.add(made.key)
+            with suppress(RuntimeError):  # the bus has stopped
+                self._loop.call_soon_threadsafe(self._keep, made)
+
+    def _keep(self, made: MadeGuess) -> None:
+        config = self._running.config
+        if (made.guess.difference and config.format > 1) or len(self._notices) >= MAX_NOTES:
+            return
+        route = config.routes.get(made.route)
+        if route is not None and route.once is not None and made.text and made.text in route.once:
+            made = replace(made, uid="")  # the message gets its id from this key
+        found = locate_guess(made, config, list_lines(config))
+        if any(_is_same_notice(made, found, *known) for known in self._notices.items()):
+            return
+        self._notices[made] = found
+        if (problem := self._first_not_waived(made)) is not None:
+            event = "format.differs" if made.guess.difference else "guess.made"
+            extra = {"route": made.route, "message_id": made.uid, "event": event, "code": problem.code}
+            log.warning("%s: %s", notice_title(made), notice_reason(config, problem), extra=extra)
+
+    def _first_not_waived(self, made: MadeGuess) -> Problem | None:
+        running = self._running
+        today = datetime.fromtimestamp(self._clock.now(), running.services.zone).date()
+        problems = self._notices[made].problems
+        return next((item for item in problems if not is_waived(item, running.config, today)), None)
+
+    def list_open(self) -> list[tuple[MadeGuess, Problem]]:
+        """The notices that no waiver covers, the oldest first, each with its problem."""
+        return [(made, problem) for made in self._notices if (problem := self._first_not_waived(made)) is not None]
+
+    def apply_config(self, before: Config) -> None:
+        """Ends the notices whose line or format the running configuration has changed. The remedy of a guess may stand
+        at another line, such as the `types` of a `read`, so any change of its route or target ends a guess."""
+        after = self._running.config
+        earlier, self._notices = self._notices, {}
+        if earlier and before.format == after.format:
+            lines, affected, targets = list_lines(after), affected_routes(before, after), changed_targets(before, after)
+            affected_users = affected.union(*(routes_reaching(before, name) for name in targets))
+            for made, old in earlier.items():
+                new = locate_guess(made, after, lines)
+                if not made.guess.difference:
+                    stays = affected_users.isdisjoint(_routes_of(made, before)) and _has_section(made, before, after)
+                else:
+                    stays = bool(old.lines & new.lines) if old.lines else made.route not in affected
+                if stays:
+                    self._notices[made] = new
+        self._seen = {made.key for made in self._notices}
+
+    def clear(self) -> None:
+        """Forgets all notices, so that the next message makes them again."""
+        self._notices.clear()
+        self._seen.clear()
+        self._running.services.format.forget()
+
+
+def _is_same_notice(made: MadeGuess, found: GuessLines, other: MadeGuess, known: GuessLines) -> bool:
+    """Several routes can share a line, as that of a map."""
+    is_same_line = found.problems[0].place == known.problems[0].place
+    return made.key == other.key or (is_same_line and "" != made.guess.meaning == other.guess.meaning)
+
+
+def _routes_of(made: MadeGuess, config: Config) -> set[str]:
+    return routes_reaching(config, str(made.within[1])) if made.within[:1] == ("target",) else {made.route}
+
+
+def _has_section(made: MadeGuess, before: Config, after: Config) -> bool:
+    """Whether the section of the step, target or source is as it was. A guess without one stays only while all are."""
+    kind, name, *_ = *made.within, "", ""
+    old, new = (config.raw_values.get(str(kind), {}).get(name, config.raw_values) for config in (before, after))
+    return bool(old == new)
+
+
+def notice_title(made: MadeGuess) -> str:
+    """One sentence that names the message and its route."""
+    message = f"Message {made.uid} of route {made.route}" if made.uid else "A message"
+    return f"{message} would get another result with esb = 2" if made.guess.difference else f"{message} needed a guess"
+
+
+def notice_reason(config: Config, problem: Problem) -> str:
+    """The line, what esb did, and what to do. It has no value of a message."""
+    hint = f'{problem.hint}, or keep the result with a [[waive]] at = "{problem.place}"'
+    return f"{format_line(config, problem)}{problem.code} {problem.message}; {hint}"

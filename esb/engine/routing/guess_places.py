@@ -1,0 +1,122 @@
+"""Finds the line of the configuration at which a guess was made, for explanations and for notices."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Any, Final
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from esb.config.file_paths import relative_name
+from esb.config.model import Config, Place
+from esb.config.sections.option_values import leaves
+from esb.config.sections.waivers import FORMAT_WARNING, GUESS_WARNING
+from esb.config.tools.affected_routes import places_of_route
+from esb.errors import Problem
+from esb.expressions.program import find_running_part
+from esb.expressions.syntax_tree import Call, Index, Name, Select
+from esb.message.config_format import MAX_NOTES, describe_difference
+from esb.message.guesses import WORK, Guess
+from esb.message.masking import Mask
+from esb.redaction import one_line
+
+MAX_PLACE_CHARS: Final = 120
+_SECTIONS_WITHOUT_RULES: Final = ("test", "probe", "waive")
+
+Lines = Sequence[tuple[Place, str]]
+
+
+class MadeGuess(Struct, frozen=True):
+    """A guess with the work that made it. `text` is the whole expression that the place of the guess is a part of, or
+    that place. `within` is the step, target or source. `route` and `uid` are "" where they are not known."""
+
+    guess: Guess
+    text: str
+    within: Place
+    route: str
+    uid: str
+
+    @property
+    def key(self) -> tuple[object, ...]:
+        """Equal for a guess that repeats in its expression or step."""
+        guess = self.guess
+        return (guess.difference, self.text) if guess.difference else (guess.meaning, self.text, self.within)
+
+
+class GuessLines(Struct, frozen=True):
+    """The `lines` of a guess, each as its section and its text, and a warning for each."""
+
+    lines: frozenset[tuple[Place, str]]
+    problems: Sequence[Problem]
+
+
+def add_origin(guess: Guess) -> MadeGuess:
+    """Adds the running expression and the running work. Call it while the guess is made."""
+    work, text, fields = WORK.get(), guess.place, []
+    if not text and (node := find_running_part()) is not None:
+        text = node.rules.text
+        fields = [text[side.start : side.end] for side in _fields_of(node)]
+        guess = replace(guess, place=text[node.start : node.end])
+    if "FIELD" in guess.remedy:
+        first, *others = fields or ["x"]
+        also = f", and the same for {', '.join(others)}" if others else ""
+        guess = replace(guess, remedy=guess.remedy.replace("FIELD", first) + also)
+    return MadeGuess(guess, text, work.place, work.route, work.uid)
+
+
+def _fields_of(node: Any) -> list[Any]:
+    if not isinstance(node, Call) or (node.name.isidentifier() and node.name != "in"):
+        return []
+    sides = node.arguments[:1] if node.name == "in" else node.arguments
+    return [side for side in sides if isinstance(side, (Select, Index, Name))]
+
+
+def list_lines(config: Config) -> Lines:
+    """Every text of the configuration that can shape a message."""
+    sections = {key: value for key, value in config.raw_values.items() if key not in _SECTIONS_WITHOUT_RULES}
+    return [(place, value) for place, value in leaves(sections) if isinstance(value, str)]
+
+
+def locate_guess(made: MadeGuess, config: Config, lines: Lines) -> GuessLines:
+    """Finds the lines that are the text of a guess, those of its route first. Without such a line the shortest one that
+    contains the text counts, and without that a section or the step."""
+    guess, own = made.guess, {made.within[:2], *(place[:2] for place in places_of_route(config, made.route))}
+    part = made.text[:-1] if made.text.endswith("()") else made.text  # `translate()` names any call
+    found = [(place, value) for place, value in lines if part and part in value]
+    if not guess.difference:  # a difference is noted only once for equal lines of several routes
+        found = [line for line in found if line[0][:2] in own] or found
+        found = [line for line in found if line[0][: len(made.within)] == made.within] or found
+    found.sort(key=lambda line: (line[0][:2] not in own, len(line[1])))
+    equal = [(place, value) for place, value in found if value.strip() == made.text.strip()]
+    near = [(place, value) for place, value in found if place[:2] in own or place[0] != "route" or not made.route]
+    found = equal or near[:1]
+    places = [place for place, _ in found] or [_find_section(made, config)]
+    problem = _build_warning(guess, Mask(config.bus.hide))
+    problems = [config.locate(place, problem) for place in places[:MAX_NOTES]]
+    return GuessLines(frozenset((place[:2], value) for place, value in found), problems)
+
+
+def _build_warning(guess: Guess, mask: Mask) -> Problem:
+    text = one_line(mask.text(guess.place), MAX_PLACE_CHARS)
+    if guess.difference:
+        return Problem(FORMAT_WARNING, describe_difference(guess.difference, text), guess.remedy, severity="warning")
+    message = f"{text}: {guess.meaning}" if text else guess.meaning
+    return Problem(GUESS_WARNING, message, mask.text(guess.remedy), severity="warning")
+
+
+def _find_section(made: MadeGuess, config: Config) -> Place:
+    """The section that a text such as `lookup.countries` names, else the step or the route, else the line of the
+    format."""
+    path = tuple(made.text.split("."))
+    if len(path) > 1 and isinstance(sections := config.raw_values.get(path[0]), Mapping) and path[1] in sections:
+        return path
+    if made.within and not made.guess.difference:
+        return made.within
+    return ("route", made.route) if made.route in config.routes else ("esb",)
+
+
+def format_line(config: Config, problem: Problem) -> str:
+    """The file and the line of a problem, with a space behind them; "" if it has none."""
+    return f"{relative_name(Path(problem.file), config.folder)}:{problem.line} " if problem.file else ""
