@@ -26,6 +26,11 @@ def _field(body: bytes, name: str) -> Any:
     return tree.get(name) if isinstance(tree := _json(body), dict) else None
 
 
+def _stripe(headers: Mapping[str, str], body: bytes) -> Any:
+    """Other senders sign in the same way. Their `id` may be that of an order, whose next change is no retry."""
+    return found if str(found := _field(body, "id")).startswith("evt_") else None
+
+
 def _shopify(headers: Mapping[str, str], body: bytes) -> Any:
     """The id of an event is that of the merchant's action, which may concern several topics and objects."""
     if event := headers.get("x-shopify-event-id"):
@@ -49,7 +54,7 @@ _FINDERS: Final[Mapping[str, Callable[[Mapping[str, str], bytes], Any]]] = {
     "webhook-signature": lambda headers, _: headers.get("webhook-id"),
     "svix-signature": lambda headers, _: headers.get("svix-id"),
     "x-hub-signature-256": lambda headers, _: headers.get("x-github-delivery"),
-    "stripe-signature": lambda _, body: _field(body, "id"),
+    "stripe-signature": _stripe,
     "x-slack-signature": lambda _, body: _field(body, "event_id"),
     "x-shopify-hmac-sha256": _shopify,
     "x-xero-signature": _xero,

@@ -54,7 +54,7 @@ async def outcomes(bus, header, requests, name="r"):
 
 
 def in_body(name):
-    return [({name: "e1", "pending": 2}, {}), ({name: "e1", "pending": 1}, {}), ({name: "e2", "pending": 2}, {})]
+    return [({name: event, "pending": pending}, {}) for event, pending in (("evt_1", 2), ("evt_1", 1), ("evt_2", 2))]
 
 
 def in_header(name):
@@ -158,3 +158,10 @@ async def test_another_body_is_a_repeat_under_the_id_of_an_event_but_not_under_t
             await bus.send("r", "2", source_id="s2", once="k", may_differ=True)
         await bus.settled()
         assert (event.duplicate, item.duplicate, bus.targets["out"].bodies) == (True, False, [b"1"] * 3)
+
+
+@pytest.mark.slow
+async def test_the_id_of_an_order_is_no_id_of_an_event_for_a_sender_that_signs_like_stripe(tmp_path):
+    requests = [({"id": order, "state": state}, {}) for order in (7, "A-7") for state in ("open", "paid", "open")]
+    async with api_bus(tmp_path, config(route("stripe-signature"))) as bus:
+        assert await outcomes(bus, "stripe-signature", requests) == [False] * 6
