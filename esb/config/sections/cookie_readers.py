@@ -3,11 +3,15 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Iterator
+from contextlib import suppress
 from fnmatch import fnmatchcase
 from typing import Any, Final
 
+from esb.config.contracts.field_list_parser import read_field_list
 from esb.config.model import Config, RouteSpec
 from esb.config.sections.option_values import leaves
+from esb.errors import ConfigError
 from esb.plugin.registry import Registry
 
 _SHARED_SECTIONS: Final = ("defaults", "policy", "steps", "target", "map", "decision", "topic")
@@ -30,9 +34,17 @@ def routes_without_cookie(config: Config, registry: Registry) -> frozenset[str]:
         for name, spec in config.routes.items()
         if _may_read([routes.get(name), [case.when for case in spec.cases]], code)
     ]
-    if any(map(_follows_routes, readers)) or _may_read(list(map(config.raw_values.get, _SHARED_SECTIONS)), code):
+    shared = [*map(config.raw_values.get, _SHARED_SECTIONS), *_contract_rules(config)]
+    if any(map(_follows_routes, readers)) or _may_read(shared, code):
         return frozenset()
     return frozenset(config.routes) - {spec.name for spec in readers}
+
+
+def _contract_rules(config: Config) -> Iterator[str]:
+    """The conditions of all field lists. An invalid file is reported where it is used."""
+    for file in config.contracts_folder.glob("*@*.toml"):
+        with suppress(ConfigError, OSError):
+            yield from (rule.holds for rule in read_field_list(file, None).rule_specs)
 
 
 def _follows_routes(spec: RouteSpec) -> bool:
