@@ -137,7 +137,7 @@ def test_packed_data_is_unpacked_in_pieces_of_any_size(size: int) -> None:
         assert b"".join(Decompressor(coding).unpack(chunks)) == plain
         with pytest.raises(ValueError, match="ends too early"):
             list(Decompressor(coding).unpack([packed[:-5]]))
-        with pytest.raises(ValueError, match="ends too early"):
+        with pytest.raises(ValueError, match="zero bytes"):
             list(Decompressor(coding).unpack([b""]))
 
 

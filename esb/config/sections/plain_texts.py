@@ -17,6 +17,8 @@ from esb.plugin.registry import Registry
 
 _GUID: Final = re.compile(r"\{[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}\}(?!\})", re.IGNORECASE)
 """One that has only digits would be a valid subtraction."""
+_ONLY_DIGITS: Final = re.compile(r"\{[\d\s.-]+\}(?!\})")
+"""A name such as `{2026-01}`, which would be computed."""
 
 
 def with_plain_texts(config: Config, registry: Registry, diagnostics: Diagnostics) -> Config:
@@ -41,6 +43,8 @@ def with_plain_folders(config: Config, registry: Registry, diagnostics: Diagnost
             place = (*target.place, target.component.name)
             if _GUID.search(text) or not ExpressionChecker(config, registry, diagnostics).is_template(text):
                 reason, hint = "it is no valid template", "correct the expression, or write {{ and }} for braces"
+            elif _ONLY_DIGITS.search(text):
+                reason, hint = "a number is no placeholder", "write {{ and }} for braces"
             elif target.batch is not None:
                 reason, hint = "a batch has one folder for all its messages", "use a gather step in place of batch"
             else:

@@ -178,6 +178,8 @@ def test_a_value_in_a_folder_has_the_guards_of_a_name() -> None:
     [
         ('file = "out/{today}"', ""),
         ('file = "out/{{a}}"', ""),
+        ('file = "out/{{2026}}"', ""),
+        ('file = "out/{2026-01}"', "W962"),
         ('file = "out/{country}"', "W962"),
         ('file = "out/{body.country}"', "W962"),
         ('file = "out/{today}"\nname = "a"\nbatch = { count = 2, wait = "1s" }', "W962"),
@@ -205,6 +207,7 @@ async def test_zero_bytes_of_gzip_and_a_name_in_latin_1_are_refused_with_their_r
     reasons = [path.read_text() for path in sorted(tmp_path.glob("drop/bad/*.reason.txt"))]
     assert "not UTF-8" in reasons[0]
     assert "M296" in reasons[1]
+    assert "zero bytes" in reasons[1]
 
 
 @pytest.mark.slow
