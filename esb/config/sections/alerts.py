@@ -9,9 +9,10 @@ from urllib.parse import urlsplit
 
 from msgspec.structs import replace
 
-from esb.config.model import Config, Place
+from esb.config.model import Config, Place, RouteSpec
 from esb.config.person_names import listed_names, without_provider
 from esb.config.policies.alerts import CHANNEL_KINDS, CONDITIONS, Alert, AlertSpec, Channel, mail_addresses
+from esb.config.route_graph import RouteGraph
 from esb.config.sections.logins import check_reference
 from esb.config.sections.parse_context import ParseContext
 from esb.config.sections.section_reader import SectionReader
@@ -74,6 +75,7 @@ def check_alerts(config: Config, diagnostics: Diagnostics) -> None:
     for alert in config.alerts.values():
         mistakes = [*_unknown_names(alert.spec, config), *_owners_without_address(alert.spec, config)]
         _report(("alert", alert.name), mistakes, diagnostics)
+        _check_called_routes(alert, config, diagnostics)
     owners = {config.defaults.owner, *(item.owner for item in config.routes.values())}
     owners |= {item.owner for item in config.targets.values()}
     uses = () if diagnostics.errors else find_table_uses(config)
@@ -87,6 +89,27 @@ def check_alerts(config: Config, diagnostics: Diagnostics) -> None:
             diagnostics.warn(("notify", name, "ca"), "W720", message, "create it, or leave ca out")
     if config.bus.page_url:
         _report(("bus",), _url_mistakes("page_url", config.bus.page_url, ("https", "http")), diagnostics)
+
+
+def _check_called_routes(alert: Alert, config: Config, diagnostics: Diagnostics) -> None:
+    """Warns of an alert that waits for the failures of a called route. Only the caller is held for them."""
+    watching = [other.spec for other in config.alerts.values() if other.spec.quarantined]
+    calls = RouteGraph(config.routes, ("call",))
+    for caller in (name for name in config.routes if not any(spec.covers_route(name) for spec in watching)):
+        for called in calls.following(caller):
+            if key := _key_for_failures(alert.spec, config.routes[called]):
+                place = ("alert", alert.name, key)
+                message = f"{message_prefix(place)}{key} misses a failed call of route {called}: its caller is held"
+                diagnostics.warn(place, "W721", message, f'let an alert with quarantined watch route "{caller}"')
+                return
+
+
+def _key_for_failures(spec: AlertSpec, route: RouteSpec) -> str:
+    """The condition that would report a failure of the route; "" for none."""
+    if spec.quarantined and spec.covers_route(route.name):
+        return "quarantined"
+    targets = {to.target for to in route.recipients if to.target is not None}
+    return "dead" if spec.dead and targets and (spec.covers_route(route.name) or targets & set(spec.targets)) else ""
 
 
 def _report(place: Place, mistakes: Iterable[Mistake], diagnostics: Diagnostics) -> None:
