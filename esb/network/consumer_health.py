@@ -72,7 +72,8 @@ class ConsumerHealth:
             if self._has_progress or not doubts:
                 doubts = 0
                 self._end_stall()
-        self._stall = f"stalled: nothing is read, and {reason}; esb connects again"
+        standby = "If other consumers read these messages, the plugin must set expects_items = False"
+        self._stall = f"stalled: nothing is read, and {reason}; esb connects again. {standby}"
         self._report()
         raise Stalled(self._stall)
 

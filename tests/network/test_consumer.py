@@ -293,6 +293,7 @@ async def test_a_stalled_session_is_replaced_and_degraded_until_an_item_comes(la
         await broker.pass_rounds(4)
         assert broker.events == ["open", "close", "open"]
         assert broker.health.startswith("degraded queue q: stalled")
+        assert "expects_items = False" in broker.health
         broker.items.append(1)
         await until(lambda: broker.acknowledged)
     assert broker.health == "up"

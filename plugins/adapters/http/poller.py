@@ -361,6 +361,9 @@ class HttpPoller:
             if outcome == "auth" and auth is not None:
                 auth.invalidate_token()
             raise delivery_error(response, outcome, self._context.clock.now())
+        if not (response.is_complete or response.body):
+            advice = "a server without items must answer 204, or without these headers"
+            raise Rejected(f"the answer has zero bytes, but its length or encoding needs some; {advice}", code="D446")
         if not response.is_complete:
             raise Rejected("the answer broke off, or is longer than max_reply", code="D446")
         return response

@@ -356,7 +356,8 @@ def quarantine_if_reused(transaction: Transaction, item: Draft) -> bool:
         key=None, other_key=None, sender_key=None,
     )  # fmt: skip
     _set_uid(item, 0, uid)
-    reason = f"conflict with another body: message {first.uid} had the same id at the source"
+    remedy = "release it if it is new; a plugin whose repeats differ must set may_differ"
+    reason = f"conflict with another body: message {first.uid} had the same id at the source; {remedy}"
     _end_message(transaction, item, 0, "quarantined", reason, "")
     item.outcome = Stored(uid=uid, is_own_message=True, state="quarantined", message=item.messages[0][_ID])
     return True

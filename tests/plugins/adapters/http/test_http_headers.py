@@ -15,6 +15,9 @@ from support.soap_server import FOLDER, ORDER, PLACED, envelope
 from support.waiting import until
 
 from esb import Delivery
+from esb.config.loader import load_with_problems
+from esb.plugin.registry import load_plugins
+from esb.testing.harness import write_config
 
 OUT = '[target.out]\nmemory = "out"\n[route.r]\nto = ["out"]\n'
 
@@ -61,6 +64,12 @@ async def test_a_part_of_the_bytes_is_no_reply(part, is_whole):
 async def test_a_poll_makes_no_message_of_a_part_or_of_packed_bytes(tmp_path, response):
     async with peer(response) as there, api_bus(tmp_path, f'{OUT}from = {{ poll = "GET {there.url()}" }}') as bus:
         await until(lambda: "D533" in repr(bus.bus.services.healths))
+
+
+async def test_a_poll_names_zero_bytes_of_gzip_as_the_cause(tmp_path):
+    response = answer(200, "", content_encoding="gzip")
+    async with peer(response) as there, api_bus(tmp_path, f'{OUT}from = {{ poll = "GET {there.url()}" }}') as bus:
+        await until(lambda: "has zero bytes" in repr(bus.bus.services.healths))
 
 
 async def test_a_reply_has_the_headers_of_its_step_and_its_source_also_when_repeated(tmp_path):
@@ -175,3 +184,12 @@ to = ["out"]"""
 def test_any_possible_reader_keeps_the_cookie(more, is_dropped):
     config = loaded(f'{BEGIN}{OUT}from = {{ http = "POST /in" }}\n{more}')
     assert ("r" in config.routes_without_cookie) == is_dropped
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("holds", "is_stored"), [("has(header.cookie)", True), ("has(body.cookie_id)", False)])
+def test_a_rule_of_a_contract_keeps_the_cookie(tmp_path, holds, is_stored):
+    route = 'from = { http = "POST /in" }\ndo = [{ read = "json" }, { check = "order@1" }]'
+    files = {"contracts/order@1.toml": f'[[rule]]\nname = "no cookie"\nholds = "{holds}"'}
+    config, _ = load_with_problems(write_config(tmp_path, f"{BEGIN}{OUT}{route}", files), load_plugins(), {})
+    assert ("r" not in config.routes_without_cookie) == is_stored
