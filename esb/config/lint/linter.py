@@ -26,6 +26,7 @@ from esb.config.lint.route_order import check_route_order
 from esb.config.lint.row_parts import check_row_parts
 from esb.config.lint.secret_names import SecretNames
 from esb.config.lint.spelt_values import check_spelt_values
+from esb.config.lint.split_reach import check_split_reach
 from esb.config.lint.step_keys import check_step_keys
 from esb.config.lint.targets import (
     check_accepted_outages,
@@ -269,6 +270,7 @@ class Linter:
                 self._check_varies("order_by", part_order(route), step.place)
                 self._check_varies("once", step.options.once, step.place)
         check_step_keys(route, self._diagnostics)
+        check_split_reach(self._config, route, self._diagnostics)
         self._check_steps(route.do)
         for case in route.cases:
             self._check_steps(case.do)

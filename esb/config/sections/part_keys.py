@@ -10,12 +10,15 @@ from itertools import takewhile
 from msgspec.structs import replace
 
 from esb.config.model import RouteSpec, StepSpec
+from esb.errors import MessageError
 from esb.plugin.option_types import Template
 
 _PLACEHOLDER = re.compile(r"\{[^{}]*\}")
 _BODY_FIELD = re.compile(r"""(?<![\w."'])body(?:\.(\w+)\b(?!\()|\[\s*["'](.*?)["'])""")
 _HEAD_OR_FOOT = re.compile(r"\bsource\W+(head|foot)\b")
 """The fields of `source` that a read takes from the body."""
+_STRING = re.compile(r"""(["']).*?\1""")
+_BODY_VARIABLE = re.compile(r"(?<![\w.])(?:body\b|raw\b|xpath)")
 _PART_VARIABLE = re.compile(r"""(?<![\w."'])(?:part|parent)[.\[]""")
 
 
@@ -69,11 +72,21 @@ def mentions_body(texts: Sequence[str]) -> bool:
     return any("body" in text or "raw" in text or "xpath" in text or _HEAD_OR_FOOT.search(text) for text in texts)
 
 
+def condition_reads_body(condition: str | None) -> bool:
+    """Whether the `if` of a split needs the whole body."""
+    return bool(condition and (_BODY_VARIABLE.search(_STRING.sub("", condition)) or _HEAD_OR_FOOT.search(condition)))
+
+
+def body_fields(code: str) -> set[str]:
+    """The top fields of the body that an expression names."""
+    return {dotted or quoted for dotted, quoted in _BODY_FIELD.findall(code)}
+
+
 def is_streamed(route: RouteSpec) -> bool:
     """Whether the body is split in pieces: it is only unwrapped and read before, without conditions, and neither the
     keys of the route nor the `if` of the split need it."""
     split, keys = find_split(route), [route.once or "", route.order_by or "", *route.keys.values()]
-    if split is None or mentions_body([*keys, split.condition or ""]):
+    if split is None or mentions_body(keys) or condition_reads_body(split.condition):
         return False
     before = steps_before_split(route)
     if any(name in (split.condition or "") for step in before for name in step.added_fields):
@@ -119,7 +132,15 @@ def _fields_of_whole(before: Sequence[StepSpec], path: str) -> set[str] | None:
 
 def _reads_part(text: str, fields_of_whole: set[str] | None) -> bool:
     code = " ".join(_PLACEHOLDER.findall(text))
-    fields = {dotted or quoted for dotted, quoted in _BODY_FIELD.findall(code)}
+    fields = body_fields(code)
     if not fields:
         return _PART_VARIABLE.search(code) is not None and "body" not in code
     return fields_of_whole is not None and fields.isdisjoint(fields_of_whole)
+
+
+def with_whole_read_cause(error: MessageError, cause: str) -> MessageError:
+    """Adds to the error of a size limit why the split does not stream. Its user expects that it does."""
+    if error.code != "M215":
+        return error
+    text = f"{error}. The split reads the message as a whole, because {cause}; change that, or raise max_size"
+    return MessageError(text, code=error.code, place=error.place)

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from esb.config.contracts.waivers import Waiver, apply_waivers, waivers_of
 from esb.config.model import OutcomeSpec
+from esb.config.sections.part_keys import condition_reads_body, find_split, with_whole_read_cause
 from esb.engine.routing.absence_watch import AbsenceWatch
 from esb.engine.routing.compiled_route import STAGED_KINDS, CompiledChoice, CompiledRoute, CompiledStep
 from esb.engine.routing.content_router import RoutingDecision
@@ -357,6 +358,12 @@ class StepRunner:
                 if context.listener is not None:
                     context.listener.on_waived(step, waived)
                 return (error.after,)
+            if (
+                (split := find_split(self._route.spec))
+                and step.kind == "read"
+                and condition_reads_body(split.condition)
+            ):
+                remaining = with_whole_read_cause(remaining, "its if reads the body")
             self._notify_error(context, step, message, remaining)
             return self._handle_bad_data(step, message, remaining, context)
         except PLUGIN_ERRORS as error:

@@ -14,6 +14,7 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
+from esb.config.sections.part_keys import with_whole_read_cause
 from esb.engine.routing.component_services import ScopedProgram
 from esb.engine.staged.decimal_marks import marks_of
 from esb.engine.staged.stored_types import encode_types
@@ -88,7 +89,10 @@ class Carry:
             find_outers = CodecMembers.of(self._message.codec).outers
             if find_outers is not None and (outers := find_outers(content, self._split.path, fields)) is not None:
                 return ([tree] * len(self._paths) for tree in outers)
-        self._message, self._is_typed = whole(), True
+        try:
+            self._message, self._is_typed = whole(), True
+        except MessageError as error:
+            raise with_whole_read_cause(error, "carry needs more than single fields beside the parts") from None
         return self._trees_in(self._message.body)
 
     def _level_of(self, path: Keys) -> int:

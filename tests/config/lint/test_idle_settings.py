@@ -107,6 +107,30 @@ def test_a_key_of_the_route_that_only_parts_get() -> None:
     assert codes('{ split = "body", if = "has(header.batch)" }', 'once = "{body.id}"') == ["W952"]
 
 
+@pytest.mark.parametrize(
+    ("read", "split", "found"),
+    [
+        ("csv", '"rows", if = "has(body.sku)" }', ["W952"]),
+        ("csv", '"rows", if = "size(body.rows) > 1" }', []),
+        ("csv", '"rows", if = "size(body.rows) > 0" }', ["W952"]),
+        ("json", '"body.l", if = "count(body.l) >= 1" }', ["W952"]),
+        ("json", '"body.l", if = "body.l.size() != 0" }', ["W952"]),
+        ("json", '"body", if = "body != []" }', ["W952"]),
+        ("json", '"body.l", if = "size(body.l) > 0" }, { log = "empty", if = "!has(part.index)" }', []),
+        ("json", '"body.l", if = "size(body.other) > 0" }', []),
+        ("json", '"body", if = "!has(body.id)" }', []),
+        ("xml", '"body.Order.Line", carry = { order = "body.Order" } }', ["W953"]),
+        ("json", '"body.l", carry = { all = "body" } }', ["W953"]),
+        ("xml", '"body.Order.Line", carry = { a = "body.Order.Id", b = "body.Order.Line", c = "body.Ord" } }', []),
+    ],
+)
+def test_an_if_or_a_carry_of_a_split_that_reaches_further_than_it_seems(
+    read: str, split: str, found: list[str]
+) -> None:
+    lines = lint_messages(configuration(f'{{ read = "{read}" }}, {{ split = {split}'))
+    assert re.findall(r"\b(?:W95\d|E\d{3})\b", str(lines)) == found
+
+
 def test_bad_of_a_read_that_streams() -> None:
     assert "bad has no effect" in str(
         lint_messages(configuration('{ read = "csv", bad = "dead" }, { split = "rows" }'))

@@ -58,3 +58,19 @@ async def test_parts_that_all_skip_the_gather_make_no_empty_message() -> None:
 def test_explain_skips_the_split_too(tmp_path: Path) -> None:
     file = write_config(tmp_path, configuration(f"{READ}, {SPLIT}"), {**FILES, "in.json": ORDER})
     assert "skipped" in str(run_command("explain", "r", "--input", str(tmp_path / "in.json"), "-f", str(file)))
+
+
+@pytest.mark.parametrize(
+    ("keys", "cause"),
+    [('if = "has(body.l)"', "its if reads the body"), ('carry = { n = "size(body.l)" }', "carry needs")],
+)
+async def test_a_message_that_is_too_large_names_the_reason_why_it_is_not_streamed(keys: str, cause: str) -> None:
+    do = f'{{ read = "json", max_size = "20B" }}, {{ split = "body.l", {keys} }}'
+    found = await result(do, [f'{{"l":{list(range(20))}}}'])
+    assert cause in found
+    assert "raise max_size" in found
+
+
+async def test_a_condition_with_the_word_raw_in_a_text_or_a_name_still_streams() -> None:
+    do = """{ read = "json", max_size = "20B" }, { split = "body.l", if = '!has(header.body) || "drawing" == "raw"' }"""
+    assert "out got 20" in await result(do, [f'{{"l":{list(range(20))}}}'])
