@@ -10,12 +10,14 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
+from contextlib import suppress
 from typing import Any
 
 import msgspec
 from msgspec.structs import replace
 
-from esb.engine.routing.compiled_route import CompiledStep
+from esb.config.sections.part_keys import body_fields, find_split
+from esb.engine.routing.compiled_route import CompiledRoute, CompiledStep
 from esb.engine.routing.planner import Planner, Unplanned
 from esb.engine.routing.step_runner import DecisionLog, PlanEnded, PlanListener
 from esb.engine.staged.decimal_marks import marks_of, with_marks
@@ -28,6 +30,7 @@ from esb.engine.store.records import NewBody, NewMessage
 from esb.errors import DecodeError, MessageError
 from esb.message.config_format import ConfigFormat
 from esb.message.delivery_marks import FURTHER_KEY
+from esb.message.guesses import Guess
 from esb.message.message import Decoded, Headers, Message, hops_of
 from esb.message.tree_types import TreeTypes
 from esb.message.typed_values import tree_from
@@ -163,6 +166,21 @@ def part_variables(decisions: DecisionLog) -> Mapping[str, Any]:
     return {"index": index, "count": count, "last": last, "line": line}
 
 
+def _note_condition_of_parts(route: CompiledRoute, stop: int, message: Message) -> None:
+    """Reports a false `if` of a split whose fields are not in the message, but in its first part. For rows
+    `esb check` sees that."""
+    split, spec = route.steps[stop].step, find_split(route.spec)
+    fields = body_fields(condition := (spec and spec.condition) or "")
+    if not fields or split.path == "rows" or (isinstance(message.body, dict) and fields & message.body.keys()):
+        return
+    with suppress(MessageError):  # the message has no such list
+        first = next(iter(split.items(message.body, message.format)), None)
+        if isinstance(first, dict) and fields & first.keys() and route.format is not None:
+            meaning = "a message continues whole, because the if of its split asks for a field that only its parts have"
+            remedy = "to choose parts, put the condition in a case"
+            route.format.report(Guess(meaning, remedy, condition, is_notice=True))
+
+
 def plan_unsplit(
     planner: Planner, row: OpenMessage, json: Codec, listener: PlanListener | None = None
 ) -> NewMessage | None:
@@ -182,6 +200,7 @@ def plan_unsplit(
             message = message_at_stage(planner, row, read_body(row), json)
     except (PlanEnded, MessageError) as error:
         return planner.end_with_error(message, body, row.made, decisions, error)
+    _note_condition_of_parts(planner.route, stop, message)
     if listener is not None:
         listener.on_step(planner.route.steps[stop], message, None)
     new = planner.plan_after(message, replace(body, data=message.raw), row.made, stop, decisions, listener)

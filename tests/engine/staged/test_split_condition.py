@@ -74,3 +74,23 @@ async def test_a_message_that_is_too_large_names_the_reason_why_it_is_not_stream
 async def test_a_condition_with_the_word_raw_in_a_text_or_a_name_still_streams() -> None:
     do = """{ read = "json", max_size = "20B" }, { split = "body.l", if = '!has(header.body) || "drawing" == "raw"' }"""
     assert "out got 20" in await result(do, [f'{{"l":{list(range(20))}}}'])
+
+
+@pytest.mark.parametrize(
+    ("body", "count"),
+    [
+        ('{"l":[{"sku":1}]}', 1),
+        ('{"l":[{"n":1}]}', 0),
+        ('{"n":1}', 0),
+        ('{"l":7}', 0),
+        ('{"sku":0,"l":[{"sku":1}]}', 0),
+    ],
+)
+async def test_a_false_condition_on_a_field_of_the_parts_makes_a_notice(body: str, count: int) -> None:
+    text = configuration(READ + ', { split = "body.l", if = "has(body.sku) && body.sku > 0" }')
+    async with open_harness(text) as bus:
+        await bus.send("r", body)
+        await bus.settled()
+        assert bus.targets["out"].bodies == [body.encode()]
+        found = [(problem.code, text.splitlines()[problem.line - 1][:4]) for _, problem in bus.bus.notices.list_open()]
+        assert found == [("W481", "do =")] * count
