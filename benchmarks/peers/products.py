@@ -21,6 +21,7 @@ NEEDS = ("faststream", "aio_pika", "aiohttp", "aiokafka", "httptools", "lxml", "
 RETAIN = 'retain = { body = "2s", journey = "4s" }'
 LONG_RETAIN = 'retain = { body = "365d", journey = "365d" }'
 USUAL_JOBS = tuple(name for name in JOBS if name != FULL_STORE.name)
+ID_COLUMN = "delivery_id text UNIQUE"
 KEEP_PLACES = {"from_queue": 'queue = "orders"', "from_file": 'split = "rows"'}
 """The text of a job's table that `keep` may follow."""
 NO_CLOUD = {"AWS_EC2_METADATA_DISABLED": "true", "AWS_ACCESS_KEY_ID": "unused", "AWS_SECRET_ACCESS_KEY": "unused"}
@@ -72,7 +73,7 @@ def esb(python: str = sys.executable) -> Product:
         (place.folder / "routes.toml").write_text(with_addresses(text, place))
         return [str(Path(python).parent / "esb"), "run"]
 
-    return Product("esb", "its outbox", "", command, is_ours=True)
+    return Product("esb", "its outbox", "", command, is_ours=True, table_elements=[ID_COLUMN])
 
 
 def esb_counting(python: str = sys.executable) -> Product:
@@ -111,14 +112,14 @@ def esb_with_store(kept: int, cache: Path) -> Product:
     return Product(name, "its outbox", "", command, [FULL_STORE.name], is_ours=kept > 0)
 
 
-def esb_to_sql(name: str, additions: Mapping[str, str]) -> Product:
-    """This bus at `file_to_sql`. Each text of its routes that is a key of `additions` is followed by the value."""
+def esb_to_sql(name: str, changes: Mapping[str, str]) -> Product:
+    """This bus at `file_to_sql`. Each text of its routes that is a key of `changes` is replaced by the value."""
 
     def command(job: str, place: Place) -> list[str]:
         started = esb().command(job, place)
         table = place.folder / "routes.toml"
-        for text, addition in additions.items():
-            table.write_text(table.read_text().replace(text, text + addition))
+        for text, other in changes.items():
+            table.write_text(table.read_text().replace(text, other))
         return started
 
     return Product(name, "its outbox", "", command, [FILE_TO_SQL.name], is_ours=True)
@@ -126,17 +127,18 @@ def esb_to_sql(name: str, additions: Mapping[str, str]) -> Product:
 
 def ways_to_sql() -> list[Product]:
     """This bus with the options for a large file."""
-    size = {'split = "rows"': ", size = 500"}
-    keys = {'table = "sales"': '\nid_column = "delivery_id"', "[route.sales]": '\nkeys = { sale = "{body.id}" }'}
+    id_column = 'id_column = "delivery_id"'
+    size = {'split = "rows"': 'split = "rows", size = 500'}
+    keys = {"[route.sales]": '[route.sales]\nkeys = { sale = "{body.id}" }'}
     return [
-        esb_to_sql("esb with batch", {'table = "sales"': "\nbatch = { count = 500 }"}),
-        esb_to_sql("esb with size", size),
+        esb_to_sql("esb with batch", {id_column: "batch = { count = 500 }"}),
+        esb_to_sql("esb with size", size | {id_column: ""}),
         replace(
-            esb_to_sql("esb with size and bad rows", size),
+            esb_to_sql("esb with size and bad rows", size | {id_column: ""}),
             table_elements=["CHECK (id % 1000 <> 321)"],
             is_refused=lambda number: number % 1000 == 321,
         ),
-        replace(esb_to_sql("esb with size and keys", size | keys), table_elements=["delivery_id text UNIQUE"]),
+        replace(esb_to_sql("esb with size and keys", size | keys), table_elements=[ID_COLUMN]),
     ]
 
 

@@ -26,11 +26,12 @@ async def opened(
     password: str = PASSWORD,
     clock: Clock | None = None,
     services: FakeServices | None = None,
+    timeout: float = 30.0,
     **options: Any,
 ) -> AsyncIterator[Any]:
     (codec,) = [codec for codec in esb_codecs() if codec.name == "json"]
     services = services or FakeServices(secrets={"db": password})
-    context = make_context(services, every=0.02, clock=clock)
+    context = make_context(services, every=0.02, clock=clock, timeout=timeout)
     login = {"sql": db.url, **({"password": "secret:db"} if db.port else {})}
     async with (
         codec.open(options_of(codec, **{codec.main: "json"}), context) as services.codecs["json"],

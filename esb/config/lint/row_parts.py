@@ -1,4 +1,4 @@
-"""Refuses what cannot be combined with the `size` of a split, and warns of a split whose target needs `batch`."""
+"""Refuses what cannot be combined with the `size` of a split, and warns of a split that commits each row alone."""
 
 from __future__ import annotations
 
@@ -42,10 +42,21 @@ def _check_single_writes(config: Config, route: RouteSpec, split: StepSpec, diag
         return
     for to in {to.name: to for to in route.recipients if to.response is None}.values():
         target = config.targets.get(to.name)
-        if target is not None and "transactions" in target.traits and target.batch is None:
+        if target is not None and target.batch is None and (hint := _way_to_share(target)):
             message = f'route "{route.name}": target "{to.name}" commits each part of the split alone, which is slow'
-            hint = "give the target batch = { count = 500 }, or count = 1 if each needs its own transaction"
             diagnostics.warn(to.place, "W994", message, hint)
+
+
+def _way_to_share(target: TargetSpec) -> str:
+    """How the deliveries of a target can share a transaction; "" if they do, or if its `concurrency` has decided."""
+    if "transactions" in target.traits:
+        return "give the target batch = { count = 500 }, or count = 1 if each needs its own transaction"
+    if "rows" in target.traits and not target.sends_all_ready and target.has_default_concurrency:
+        return (
+            'give the target id_column = "delivery_id" or upsert, so that rows can share a transaction and a crash '
+            "writes none twice; or write concurrency = 8 to keep single transactions"
+        )
+    return ""
 
 
 def _of_route(config: Config, route: RouteSpec, split: StepSpec) -> Iterator[Obstacle]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import Any
 
@@ -20,10 +20,12 @@ from esb.engine.delivery.flow_control import FlowControl
 from esb.engine.delivery.grouping import Batch
 from esb.engine.delivery.lane_context import DeliveryQueue
 from esb.engine.delivery.outcomes import BatchFailure, OutcomeWriter
+from esb.engine.delivery.pipelining import PipelinedTarget
 from esb.engine.delivery.sender import Result, Sender, SendWrapper
 from esb.engine.store.outbox import delivery_batches
 from esb.engine.store.records import AttemptRecord, Settlement
 from esb.engine.store.store import Store
+from esb.errors import DeliveryError
 from esb.message.message import Delivery
 from esb.plugin.targets import BatchTarget
 
@@ -111,8 +113,10 @@ class BatchDeliveries:
         target: Any = self._connection.target
         if isinstance(target, BatchTarget) and not self._must_join:
             if any(self._wrapper.applies_to(row.media) for row in batch.rows):
-                return await self._wrapper.send_many(deliveries, batch.rows, partial(self._deliver_many, target, task))
-            return await self._deliver_many(target, task, deliveries)
+                return await self._wrapper.send_many(
+                    deliveries, batch.rows, partial(self._deliver_many, target, batch, task)
+                )
+            return await self._deliver_many(target, batch, task, deliveries)
         joined = await join_deliveries(batch.id, deliveries, self._joiner)
         joined.exchange.address, joined.exchange.batch = deliveries[0].exchange.address, batch.id
         joined.exchange.secrets = deliveries[0].exchange.secrets
@@ -124,12 +128,26 @@ class BatchDeliveries:
         return await self._results.of(batch, deliveries, receipt)
 
     async def _deliver_many(
-        self, target: BatchTarget, task: asyncio.Task[Any], deliveries: Sequence[Delivery]
+        self, target: BatchTarget, batch: Batch, task: asyncio.Task[Any], deliveries: Sequence[Delivery]
     ) -> Sequence[Result]:
+        if self._connection.self_timed is not None and isinstance(target, PipelinedTarget):
+            return await self._deliver_in_transactions(target, batch, task, dict(enumerate(deliveries)))
         results: Sequence[Result] = await self._connection.call(target.deliver_many(deliveries), task, deliveries)
         if len(results) != len(deliveries):
             raise TypeError(f"deliver_many gave {len(results)} outcomes for {len(deliveries)} deliveries")
         return results
+
+    async def _deliver_in_transactions(
+        self, target: PipelinedTarget, batch: Batch, task: asyncio.Task[Any], deliveries: Mapping[int, Delivery]
+    ) -> Sequence[Result]:
+        """The batch gets the results, so that a stop between two transactions does not repeat the first."""
+        try:
+            await self._connection.call(target.deliver_pipelined(deliveries, batch.results), task, deliveries.values())
+        except DeliveryError as error:
+            if not batch.results:
+                raise
+            return [batch.results.get(at, error) for at in deliveries]
+        return [batch.results[at] for at in deliveries]
 
     def failed(self, batch: Batch, error: BaseException, started: float, outcomes: OutcomeWriter) -> None:
         """Records one failure for all: it counts once against the target, and all are tried again at the same time."""

@@ -6,7 +6,7 @@ import asyncio
 from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Coroutine
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
-from typing import Any, TypeVar
+from typing import Any, Protocol, TypeVar, runtime_checkable
 
 from esb.config.model import TargetSpec
 from esb.errors import MaybeSent, Unavailable
@@ -18,6 +18,21 @@ from esb.plugin.targets import Receipt, Target
 from esb.plugin.watchdog import Watchdog
 
 T = TypeVar("T")
+
+
+@runtime_checkable
+class SelfTimedTarget(Protocol):
+    """A trusted target that divides a call into transactions, and applies the timeout to each."""
+
+    def keeps_timeout(self, count: int, /) -> bool:
+        """Whether it does so in a call with so many deliveries."""
+
+    @property
+    def most_deliveries(self) -> int:
+        """The number of deliveries that it can write in one transaction now."""
+
+    def wind_down(self, error: Unavailable, /) -> None:
+        """Such a call begins no further transaction, and raises the error instead."""
 
 
 class Deadline:
@@ -89,6 +104,7 @@ class TargetConnection:
         report: Listener,
     ) -> None:
         self.target: Target | None = None
+        self.self_timed: SelfTimedTarget | None = None
         self.was_opened = asyncio.Event()
         self._timeout = spec.timeout
         self._open_target = open_target
@@ -121,6 +137,8 @@ class TargetConnection:
                 self.was_opened.set()
             self.members = AdapterMembers.of(self.target)
             self._is_foreign = self.members.foreign or not self._is_trusted
+            target: object = self.target
+            self.self_timed = target if not self._is_foreign and isinstance(target, SelfTimedTarget) else None
             try:
                 yield
             finally:
@@ -144,6 +162,8 @@ class TargetConnection:
     ) -> T:
         """Awaits a call of the adapter in the current `task`. When the timeout ends it, raises MaybeSent, or
         Unavailable if the adapter has sent none of the deliveries."""
+        if self.self_timed is not None and self.self_timed.keeps_timeout(len(deliveries)):
+            return await calling
         deadline = self._deadlines.start(task)
         try:
             if not self._is_trusted:

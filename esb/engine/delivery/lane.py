@@ -265,6 +265,8 @@ class Lane:
 
     def _interrupt(self, batch: Batch, started: float) -> None:
         """Records an interrupted attempt. Deliveries with a result keep it; the target may have received the others."""
+        if batch.rows[0].left_rows is not None:
+            batch.results[0] = Receipt(note="interrupted; the rows that were not written went on alone")
         known = sorted(batch.results)
         self.outcomes.answered([batch.rows[at] for at in known], [batch.results[at] for at in known], started)
         for at, row in enumerate(batch.rows):
@@ -331,6 +333,8 @@ class Lane:
         """Takes no new deliveries from now on."""
         self._draining = True
         self._grouping.close()
+        if self.connection.self_timed is not None:
+            self.connection.self_timed.wind_down(NotAttempted("the target was closed before this transaction"))
 
     async def drain(self) -> None:
         """Closes the lane and returns when all running attempts have ended and are committed. Other deliveries stay in

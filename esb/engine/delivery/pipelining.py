@@ -4,6 +4,7 @@ is a request of its own. That saves a change of task for each delivery."""
 from __future__ import annotations
 
 import asyncio
+from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 from itertools import takewhile
 from typing import Any, Protocol, runtime_checkable
@@ -24,6 +25,7 @@ MIN_CONCURRENCY = 32
 """With a lower concurrency the target's response time limits the rate, and a worker for each delivery costs little."""
 MAX_APPENDED = 500
 """Deliveries that a worker takes at once for a target that appends. Its `concurrency` counts workers."""
+MAX_SUSPECTS = 64
 
 
 @runtime_checkable
@@ -58,6 +60,7 @@ class PipelinedDeliveries(SingleDeliveries):
         self._needs_wrapper = needs_wrapper
         self._appends = appends
         self._per_worker = 1
+        self._suspects: deque[int] = deque(maxlen=MAX_SUSPECTS)
 
     def open(self) -> int:
         target: object = self._connection.target
@@ -71,7 +74,9 @@ class PipelinedDeliveries(SingleDeliveries):
         queue = self.queue
         rows = [await queue.next()]
         if self._per_worker > 1 and self._is_ordinary(rows[0]) and not self._must_send_singly():
-            rows += queue.take_ready(self._per_worker - 1)
+            timed = self._connection.self_timed
+            most = self._per_worker if timed is None else min(self._per_worker, timed.most_deliveries)
+            rows += queue.take_ready(most - 1)
             count = len(list(takewhile(self._is_ordinary, rows)))
             while len(rows) > count:
                 queue.requeue(rows.pop())
@@ -94,11 +99,15 @@ class PipelinedDeliveries(SingleDeliveries):
             if deliveries:
                 await self._connection.call(target.deliver_pipelined(deliveries, results), task, deliveries.values())
         except Exception as error:
+            if self._connection.self_timed is not None:  # the first may be a locked row, which would stop others again
+                self._suspects.extend([batch.rows[place].row for place in places if place not in results][:1])
             return [results.get(place, error) for place in places]
         return [results[place] for place in places]
 
     def _is_ordinary(self, row: StoredDelivery) -> bool:
-        """Whether the body is in memory and complete, and no earlier attempt has an unknown outcome."""
+        """Whether the body is in memory and complete, and no earlier attempt has an unknown outcome or has held up
+        other deliveries."""
         is_unknown = row.crashes or row.maybe_sent or row.maybe_received
         is_whole = row.content is not None and ROWS_KEY not in row.values
-        return is_whole and not is_unknown and not self._needs_wrapper(row.media)
+        is_suspect = row.attempts and row.row in self._suspects
+        return is_whole and not (is_unknown or is_suspect) and not self._needs_wrapper(row.media)

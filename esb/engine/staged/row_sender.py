@@ -61,7 +61,7 @@ class RowSender:
         self, row: StoredDelivery, deliveries: dict[int, Delivery], task: asyncio.Task[Any]
     ) -> Receipt:
         """A part of which the target has taken nothing fails as a whole, unless each row was refused."""
-        errors = await self._try_all(deliveries, task)
+        errors = await self._try_all(row, deliveries, task)
         others = [error for error in errors.values() if not isinstance(error, Rejected)]
         if others and len(errors) == len(deliveries):
             deliveries.clear()  # the error keeps this frame until the garbage collector runs
@@ -75,14 +75,21 @@ class RowSender:
         taken = counted(len(deliveries) - len(errors), "row")
         return Receipt(note=f"{taken}; {len(errors)} more failed, and went on alone" if errors else taken)
 
-    async def _try_all(self, deliveries: Mapping[int, Delivery], task: asyncio.Task[Any]) -> dict[int, Exception]:
-        """The errors by the place of their row."""
+    async def _try_all(
+        self, row: StoredDelivery, deliveries: Mapping[int, Delivery], task: asyncio.Task[Any]
+    ) -> dict[int, Exception]:
+        """The errors by the place of their row. If a stop comes when some rows are written, the others leave the part,
+        because a repeat of the whole part could write rows twice."""
         target: Any = self._connection.target
         if target is None:
             raise Unavailable("it was closed in the meantime")
         results: dict[int, Result] = {}
         try:
             await self._connection.call(target.deliver_pipelined(deliveries, results), task, deliveries.values())
+        except asyncio.CancelledError:
+            if taken := {at for at, result in results.items() if not isinstance(result, Exception)}:
+                row.left_rows = {at: not item.exchange.is_unsent for at, item in deliveries.items() if at not in taken}
+            raise
         except Exception as error:
             results = {at: results.get(at, error) for at in deliveries}
         return {at: result for at in deliveries if isinstance(result := results[at], Exception)}

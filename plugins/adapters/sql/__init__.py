@@ -109,9 +109,9 @@ def _is_safe_to_repeat(options: SqlTarget) -> bool:
 
 
 def _traits(options: SqlTarget) -> list[Trait]:
-    """Where a repeat would insert a row twice, `concurrency` limits the rows that a crash repeats."""
+    """A crash repeats a whole transaction, so deliveries share one unasked only where a repeat does no harm."""
     if options.table is not None:
-        return ["rows", "appends" if _is_safe_to_repeat(options) else "confirms"]
+        return ["rows", "appends"] if _is_safe_to_repeat(options) else ["rows"]
     if only_reads(options):
         return ["reads"]
     return ["transactions", "ordered"] if has_unknown_key(options) else ["transactions"]

@@ -67,7 +67,8 @@ async def _connect(address: Address, options: SqlOptions, context: Context) -> D
         case "mariadb":
             from esb_plugins.adapters.sql.mariadb import connect_mariadb
 
-            return await _with_zone(await connect_mariadb(address, password, tls), options, context)
+            limit_s = context.timeout if isinstance(options, SqlTarget) and options.table is not None else None
+            return await _with_zone(await connect_mariadb(address, password, tls, limit_s), options, context)
         case "sqlite":
             from esb_plugins.adapters.sql.sqlite import connect_sqlite
 

@@ -43,6 +43,7 @@ _ABOUT_THE_ROW: Final = ("40002", "428C9")
 """Exceptions from these classes: a deferred constraint, and a value for a generated column."""
 _GENERAL: Final = ("0A000", "37000", "42000", "72000", "HY000", "HY090", "HY104", "HY105", "S1000", "XX000")
 """States that databases give to faults of a row as well as to their own."""
+_OUT_OF_TIME: Final = ("57014", "HYT00", "S1T00")
 
 
 class UnclearError(Unavailable):
@@ -57,6 +58,10 @@ class ConnectionLost(Unavailable):
 
     def __init__(self, reason: object) -> None:
         super().__init__(f"the connection to the database has ended: {reason}", code="D411")
+
+
+class OutOfTime(Unavailable):
+    """A time limit has ended a statement or a transaction: the `timeout` of the target, or a limit of the database."""
 
 
 class NoResult(Rejected):
@@ -144,6 +149,8 @@ def error_of(state: str, message: str) -> DeliveryError:
         return ConnectionLost(message)
     if state.startswith("28") or state == "42501":
         return Unauthorized(f"the database refuses the user: {message}")
+    if state in _OUT_OF_TIME:
+        return OutOfTime(f"the database answered: {message}")
     if state in _GENERAL:
         return UnclearError(message)
     if state.startswith(_NOT_ABOUT_THE_ROW) and state not in _ABOUT_THE_ROW:

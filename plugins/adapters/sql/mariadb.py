@@ -72,6 +72,8 @@ _SETUP: Final = (
 )
 """Only with a fixed offset is each TIMESTAMP unambiguous. A server that is not strict cuts values. At a higher
 isolation level a source would also lock the gaps between its rows, and the application could not insert."""
+_TIME_LIMIT: Final = "/*M! SET max_statement_time = LEAST({0}, IF(@@max_statement_time, @@max_statement_time, {0})) */"
+"""Without it a statement keeps its locks after its client has gone. MySQL takes this for a comment."""
 _SERVER_OFFSET: Final = """SELECT TIMESTAMPDIFF(MINUTE, UTC_TIMESTAMP(),
   CONVERT_TZ(UTC_TIMESTAMP(), '+00:00', @@global.time_zone))"""
 _WITHOUT_TRANSACTIONS: Final = f"""SELECT engine FROM information_schema.tables {OF_TABLE}
@@ -290,8 +292,10 @@ class Mariadb:
         return self._statements[sql]
 
 
-async def connect_mariadb(address: Address, password: str | None, tls: ssl.SSLContext | None) -> Mariadb:
-    """Raises OSError, Unavailable or Unauthorized."""
+async def connect_mariadb(
+    address: Address, password: str | None, tls: ssl.SSLContext | None, limit_s: float | None = None
+) -> Mariadb:
+    """The server ends each statement after `limit_s`. Raises OSError, Unavailable or Unauthorized."""
     driver: Any = asyncmy
     connection = driver.Connection(
         host=address.host,
@@ -306,7 +310,7 @@ async def connect_mariadb(address: Address, password: str | None, tls: ssl.SSLCo
     )
     try:
         await connection.connect()
-        for statement in _SETUP:
+        for statement in _SETUP if limit_s is None else (*_SETUP, _TIME_LIMIT.format(limit_s)):
             await connection.query(statement)
     except BaseException as error:
         connection.close()

@@ -24,6 +24,7 @@ from esb import DeliveryError, Rejected, Unavailable
 MAX_STATEMENTS: Final = 200
 
 ECHO_TIMEOUT_S: Final = 10.0
+CANCEL_TIMEOUT_S: Final = 1.0
 
 _SETTINGS: Final = {"application_name": "esb", "DateStyle": "ISO"}
 _INTERVAL_STYLE: Final = "IntervalStyle = iso_8601"
@@ -124,7 +125,14 @@ class Postgresql:
             await self._connection.execute("ROLLBACK")
 
     async def close(self) -> None:
-        self._connection.terminate()
+        """The server runs a statement to its end, with its locks, even if its client has gone. So the driver gets a
+        moment to cancel the statement."""
+        try:
+            if (task := asyncio.current_task()) and task.cancelling() and self._connection.is_in_transaction():
+                with suppress(OSError, asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError):
+                    await asyncio.wait_for(self._connection.close(), CANCEL_TIMEOUT_S)
+        finally:
+            self._connection.terminate()
 
     async def listen(self, channel: str, on_notification: Callable[[str], None], on_end: Callable[[], None]) -> None:
         """Calls `on_notification` with each payload, and `on_end` when the connection has ended."""

@@ -1,4 +1,4 @@
-"""The target `sql`: writes the deliveries of a batch in one transaction."""
+"""The target `sql`: writes the deliveries of a call in one transaction, or in several if the database is slow."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from typing import Final
 from esb_plugins.adapters.sql.address import parse_address
 from esb_plugins.adapters.sql.column_traits import with_partial_dates
 from esb_plugins.adapters.sql.connecting import connect, disconnect
-from esb_plugins.adapters.sql.database import ConnectionLost, Database, RowRefused, Rows, UnclearError
+from esb_plugins.adapters.sql.database import ConnectionLost, Database, OutOfTime, RowRefused, Rows, UnclearError
 from esb_plugins.adapters.sql.options import SqlTarget, only_reads, responds
 from esb_plugins.adapters.sql.row_bodies import row_bodies
 from esb_plugins.adapters.sql.row_writers import (
@@ -25,9 +25,10 @@ from esb_plugins.adapters.sql.row_writers import (
     rows_of,
 )
 from esb_plugins.adapters.sql.statements import PARAMETER, without_end
+from esb_plugins.adapters.sql.transaction_size import TransactionSize
 from msgspec import Struct
 
-from esb import Context, Delivery, DeliveryError, MaybeSent, Receipt, Rejected, Reply
+from esb import Context, Delivery, DeliveryError, MaybeSent, Receipt, Rejected, Reply, Unavailable
 
 DEFAULT_MAX_ROWS: Final = 1000
 MAX_RESPONSE_BYTES: Final = 8_000_000
@@ -108,27 +109,30 @@ def _reply(text: str) -> Reply:
 
 
 class Session(Struct):
-    """A connection with its writer, and the time at which that was opened."""
+    """A connection with its writer, the time at which that was opened, and the timeout of its transaction."""
 
     database: Database
     writer: Writer
     opened_at: float
+    timer: asyncio.Timeout
 
 
 class Item(Struct):
     """A delivery, its rows, and its result when it has one. `unclear` is an error that the delivery has caused alone,
-    but that may be the fault of the database."""
+    but that may be the fault of the database. `is_unsent` is not read from the exchange, which the rows of a part
+    share."""
 
     delivery: Delivery
     rows: Sequence[Fields] = ()
     bound: Sequence[BoundRow] = ()
     result: Result | None = None
     unclear: UnclearError | None = None
+    is_unsent: bool = True
 
 
 class RowTarget:
     """All rows of a delivery are written, or none. A transaction that the database refuses is halved until the
-    delivery with the bad row is alone."""
+    delivery with the bad row is alone. One that runs out of time is halved too."""
 
     def __init__(self, options: SqlTarget, context: Context) -> None:
         self._options = options
@@ -138,6 +142,8 @@ class RowTarget:
         self._address = f"{address} {options.table or options.procedure or 'statement'}"
         self._free = asyncio.Semaphore(1 if address.kind == "sqlite" else options.connections)
         self._idle: list[Session] = []
+        self._size = TransactionSize()
+        self._closing: Unavailable | None = None
         self._responder = None if responds(options) == "no" else Responder(options)
         self._parameters = field_parameters(options)
         # Until the commit the database undoes everything, but a procedure or a statement may commit by itself.
@@ -159,14 +165,68 @@ class RowTarget:
             return [item.result or error for item in items]
         return [item.result for item in items if item.result is not None]
 
+    def keeps_timeout(self, count: int) -> bool:
+        """Each transaction has the whole timeout, from when it gets a connection. A single statement has it only once
+        for both, because a caller may wait for its response."""
+        return count > 1 or self._options.table is not None
+
+    @property
+    def most_deliveries(self) -> int:
+        return self._size.most
+
+    def wind_down(self, error: Unavailable) -> None:
+        self._closing = error
+
     async def close(self) -> None:
         while self._idle:
             await disconnect(self._idle.pop().database, self._context)
 
     async def _deliver_waiting(self, items: Sequence[Item]) -> None:
-        if waiting := [item for item in items if item.result is None]:
-            async with self._free:
-                await self._deliver(waiting)
+        """Writes the items in their order, in as few transactions as the time allows. After a timeout one item goes
+        alone: if the table is locked, halving down to that item would hide the lock for many timeouts."""
+        is_probe = False
+        while waiting := [item for item in items if item.result is None]:
+            try:
+                async with self._free:
+                    if self._closing is not None and self.keeps_timeout(len(items)):
+                        raise self._closing
+                    is_probe = not await self._is_in_time(waiting[: 1 if is_probe else self._size.most])
+            except MaybeSent:
+                for item in waiting:
+                    if item.result is None and item.is_unsent:
+                        item.result = Unavailable("not sent, because the transaction before it has an unknown outcome")
+                raise
+
+    async def _is_in_time(self, items: Sequence[Item]) -> bool:
+        """Tries one transaction. Returns False if it has run out of time, and can be tried again in halves. Items that
+        the database may have are never tried again here: their retry policy decides."""
+        loop, timeout = asyncio.get_running_loop(), self._context.timeout
+        started = loop.time()
+        try:
+            async with asyncio.timeout(timeout) as timer:
+                await self._deliver(items, timer)
+        except (TimeoutError, OutOfTime) as cause:
+            error = self._error_of_timeout(items, cause)
+            if len(items) > 1 and isinstance(error, OutOfTime | MaybeSent):
+                self._size.ran_out(len(items), min(loop.time() - started, timeout))
+                text = "%s: a transaction of %d deliveries ran out of time; the next ones have at most %d"
+                self._context.logger("sql").warning(text, self._context.name, len(items), self._size.most)
+                if self._is_undone and isinstance(error, OutOfTime):
+                    return False
+            raise error from cause.__cause__
+        self._size.committed(len(items), loop.time() - started)
+        return True
+
+    def _error_of_timeout(self, items: Sequence[Item], cause: Exception) -> DeliveryError:
+        limit = f"{self._context.timeout:g}s"
+        is_sent = any(item.result is None and not item.is_unsent for item in items)
+        if isinstance(cause, OutOfTime):
+            return MaybeSent(str(cause), code="D453") if is_sent and self._is_undone else cause
+        if is_sent:
+            return MaybeSent(f"no response within {limit}", code="D451")
+        if any(item.bound for item in items):
+            return OutOfTime(f"the database was not done within {limit}; nothing was written", code="D414")
+        return Unavailable(f"not connected within {limit}; nothing was sent", code="D414")
 
     async def _read(self, batch: Sequence[Delivery]) -> list[Item]:
         for delivery in batch:
@@ -181,17 +241,20 @@ class RowTarget:
             items.append(Item(delivery, result=rows) if isinstance(rows, Rejected) else Item(delivery, rows))
         return items
 
-    async def _deliver(self, items: Sequence[Item]) -> None:
+    async def _deliver(self, items: Sequence[Item], timer: asyncio.Timeout) -> None:
         """Gives each item its result, or raises. The connection is kept only if nothing was raised. One that has ended
         while it was idle is replaced."""
         is_table = self._options.table is not None
+        for item in items:
+            item.bound, item.unclear, item.delivery.exchange.is_unsent = (), None, True
         while True:
             idle, can_repeat = self._idle.pop() if self._idle else None, True
             database = await connect(self._options, self._context) if idle is None else idle.database
             try:
                 session, now = idle, self._context.clock.now()
                 if session is None or abs(now - session.opened_at) > COLUMNS_MAX_AGE_S:
-                    session = Session(database, await open_writer(self._options, database), now)
+                    session = Session(database, await open_writer(self._options, database), now, timer)
+                session.timer = timer
                 # A statement or a procedure may commit by itself: the connection must be known to work before it.
                 await database.begin(lazily=is_table and any(item.rows for item in items))
                 can_repeat = self._is_undone
@@ -247,6 +310,8 @@ class RowTarget:
             else:
                 new = [row for item in items if item.delivery.id not in known for row in item.bound]
                 remark = await session.writer.write(new, is_last_try=is_last_try and len(items) <= FEW_ITEMS)
+            # A commit that is cut off has an unknown outcome, so slow writes must not use up its time.
+            session.timer.reschedule(asyncio.get_running_loop().time() + self._context.timeout)
             _set_unsent(items, is_undone := False)
             await session.database.commit()
         except ConnectionLost as error:
@@ -273,7 +338,7 @@ class RowTarget:
 
 
 class TableTarget(RowTarget):
-    """Also writes all deliveries that are ready in one transaction. A statement or a procedure must not be run so: it
+    """Also lets deliveries without a batch share a transaction. A statement or a procedure must not be run so: it
     may commit by itself, and would run again after the refusal of another row."""
 
     async def deliver_pipelined(self, deliveries: Mapping[int, Delivery], results: dict[int, Result | None]) -> None:
@@ -355,4 +420,4 @@ def _bind(writer: Writer, items: Sequence[Item]) -> None:
 
 def _set_unsent(items: Sequence[Item], is_unsent: bool) -> None:
     for item in items:
-        item.delivery.exchange.is_unsent = is_unsent
+        item.is_unsent = item.delivery.exchange.is_unsent = is_unsent

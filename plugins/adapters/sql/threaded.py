@@ -7,6 +7,7 @@ from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from datetime import datetime
+from itertools import takewhile
 from typing import Any, Final, Protocol, TypeVar
 
 from esb_plugins.adapters.sql.columns import Column
@@ -63,6 +64,7 @@ class ThreadedDatabase:
         self._connection: Any = None
         self._cursor: Any = None
         self._must_begin = False
+        self._is_closed = False
 
     async def open(self) -> ThreadedDatabase:
         def connect() -> None:
@@ -106,7 +108,8 @@ class ThreadedDatabase:
             if not hasattr(cursor, "nextset"):
                 cursor.executemany(statement, bound)
                 return
-            for values in bound:
+            # An interruption between two rows has no effect, and the transaction would keep its locks.
+            for values in takewhile(lambda _: not self._is_closed, bound):
                 cursor.execute(statement, values)
                 while cursor.nextset():
                     pass  # the error of a trigger may follow its results
@@ -134,6 +137,7 @@ class ThreadedDatabase:
         await self._call(lambda: self._end(self._connection.rollback))
 
     async def close(self) -> None:
+        self._is_closed = True
         is_busy = self._connection is None or self._cursor is not None
         if (cursor := self._cursor) is not None:
             with suppress(self._driver.error):

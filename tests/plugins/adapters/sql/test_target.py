@@ -589,15 +589,18 @@ async def test_each_of_many_ready_deliveries_keeps_its_own_outcome(db, options):
 @pytest.mark.parametrize(
     ("keys", "is_shared"),
     [
-        ('table = "t"', True),
+        ('table = "t"', False),
+        ('table = "t"\nid_column = "id"', True),
+        ('table = "t"\nconcurrency = 64', True),
+        ('table = "t"\nbatch = { count = 30 }', True),
         ('table = "t"\nupsert = "n"', True),
-        ('table = "t"\norder_by = "{body.n}"', True),
+        ('table = "t"\norder_by = "{body.n}"', False),
         ('table = "t"\nconcurrency = 8', False),
         ('statement = "INSERT INTO t VALUES (:n)"\nconcurrency = 64', False),
     ],
 )
-async def test_only_a_table_gets_the_ready_deliveries_in_one_transaction(db, keys, is_shared):
-    db.run("CREATE TABLE t (n int PRIMARY KEY)")
+async def test_deliveries_share_a_transaction_only_if_a_repeat_is_harmless_or_the_target_asks(db, keys, is_shared):
+    db.run("CREATE TABLE t (n int PRIMARY KEY, id text)")
     config = f"""esb = 2
     defaults.owner = "tests@example.org"
     secrets.db = "file:password"

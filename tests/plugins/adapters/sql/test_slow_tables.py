@@ -1,0 +1,238 @@
+"""A transaction that runs out of time is halved and stays smaller. Each row arrives once, or its outcome is unknown."""
+
+import asyncio
+import json
+import time
+from contextlib import asynccontextmanager
+
+import asyncpg
+import pytest
+from esb_plugins.adapters.sql.sqlite import SqliteDriver
+from esb_plugins.adapters.sql.transaction_size import TransactionSize
+from support.amqp_bus import running
+from support.servers.databases import PASSWORD, by_psqlodbc, mariadb_server, postgresql_server, sqlite_file
+from support.small_configs import lint_messages
+from support.sql_targets import delivery, opened
+from support.waiting import until
+
+from esb import Incoming, MaybeSent, Unavailable
+from esb.testing.harness import open_harness
+
+pytestmark = pytest.mark.slow
+
+ROWS = 80
+"""Each takes 10 ms, and the timeout is 600 ms."""
+MARKS = {
+    "postgresql": [pytest.mark.postgres],
+    "psqlodbc": [pytest.mark.postgres, pytest.mark.psqlodbc],
+    "mariadb": [pytest.mark.mariadb],
+    "sqlite": [],
+}
+SLOW = """CREATE OR REPLACE FUNCTION slow() RETURNS trigger LANGUAGE plpgsql
+AS 'BEGIN PERFORM pg_sleep(0.01); RETURN NEW; END';"""
+TRIGGERS = {
+    "postgresql": f"{SLOW} CREATE TRIGGER slow BEFORE INSERT ON t FOR EACH ROW EXECUTE FUNCTION slow()",
+    "mariadb": "CREATE TRIGGER slow BEFORE INSERT ON t FOR EACH ROW SET @slept = SLEEP(0.01)",
+    "sqlite": "CREATE TRIGGER slow BEFORE INSERT ON t BEGIN SELECT sleep(0.01); END",
+}
+WAYS = {
+    "id_column": ('id_column = "id"', ""),
+    "upsert": ('upsert = "n"', ""),
+    "batch": (f"batch = {{ count = {ROWS} }}", ""),
+    "size": ("", ", size = 500"),
+}
+
+
+def on(*names):
+    return pytest.mark.parametrize("db", [pytest.param(name, marks=MARKS[name]) for name in names], indirect=True)
+
+
+@pytest.fixture(scope="module")
+def postgresql():
+    with postgresql_server() as server:
+        yield server
+
+
+@pytest.fixture(scope="module")
+def mariadb():
+    with mariadb_server() as server:
+        yield server
+
+
+@pytest.fixture
+def db(request, tmp_path, monkeypatch):
+    """A database without the table `t`. SQLite gets a function `sleep`."""
+    if request.param == "sqlite":
+        connect = SqliteDriver.connect
+
+        def with_sleep(driver):
+            connection, dialect = connect(driver)
+            connection.create_function("sleep", 1, time.sleep)
+            return connection, dialect
+
+        monkeypatch.setattr(SqliteDriver, "connect", with_sleep)
+        return sqlite_file(tmp_path / "shop.db")
+    server = request.getfixturevalue("mariadb" if request.param == "mariadb" else "postgresql")
+    server.run("DROP TABLE IF EXISTS t")
+    return by_psqlodbc(server) if request.param == "psqlodbc" else server
+
+
+def make_slow_table(db, key=""):
+    db.run(f"CREATE TABLE t (n int {key}, id varchar(200)); {TRIGGERS.get(db.kind, TRIGGERS['postgresql'])}")
+
+
+def config(url, keys="", size="", timeout="600ms"):
+    password = 'password = "secret:db"' if "127.0.0.1" in url else ""
+    return f"""esb = 2
+    defaults.owner = "tests@example.org"
+    secrets.db = "file:password"
+    [target.db]
+    sql = "{url}"
+    table = "t"
+    timeout = "{timeout}"
+    {password}
+    {keys}
+    [route.rows]
+    from = {{ memory = "rows" }}
+    do = [{{ read = "json" }}, {{ split = "body"{size} }}, {{ write = "json" }}]
+    to = ["db"]
+    [route.single]
+    from = {{ memory = "single" }}
+    do = [{{ read = "json" }}]
+    to = ["db"]
+    """
+
+
+@asynccontextmanager
+async def loading(db, keys="", size="", count=ROWS, timeout="600ms"):
+    text = config(db.url, keys, size, timeout)
+    async with open_harness(text, files={"password": PASSWORD}, real=["db"]) as bus:
+        await bus.send("rows", json.dumps([{"n": n} for n in range(count)]))
+        yield bus
+
+
+def counts(db):
+    return tuple(map(int, db.run("SELECT count(*), count(DISTINCT n) FROM t")[0].split("|")))
+
+
+@on(*MARKS)
+@pytest.mark.parametrize("way", WAYS)
+@pytest.mark.sampled(3)
+async def test_a_slow_table_gets_each_row_once(db, way):
+    make_slow_table(db, "PRIMARY KEY" if way == "upsert" else "")
+    async with loading(db, *WAYS[way]) as bus:
+        await bus.advance(60)
+    assert counts(db) == (ROWS, ROWS)
+
+
+@on("postgresql", "psqlodbc", "mariadb")
+async def test_the_database_gives_up_the_locks_of_a_transaction_that_ran_out_of_time(db):
+    make_slow_table(db, "PRIMARY KEY")
+    async with opened(db, table="t", timeout=0.6) as target:
+        results = {}
+        writing = asyncio.create_task(target.deliver_pipelined({n: delivery({"n": n}) for n in range(600)}, results))
+        await until(lambda: writing.done() or target.most_deliveries < 300)
+        writing.cancel()
+        await asyncio.wait([writing])
+    assert 0 in results
+
+
+@on("postgresql")
+async def test_a_copy_that_the_server_ends_is_halved_and_stays_smaller(db):
+    db.run("CREATE TABLE t (n int CHECK (pg_sleep(0.002) IS NOT NULL)); ALTER ROLE esb SET statement_timeout = 400")
+    try:
+        async with opened(db, table="t") as target:
+            await target.deliver_many([delivery({"n": n}) for n in range(240)])
+            most = target.most_deliveries
+            await target.deliver_many([delivery({"n": n}) for n in range(240, 480)])
+    finally:
+        db.run("ALTER ROLE esb RESET statement_timeout")
+    assert target.most_deliveries <= most <= 120
+    assert counts(db) == (480, 480)
+
+
+def test_the_size_grows_again_only_when_the_database_has_become_much_faster():
+    size = TransactionSize()
+    size.ran_out(500, 30)
+    size.ran_out(500, 30)
+    size.committed(250, 10)
+    size.committed(1, 0.1)
+    assert size.most == 250
+    size.committed(250, 1)
+    assert size.most == 500
+
+
+@on("postgresql")
+async def test_a_commit_that_runs_out_of_time_is_unknown_and_the_target_does_not_repeat_it(db):
+    late = "CONSTRAINT TRIGGER slow AFTER INSERT ON t INITIALLY DEFERRED"
+    db.run(f"CREATE TABLE t (n int); {SLOW} CREATE {late} FOR EACH ROW EXECUTE FUNCTION slow()")
+    async with opened(db, table="t", timeout=0.6) as target:
+        with pytest.raises(MaybeSent):
+            await target.deliver_many([delivery({"n": n}) for n in range(400)])
+        results = await target.deliver_many([delivery({"n": n}) for n in range(400, 800)])
+    assert [type(result) for result in results] == [MaybeSent] * 200 + [Unavailable] * 200
+
+
+@on("postgresql")
+async def test_a_batch_of_a_statement_that_runs_out_of_time_is_unknown_and_the_next_one_is_smaller(db):
+    make_slow_table(db)
+    async with opened(db, statement="INSERT INTO t VALUES (:n)", timeout=0.6) as target:
+        with pytest.raises(MaybeSent):
+            await target.deliver_many([delivery({"n": n}) for n in range(ROWS)])
+        assert target.most_deliveries == ROWS // 2
+
+
+@on("postgresql")
+async def test_a_locked_row_does_not_hold_up_the_others(db):
+    db.run("CREATE TABLE t (n int PRIMARY KEY, id text)")
+    other = await asyncpg.connect(db.url, password=PASSWORD)
+    await other.execute("BEGIN; INSERT INTO t VALUES (0)")
+    async with loading(db, 'upsert = "n"', count=10) as bus:
+        await bus.advance(2)
+        assert counts(db) == (9, 9)
+        await other.close()
+        await bus.advance(60)
+    assert counts(db) == (10, 10)
+
+
+@on("sqlite")
+@pytest.mark.parametrize("way", ["batch", "size"])
+async def test_a_reload_between_two_transactions_repeats_no_row(db, way):
+    make_slow_table(db)
+    async with loading(db, *WAYS[way]) as bus:
+        await until(lambda: counts(db)[0])
+        await bus.send("single", '{"n": -1}')
+        await bus.apply_config(config(db.url, timeout="30s", keys=WAYS[way][0]))
+        await bus.advance(60)
+    assert counts(db) == (ROWS + 1, ROWS + 1)
+
+
+@on("sqlite")
+@pytest.mark.parametrize("way", ["batch", "size"])
+async def test_a_stop_that_cuts_off_a_later_transaction_repeats_no_row(db, way, tmp_path):
+    make_slow_table(db)
+    text = "[target.db]" + config(db.url, *WAYS[way]).partition("[target.db]")[2]
+    async with running(tmp_path, text) as (bus, _):
+        await bus.inbound.inject("rows", Incoming(body=json.dumps([{"n": n} for n in range(ROWS)]).encode()))
+        await until(lambda: counts(db)[0])
+        bus.accepting = False
+        await bus.outbound.manager.drain(0.0)
+    async with running(tmp_path, text.replace("600ms", "30s")):
+        await until(lambda: counts(db)[1] == ROWS)
+    assert counts(db) == (ROWS, ROWS)
+
+
+@on("postgresql")
+async def test_the_size_of_one_route_lets_no_other_route_share_transactions(db):
+    db.run("CREATE TABLE t (n int, id text)")
+    async with loading(db, size=", size = 500", count=10, timeout="30s") as bus:
+        await asyncio.gather(*(bus.send("single", json.dumps({"n": n})) for n in range(10, 40)))
+        await bus.settled()
+    assert db.run("SELECT count(DISTINCT xmin::text) FROM t GROUP BY n < 10 ORDER BY 1") == ["1", "30"]
+
+
+@pytest.mark.quick
+@pytest.mark.parametrize(("keys", "size"), [("", ""), *WAYS.values(), ("concurrency = 8", "")])
+def test_the_check_points_a_split_without_a_choice_to_id_column(keys, size):
+    found = [line for line in lint_messages(config("sqlite:shop.db", keys, size), password="") if "W994" in line]
+    assert ["id_column" in line for line in found] == ([] if keys or size else [True])
