@@ -26,6 +26,7 @@ from esb.errors import DecodeError
 from esb.message.csv_formulas import guard_formulas, unguard_formulas
 from esb.message.csv_wrong_quotes import ends_with_first_line
 from esb.message.encoding import LineEncoding
+from esb.message.guesses import note_guess
 
 LOOKAHEAD_LINES: Final = 20
 """Lines after a record with an open quote that must be rows by themselves."""
@@ -45,17 +46,25 @@ _TEXT_FORMULA: Final = re.compile(r'="((?:[^"]|"")*)"')
 
 class CsvDialect(NamedTuple):
     """The special characters of a CSV file; "" is none. `skip_spaces`: spaces after a delimiter are not part of the
-    cell."""
+    cell. `lone_escape`: an escape before an ordinary character is kept or dropped; "" keeps it with a notice.
+    `null` is the word for null."""
 
     delimiter: str = ","
     quote: str = '"'
     escape: str = ""
     skip_spaces: bool = False
+    lone_escape: str = ""
+    null: str | None = None
 
     def split_raw(self, text: str) -> list[str]:
         """Splits the text of a record into the texts of its cells, with their quotes."""
         cells: list[str] = _raw_cell_finder(self)(text)
         return cells
+
+    def is_null(self, raw_cell: str) -> bool:
+        r"""Whether a cell with its quotes and escapes is the word for null. `N` stands for `\N` too."""
+        word = None if self.null is None else self.null.lstrip(" ")
+        return word is not None and raw_cell.lstrip(" ") in (word, self.escape + word if word.isalpha() else word)
 
     def has_spaces(self, text: str) -> bool:
         """Whether there is a space after each delimiter of a record."""
@@ -239,6 +248,8 @@ class CsvReader:
                 fault = f"a cell has {dialect.escape} both single and doubled, which is ambiguous (option escape)"
                 yield CsvRecord([], text, self.line - count + 1, fault)
                 continue
+            if dialect.escape and dialect.escape in text and not dialect.lone_escape:
+                _note_lone_escapes(text, dialect)
             if '="' in text and self._text_formulas:
                 cells = [_without_formula(cell) for cell in cells]
             yield CsvRecord(cells, text, self.line - count + 1)
@@ -268,7 +279,7 @@ class CsvReader:
             return False
         if self._comment and self._comment in text and any(line.startswith(self._comment) for line in lines):
             return False
-        if self._dialect.escape and self._dialect.escape * 2 in text:
+        if self._dialect.escape and self._dialect.escape * (2 if self._dialect.lone_escape else 1) in text:
             return False
         return text.isascii() or not self._letters.has_fault(lines)
 
@@ -383,10 +394,18 @@ def _open_parser(lines: Iterable[str], dialect: CsvDialect) -> Iterator[list[str
 def _double_lone_escapes(text: str, dialect: CsvDialect) -> str:
     """Doubles each escape character that stands before an ordinary one, where the module `csv` would delete it."""
     escape = dialect.escape
-    if escape not in text:
+    if escape not in text or dialect.lone_escape == "drop":
         return text
     special = f"{dialect.delimiter}{dialect.quote}{escape}\r\n"
     return re.sub(f"{re.escape(escape)}(.)", lambda pair: pair[0] if pair[1] in special else escape + pair[0], text)
+
+
+def _note_lone_escapes(text: str, dialect: CsvDialect) -> None:
+    r"""The backslash of `C:\temp` belongs to the value, and that of `O\'Brien` does not."""
+    cells = (cell for cell in dialect.split_raw(text) if not dialect.is_null(cell))
+    if any(_double_lone_escapes(cell, dialect) != cell for cell in cells):
+        remedy = 'write lone_escape = "keep" or "drop"'
+        note_guess("an escape before an ordinary character stays in the value", remedy, is_notice=True)
 
 
 def _has_unclear_escapes(text: str, dialect: CsvDialect) -> bool:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
 from decimal import Decimal
 from typing import Any, Final
 
@@ -29,9 +29,10 @@ class CopiedNumbers:
     """XML has no numbers, so `100.50` reaches a writer as a text, while from JSON it is a number.
 
     `mark` is the decimal mark of a text format. None stands for a workbook, whose cells have types. `texts` are the
-    columns that stay as they are."""
+    columns that stay as they are. Without `is_applied` the result is only compared, and makes no guess."""
 
-    def __init__(self, mark: str | None, texts: Collection[str]) -> None:
+    def __init__(self, mark: str | None, texts: Collection[str], *, is_applied: bool) -> None:
+        self._note: Callable[..., None] = note_guess if is_applied else lambda *_, **__: None
         self._mark = mark
         self._texts = texts
 
@@ -42,7 +43,7 @@ class CopiedNumbers:
         source = message.format or message.mapped_from
         changes = [self._changes(row, source) if isinstance(row, Mapping) else {} for row in listed]
         for name in {name: None for change in changes for name in change}:
-            note_guess("a copied text that looks like a number is written as one", _REMEDY, f"column {name}")
+            self._note("a copied text that looks like a number is written as one", _REMEDY, f"column {name}")
         if not any(changes):
             return tree
         return {"rows": [{**row, **change} if change else row for row, change in zip(listed, changes, strict=True)]}
@@ -66,7 +67,7 @@ class CopiedNumbers:
         if mark == "?":
             if _UNCLEAR.fullmatch(text):
                 remedy = 'write decimal = "," or "." at the read'
-                note_guess("a text that can have thousands or a fraction is written as it is", remedy, f"column {name}")
+                self._note("a text that can have thousands or a fraction is written as it is", remedy, f"column {name}")
                 return None
             mark = max(",.", key=text.rfind)
         if mark == self._mark or (self._mark is None and source == "xlsx"):
@@ -80,4 +81,9 @@ class CopiedNumbers:
         if _NUMBER.fullmatch(text):
             is_too_long = self._mark is None and sum(map(str.isdigit, text)) > _MAX_CELL_DIGITS
             return None if is_too_long else Decimal(text)
-        return text.replace(".", self._mark) if self._mark and (is_grouped or _AMOUNT.fullmatch(text)) else None
+        if not self._mark or not (is_grouped or _AMOUNT.fullmatch(text)):
+            return None
+        if not is_marked:
+            meaning = "a copied text such as +1.25 or 0001.10 is taken for an amount, and gets the decimal mark"
+            self._note(meaning, f"for column {name:.80}, {_REMEDY}", is_notice=True)
+        return text.replace(".", self._mark)

@@ -20,6 +20,7 @@ def idle_option_warnings(format: str, given: Mapping[str, Any], *, is_read: bool
 
 def _idle_in_read(format: str, given: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
     if format == "csv":
+        yield from () if given.get("escape") else [("lone_escape", "without escape")]
         for name, kind in (("dates", "date"), ("true", "bool"), ("false", "bool")):
             if not given.get("shape") and kind not in given.get("types", {}).values():
                 yield name, f'without a shape, or types = {{ COLUMN = "{kind}" }}'

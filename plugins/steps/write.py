@@ -26,13 +26,17 @@ from esb import (
     StepEffect,
     has_no_value,
     hook,
+    note_guess,
     refuse_misread_numbers,
+    time_of,
     tree_for,
 )
 
 log = logging.getLogger("esb.steps")
 _WITH_POSITIONS: Final = ("csv", "xlsx", "fixed", "copybook", "text", "hl7", "astm", "edifact", "x12")
 """Formats in which an empty value holds the place of the next one."""
+_WITH_OWN_DAYS: Final = ("xlsx", "hl7", "astm", "edifact", "x12")
+_DAY_REMEDY: Final = 'write types = { COLUMN = "date" } at the read, or string(x) in a map to keep 2026-03-01'
 
 
 class WriteOptions(Struct, frozen=True, forbid_unknown_fields=True):
@@ -55,9 +59,10 @@ class Write:
         self._config_format = config_format
         self._place = place
         self._has_default_options = not options.codec_options and not options.omit_empty
-        self._numbers = _copied_numbers(options)
+        self._numbers = _copied_numbers(options, config_format.applies("copied_numbers"))
         self._keeps_spelling = options.codec_options.keys().isdisjoint(("dates", "true", "false", "decimal"))
         self._has_warned = False
+        self._spells_days = options.format in _WITH_OWN_DAYS or "dates" in options.codec_options
         self._header_codec = codec if isinstance(codec, HeadedCodec) else None
         members = CodecMembers.of(codec)
         self._encode_plain, self._keeps = members.encode_plain, members.keeps
@@ -112,6 +117,10 @@ class Write:
             written = self._without_empty(written, memory)
         if self._numbers is not None:
             written = self._with_numbers(self._numbers, written, message)
+        if self._spells_days and _may_have_untyped_days(message, self.format) and _has_day(written):
+            note_guess(
+                "a date without a declared type is written as the format spells dates", _DAY_REMEDY, is_notice=True
+            )
         if self._has_point:
             refuse_misread_numbers(written, texts=self._options.text_columns)
         if memory is None and self._memory_of is not None and message.origin is not None:
@@ -146,6 +155,19 @@ class Write:
         return self._keeps is None or self._keeps(read)
 
 
+def _may_have_untyped_days(message: Message, format: str) -> bool:
+    """Whether a database or a workbook has decided which values are days. A workbook keeps its own date cells."""
+    is_sheet = (message.format or message.mapped_from) == "xlsx" != format
+    is_typed = message.types is not None or getattr(getattr(message.origin, "memory", None), "has_types", False)
+    return (is_sheet or "times" in message.source) and not is_typed
+
+
+def _has_day(tree: Any) -> bool:
+    if isinstance(tree, (Mapping, list, tuple)):
+        return any(map(_has_day, tree.values() if isinstance(tree, Mapping) else tree))
+    return time_of(tree) is not tree
+
+
 def _has_rows(tree: Any) -> bool:
     return isinstance(tree, Mapping) and isinstance(tree.get("rows"), (list, tuple))
 
@@ -160,12 +182,14 @@ def _without_empty(tree: Any) -> Any:
     return {name: value for name, value in fields if not has_no_value(value)}
 
 
-def _copied_numbers(options: WriteOptions) -> CopiedNumbers | None:
+def _copied_numbers(options: WriteOptions, is_applied: bool) -> CopiedNumbers | None:
     """None for a format that writes a number as it writes its text."""
     if options.format == "xlsx":
-        return CopiedNumbers(None, {*options.text_columns, *options.codec_options.get("types", ())})
+        return CopiedNumbers(
+            None, {*options.text_columns, *options.codec_options.get("types", ())}, is_applied=is_applied
+        )
     mark = options.codec_options.get("decimal") if options.format == "csv" else None
-    return CopiedNumbers(mark, options.text_columns) if mark else None
+    return CopiedNumbers(mark, options.text_columns, is_applied=is_applied) if mark else None
 
 
 def _needs_charset(message: Message) -> bool:
@@ -186,6 +210,16 @@ def _open(options: WriteOptions, context: Context) -> AbstractAsyncContextManage
     return nullcontext(Write(options, codec, context.config_format, context.name))
 
 
+def _warnings(options: WriteOptions) -> Iterable[OptionError]:
+    given = options.codec_options
+    yield from idle_option_warnings(options.format, given, is_read=False)
+    has_only_escape = given.get("quote") == "" and given.get("escape") and "lone_escape" not in given
+    if options.format == "csv" and has_only_escape and (given.get("comment") or given.get("spaces") == "skip"):
+        message = "without quotes, a cell that begins like a comment or with a skipped space is refused"
+        hint = 'write lone_escape = "drop" if the receiver drops an escape before any character, else "keep"'
+        yield OptionError("escape", message, hint, code="W444")
+
+
 @hook
 def esb_steps() -> Iterable[Component[Any]]:
     return [
@@ -197,7 +231,7 @@ def esb_steps() -> Iterable[Component[Any]]:
             main="format",
             open=_open,
             trusted=True,
-            warnings=lambda options: idle_option_warnings(options.format, options.codec_options, is_read=False),
+            warnings=_warnings,
             effect=lambda options: StepEffect(body="written", needs_tree=True, reads_only_options=True),
             example='do = [{ read = "json" }, { write = "xml", root = "Order" }]',
         )

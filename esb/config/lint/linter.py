@@ -39,6 +39,7 @@ from esb.config.lint.targets import (
     check_target_order,
 )
 from esb.config.lint.unknown_fields import FieldAccessChecker
+from esb.config.lint.untyped_columns import check_untyped_columns
 from esb.config.lint.unused import check_unused, used_targets
 from esb.config.lint.variables import check_variables
 from esb.config.map_fields import Computed, Fixed
@@ -222,6 +223,7 @@ class Linter:
         check_given_fields(self._config, self._diagnostics, self._expressions)
         check_spelt_values(self._config, self._diagnostics, self._expressions, self._bodies)
         check_idle_spellings(self._config, self._diagnostics, self._expressions)
+        check_untyped_columns(self._config, self._diagnostics, self._expressions)
         check_escaped_values(self._config, self._diagnostics, self._expressions, self._context.components.parsed)
         for spec in self._context.components.parsed:
             check_idle_braces(spec, self._diagnostics)

@@ -22,12 +22,13 @@ from esb.message.csv_reader import CsvDialect, CsvReader, CsvRecord
 from esb.message.encoding import as_declared, refuse_other_format
 from esb.message.encoding_advice import advise_encoding
 from esb.message.scalar_format import spell_number
-from esb.message.typed_values import DEFAULT_POINT, with_decimal_mark
+from esb.message.typed_values import DEFAULT_POINT, ComposedText, declared_text, with_decimal_mark
 from esb.message.value_rules import key_of
 from esb.plugin.extras import install_hint
 from esb.plugin.on_demand import table_extra, table_reader
 from esb.plugin.option_types import Encoding
 
+_THREE_PLACES: Final = re.compile(r"\s*[+-]?[1-9][0-9]{0,2}([.,])[0-9]{3}-?\s*").fullmatch
 _SCIENTIFIC: Final = re.compile(r"\s*-?\d([.,]\d+)?E\+\d{2,3}\s*")
 _ERROR: Final = re.compile(r"\s*#(N/A|NV|DIV/0!|REF!|BEZUG!|VALUE!|WERT!|NUM!|ZAHL!|NULL!|NAME\?|#{3,})\s*")
 
@@ -66,6 +67,21 @@ def warn_about_cells(file: CsvFile, results: Collection[str], *, is_only_result:
         if rows and (is_only_result or 2 * len(rows) <= len(file.rows)):
             hint = "enter its value, or an empty one is sent"
             file.report_fault(rows[0], index, "W892", f"{name} is empty{_more(rows)}", hint, severity="warning")
+
+
+def warn_about_thousands(file: CsvFile, columns: Iterable[str]) -> None:
+    """Warns of a cell such as 1.075 in these columns without a type, where its mark can be that of thousands."""
+    unclear = {",": ".", "?": ".,"}
+    for name in columns:
+        index = file.columns.index(name)
+        found = ((row, _THREE_PLACES(row.cells[index])) for row in file.rows)
+        if rows := [row for row, cell in found if cell and cell[1] in unclear.get(file.mark_of_cell(cell[0]), "")]:
+            message = (
+                f"{name}: {rows[0].cells[index].strip()} can have thousands or a fraction, or be a code{_more(rows)}"
+            )
+            mark = "" if file.decimal_mark else ", and decimal for the mark of this file"
+            hint = f'write types = {{ {name} = "decimal" }}{mark}; or the type "text" for a code'
+            file.report_fault(rows[0], index, "W444", message, hint, severity="warning")
 
 
 def _more(rows: Collection[CsvRecord]) -> str:
@@ -182,6 +198,10 @@ class CsvFile:
         """The decimal mark of a cell. A number in a workbook never has an unclear one."""
         return self._decimal_mark or ("." if text in self._numbers else "")
 
+    def mark_of_cell(self, text: str) -> str:
+        """The decimal mark that the text of a cell carries."""
+        return self._mark_of(text) or (DEFAULT_POINT if self._delimiter == "," else "?")
+
     def _read(self, data: bytes) -> None:
         """Reads the header, and every row that is as long as the header."""
         # Everything is decoded before the first problem is reported: wrong bytes make all others meaningless.
@@ -278,8 +298,11 @@ class CsvFile:
             kind, text = types.get(name, "text"), row.cells[index]
             if name not in without:
                 try:
-                    value = cell_value(text, kind, mark := self._mark_of(text), self._delimiter)
-                    result[name] = with_decimal_mark(value, mark or (DEFAULT_POINT if self._delimiter == "," else "?"))
+                    value = cell_value(text, kind, self._mark_of(text), self._delimiter)
+                    value = with_decimal_mark(value, self.mark_of_cell(text))
+                    if types.get(name) == "text" and "." in text:  # writers would take it for a number
+                        value = ComposedText(value) if type(value) is str else declared_text(value)
+                    result[name] = value
                 except ValueError as error:
                     self.report_fault(row, index, "E351", f"{name}: {error}")
         return result

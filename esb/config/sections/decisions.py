@@ -7,7 +7,14 @@ from pathlib import Path
 from typing import Any, Final, Literal
 
 from esb.config.model import Place
-from esb.config.sections.csv_file import CsvFile, FileForm, read_csv_file, warn_about_cells, warn_about_equal_keys
+from esb.config.sections.csv_file import (
+    CsvFile,
+    FileForm,
+    read_csv_file,
+    warn_about_cells,
+    warn_about_equal_keys,
+    warn_about_thousands,
+)
 from esb.config.sections.lookups import check_columns
 from esb.config.tables.condition_parser import parse_condition
 from esb.config.tables.csv_cells import CellType, Mark
@@ -51,6 +58,7 @@ def read_decision(folder: Path, name: str, value: Mapping[str, Any], diagnostics
         return None
     results = [column for column in file.columns if column not in options.when]
     warn_about_cells(file, results, is_only_result=len(results) == 1)
+    warn_about_thousands(file, [name for name in results if name not in options.types])
     texts = frozenset(column for column, kind in options.types.items() if kind == "text")
     for at, (column, compared) in enumerate(options.when.items()):
         if column in texts or compared.startswith("string("):

@@ -14,7 +14,14 @@ from msgspec import Struct
 
 from esb.config.model import Config, Place
 from esb.config.sections.config_files import QUERY_RESULT_SUFFIX
-from esb.config.sections.csv_file import LOOKUPS_FOLDER, CsvFile, FileForm, read_csv_file, warn_about_cells
+from esb.config.sections.csv_file import (
+    LOOKUPS_FOLDER,
+    CsvFile,
+    FileForm,
+    read_csv_file,
+    warn_about_cells,
+    warn_about_thousands,
+)
 from esb.config.sections.logins import check_reference
 from esb.config.tables.csv_cells import CellType, Mark
 from esb.config.tables.lookup import Key, Lookup, index_spellings, lookup_function
@@ -103,6 +110,7 @@ def read_lookup(folder: Path, name: str, value: Mapping[str, Any], diagnostics: 
         return None
     results = [options.value] if options.value else [column for column in file.columns if column not in keys]
     warn_about_cells(file, results, is_only_result=len(results) == 1)
+    warn_about_thousands(file, [name for name in results if name not in options.types])
     return lookup
 
 

@@ -115,7 +115,7 @@ def _read_marked(value: Any, schema: Any, reader_schema: Any) -> Any:
     wanted = reader_schema if isinstance(reader_schema, dict) else {"type": reader_schema}
     own = schema.get("name", schema["type"])
     keeps_type = own in wanted.get("esb.union", ())
-    if keeps_type and wanted.get("name", own) != own:
+    if keeps_type and wanted.get("name", own) != own and own not in wanted.get("esb.twins", ()):
         raise SchemaResolutionError(f"{own} would be read as {wanted['name']}; read without schema")
     if "fields" in schema:
         _read_counted(value, schema, reader_schema)
@@ -123,7 +123,7 @@ def _read_marked(value: Any, schema: Any, reader_schema: Any) -> Any:
         value = reader(value, schema, reader_schema)
     elif not (schema["esb.connect"] or keeps_type) and wanted["type"] in PROMOTIONS.get(own, ()):
         value = _promote(value, wanted["type"])
-    branch = wanted.get("name", own) if "esb.branch" in schema else ""
+    branch = (own if keeps_type else wanted.get("name", own)) if "esb.branch" in schema else ""
     if not branch and not schema["esb.connect"]:
         return value
     parameters = schema.get("connect.parameters", {})
@@ -193,9 +193,10 @@ def _mark_branches(union: list[Any], named: Mapping[str, Any], *, is_root: bool)
     records = [one for one in branches if one["type"] in RECORD_KINDS]
     names = frozenset(str(one.get("name", one["type"])) for one in branches)
     for one in branches:
+        twins = frozenset(other["name"] for other in records if other["fields"] == one.get("fields"))
         for definition in (one, named.get(one.get("name"), one)) if one["type"] != "null" else ():
             _mark(definition)
-            definition["esb.union"] = names
+            definition["esb.union"], definition["esb.twins"] = names, twins
             is_one_of_records = len(records) > 1 and one["type"] in RECORD_KINDS
             definition["esb.branch"] = "record" if is_one_of_records else definition.get("esb.branch", "value")
     return True

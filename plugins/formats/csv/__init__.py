@@ -53,6 +53,8 @@ class Options(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     """`delimiter`, `quote` and `escape` are single characters; "" is none."""
     quote: str = '"'
     escape: str = ""
+    lone_escape: Literal["keep", "drop"] | None = None
+    """An escape before an ordinary character belongs to the value, or is dropped."""
     spaces: Literal["header", "keep", "skip"] = "header"
     """Whether spaces after a delimiter belong to the cell. With "header" they do, unless the header has them after each
     delimiter."""
@@ -115,7 +117,14 @@ class CsvCodec:
     def __init__(
         self, options: Options, count: Program | None, sums: Mapping[str, Program], zone: tzinfo | None = None
     ) -> None:
-        dialect = CsvDialect(options.delimiter, options.quote, options.escape, options.spaces == "skip")
+        dialect = CsvDialect(
+            options.delimiter,
+            options.quote,
+            options.escape,
+            options.spaces == "skip",
+            options.lone_escape or "",
+            options.null,
+        )
         self._dialect = dialect
         self._options = options
         self._count_total = count
@@ -147,6 +156,7 @@ class CsvCodec:
             dates=() if options.dates is None else (options.dates,),
             max_row=int(options.max_row),
             sums=tuple(options.sum),
+            keeps_spaces=options.spaces == "keep",
             spaces_as_header=options.spaces == "header",
             text_formulas=options.formula != "keep",
         )

@@ -38,6 +38,7 @@ class ReadOptions(Struct, frozen=True, kw_only=True):
     has_totals: bool = False
     text_formulas: bool = True
     spaces_as_header: bool = False
+    keeps_spaces: bool = False
     dates: tuple[str, ...] = ()
 
     def typed_value(self, text: str, kind: FieldType, dates: Sequence[str] = ()) -> Any:

@@ -12,7 +12,7 @@ from esb_plugins.formats.csv import header, returned_rows
 from esb_plugins.formats.csv.read_options import SAMPLE_ROWS, ReadOptions
 from msgspec import Struct
 
-from esb import CsvDialect, CsvReader, CsvRecord, DecodeError, as_declared, cell_number, with_decimal_mark
+from esb import CsvDialect, CsvReader, CsvRecord, DecodeError, as_declared, cell_number, note_guess, with_decimal_mark
 
 
 class Row(Struct, frozen=True):
@@ -127,7 +127,7 @@ class RowReader:
         options = self._options
         if self.sums or options.types or set(map(len, cells)) != {len(self.columns)}:
             return False
-        if options.null is not None and options.null in chain.from_iterable(cells):
+        if options.null is not None and options.null in (text if self._dialect.escape else chain.from_iterable(cells)):
             return False
         if self._repeated_header is not None and self._repeated_header in text:
             return False
@@ -194,7 +194,7 @@ class RowReader:
         if options.spaces_as_header and options.dialect.has_spaces(record.text):
             record = self._reader.skip_spaces(record)
             self._dialect = self._dialect._replace(skip_spaces=True)
-        if error := _late_quote_error(record, self._saved_dialect):
+        if error := _late_quote_error(record, self._saved_dialect, options.keeps_spaces, is_header=True):
             raise error
         self._reader.width = len(record.cells) + self._lacks_first_name(record)
         if any(
@@ -253,7 +253,8 @@ class RowReader:
         if record.fault:
             return BadRow(_record_error(record), record.text, record.line)
         cells, columns = record.cells, self.columns
-        if self._dialect.may_have_late_quote(record.text) and (late := _late_quote_error(record, self._dialect)):
+        dialect, keeps_spaces = self._dialect, self._options.keeps_spaces
+        if dialect.may_have_late_quote(record.text) and (late := _late_quote_error(record, dialect, keeps_spaces)):
             return BadRow(late, record.text, record.line)
         if len(cells) != len(columns):
             message = self._length_fault(record)
@@ -262,10 +263,11 @@ class RowReader:
             cells = cells[: len(columns)] + [""] * (len(columns) - len(cells))
         null = self._options.null
         values: dict[str, Any] = dict(zip(columns, cells, strict=True))
-        if null is not None and null in cells:
+        if null is not None and self._dialect.escape and null in record.text:  # with a doubled escape it is a text
+            raw = zip(columns, self._dialect.split_raw(record.text), strict=False)
+            values.update({name: None for name, cell in raw if self._dialect.is_null(cell)})
+        elif null is not None and null in cells:
             unquoted = _unquoted_cells(record.text, self._dialect)
-            if self._dialect.escape:  # with a doubled escape the word is a text
-                unquoted = [cell.lstrip(" ") == null.lstrip(" ") for cell in self._dialect.split_raw(record.text)]
             values = {
                 name: None if cell == null and (index >= len(unquoted) or unquoted[index]) else cell
                 for index, (name, cell) in enumerate(zip(columns, cells, strict=True))
@@ -341,15 +343,24 @@ def _without_separator_line(records: Iterator[CsvRecord], delimiter: str) -> Ite
     return records if first is None or first.is_separator_line(delimiter) else chain([first], records)
 
 
-def _late_quote_error(record: CsvRecord, dialect: CsvDialect) -> DecodeError | None:
-    """The error for a cell with white space before its quote."""
+def _late_quote_error(
+    record: CsvRecord, dialect: CsvDialect, keeps_spaces: bool, *, is_header: bool = False
+) -> DecodeError | None:
+    """The error for a cell with white space before its quote. Behind a delimiter of a row a space is always one: the
+    quotes may hold the next delimiter."""
     index = dialect.find_late_quote(record.text)
     if index is None:
         return None
-    message = f"there is a tab or a no-break space before a quote on line {record.line}; remove it"
-    if dialect.split_raw(record.text)[index].lstrip(" ").startswith(dialect.quote):
-        message = f'there is a space before a quote on line {record.line}; write spaces = "skip"'
-    return DecodeError(message, code="M210", line=record.line)
+    is_space = dialect.split_raw(record.text)[index].lstrip(" ").startswith(dialect.quote)
+    remedy = 'write spaces = "skip"' if is_space else 'remove it, or write spaces = "keep" to keep it and the quotes'
+    if is_header or not (is_space and index):
+        if keeps_spaces:
+            return None
+        note_guess("white space before a quote is taken for a mistake, and refused", remedy, is_notice=True)
+    found = "a space" if is_space else "a tab or a no-break space"
+    return DecodeError(
+        f"there is {found} before a quote on line {record.line}; {remedy}", code="M210", line=record.line
+    )
 
 
 def _checked_cells(record: CsvRecord) -> list[str]:

@@ -167,13 +167,18 @@ class Writer:
         if quote:
             if escape:
                 text = text.replace(escape, escape * 2)
+            if escape and quote in text and not self._options.dialect.lone_escape:
+                remedy = 'remove escape if the receiver wants two quotes, else write lone_escape = "keep" or "drop"'
+                note_guess("a quote within a cell is written behind the escape", remedy, is_notice=True)
             return f"{quote}{text.replace(quote, (escape or quote) + quote)}{quote}"
         padded = place == HEADER_PLACE and text != text.strip()
         is_skipped = self._is_like_comment(text) or (self._options.dialect.skip_spaces and text.startswith(" "))
-        is_misread = padded or is_skipped or not text.strip() or text == self._options.null
+        drops = self._options.dialect.lone_escape == "drop"
+        is_misread = padded or (is_skipped and not drops) or not text.strip() or text == self._options.null
         if not escape or is_misread or _NEVER_ESCAPED.search(text):
             raise EncodeError("a cell that needs quotes, and there are none (option quote)", code="M225", place=place)
-        return self._needs_quotes.sub(lambda match: escape + match[0], text)
+        escaped = self._needs_quotes.sub(lambda match: escape + match[0], text)
+        return escape + escaped if self._is_like_comment(escaped) else escaped
 
     def _format_value(self, value: Any, place: str) -> str:
         """The cell of a value that is not a text."""

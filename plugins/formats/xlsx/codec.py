@@ -40,11 +40,13 @@ _MARKS: Final[dict[str, Mark]] = {",": ",", ".": "."}
 
 
 class Memory(Struct, frozen=True):
-    """The details of a workbook that its tree lacks. `original` is the workbook, while its rows are still `rows`."""
+    """The details of a workbook that its tree lacks. `original` is the workbook, while its rows are still `rows`.
+    `has_types`: the read has declared its days or its texts."""
 
     columns: tuple[str, ...] = ()
     original: bytes = b""
     rows: Sequence[tuple[Any, ...]] = ()
+    has_types: bool = False
 
 
 class XlsxCodec:
@@ -67,6 +69,8 @@ class XlsxCodec:
         self._options = options
         self._zone = zone
         self._has_default_options = options == Options()
+        self._has_types = not {"date", "text"}.isdisjoint(options.types.values())
+        self._of_part = Memory(has_types=True) if self._has_types else None
         self.whole = bool(options.foot)
         self.columns = tuple(options.columns)
         self.decimal_mark = options.decimal or "?"
@@ -85,7 +89,9 @@ class XlsxCodec:
         keeps_original = self._has_default_options and not table.is_returned
         original = (body, _snapshot(rows)) if keeps_original else (b"", [])
         about = {"foot": table.foot} if self._options.foot else {}
-        return Decoded({"rows": rows}, about, Memory(tuple(table.names.values()), *original), plain=True)
+        return Decoded(
+            {"rows": rows}, about, Memory(tuple(table.names.values()), *original, self._has_types), plain=True
+        )
 
     def parts(self, chunks: Iterable[bytes], path: str, /) -> Iterator[Part | BadPart]:
         """Yields each row; an invalid one is a BadPart."""
@@ -97,7 +103,7 @@ class XlsxCodec:
             for row in table.rows():
                 values = with_moments(row.values)
                 if row.error is None:
-                    yield Part(values, encode_row(values), row.line, outer, about=about)
+                    yield Part(values, encode_row(values), row.line, outer, about=about, memory=self._of_part)
                 else:
                     fields = {name: cell_text(value) for name, value in values.items()}
                     yield BadPart(encode_row(values), row.error, row.line, fields)
@@ -109,7 +115,7 @@ class XlsxCodec:
         row = check_row(2, decode_row(raw), self._options)
         if row.error is not None:
             raise row.error
-        return Decoded(with_moments(row.values))
+        return Decoded(with_moments(row.values), memory=self._of_part)
 
     def typed_value(self, value: Any, kind: FieldType, dates: Sequence[str], /) -> Any:
         """The value of a cell as the type of a shape. Raises ValueError."""

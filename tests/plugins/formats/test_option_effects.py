@@ -122,6 +122,7 @@ TRIALS: dict[str, list[Trial]] = {
         *both("delimiter", ";", b"a;b\r\n1;2\r\n", TWO),
         *both("quote", "'", b"a\r\n'x,y'\r\n", {"a": "x,y"}),
         *both("escape", "\\", b'a\r\n"x\\"y"\r\n', {"a": 'x"y'}),
+        *both("lone_escape", "drop", b"a\r\n\\#x\r\n", {"a": "#x"}, quote="", escape="\\", comment="#"),
         *both("encoding", "latin-1", b"a\r\n\xe4\r\n", {"a": "ä"}),
         *both("header", False, b"1\r\n", ONE, columns=["a"]),
         *both("null", "NULL", b"a\r\nNULL\r\n", {"a": None}),

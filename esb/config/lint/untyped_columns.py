@@ -1,0 +1,130 @@
+"""Finds columns without a type whose letters would decide whether a message is refused, or a code is respelled."""
+
+from __future__ import annotations
+
+import re
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from typing import Any, Final
+
+from esb.config.lint.variables import Reading, route_readings
+from esb.config.model import Config, StepSpec
+from esb.config.sections.expressions import ExpressionChecker
+from esb.config.sections.option_values import leaves
+from esb.config.toml.diagnostics import Diagnostics, message_prefix
+from esb.expressions.syntax_tree import Call, Constant, Index, Macro, Name, Select, children
+from esb.plugin.option_types import FolderTemplate, NameTemplate, TopicTemplate
+
+_NO_COPIES: Final = frozenset({"string", "formatNumber", "formatDate", "format", "translate", "uuid", "sha256", "hmac"})
+_NO_COLUMNS: Final = ("var", "header", "source", "message", "part", "now", "today")
+_NEVER_SENT: Final = frozenset({"if", "when", "each", "split", "once", "order_by", "keys", "gather", "until"})
+"""Keys whose expressions only choose or order messages."""
+_TAKE_LETTERS: Final = (NameTemplate, FolderTemplate, TopicTemplate)
+_FRACTION: Final = re.compile(r"-?(?:0|[1-9][0-9]*)\.[0-9]+").fullmatch
+_WHOLE_ROW: Final = ""
+_LOOKUP: Final = "lookup."
+
+
+def check_untyped_columns(config: Config, diagnostics: Diagnostics, expressions: ExpressionChecker) -> None:
+    """Warns at each read with a decimal mark, and at each lookup, whose columns need a type for a later writer."""
+    readings: dict[str, list[Reading]] = defaultdict(list)
+    if any("decimal" in text or "xlsx" in text for text in config.file_texts.values()):
+        for route, reading in route_readings(config):
+            readings[route.name].append(reading)
+    for found in readings.values():
+        for at, (step, *_) in enumerate(found):
+            if isinstance(step, StepSpec) and step.effect.body == "read":
+                _check_read(step, found[at + 1 :], diagnostics, expressions)
+            elif isinstance(step, StepSpec) and step.effect.body == "written" and config.format > 1:
+                _check_lookups(step, found[:at], config, diagnostics, expressions)
+
+
+def _check_read(
+    read: StepSpec, later: Sequence[Reading], diagnostics: Diagnostics, expressions: ExpressionChecker
+) -> None:
+    """The check cannot know all columns of a file. So one declared text shows that the codes have their type."""
+    options = read.options.codec_options
+    mark, types = options.get("decimal"), {**getattr(read.options, "types", {}), **options.get("types", {})}
+    if not mark or read.effect.shape or "text" in types.values():
+        return
+    steps = [item.subject for item in later if isinstance(item.subject, StepSpec)]
+    writes = [step for step in steps if step.effect.body == "written"]
+    copies = set(_copies_of(later, expressions))
+    is_gathered = mark == "," and any(step.effect.body == "tree" for step in steps) and not writes
+    if is_gathered or any(_misreads_thousands(step, mark) for step in writes):
+        if not any(step.effect.body == "mapped" for step in steps):
+            copies.update(options.get("columns") or [_WHOLE_ROW])
+    else:
+        sent = [item for item in later if mark == "," and (item.is_template or "header." in str(item.place[-1]))]
+        copies = set(_copies_of(sent, expressions))
+    if untyped := sorted(name for name in copies - types.keys() if not name.startswith(_LOOKUP)):
+        named, code = ", ".join(filter(None, untyped[:6])), "100.200" if mark == "," else "100,200"
+        columns = f"columns without a type{f' ({named})' if named else ''}"
+        message = (
+            f"{message_prefix(read.place)}{columns} can be taken for thousands, so a code such as {code} is refused"
+        )
+        hint = f'write types = {{ {untyped[-1] or "NAME"} = "text" }} for codes and texts, and "decimal" for numbers'
+        diagnostics.warn(read.place, "W444", message, hint)
+
+
+def _misreads_thousands(write: StepSpec, mark: str) -> bool:
+    """Whether a writer has the other decimal mark. CSV with another delimiter than the comma has none by default."""
+    options = getattr(write.options, "codec_options", {})
+    own = options.get("decimal") or ("." if options.get("delimiter", ",") == "," else mark)
+    return (
+        own != mark
+        and (mark == "," or "own numbers" in write.codec_traits)
+        and not getattr(write.options, "text_columns", ())
+    )
+
+
+def _check_lookups(
+    write: StepSpec,
+    earlier: Sequence[Reading],
+    config: Config,
+    diagnostics: Diagnostics,
+    expressions: ExpressionChecker,
+) -> None:
+    """A text such as 10.20 of a lookup is written as a number, also if it is a code."""
+    if "own numbers" not in write.codec_traits or write.options.codec_options.get("decimal") == ".":
+        return
+    names = {name.removeprefix(_LOOKUP) for name in _copies_of(earlier, expressions) if name.startswith(_LOOKUP)}
+    names.update(str(item.subject.effect.lookup) for item in earlier if isinstance(item.subject, StepSpec))
+    for name in sorted(names & config.lookups.keys()) if not write.options.text_columns else ():
+        cells = (cell for row in config.lookups[name].rows.values() for _, cell in leaves({"": row}))
+        if cell := next((cell for cell in cells if type(cell) is str and _FRACTION(cell)), None):
+            message = f'lookup "{name}": {cell} has no type, and {write.main_value} writes it as a number'
+            hint = 'write types = { COLUMN = "decimal" }, or "text" for a code'
+            diagnostics.warn(("lookup", name), "W444", message, hint)
+
+
+def _copies_of(readings: Sequence[Reading], expressions: ExpressionChecker) -> Iterator[str]:
+    for text, place, _, is_template, _ in readings:
+        is_sent = (place[0] == "map" and place[-1] != "each") or _NEVER_SENT.isdisjoint(place[2:])
+        if isinstance(text, str) and is_sent and not isinstance(text, _TAKE_LETTERS):
+            for program in expressions.parse_all(text, is_template):
+                yield from _copied_columns(program.tree)
+
+
+def _copied_columns(node: Any) -> Iterator[str]:
+    """The columns, and the lookups, whose letters can be the result of an expression."""
+    base = node
+    while isinstance(base, (Select, Index)):
+        base = base.operand
+    if node.type not in ("dyn", "string", "list", "map"):
+        return
+    if isinstance(base, Call) and base.name == "lookup":
+        yield f"{_LOOKUP}{getattr(base.arguments[0], 'value', '')}"
+    elif isinstance(node, Name):
+        yield from [_WHOLE_ROW] if node.name in ("body", "item") else []
+    elif isinstance(node, (Select, Index)):
+        if not (isinstance(base, Name) and base.name in _NO_COLUMNS):
+            key = (
+                node.field if isinstance(node, Select) else node.index.value if isinstance(node.index, Constant) else 0
+            )
+            yield key if isinstance(key, str) else _WHOLE_ROW
+    elif isinstance(node, Macro) and node.name == "map":
+        yield from _copied_columns(node.arguments[-1])
+    elif not isinstance(node, Call) or (node.name not in _NO_COPIES and node.name not in ("+", "-", "*", "/", "%")):
+        for part in children(node):
+            yield from _copied_columns(part)

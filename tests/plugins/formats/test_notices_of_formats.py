@@ -1,0 +1,103 @@
+"""A spelling that is right for some receivers and wrong for others makes a notice, until the step says what is meant."""
+
+from __future__ import annotations
+
+from datetime import date
+
+import pytest
+from support.workbooks import workbook
+from support.written_bodies import route_config
+
+from esb.testing.harness import open_harness
+
+JSON, READ_JSON = ', { write = "json" }', '{ read = "json" }, '
+ESCAPED = "\"csv\", escape = '\\'"
+DATES = '{ write = "csv", header = false, columns = ["due"], dates = "%d.%m.%Y" }'
+
+
+async def outcome(steps: str, body: str | bytes, version: int = 2, **about: object) -> tuple[bytes, list[str]]:
+    """The delivered bytes, and the step of each notice of a guess."""
+    more = "[map.m]\ndue = 'body.due'" if '"m"' in steps else ""
+    async with open_harness(route_config(steps, more, version)) as bus:
+        await bus.send("r", body, about=about)
+        await bus.advance(1)
+        notices = [problem for _, problem in bus.bus.notices.list_open() if problem.code == "W481"]
+        return b"".join(bus.targets["out"].bodies), [item.place.removeprefix("route.r.do.") for item in notices]
+
+
+@pytest.mark.parametrize("split", ["", ', { split = "rows" }'])
+@pytest.mark.parametrize(
+    ("options", "cell", "sent", "notices"),
+    [
+        ("", r"O\'Brien", rb"O\\'Brien", ["0"]),
+        (', lone_escape = "keep"', r"C:\temp", rb"C:\\temp", []),
+        (', lone_escape = "drop"', r"O\'Brien", b"O'Brien", []),
+        ("", r"a\,b", b"a,b", []),
+        (', null = "N"', r"\N", b":null", []),
+        (", null = '\\N'", r"\N", b":null", []),
+        (', null = "N"', r"\\N", rb"\\N", []),
+    ],
+)
+async def test_a_lone_escape(options: str, cell: str, sent: bytes, notices: list[str], split: str) -> None:
+    body, found = await outcome(f"{{ read = {ESCAPED}{options} }}{split}{JSON}", f"id,name\n1,{cell}\n")
+    assert (sent in body, found) == (True, notices)
+
+
+@pytest.mark.parametrize(("options", "notices"), [("", ["1"]), (', lone_escape = "drop"', [])])
+async def test_a_quote_that_is_written_behind_the_escape(options: str, notices: list[str]) -> None:
+    steps = f"{READ_JSON}{{ write = {ESCAPED}{options} }}"
+    assert await outcome(steps, r'{"a": "5\""}') == (b'a\r\n"5\\""\r\n', notices)
+    assert await outcome(steps, '{"a": "5,"}') == (b'a\r\n"5,"\r\n', [])
+
+
+@pytest.mark.parametrize("body", ['a,b\n1,\t"x"\n', 'a,b\n "x",1\n', 'a,\xa0"x"\n1,2\n'])
+async def test_white_space_before_a_quote_is_refused_until_the_read_keeps_it(body: str) -> None:
+    assert await outcome('{ read = "csv" }' + JSON, body) == (b"", ["0"])
+    sent, notices = await outcome('{ read = "csv", spaces = "keep" }' + JSON, body)
+    assert (b'\\"x\\"' in sent, notices) == (True, [])
+
+
+@pytest.mark.parametrize(
+    ("version", "types", "value", "sent", "notices"),
+    [
+        (2, "", "0001.10", b"0001,10", ["1"]),
+        (2, "", "+1.25", b"+1,25", ["1"]),
+        (2, "", "100.50", b"100,50", []),
+        (2, ', types = { a = "text" }', "0001.10", b"0001.10", []),
+        (2, ', types = { a = "decimal" }', "0001.10", b"1,10", []),
+        (1, "", "0001.10", b"0001.10", []),
+    ],
+)
+async def test_a_code_that_looks_like_an_amount(
+    version: int, types: str, value: str, sent: bytes, notices: list[str]
+) -> None:
+    steps = f'{{ read = "csv"{types} }}, {{ write = "csv", delimiter = ";", decimal = "," }}'
+    assert await outcome(steps, f"a\n{value}\n", version) == (b"a\r\n" + sent + b"\r\n", notices)
+
+
+@pytest.mark.parametrize(
+    ("types", "sent", "notices"),
+    [("", b"01.03.2026", ["1"]), ("date", b"01.03.2026", []), ("text", b"2026-03-01", [])],
+)
+async def test_a_date_of_a_database(types: str, sent: bytes, notices: list[str]) -> None:
+    typed = f', types = {{ due = "{types}" }}' if types else ""
+    found = await outcome(f'{{ read = "json"{typed} }}, {DATES}', '{"due": "2026-03-01"}', times=["due"])
+    assert found == (sent + b"\r\n", notices)
+
+
+@pytest.mark.parametrize("between", ["", '{ split = "rows" }, { map = "m" }, '])
+@pytest.mark.parametrize(("types", "count"), [("", 1), (', types = { due = "date" }', 0)])
+async def test_a_date_cell_of_a_workbook(types: str, count: int, between: str) -> None:
+    book = workbook([["due"], [date(2026, 3, 1)]])
+    sent, notices = await outcome(f'{{ read = "xlsx"{types} }}, {between}{DATES}', book)
+    assert (sent, len(notices)) == (b"01.03.2026\r\n", count)
+    assert (await outcome(f'{{ read = "xlsx" }}, {between}{{ write = "xlsx" }}', book))[1] == []
+
+
+async def test_long_empty_elements_and_cdata_change_no_value_of_a_document() -> None:
+    body = "<R><a/><b><![CDATA[<€]]></b></R>"
+    respelled = '{ read = "xml" }, { write = "xml", empty = "long", encoding = "iso-8859-1" }, '
+    plain = '{ read = "xml" }' + JSON
+    assert (
+        await outcome(respelled + plain, body) == await outcome(plain, body) == ('{"R":{"a":"","b":"<€"}}'.encode(), [])
+    )
