@@ -83,12 +83,14 @@ def read_message(file: Path | None, path: str, request: Mapping[str, Any]) -> An
         raise CommandError("\n".join([head, *lines]), 1) from error
 
 
-def print_impact(impact: ImpactJson) -> None:
-    """Prints the summary, then each group with examples. An example has its business key, or else its id."""
+def print_impact(impact: ImpactJson, *, with_names: bool = True) -> None:
+    """Prints the summary, then each group with examples. An example has its business key, or else its id. Without
+    `with_names` neither the bus nor its store is asked for the keys."""
     for line in describe_impact(impact):
         print_line(line)
     groups = sorted(impact["groups"], key=lambda group: -group["count"])
-    names = read_names(typed_file(), [uid for group in groups[:MAX_SHOWN] for uid in group["examples"]], always=True)
+    uids = [uid for group in groups[:MAX_SHOWN] for uid in group["examples"]]
+    names = read_names(typed_file(), uids if with_names else (), always=True)
     for group in groups[:MAX_SHOWN]:
         effect = printable(group["effect"] or f"change: {group['what']}")
         print_line(f"route {group['route']} ({group['owner']}): {counted(group['count'], 'message')} would {effect}")

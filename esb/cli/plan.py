@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import asyncio
 import logging
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from typing import TypedDict
 
 import click
 
@@ -16,8 +18,14 @@ from esb.admin.changes.config_plan import (
     PlanJson,
     build_plan,
     describe_warnings,
+    impact_json,
     parse_moves,
 )
+from esb.admin.changes.impact_view import ImpactJson
+from esb.admin.changes.plan_basis import NothingToCompare
+from esb.admin.changes.upgrade_plan import compare_with_stored, find_last_hash
+from esb.admin.store.data_folder import check_bus_keys
+from esb.cli.check import check_config
 from esb.cli.client import record_view
 from esb.cli.config_files import load_config
 from esb.cli.message_names import print_impact
@@ -26,6 +34,7 @@ from esb.cli.options import config_option, table_options
 from esb.cli.output import CommandError, print_next, print_other_nodes, print_outdated, print_response, print_table
 from esb.cli.running_config import open_running_config
 from esb.cli.terminal import print_line
+from esb.config.durable_write import LEAVES_NO_FILES
 from esb.errors import ConfigError, StoreError
 
 
@@ -33,7 +42,18 @@ class ShownPlan(PlanJson):
     others: list[str]
 
 
-@click.command(epilog="Example: esb plan; esb plan --last 500 --json")
+class UpgradePlan(TypedDict):
+    """`running` and `wanted` are the hashes of the configuration that ran last, and of the one on disk."""
+
+    running: str
+    wanted: str
+    warnings: list[str]
+    notices: list[str]
+    impact: ImpactJson
+    others: list[str]
+
+
+@click.command(epilog="Example: esb plan; esb plan --last 500 --json; esb plan --upgrade")
 @click.option(
     "--last",
     type=click.IntRange(0),
@@ -47,11 +67,21 @@ class ShownPlan(PlanJson):
     metavar="OLD=NEW",
     help="Send deliveries that wait for the removed target OLD to NEW.",
 )
+@click.option(
+    "--upgrade",
+    is_flag=True,
+    help="Compare the results of this version of esb with what the version before it has sent.",
+)
 @config_option
 @table_options
-def plan(last: int, moves: tuple[str, ...], file: Path | None, as_json: bool) -> None:
+def plan(last: int, moves: tuple[str, ...], upgrade: bool, file: Path | None, as_json: bool) -> None:
     """Show what the configuration on disk would change: every difference to the running one, whether a restart is
     needed, and the effect on the last messages. Nothing is stored or sent."""
+    if upgrade:
+        if moves:
+            raise click.UsageError("--move belongs to a change of the configuration; leave it out with --upgrade")
+        print_response(make_upgrade_plan(file, last), as_json, print_upgrade_plan)
+        return
     response = make_plan(file, moves, last)
     print_response(response, as_json, print_plan)
     print_next(response)
@@ -70,6 +100,46 @@ def make_plan(file: Path | None, moves: tuple[str, ...], last: int = DEFAULT_LAS
     if shown := [name for group in response["impact"]["groups"] if group["details"] for name in group["examples"]]:
         record_view(config, "esb plan", shown)
     return {**response, "others": read_other_nodes(config.data_folder)}
+
+
+def make_upgrade_plan(file: Path | None, last: int) -> UpgradePlan:
+    """The plan for a start of this version. It leaves the data folder as it is, so the journal does not record it."""
+    token = LEAVES_NO_FILES.set(True)
+    try:
+        config, registry = load_config(file)
+        check_bus_keys(config.data_folder, config.data_folder)
+        with silence_logging():
+            _, problems, _ = check_config(config.file, registry)
+            if errors := [problem for problem in problems if problem.severity == "error"]:
+                raise ConfigError(errors)
+            running = find_last_hash(config)
+            impact, notices = asyncio.run(compare_with_stored(config, registry, running, last))
+        return {
+            "running": running,
+            "wanted": config.hash,
+            "warnings": [str(problem) for problem in problems],
+            "notices": notices,
+            "impact": impact_json(impact),
+            "others": read_other_nodes(config.data_folder),
+        }
+    except ConfigError as error:
+        raise CommandError(str(error), 2) from error
+    except (NothingToCompare, StoreError) as error:
+        raise CommandError(f"{error.code} {error}", 3 if isinstance(error, StoreError) else 1) from error
+    finally:
+        LEAVES_NO_FILES.reset(token)
+
+
+def print_upgrade_plan(response: UpgradePlan) -> None:
+    """Prints the warnings and notices of this version, and its effect on messages."""
+    for line in response["warnings"]:
+        print_line(f"{line} (warning)")
+    for line in response["notices"]:
+        print_line(f"! {line}")
+    if response["running"] != response["wanted"]:
+        print_line("! the configuration on disk is not the one that ran last: a difference may come from that change")
+    print_impact(response["impact"], with_names=False)
+    print_other_nodes(response["others"], "esb plan --upgrade")
 
 
 @contextmanager

@@ -7,10 +7,15 @@ import fcntl
 import os
 import shutil
 from contextlib import suppress
+from contextvars import ContextVar
 from pathlib import Path
 from uuid import uuid4
 
 from esb.errors import StoreError, StoreFull
+
+LEAVES_NO_FILES: ContextVar[bool] = ContextVar("leaves_no_files", default=False)
+"""Set while a command looks at the data folder of another version. Readers then omit the files that they would
+otherwise make or change in passing: the key of pseudonyms, and the -wal and -shm files of SQLite."""
 
 
 def write_whole(path: Path, content: str | bytes, *, is_shared: bool = False) -> None:

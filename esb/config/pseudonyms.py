@@ -12,7 +12,7 @@ from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Any, Final
 
-from esb.config.durable_write import create_whole
+from esb.config.durable_write import LEAVES_NO_FILES, create_whole
 from esb.config.locations import bus_data_folder, former_shared_folder
 from esb.config.model import Config
 from esb.config.sections.option_values import leaves
@@ -77,7 +77,7 @@ def load_key(data: Path) -> bytes | None:
     there is no folder, or the key can be neither read nor written."""
     place = bus_data_folder(data) / KEY_FILE
     try:
-        if not place.exists():
+        if not (place.exists() or LEAVES_NO_FILES.get()):
             create_whole(place, _new_key(place.parent))
         return place.read_bytes() or None
     except OSError:

@@ -131,7 +131,7 @@ class ImpactComparison:
         self._mask = with_secret_variables(with_secret_variables(mask, before.config), after.config)
         self._groups: dict[tuple[str, DifferenceKind, str], DifferenceGroup] = {}
         self._targets: dict[str, TargetImpact] = {}
-        self._plans = PlanComparison(before, after)
+        self.plans = PlanComparison(before, after)
         self.touched = TouchedParts(before.config, after.config, files)
         self.reached: set[str] = set()
         self.successor_routes = routes_with_successors(before.planners) | routes_with_successors(after.planners)
@@ -160,9 +160,9 @@ class ImpactComparison:
         began, seen = thread_time(), SeenMessages()
         try:
             with previewing():
-                before, old_steps = _plan(self._before, row, seen)
+                before, old_steps = plan_to_compare(self._before, row, seen)
                 between = thread_time()
-                after, new_steps = _plan(self._after, row, seen)
+                after, new_steps = plan_to_compare(self._after, row, seen)
         except (KeyError, OSError, BodyDamaged, NotReady):
             self.impact.untried += 1
             return None
@@ -170,16 +170,25 @@ class ImpactComparison:
         for side, result in ((self._before, before), (self._after, after)):
             if side.config.hash == sent_by and (result.lacks_reply or _has_requests(result)):
                 raise RepliesMissing(is_inner=not _has_requests(result))
-        found, targets = self._plans.compare(before, after)
+        if (kinds := self.count(row, before, after, seen, is_duplicate=is_duplicate)) is None:
+            return None
+        self.reached |= self.touched.reached_by(marks_of(before, old_steps), marks_of(after, new_steps))
+        return ComparedMessage(kinds[0] if kinds else None, planning_s)
+
+    def count(
+        self, row: OpenMessage, before: ReplanResult, after: ReplanResult, seen: SeenMessages, *, is_duplicate: bool
+    ) -> list[DifferenceKind] | None:
+        """Counts the differences between two plans of a message, and returns their kinds, the gravest first. None when
+        the plans end at a reply that is not known, without a difference."""
+        found, targets = self.plans.compare(before, after)
         if before.lacks_reply or after.lacks_reply:
             self.impact.unknown += 1
             if not found:
                 return None
         self.impact.cut += any(item.cut for side in (before, after) for item in side.with_inner())
-        self.reached |= self.touched.reached_by(marks_of(before, old_steps), marks_of(after, new_steps))
         if not found or (is_duplicate and before.key is not None and before.key == after.key):
             self.impact.same += 1
-            return ComparedMessage(None, planning_s)
+            return []
         self.impact.changed += 1
         self.impact.parts += self._count_changed_parts(before, after)
         for kind in {shift.kind for shift in found}:
@@ -188,7 +197,7 @@ class ImpactComparison:
             self._count(row, before.uid or after.uid or row.uid, shift, seen)
         for name, change in targets.items():
             self._count_deliveries(name, change)
-        return ComparedMessage(found[0].kind, planning_s)
+        return [shift.kind for shift in found]
 
     def _count_changed_parts(self, before: ReplanResult, after: ReplanResult) -> int:
         """0 when the parts cannot be paired by their places."""
@@ -197,7 +206,7 @@ class ImpactComparison:
             for side in (before, after)
         )
         pairs = zip(old, new, strict=True) if len(old) == len(new) else ()
-        return sum(bool(self._plans.compare(*pair)[0]) for pair in pairs)
+        return sum(bool(self.plans.compare(*pair)[0]) for pair in pairs)
 
     def _count_deliveries(self, name: str, change: TargetChange) -> None:
         if not ((changed := len(change.changed)) or change.added or change.removed):
@@ -235,7 +244,7 @@ async def impact_on(
 ) -> Impact:  # fmt: skip
     """Compares the last messages of these stores, which are only read. Messages of unchanged routes count as the same.
     Raises ConfigError and StoreError."""
-    chosen = _newest_messages(stores, last)
+    chosen = newest_messages(stores, last)
     unchanged = sum(route not in changed for rows in chosen.values() for _, route in rows)
     if not (changed and chosen):
         touched = await asyncio.to_thread(TouchedParts, before[0], after[0], files)
@@ -254,11 +263,11 @@ async def impact_on(
 
 def compare_newest(comparison: ImpactComparison, stores: Sequence[Path], last: int, routes: Collection[str]) -> Impact:
     """Compares the messages of these routes among the last ones. Blocks. Raises StoreError."""
-    _compare(comparison, _newest_messages(stores, last), routes, last)
+    _compare(comparison, newest_messages(stores, last), routes, last)
     return comparison.impact
 
 
-def _newest_messages(stores: Sequence[Path], last: int) -> Mapping[Path, Sequence[tuple[int, str]]]:
+def newest_messages(stores: Sequence[Path], last: int) -> Mapping[Path, Sequence[tuple[int, str]]]:
     """Row and route of the newest messages of all stores together."""
     found: list[tuple[float, Path, int, str]] = []
     for store in stores:
@@ -288,7 +297,7 @@ def _compare(
     comparison.impact.left_out = comparison.touched.left_out(comparison.reached)
 
 
-def _plan(replanner: Replanner, row: OpenMessage, seen: SeenMessages) -> tuple[ReplanResult, set[Place]]:
+def plan_to_compare(replanner: Replanner, row: OpenMessage, seen: SeenMessages) -> tuple[ReplanResult, set[Place]]:
     """The plan of a message, and the places of the steps that it has passed."""
     inputs: list[tuple[Place, Message]] = []
     token = PASSED_STEPS.set(inputs)

@@ -52,7 +52,7 @@ class ReplanResult(Struct, frozen=True):
     then. `guesses` has each guess that the message has needed once, also the differences between the formats.
 
     Only a plan for a comparison has `outputs`, `keys` (those of idempotency), the key of the `group` that it joins,
-    and called routes in `inner`."""
+    the origin (`made`) and the `headers` of its message, and called routes in `inner`."""
 
     route: str
     state: str
@@ -72,7 +72,8 @@ class ReplanResult(Struct, frozen=True):
     outputs: tuple[Output, ...] = ()
     keys: tuple[object, ...] = ()
     group: str | None = None
-    is_called: bool = False
+    made: str = ""
+    headers: Mapping[str, str] = {}
 
     def content(self, delivery: NewDelivery | None = None) -> bytes:
         """The bytes of a delivery, or of the message itself. Raises BodyDamaged and OSError."""
@@ -205,7 +206,7 @@ class _Continuation(Struct, frozen=True):
         made_before = self._made_results(new.made_messages) if stops else ()
         return replace(
             result, inner=(*made_before, *result.inner), outputs=(*output_of(new), *result.outputs),
-            keys=keys if any(keys) else (), group=self._group_of(new, row), is_called=new.made == "call",
+            keys=keys if any(keys) else (), group=self._group_of(new, row), made=new.made, headers=new.headers,
         )  # fmt: skip
 
     def _group_of(self, new: NewMessage, row: OpenMessage | None) -> str | None:
@@ -314,7 +315,7 @@ class _Continuation(Struct, frozen=True):
 
 def _reply_of(called: ReplanResult, route: RouteSpec) -> Answer | None:
     """The reply that the caller of a route gets; None when it depends on another system."""
-    plans = list(_with_successors(called))
+    plans = list(with_successors(called))
     awaited = route.call_reply.target
     replying = [plan for plan in plans if awaited in (None, f"{ROUTE_PREFIX}{plan.route}")]
     replies = (item.reply for plan in replying for item in plan.outputs if item.reply and item.reply.to is None)
@@ -322,11 +323,12 @@ def _reply_of(called: ReplanResult, route: RouteSpec) -> Answer | None:
     return next(replies, None if is_pending else Answer(reason="it ended without a reply"))
 
 
-def _with_successors(result: ReplanResult) -> Iterator[ReplanResult]:
+def with_successors(result: ReplanResult) -> Iterator[ReplanResult]:
+    """Yields a plan and the plans that were made from it, apart from those of called routes."""
     yield result
     for item in result.inner:
-        if not item.is_called:
-            yield from _with_successors(item)
+        if item.made != "call":
+            yield from with_successors(item)
 
 
 def _as_stored(new: NewMessage, row: OpenMessage | None) -> OpenMessage:

@@ -44,11 +44,14 @@ def output_of(new: NewMessage) -> tuple[Output, ...]:
     if new.made == "event":
         event = NewDelivery(target=new.route, order_key=new.source.get("key"), headers=new.headers)
         return (Output("event", event, new.body.data or b""),)
-    if (reply := new.answer) is None:
-        return ()
+    return () if new.answer is None else (reply_output(new.route, new.answer),)
+
+
+def reply_output(route: str, reply: Answer) -> Output:
+    """The reply that a route gives."""
     values = {"status": str(reply.status), "to": reply.to or ""}
-    sent = NewDelivery(target=new.route, values=values, headers=reply.headers, media=reply.media_type)
-    return (Output("reply", sent, reply.body, reply),)
+    sent = NewDelivery(target=route, values=values, headers=reply.headers, media=reply.media_type)
+    return Output("reply", sent, reply.body, reply)
 
 
 class RecordedReplies:

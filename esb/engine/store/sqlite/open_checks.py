@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from esb.config.durable_write import as_disk_error, fsync_file, fsync_folder
+from esb.config.durable_write import LEAVES_NO_FILES, as_disk_error, fsync_file, fsync_folder
 from esb.config.store_key import find_cipher
 from esb.engine.store.encryption import key_records
 from esb.engine.store.encryption.sealing import connection_class
@@ -223,8 +223,7 @@ def find_store_cipher(folder: Path) -> tuple[Cipher, str]:
 
 def check_store_keys(file: Path, cipher: Cipher, cause: str = "") -> None:
     """Raises StoreKeyMissing without touching a file. Any other fault is left to the opening that follows."""
-    is_closed = not file.with_name(f"{file.name}-wal").exists()
-    uri = f"{read_only_uri(file)}&immutable={int(is_closed)}"  # otherwise SQLite would create a -wal file
+    uri = f"{read_only_uri(file)}&immutable={int(is_closed(file))}"  # otherwise SQLite would create a -wal file
     with contextlib.suppress(sqlite3.Error), contextlib.closing(sqlite3.connect(uri, uri=True, timeout=0)) as db:
         key_records.check_keys(key_records.read_keys(db), cipher, file, cause)
 
@@ -235,7 +234,17 @@ def _quoted(file: Path) -> str:
 
 def read_only_uri(file: Path) -> str:
     """The URI of a connection that cannot write."""
-    return f"file:{_quoted(file)}?mode=ro"
+    uri = f"file:{_quoted(file)}?mode=ro"
+    if not LEAVES_NO_FILES.get():
+        return uri
+    # SQLite cannot read a -wal file without a -shm file, so a copy that lacks it gets one.
+    has_index = file.with_name(f"{file.name}-shm").exists()
+    return f"{uri}&immutable={int(is_closed(file))}&readonly_shm={int(has_index)}"
+
+
+def is_closed(file: Path) -> bool:
+    """Whether the database has no -wal file: no bus has it open, and the file itself has all commits."""
+    return not file.with_name(f"{file.name}-wal").exists()
 
 
 def primary_code(error: sqlite3.Error) -> int:

@@ -1,0 +1,167 @@
+"""The plan for an upgrade: this version processes the last stored messages again, and compares its results with the
+stored ones. It only reads the data folder, and asks no running bus."""
+
+from __future__ import annotations
+
+import asyncio
+import sqlite3
+import tempfile
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from datetime import datetime
+from functools import cache, partial
+from pathlib import Path
+from typing import Final
+
+from esb.admin.changes.plan_basis import NothingToCompare, load_stored_config
+from esb.clock import SystemClock
+from esb.config.head import bus_time_zone
+from esb.config.locations import read_companion_files
+from esb.config.model import Config
+from esb.config.sections.waivers import is_waived
+from esb.config.tools.affected_routes import affected_routes
+from esb.dry_run.impact import READ_TIMEOUT_S, Impact, ImpactComparison, newest_messages, plan_to_compare
+from esb.dry_run.replan import Replanner, ReplanResult, open_watched_replanner
+from esb.dry_run.seen_messages import SeenMessages
+from esb.dry_run.stored_plans import StoredPlans
+from esb.dry_run.successors import is_successor, read_successors
+from esb.engine.notices import notice_reason, notice_title
+from esb.engine.routing.guess_places import MadeGuess, list_lines, locate_guess
+from esb.engine.routing.previews import previewing
+from esb.engine.staged.chunk_limit import MAX_CHUNK_PARTS
+from esb.engine.staged.store.open_messages import messages_with_answers
+from esb.engine.staged.store.stages import OpenMessage
+from esb.engine.store.config_changes import read_history
+from esb.engine.store.reader import open_reader
+from esb.engine.store.sqlite.body_file import body_file_of
+from esb.engine.store.sqlite.locations import find_stores
+from esb.engine.store.sqlite.open_checks import DATABASE_NAME, is_closed
+from esb.errors import BodyDamaged, NotReady, StoreError, counted
+from esb.plugin.registry import Registry
+
+NEVER_COMPARED: Final = (
+    "receiving: what a source reads, refuses, or takes for a duplicate",
+    "sending: order, times, retries, transactions, the frame of a batch, logins, and the meaning of a response",
+)
+"""The work of a bus that no plan shows."""
+
+
+class UpgradeComparison:
+    """Compares stored messages with their new plans. `last_hash` names the configuration that ran last."""
+
+    def __init__(self, replanner: Replanner, registry: Registry, last_hash: str) -> None:
+        self._replanner = replanner
+        self._registry = registry
+        self._last_hash = last_hash
+        self._comparison = ImpactComparison(replanner, replanner)
+        self._changed_since = cache(self._find_changed_routes)
+        self._left_out = Counter[tuple[str, str]]()
+        self._routes: set[str] = set()
+        self._guesses: dict[object, MadeGuess] = {}
+
+    def run(self, stores: Sequence[Path], last: int) -> Impact:
+        """Compares the last messages of all stores, and their successors. Blocks. Raises StoreError."""
+        for store, rows in newest_messages(stores, last).items():
+            was_closed = is_closed(store / DATABASE_NAME)
+            with open_reader(store, seconds=READ_TIMEOUT_S) as reader, previewing():
+                later = reader.query(read_successors, self._comparison.successor_routes, min(rows)[0], last)
+                for number in (*(row for row, _ in rows), *later):
+                    for row in reader.query(
+                        messages_with_answers, [number], partial(body_file_of, store), MAX_CHUNK_PARTS
+                    ):
+                        if row.made == "source" or is_successor(row):
+                            reader.query(self._add, row)
+            if was_closed and not is_closed(store / DATABASE_NAME):  # a closed store is read without locks
+                raise StoreError(f"the store in {store} was opened during the comparison; repeat the command")
+        self._comparison.impact.left_out = [*NEVER_COMPARED, *self._describe_left_out()]
+        return self._comparison.impact
+
+    def _add(self, db: sqlite3.Connection, row: OpenMessage) -> None:
+        impact, seen = self._comparison.impact, SeenMessages()
+        impact.examined += 1
+        if row.body is None and row.body_file is None:
+            impact.bare += 1
+            return
+        stored = StoredPlans(db, self._replanner, partial(self._plan, seen))
+        try:
+            old, new = stored.pair(row)
+            differs = old and new and self._comparison.plans.compare(old, new)[0]
+            why = self._find_other_cause(row) if differs else ""
+        except (KeyError, OSError, BodyDamaged, NotReady):
+            impact.untried += 1
+            return
+        self._left_out.update((row.route, reason) for reason in ([why] if why else set(stored.left_out)))
+        if why or old is None or new is None or (stored.left_out and not (differs or _has_results(old))):
+            return
+        if self._comparison.count(row, old, new, seen, is_duplicate=False) is not None:
+            self._routes.update(plan.route for plan in new.with_inner())
+
+    def _plan(self, seen: SeenMessages, row: OpenMessage) -> ReplanResult:
+        result, _ = plan_to_compare(self._replanner, row, seen)
+        self._guesses |= {made.key: made for made in result.guesses if made.guess.is_notice or made.guess.difference}
+        return result
+
+    def describe_notices(self) -> list[str]:
+        """The notices that these messages would raise in a running bus, one for each line and guess."""
+        config, found = self._replanner.config, {}
+        today, lines = datetime.fromtimestamp(SystemClock().now(), bus_time_zone(config)).date(), list_lines(config)
+        for made in self._guesses.values():
+            problems = locate_guess(made, config, lines).problems
+            if problem := next((item for item in problems if not is_waived(item, config, today)), None):
+                found[notice_reason(config, problem)] = notice_title(made)
+        return [f"{title}: {reason}" for reason, title in found.items()]
+
+    def _find_other_cause(self, row: OpenMessage) -> str:
+        """The reason why a difference says nothing about this version; "" when it does."""
+        if row.config_hash not in (self._last_hash, "") and row.route in self._changed_since(row.config_hash):
+            return "an earlier configuration has made another result"
+        first, second = (self._plan(SeenMessages(), row) for _ in range(2))
+        return "a step gives another result each time" if self._comparison.plans.compare(first, second)[0] else ""
+
+    def _find_changed_routes(self, earlier: str) -> frozenset[str]:
+        """The routes that have changed between an earlier configuration and the last one. All routes when this version
+        cannot load both."""
+        config = self._replanner.config
+        with tempfile.TemporaryDirectory(prefix="esb-plan-") as folder:
+            old, new = (
+                load_stored_config(name, config, self._registry, Path(folder, name))
+                for name in (earlier, self._last_hash)
+            )
+            if old is None or new is None:
+                return frozenset(config.routes)
+            files_changed = read_companion_files(old[0]) != read_companion_files(new[0])
+            return affected_routes(old[0], new[0], files_changed=files_changed)
+
+    def _describe_left_out(self) -> Iterator[str]:
+        if others := [name for name in self._replanner.config.routes if name not in self._routes]:
+            yield f"any message of {'route' if len(others) == 1 else 'the routes'} {', '.join(others)}"
+        for (route, why), count in sorted(self._left_out.items()):
+            yield f"route {route}, in {counted(count, 'message')}: {why}"
+
+
+def _has_results(plan: ReplanResult) -> bool:
+    return any(item.deliveries or item.outputs for item in plan.with_inner())
+
+
+def find_last_hash(config: Config) -> str:
+    """The hash of the configuration that runs with this data folder, or ran last. Raises NothingToCompare and
+    StoreError."""
+    changes = []
+    for store in find_stores(config.data_folder).values():
+        with open_reader(store) as reader:
+            changes += reader.query(read_history, 1)
+    if not changes:
+        raise NothingToCompare(
+            f"no configuration has run with the store in {config.data_folder}; there is nothing to compare"
+        )
+    return max(changes, key=lambda change: change.at).plan.after
+
+
+async def compare_with_stored(
+    config: Config, registry: Registry, last_hash: str, last: int
+) -> tuple[Impact, list[str]]:
+    """The differences, and the notices of these messages. Raises ConfigError and StoreError."""
+    async with open_watched_replanner(config, registry, SystemClock()) as replanner:
+        comparison = UpgradeComparison(replanner, registry, last_hash)
+        impact = await asyncio.to_thread(comparison.run, list(find_stores(config.data_folder).values()), last)
+        return impact, comparison.describe_notices()
