@@ -19,7 +19,7 @@ from support.releases import unpack_source
 
 pytestmark = pytest.mark.slow
 
-RELEASES = ("c33cee51", "fb63c12d")
+RELEASES = ("c33cee51", "fb63c12d", "8ab15b27")
 MANUAL = ("README.md", "docs", "examples", "routes.toml")
 SAMPLE = {
     "c33cee51": (
@@ -30,6 +30,7 @@ SAMPLE = {
         "docs/reference/errors/M290.md",
     ),
     "fb63c12d": ("docs/tasks/jobs/xml-order-to-json.md", "docs/tasks/patterns/multicast.md"),
+    "8ab15b27": ("docs/tasks/patterns/batching.md",),
 }
 """The programs that CI runs. The others have the mark `soak`."""
 COMMAND = r"^\$ esb (check|test( #|$)|plugin check|explain [a-z]|eval|convert|send [a-z])"
@@ -172,7 +173,7 @@ def test_an_option_that_took_a_text_with_braces_still_takes_it(comparison: Compa
 
 
 def test_the_comparison_finds_what_version_0_4_has_broken(open_release: Open, tmp_path: Path) -> None:
-    (manual, old), (_, later) = map(open_release, RELEASES)
+    (manual, old), (_, later) = map(open_release, RELEASES[:2])
     comparison = Comparison(old, later, tmp_path / "files")
     comparison.follow(blocks(manual / "docs/tasks/jobs/hl7-set-fields.md"))
     [(result, both)] = comparison.differences.items()

@@ -1,10 +1,13 @@
-"""Runs commands of the esb that PYTHONPATH names, one after the other in this process. The client: old_programs.py.
+"""Runs commands and buses of the esb that PYTHONPATH names, one after the other in this process. The clients:
+old_programs.py and release_trials.py.
 
 A request is a marshalled (name of a function, arguments). The script uses only names that every release since 0.3 has.
 """
 
 from __future__ import annotations
 
+import asyncio
+import logging
 import marshal
 import os
 import sys
@@ -19,13 +22,17 @@ import msgspec
 from click.testing import CliRunner
 
 from esb.cli import esb
-from esb.errors import ConfigError
+from esb.clock import VirtualClock
+from esb.engine.store.journeys import list_deliveries
+from esb.engine.store.outbox.engine_queries import message_state
+from esb.errors import ConfigError, MessageError
 from esb.plugin.registry import load_plugins
-from esb.testing.harness import Double
+from esb.testing.harness import Double, Harness, open_harness
 from esb.testing.no_connections import refuse_connections
 from esb.testing.plugin_checks.examples import Example
 
 TIME_OF_DRY_RUNS = 1_790_000_000.0
+RETRY_ROUNDS, RETRY_ROUND_S = 8, 600.0
 
 
 def run_command(folder: str, words: list[str]) -> tuple[int, bytes, str, list[tuple[str, bytes, str, dict[str, str]]]]:
@@ -58,6 +65,70 @@ def write_examples(folder: str, text: str, name: str) -> list[str]:
                     Example(component).change({field.encode_name: text}).load(place, registry)
                     written.append(place.name)
     return written
+
+
+def run_bus(
+    file: str, bodies: dict[str, list[bytes]], real: list[str]
+) -> tuple[dict[str, list[tuple[str, str]]], list[tuple[int, str]]]:
+    """Sends each route its bodies. Gives the outcome and the reason of each, and the line and text of each notice."""
+    logging.disable()
+    try:
+        return asyncio.run(_run_bus(Path(file), bodies, real))
+    finally:
+        logging.disable(logging.NOTSET)
+
+
+async def _run_bus(file: Path, bodies: dict[str, list[bytes]], real: list[str]) -> Any:
+    """With real targets a message waits for the one before it, so that no race decides an outcome. The states before
+    the retries count too: they show who has waited for whom."""
+    async with open_harness(file, real=real, clock=VirtualClock(TIME_OF_DRY_RUNS)) as harness:
+        ids: dict[str, list[str]] = {route: [] for route in bodies}
+        for turn in range(max(map(len, bodies.values()))):
+            routes = [route for route in bodies if turn < len(bodies[route])]
+            sent = await asyncio.gather(*(_send(harness, route, bodies[route][turn]) for route in routes))
+            for route, uid in zip(routes, sent, strict=True):
+                ids[route].append(uid)
+            if real:
+                await harness.settled()
+        first = last = await _read_outcomes(harness, ids)
+        if real:
+            for _ in range(RETRY_ROUNDS):
+                harness.clock.advance(RETRY_ROUND_S)
+                await harness.settled()
+            last = await _read_outcomes(harness, ids)
+        outcomes = {
+            uid: (outcome if first[uid][0] == outcome else f"{first[uid][0]}, then {outcome}", reason)
+            for uid, (outcome, reason) in last.items()
+        }
+        notices = getattr(harness.bus, "notices", None) or harness.bus.format_notes  # its name until 0.5
+        return (
+            {route: [outcomes[uid] for uid in ids[route]] for route in ids},
+            [(problem.line or 0, f"{problem.code} {problem.message}") for _, problem in notices.list_open()],
+        )
+
+
+async def _send(harness: Harness, route: str, body: bytes) -> str:
+    """The id of the message, or "" if its sender is refused."""
+    try:
+        return (await harness.send(route, body)).id
+    except MessageError:
+        return ""
+
+
+async def _read_outcomes(harness: Harness, ids: dict[str, list[str]]) -> dict[str, tuple[str, str]]:
+    """For each message: its state and those of its deliveries, with all that the doubles got of it; and the reason."""
+    await harness.settled()
+    store, uids = harness.bus.store, [uid for sent in ids.values() for uid in sent if uid]
+    states = await store.read(lambda db: {uid: message_state(db, uid) for uid in uids})
+    words = {uid: [state.state] for uid, state in states.items()}
+    for row in await store.query(list_deliveries, limit=sys.maxsize):
+        if row.uid in words and row.state != "delivered":
+            words[row.uid].append(row.state)
+    for double in harness.targets.values():
+        for item in double.received:
+            values = [value for name, value in sorted(item.values.items())]
+            words[item.id[:36]] += [item.body.decode(errors="backslashreplace"), *values]
+    return {"": ("refused", "")} | {uid: (" ".join(words[uid]), states[uid].reason) for uid in uids}
 
 
 def find_source() -> str:

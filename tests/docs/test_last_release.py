@@ -1,0 +1,137 @@
+"""The last release and today's code get the same generated routes, messages and answers. Each difference has a line in
+CHANGES. CONTRIBUTING.md says what to do with a new difference, and at a release."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack
+from dataclasses import dataclass, replace
+from functools import cache
+from random import Random
+
+import pytest
+from support import answer_trials, value_trials
+from support.old_programs import Release, running_release
+from support.release_trials import Difference, Series, compare
+from support.releases import unpack_source
+
+pytestmark = pytest.mark.slow
+
+LAST_RELEASE = "8ab15b27"
+FORMATS = (1, 2)
+SAMPLE_SEED, SAMPLE_SERIES, SAMPLE_TRIALS = 0, 6, 12
+"""CI runs so many series of each generator, and so many trials of each series."""
+
+
+@dataclass(frozen=True)
+class Change:
+    """A kind of difference. `why` says why the old result was wrong, or for whom it was right; then `told` is the
+    warning or notice that today's code must give at the route. The other fields are patterns for those of a
+    `Difference`."""
+
+    why: str
+    route: str
+    given: str = ""
+    was: str = ""
+    now: str = ""
+    told: str = ""
+
+    def matches(self, found: Difference) -> bool:
+        patterns = (self.route, self.given, self.was, self.now)
+        return all(
+            map(re.search, patterns, (found.route, found.given, found.was, f"{found.now} {found.reason}".strip()))
+        )
+
+
+CHANGES: list[Change] = []
+
+BROKEN_BY_0_5 = [
+    Change("a code is taken for thousands", '; comma.*write "json"', r'^"\d{3}\.\d{3}"', "^done", "^quarantined"),
+    Change("a name of digits has no order", 'A < "M"', r'^"\d{3}"', "^done", "^quarantined"),
+    Change("a number loses its .0", '"No " \\+ A', r"^\d\.0 ", r'No \d\.0"', r'No \d"'),
+    Change("`ok` is not asked", "ok reply.code in .*409 known", "record 2", "^done", "^dead"),
+    Change("a batch is not halved", "batch whole; answer 403 error", "record 1", "^done", "^dead"),
+    Change("other records wait", "PUT URL/items; .*500", "record 3", "^done", "^open"),
+]
+
+Open = Callable[[str | None], Release]
+
+
+@pytest.fixture(scope="module")
+def open_release(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Open]:
+    """Gives the process with the code of a commit, or with today's for None."""
+
+    @cache
+    def start(commit: str | None) -> Release:
+        folder = unpack_source(commit, tmp_path_factory.mktemp(commit)) if commit else None
+        release = stack.enter_context(running_release(folder))
+        assert folder is None or release.call("find_source") == str(folder)
+        return release
+
+    with ExitStack() as stack:
+        yield start
+
+
+@cache
+def generate() -> list[list[Series]]:
+    """The series of each generator, in both formats."""
+    generators = (value_trials.list_series, answer_trials.list_series)
+    return [[series for format in FORMATS for series in generator(format)] for generator in generators]
+
+
+def list_all_series() -> list[Series]:
+    return [series for generated in generate() for series in generated]
+
+
+def draw_sample() -> Iterator[Series]:
+    random = Random(SAMPLE_SEED)
+    for generated in generate():
+        for series in random.sample(generated, SAMPLE_SERIES):
+            yield replace(series, trials=random.sample(series.trials, min(SAMPLE_TRIALS, len(series.trials))))
+
+
+def list_unexplained(differences: Sequence[Difference], changes: Sequence[Change]) -> list[Difference]:
+    """The differences without a line, and those whose warning or notice is missing."""
+    return [
+        found
+        for found in differences
+        if not any(change.matches(found) and re.search(change.told, found.told) for change in changes)
+    ]
+
+
+def assert_explained(differences: Sequence[Difference]) -> None:
+    unexplained = list_unexplained(differences, CHANGES)
+    one_of_each_route = {found.route: found for found in unexplained}.values()
+    assert not unexplained, "\n".join(map(str, [f"{len(unexplained)} differences:", *one_of_each_route][:40]))
+
+
+def test_each_difference_of_a_sample_has_its_reason(open_release: Open) -> None:
+    assert_explained(list(compare(open_release(LAST_RELEASE), open_release(None), draw_sample())))
+
+
+@pytest.mark.soak
+def test_each_difference_has_its_reason_and_each_reason_a_difference(open_release: Open) -> None:
+    differences = list(compare(open_release(LAST_RELEASE), open_release(None), list_all_series()))
+    assert_explained(differences)
+    assert [change.why for change in CHANGES if not any(map(change.matches, differences))] == []
+
+
+@pytest.mark.soak
+def test_the_generators_find_what_version_0_5_has_broken(open_release: Open) -> None:
+    """Only the generated routes that a line names are run, to save time."""
+    named = re.compile("|".join(change.route for change in BROKEN_BY_0_5))
+    chosen = [
+        replace(series, trials=[trial for trial in series.trials if named.search(series.describe(trial))])
+        for series in list_all_series()
+    ]
+    differences = list(compare(open_release("fb63c12d"), open_release("8ab15b27"), chosen))
+    assert [change.why for change in BROKEN_BY_0_5 if not any(map(change.matches, differences))] == []
+
+
+@pytest.mark.quick
+def test_a_line_that_names_a_warning_explains_nothing_without_it() -> None:
+    silent = Difference("esb = 2; json; A + B", "1.0 2", "done 1", "done 2", "", "W302 another warning")
+    warned = silent._replace(told="W481 a number loses its digits")
+    changes = [Change("right for IDs", route="A \\+ B", was="done 1", told="W481 a number")]
+    assert list_unexplained([silent, warned, other := warned._replace(was="done 3")], changes) == [silent, other]
