@@ -85,7 +85,7 @@ async def _run_bus(file: Path, bodies: dict[str, list[bytes]], real: list[str]) 
         ids: dict[str, list[str]] = {route: [] for route in bodies}
         for turn in range(max(map(len, bodies.values()))):
             routes = [route for route in bodies if turn < len(bodies[route])]
-            sent = await asyncio.gather(*(_send(harness, route, bodies[route][turn]) for route in routes))
+            sent = await asyncio.gather(*(_send(harness, route, bodies[route][turn], turn) for route in routes))
             for route, uid in zip(routes, sent, strict=True):
                 ids[route].append(uid)
             if real:
@@ -107,10 +107,10 @@ async def _run_bus(file: Path, bodies: dict[str, list[bytes]], real: list[str]) 
         )
 
 
-async def _send(harness: Harness, route: str, body: bytes) -> str:
-    """The id of the message, or "" if its sender is refused."""
+async def _send(harness: Harness, route: str, body: bytes, turn: int) -> str:
+    """The id of the message, or "" if its sender is refused. With `once` both releases give it the same id."""
     try:
-        return (await harness.send(route, body)).id
+        return (await harness.send(route, body, once=str(turn))).id
     except MessageError:
         return ""
 

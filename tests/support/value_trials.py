@@ -6,6 +6,7 @@ import json
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from decimal import Decimal
+from itertools import permutations
 from random import Random
 from typing import Any
 
@@ -21,6 +22,8 @@ from esb.expressions.value_codegen import COMPARISONS
 CODES = ["999", "0999", "9.999", "999.999", "9.90", "9,999", "99.9.99", "09-09-09", "9E9", "A99", "99A", "AA", "9/99"]
 """Articles, positions, versions, bins and names. 9 is a digit, and A a letter."""
 TYPED_NUMBERS = ["9", "9999", "-99", "9.0", "9999.0", "9.90", "99.00", "9.999", "9E+2"]
+KEYS = {"0111": "a", "1.10": "b", "1": "c"}
+"""The rows of the tables. Each read gets their keys as values."""
 BLANKS = [None, "", " "]
 LITERALS = ["100", "19.5", '"100"', '"M"', '"2026-06-01"', "true"]
 PAIRS_OF_A_READ = 30
@@ -33,7 +36,7 @@ EXPRESSIONS = [
     *(f"{name}(A)" for name in ("string", "int", "decimal", "bool", "timestamp", "size", "sha256", "has")),
     *(f"[A, B].{name}()" for name in ("sort", "min", "sum", "distinct")),
     "A in [B]", '"No " + A', "string(A) < B", "string(A) == string(B)", 'padLeft(A, 8, "0")', "round(A, 2)",
-    'default(A, "none")', 'lookup("codes", A, "none")', 'translate(A, {"0111": "a", "1.10": "b", "1": "c"}, "none")',
+    'default(A, "none")', 'lookup("codes", A, "none")', f'translate(A, {json.dumps(KEYS)}, "none")',
 ]  # fmt: skip
 WRITERS = ['"json"', '"xml", root = "Order"', '"csv"', '"csv", delimiter = ";", decimal = ","', '"yaml"']
 TARGET = '[target.NAME]\nmemory = "NAME"\n'
@@ -102,7 +105,7 @@ def pair_trials(title: str, read: str, bodies: Mapping[str, bytes]) -> Iterator[
         yield Trial(f"{title}; {text}", compute(read, expression), bodies)
     for writer in WRITERS:
         yield Trial(f"{title}; write {writer}", route(f"{read}, {{ write = {writer} }}"), bodies)
-    target = f'[target.NAME]\nhttp = "POST URL/{{{orders.ROW}.a}}"\nid_header = "Idempotency-Key"\n'
+    target = f'[target.NAME]\nhttp = "POST https://example.org/{{{orders.ROW}.a}}"\nid_header = "Idempotency-Key"\n'
     yield Trial(f"{title}; a URL with {{A}}", route(f"""{read}, {{ set = {{ "local.x" = '1' }} }}""", target), bodies)
 
 
@@ -123,9 +126,10 @@ def list_series(format: int) -> Iterator[Series]:
     """JSON and the file with a decimal comma get all pairs, and JSON all calls. Each other read gets a part of them."""
     random = Random(format)
     pairs = draw_pairs(random)
-    codes = {"lookups/codes.csv": "code,name\n0111,a\n1.10,b\n1,c\n"}
+    codes = {"lookups/codes.csv": "code,name\n" + "".join(f"{key},{name}\n" for key, name in KEYS.items())}
     for title, written, read, files in list_reads():
-        bodies = write_pairs(pairs if title in ("json", "comma") else random.sample(pairs, PAIRS_OF_A_READ), written)
+        chosen = pairs if title in ("json", "comma") else random.sample(pairs, PAIRS_OF_A_READ)
+        bodies = write_pairs([*chosen, *permutations(KEYS, 2)], written)
         yield Series(format, list(pair_trials(title, read, bodies)), CODE_TABLE, {**codes, **files})
     tables = {f"lookups/{name}": text for name, text in orders.FILES.items()}
     for written, read in READS.items():
