@@ -14,12 +14,12 @@ from esb.features.new_map import text_terms as texts
 from esb.features.new_map.code_sources import find_code_sources
 from esb.features.new_map.date_terms import DateTerms, find_formats
 from esb.features.new_map.expression import Ref, literal
-from esb.features.new_map.marks import ONE_ITEM, describe_rival
+from esb.features.new_map.marks import ONE_ITEM, ONE_VALUE, describe_rival
 from esb.features.new_map.names import GENERAL_WORDS, OFTEN_MISSING, can_repeat_in_hl7, is_line_name
 from esb.features.new_map.outline import Gap, Rule
 from esb.features.new_map.scopes import Column, Scope, hl7_level
-from esb.features.new_map.terms import Term, Wanted, fit, with_default
-from esb.features.new_map.values import ABSENT, loose_keys, number_of, show, text_of
+from esb.features.new_map.terms import Term, Wanted, fit, list_fallbacks, with_default
+from esb.features.new_map.values import ABSENT, has_value, loose_keys, number_of, show, text_of
 
 _MAX_RELATED: Final = 60
 _DOUBT_COST: Final = 1.5
@@ -51,7 +51,7 @@ class FieldChooser:
         """The simplest rule that fits. Further kinds of rules are only tried while the rule has a doubt."""
         if not wanted.filled:
             return self._choose_blank(wanted)
-        shape, related = numbers.NumberShape(wanted), self._find_related(wanted)
+        shape, related = numbers.NumberShape(wanted), self._find_related(wanted, wanted.probes[:3])
         fitting = _fit_all(self._list_simple(wanted, shape, related), wanted)
         if self._index and not any(_is_written_position(term) and _resembles(term, wanted) for term in fitting):
             fitting += _fit_all(numbers.list_positions(wanted, shape, self._index), wanted)
@@ -69,9 +69,9 @@ class FieldChooser:
             best = with_default(best, _choose_default(wanted))
         return Rule(best.expression, doubt)
 
-    def _find_related(self, wanted: Wanted) -> list[Column]:
-        """The columns that share a word or the digits with a wanted value, or are a part of one."""
-        probes = [(case, text_of(wanted.values[case]).casefold()) for case in wanted.probes[:3]]
+    def _find_related(self, wanted: Wanted, cases: Sequence[int]) -> list[Column]:
+        """The columns that share a word or the digits with the wanted value of a case, or are a part of one."""
+        probes = [(case, text_of(wanted.values[case]).casefold()) for case in cases]
 
         def is_related(column: Column) -> bool:
             for case, text in probes:
@@ -100,7 +100,20 @@ class FieldChooser:
         for column in related:
             yield from texts.list_parts(column, wanted)
         if isinstance(wanted.distinct[0], str):
+            yield from texts.list_joined_lists(self.scope, wanted)
             yield from texts.list_joins(related, wanted)
+        yield from list_fallbacks(self._list_partial(wanted), wanted)
+
+    def _list_partial(self, wanted: Wanted) -> Iterator[Term]:
+        """The simple terms that give one of the values, if a field with such a value is missing for another one."""
+        related = [one for one in self._find_related(wanted, wanted.probes) if not one.doubt]
+        is_sparse = any(not has_value(column.values[case]) for column in related for case in wanted.probes)
+        for case in wanted.probes if is_sparse and wanted.probes[1:] else ():
+            rest = Wanted(wanted.path, [*[ABSENT] * case, *wanted.values[case:]], wanted.side)
+            for term in self._list_simple(rest, numbers.NumberShape(rest), related):
+                is_plain = not (term.any_doubt or term.takes_blanks or term.sources[0].is_derived)
+                if is_plain and wanted.is_met(case, term.result(case)):
+                    yield term
 
     def _find_doubt(self, fitting: Sequence[Term], wanted: Wanted) -> str:
         """Why the best of these terms is not proven; "" if it is."""
@@ -114,7 +127,7 @@ class FieldChooser:
             if twin := self._find_twin(column, best, wanted):
                 return f"{twin.text} has the same value as {column.text}"
         if _rests_on_one_value(best, wanted):
-            return "one value does not prove this rule"
+            return ONE_VALUE
         needs = best.needs - (0 if not _resembles(best, wanted) else 3 if best.needs <= 3 else 2)
         if wanted.evidence < needs:
             return f"{show(wanted.distinct[0])} can be equal by chance"

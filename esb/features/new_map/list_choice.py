@@ -1,23 +1,29 @@
-"""Finds the list of the source from which a wanted list is made: as it is, flattened or grouped."""
+"""Finds the list of the source from which a wanted list is made: as it is, flattened, filtered, sorted, grouped,
+or split from a text."""
 
 from __future__ import annotations
 
+import operator
+import re
 from collections.abc import Iterator, Sequence
-from itertools import combinations, islice
+from itertools import accumulate, combinations, islice, pairwise
 from typing import Any, Final
 
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb.features.new_map.expression import Expression, Ref, spell
+from esb.features.new_map.expression import Expression, Ref, compose, literal, spell
 from esb.features.new_map.flat_lists import Levels, flatten
-from esb.features.new_map.marks import describe_rival
+from esb.features.new_map.item_fields import ItemFields, Numbers
+from esb.features.new_map.marks import ONE_VALUE, describe_rival
 from esb.features.new_map.names import Name, is_in_line, is_line_name
 from esb.features.new_map.scopes import Column, Keys, Place, Reader, Scope, SourceList, single_of
 from esb.features.new_map.values import leaves_of, loose_keys, number_of, text_of
 
 _PROBED_PAIRS: Final = 30
-_MAX_FIELDS: Final = 60
+_MAX_SORTED_FILTERS: Final = 6
+_PROVING_ITEMS: Final = 5
+"""So many items have 120 orders, of which a key hardly gives the wanted one by chance."""
 
 Lists = Sequence[Sequence[Any]]
 Leaves = dict[tuple[int, int], list[Any]]
@@ -59,6 +65,7 @@ class ListChooser:
         own = {place: list(leaves_of(self._wanted[place[0]][place[1]], 0)) for place in self._probes}
         every = {place: list(leaves_of(self._wanted[place[0]][place[1]])) for place in self._probes}
         found = [one for source in self._list_sources() for one in self._arrange(source)]
+        found += self._list_splits()
         leaves = own if any(self._rate(one, own) for one in found) else every
         rated = [((self._rate(one, leaves), self._rate(one, every)), one) for one in found]
         if not rated:
@@ -93,6 +100,23 @@ class ListChooser:
             if not found.is_selection and not (self._is_one and found.ref.depth < scope.depth):
                 yield from self._list_flattened(found, ())
 
+    def _list_splits(self) -> Iterator[Arrangement]:
+        """The parts of a text between its separators. An empty text has no part."""
+        longest = self._counts.index(max(self._counts))
+        for column in () if self._is_one else self._scope.columns:
+            text = column.values[longest]
+            runs = re.findall(r"[\W_]+", text) if isinstance(text, str) and column.cost < 0.5 else []
+            for sign in dict.fromkeys(one for run in runs for one in (run, *run)):
+                if all(len(_split(column.values[case], sign)) == count for case, count in enumerate(self._counts)):
+                    lists = [_split(column.values[case], sign) for case in range(self._scope.size)]
+                    yield Arrangement(
+                        expression=compose('{}.split({}).filter(x, x != "")', column.expression, literal(sign)),
+                        items=lists,
+                        keys=(*column.keys, "[]"),
+                        cost=column.cost + 1 + sign.isspace() / 10,
+                        doubt=column.doubt or ("" if len(set(map(tuple, filter(None, lists)))) > 1 else ONE_VALUE),
+                    )
+
     def _list_flattened(self, found: SourceList, above: Sequence[SourceList]) -> Iterator[Arrangement]:
         """A list, and the lists within its items. `above` are the lists around it, from the outermost."""
         scope = self._scope
@@ -123,26 +147,82 @@ class ListChooser:
     def _arrange(self, source: Arrangement) -> Iterator[Arrangement]:
         """The ways in which a list gives the wanted numbers of items."""
         counts = [len(items) for items in source.items]
-        if counts == self._counts:
+        is_whole, is_short = counts == self._counts, any(map(operator.lt, counts, self._counts))
+        if is_whole:
             yield source
-        elif not source.levels and not source.is_single and (not self._is_one or self._scope.source.has_rows):
-            yield from self._list_groups(source)
+        if is_short or source.is_single or (is_whole and self._is_in_order(source)):
+            return
+        items = [item for items in source.items for item in items]
+        fields, numbers = ItemFields(self._scope, items), [range(*ends) for ends in pairwise([0, *accumulate(counts)])]
+        subsets = [(source, numbers)] if is_whole else list(self._list_filters(source, fields, items, numbers))
+        yield from () if is_whole else (subset for subset, _ in subsets)
+        for subset, kept in sorted(subsets, key=lambda pair: pair[0].cost)[:_MAX_SORTED_FILTERS]:
+            yield from () if self._is_in_order(subset) else self._list_orders(subset, fields, items, kept)
+        if not is_whole and not source.levels and (not self._is_one or self._scope.source.has_rows):
+            yield from self._list_groups(source, fields.columns)
 
-    def _list_groups(self, source: Arrangement) -> Iterator[Arrangement]:
+    def _list_filters(
+        self, source: Arrangement, fields: ItemFields, items: Sequence[Any], numbers: Numbers
+    ) -> Iterator[tuple[Arrangement, Numbers]]:
+        """The conditions that keep the wanted numbers of items. Samples prove none: a further code may be kept too."""
+        for test in fields.list_conditions():
+            kept = (list(filter(test.holds, own)) for own in numbers)
+            if all(len(own) == count for own, count in zip(kept, self._counts, strict=True)):
+                chosen = [list(filter(test.holds, own)) for own in numbers]
+                subset = replace(
+                    source,
+                    expression=compose("{}.filter(x, {})", source.expression, test.expression),
+                    items=_pick(items, chosen),
+                    cost=source.cost + 1 + test.cost,
+                    doubt=source.doubt or f"only items with {spell(test.expression)} are taken",
+                )
+                yield subset, chosen
+
+    def _list_orders(
+        self, source: Arrangement, fields: ItemFields, items: Sequence[Any], numbers: Numbers
+    ) -> Iterator[Arrangement]:
+        """The items in another order. Many items prove one, unless a second key gives it too."""
+        orders = list(fields.list_orders(numbers))
+        for order in orders:
+            is_alone = sum(other.numbers == order.numbers for other in orders) == 1
+            doubt = "" if is_alone and max(self._counts) >= _PROVING_ITEMS else f"it is taken for {order.words}"
+            yield replace(
+                source,
+                expression=(*source.expression, *order.calls),
+                items=_pick(items, order.numbers),
+                cost=source.cost + 1.5 + order.cost,
+                doubt=source.doubt or doubt,
+            )
+
+    def _is_in_order(self, source: Arrangement) -> bool:
+        """Whether no other position fits the probed items better than their own."""
+        for case, at in self._probes:
+            leaves = list(leaves_of(self._wanted[case][at]))
+            near = (source.items[case][at], *source.items[case][:_PROBED_PAIRS])
+            own, *others = (sum(_is_among(leaf, self._keys_of(item)) for leaf in leaves) for item in near)
+            if own < max(others) or (not own and len(self._probes) == _PROBED_PAIRS):
+                return False
+        return True
+
+    def _list_groups(self, source: Arrangement, fields: Sequence[Column]) -> Iterator[Arrangement]:
         """Groups by one field, or else by two."""
-        items = list(islice((item for items in source.items for item in items), 200))
-        reader = Reader(self._scope.source).read_item(Place(Ref("item", self._scope.depth + 1), ()), items)
-        fields = [column for column in reader.columns if column.cost < 0.2][:_MAX_FIELDS]
         found: list[tuple[float, Arrangement]] = []
         for size in (1, 2):
             for at, keys in enumerate(combinations(fields if size == 1 else fields[:12], size) if not found else ()):
                 if (groups := self._group(source, keys)) is not None:
                     rank = sum(self._rank_key(key) for key in keys) / size + (at == 0) / 2
                     by = [key.expression for key in keys]
-                    found.append((rank, replace(source, items=groups, by=by, cost=source.cost + 0.8 - rank / 10)))
+                    cost = source.cost + (0.8 if self._shows_key(groups, keys[0]) else 2.5) - rank / 10
+                    found.append((rank, replace(source, items=groups, by=by, cost=cost)))
         for rank, one in found:
             rivals = [other for its, other in found if other is not one and its > rank - 1]
             yield replace(one, doubt=f"groups by {spell(rivals[0].by[0])} fit too") if rivals else one
+
+    def _shows_key(self, groups: Lists, key: Column) -> bool:
+        """Whether the first wanted item has the key of its group. If not, a filter that fits as well is more likely."""
+        case, at = self._probes[0]
+        value = single_of(groups[case][at][0], key.keys, self._scope.source)
+        return _is_among(value, self._keys_of(self._wanted[case][at]))
 
     def _group(self, source: Arrangement, keys: Sequence[Column]) -> Lists | None:
         lists = []
@@ -165,22 +245,12 @@ class ListChooser:
         return 1.5 * bool(name.own & self._name.own) + name.has("id") - 1.5 * is_value
 
 
-def align_items(scope: Scope, lists: Lists) -> list[dict[int, Any]]:
-    """The items that stand for one another, by their cases: most of their values are in the same fields of the source.
-    An item with no value of the source takes the next place."""
-    slots: list[tuple[set[Column], dict[int, Any]]] = []
-    for case in sorted(range(len(lists)), key=lambda case: -len(lists[case])):
-        at = -1
-        for item in lists[case]:
-            texts = set(map(text_of, leaves_of(item)))
-            own = {column for column in scope.columns if not column.doubt and text_of(column.values[case]) in texts}
-            shared = [2 * len(own & its) - min(len(own), len(its)) for its, _ in slots[at + 1 :]]
-            is_known = max(shared, default=-1) >= 0
-            at += 1 + (shared.index(max(shared)) if is_known else 0)
-            if not is_known:
-                slots.insert(at, (own, {}))
-            slots[at][1][case] = item
-    return [dict(sorted(slot.items())) for _, slot in slots]
+def _pick(items: Sequence[Any], numbers: Numbers) -> Lists:
+    return [[items[at] for at in own] for own in numbers]
+
+
+def _split(value: Any, sign: str) -> list[str]:
+    return [part for part in text_of(value).split(sign) if part]
 
 
 def _is_among(value: Any, keys: frozenset[str]) -> bool:

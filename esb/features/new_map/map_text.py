@@ -18,7 +18,7 @@ from esb.features.new_map.expression import Expression, Ref, compose, if_present
 from esb.features.new_map.marks import ALSO_FITS, ONE_ITEM, Mark, MarkKind, Rival, shorten
 from esb.features.new_map.named_values import Names
 from esb.features.new_map.names import local_name, singular
-from esb.features.new_map.outline import CodeSource, Each, Fields, Gap, Listed, Node, Rule, children_of, format_path
+from esb.features.new_map.outline import CodeSource, Each, Fields, Gap, Node, Rule, Wrapped, children_of, format_path
 from esb.features.new_map.outline import without_lists as field_path
 from esb.features.new_map.scopes import Keys
 from esb.redaction import printable
@@ -75,8 +75,8 @@ class MapWriter:
     def write_root(self, root: Node) -> list[dict[str, Any]]:
         """Writes all maps, and returns the steps that use them."""
         name, names = self.new_name(self._name), Names(None)
-        if isinstance(root, Listed) and len(root.items) == 1 and self._form in ("csv", "xlsx"):
-            root = with_doubt(root.items[0], root.doubt)
+        if isinstance(root, Wrapped) and self._form in ("csv", "xlsx"):
+            root = with_doubt(root.item, root.doubt)
         if isinstance(root, Each) and isinstance(root.item, Fields):
             step = {"map": name, "each": names.write(root.items)} | _by_option(root, Names(names))
             is_open = root.doubt == ONE_ITEM  # any other doubt of the list is one of each value in it
@@ -88,8 +88,8 @@ class MapWriter:
             names.name_long_paths(root)
             self._write_map(name, root, (), names)
             return [{"map": name}]
-        if isinstance(root, Listed):
-            root = replace(root, items=[with_doubt(item, root.doubt) for item in root.items], doubt="")
+        if isinstance(root, Wrapped):
+            root = replace(root, item=with_doubt(root.item, root.doubt), doubt="")
         self._write_map(name, Fields({"result": root}), None, names)
         return [{"map": name}, {"set": {"body": "default(body.result, [])"}}]
 
@@ -164,10 +164,7 @@ class _FieldWriter:
     def _write_field(self, key: str, keys: Keys, node: Node) -> Iterator[Line]:
         path = () if self._path is None else (*self._path, *keys)
         place = ".".join(("map", self._name, *keys))
-        firsts: dict[str, str] = {}  # the items of a list share their paths
-        for comment in self._list_comments(node, path, key):
-            firsts.setdefault(comment.partition(": ")[0], comment)
-        comments = list(firsts.values())
+        comments = list(self._list_comments(node, path, key))
         if _is_gap(node):
             yield from map(Line, comments)
             return
@@ -200,17 +197,11 @@ class _FieldWriter:
             return f"{node.constant:f}" if isinstance(node.constant, Decimal) else format_value(node.constant)
         if isinstance(node, Each) and isinstance(node.item, Fields) and not node.is_optional:
             return self._writer.write_each(node, path, self._names)
-        if isinstance(node, Listed) and not node.is_optional:
-            parts = [self._names.write(part) for part in self._inline_items(node, path, 0)]
-            form, sign = ("{}", " +") if node.conditions else ("[{}]", ",")
-            if len(parts) > 1 and sum(map(len, parts)) > _LINE_CHARS - 40 and "'''" not in "".join(parts):
-                return "'''" + form.format("\n  " + f"{sign}\n  ".join(parts) + "\n") + "'''"
-            return format_expression(form.format(f"{sign} ".join(parts)))
         return format_expression(self._names.write(self._inline_field(node, path)))
 
     def _inline_field(self, node: Node, path: Keys, loops: int = 0) -> Expression:
         value = self._inline(node, path, loops)
-        return compose("optional({})", value) if isinstance(node, (Each, Listed)) and node.is_optional else value
+        return compose("optional({})", value) if isinstance(node, (Each, Wrapped)) and node.is_optional else value
 
     def _inline(self, node: Node, path: Keys, loops: int = 0) -> Expression:
         """A node as one expression. The list of a map within becomes a named value."""
@@ -224,9 +215,9 @@ class _FieldWriter:
                     if not _is_gap(child)
                 ]
                 return ("{", *join(", ", entries), "}")
-            case Listed():
-                parts = list(self._inline_items(node, path, loops))
-                return join(" + ", parts) if node.conditions else compose("[{}]", join(", ", parts))
+            case Wrapped():
+                items = compose("[{}]", self._inline(node.item, (*path, "[]"), loops))
+                return compose("({} ? {} : [])", node.condition, items) if node.condition else items
             case Each() if isinstance(node.item, Fields) and not loops:
                 name = self._names.add(field_path(("items", *path))[-1])
                 value = self._writer.write_each(node, path, self._names)
@@ -235,13 +226,6 @@ class _FieldWriter:
             case Each():
                 return self._inline_loop(node, path, loops + 1)
         return ("null",)
-
-    def _inline_items(self, node: Listed, path: Keys, loops: int) -> Iterator[Expression]:
-        """The items that have a rule. If one has a condition, each is a list."""
-        for at, item in enumerate(node.items):
-            if not _is_gap(item):
-                part = compose("[{}]" if node.conditions else "{}", self._inline(item, (*path, "[]"), loops))
-                yield compose("({} ? {} : [])", node.conditions[at], part) if at in node.conditions else part
 
     def _inline_loop(self, node: Each, path: Keys, loops: int) -> Expression:
         depth, item, index = self._names.depth + loops, "x" * loops, "i" if loops == 1 else f"index{loops}"
@@ -273,8 +257,8 @@ def _is_gap(node: Node) -> bool:
     """Whether a node gives no value. The map of a list is written also if it has only gaps."""
     if isinstance(node, Each):
         return not isinstance(node.item, Fields) and _is_gap(node.item)
-    if isinstance(node, (Fields, Listed)):
-        return all(map(_is_gap, node.fields.values() if isinstance(node, Fields) else node.items))
+    if isinstance(node, (Fields, Wrapped)):
+        return all(_is_gap(child) for _, child in children_of(node))
     return isinstance(node, Gap)
 
 

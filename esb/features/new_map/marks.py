@@ -16,6 +16,7 @@ from esb.redaction import printable
 MarkKind = Literal["GUESS", "GAP"]
 
 ONE_ITEM: Final = "no sample has a second item"
+ONE_VALUE: Final = "one value does not prove this rule"
 ALSO_FITS: Final = "also fits: "
 _STRING_OR_COMMENT: Final = re.compile(
     r'''"""(?:[^\\]|\\.)*?"{3,5}|\'\'\'.*?'{3,5}|"(?:[^"\\\n]|\\.)*"|'[^'\n]*'|#[^\n]*''', re.DOTALL

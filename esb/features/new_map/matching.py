@@ -11,10 +11,21 @@ from msgspec.structs import replace
 from esb.features.new_map.expression import Expression, Ref, compose, refs_of, spell
 from esb.features.new_map.field_choice import FieldChooser
 from esb.features.new_map.flat_lists import Levels
-from esb.features.new_map.list_choice import Arrangement, ListChooser, align_items
+from esb.features.new_map.list_choice import Arrangement, ListChooser
 from esb.features.new_map.marks import ONE_ITEM
 from esb.features.new_map.names import Name, is_in_line, is_line_name, is_list_in
-from esb.features.new_map.outline import Each, Fields, Gap, Listed, Node, Rule, list_refs, rewrite, walk, without_doubts
+from esb.features.new_map.outline import (
+    Each,
+    Fields,
+    Gap,
+    Node,
+    Rule,
+    Wrapped,
+    list_refs,
+    rewrite,
+    walk,
+    without_doubts,
+)
 from esb.features.new_map.project_tables import CodeTable
 from esb.features.new_map.samples import Side, UnusableSample
 from esb.features.new_map.scopes import Column, Keys, Place, Reader, Scope, as_items, child_of, keys_of
@@ -23,7 +34,6 @@ from esb.features.new_map.terms import Wanted
 from esb.features.new_map.values import ABSENT, has_value
 
 MAX_FIELDS: Final = 1000
-_MAX_LISTED_ITEMS: Final = 30
 
 
 def find_outline(source: Side, wanted: Side, zone: tzinfo, tables: Sequence[CodeTable] = ()) -> Node:
@@ -118,33 +128,26 @@ class _Matcher:
             return Gap("the list is empty in the samples")
         if each := self._match_each(chooser, path, nodes, ListChooser(chooser.scope, path, lists).choose()):
             return each
-        if max(map(len, lists)) <= _MAX_LISTED_ITEMS and (listed := self._match_listed(chooser, path, lists)):
-            return replace(listed, is_optional=any(node is ABSENT for node in nodes))
+        if max(map(len, lists)) == 1 and (wrapped := self._match_only_item(chooser, path, lists)):
+            return replace(wrapped, is_optional=any(node is ABSENT for node in nodes))
         gap = Gap("no list of the source gives its items")
         keys = [] if path else keys_of([item for items in lists for item in items])
         return Each(("[]",), (), Fields(dict.fromkeys(keys, gap)), "") if keys else gap  # a document needs a map
 
-    def _match_listed(self, chooser: FieldChooser, path: Keys, lists: Sequence[Sequence[Any]]) -> Listed | None:
-        """A rule for each item. An item that some cases lack depends on a field that it reads, and that they lack.
-        None if an item is not made of fields, unless that may be the doing of a further pair."""
-        items, conditions = list[Node](), dict[int, Expression]()
-        for at, slot in enumerate(align_items(chooser.scope, lists)[:_MAX_LISTED_ITEMS]):
-            item = self._match_some(chooser, (*path, "[]"), slot)
-            if len(slot) < len(lists):
-                conditions[at] = _find_condition(chooser.scope, item, slot)
-            is_read = isinstance(item, Rule if path else Rule | Fields) or _is_read(item, None)
-            items.append(item if is_read and conditions.get(at) != () else Gap(f"no rule gives its item {at + 1}"))
-        gaps = sum(isinstance(item, Gap) for item in items)
-        if gaps == len(items) or (gaps and (not path or len(self._source.trees) == 1)):
+    def _match_only_item(self, chooser: FieldChooser, path: Keys, lists: Sequence[Sequence[Any]]) -> Wrapped | None:
+        """An item that some cases lack depends on a field that it reads, and that they lack. None if there is no such
+        field, or if the item is not made of fields."""
+        present = {case: items[0] for case, items in enumerate(lists) if items}
+        item, is_always = self._match_some(chooser, (*path, "[]"), present), all(lists)
+        condition = () if is_always else _find_condition(chooser.scope, item, present)
+        is_read = isinstance(item, Rule if path else Rule | Fields) or _is_read(item, None)
+        if not is_read or not (is_always or condition):
             return None
-        if self._source.format == "hl7":  # an empty component is absent there
-            items = [
-                replace(one, expression=compose("optional({})", one.expression)) if isinstance(one, Rule) else one
-                for one in items
-            ]
-        is_proven = not conditions and not path
-        items = [without_doubts(item, lambda _: not is_proven) for item in items]
-        return Listed(items, "" if is_proven else "its items are taken for fixed", conditions=conditions)
+        if self._source.format == "hl7" and isinstance(item, Rule):  # an empty component is absent there
+            item = replace(item, expression=compose("optional({})", item.expression))
+        if is_always and not path:
+            return Wrapped(item)
+        return Wrapped(without_doubts(item, lambda _: True), "it is taken for a list of one item", condition=condition)
 
     def _match_each(
         self, chooser: FieldChooser, path: Keys, nodes: Sequence[Any], found: Arrangement | None

@@ -58,24 +58,24 @@ class Each(Struct, frozen=True):
     is_optional: bool = False
 
 
-class Listed(Struct, frozen=True):
-    """A list whose items have a rule each. An item with one of the `conditions` is there only if that holds."""
+class Wrapped(Struct, frozen=True):
+    """A list of one item that no list of the source gives. With a `condition` it is empty unless that holds."""
 
-    items: Sequence[Node]
+    item: Node
     doubt: str = ""
     is_optional: bool = False
-    conditions: Mapping[int, Expression] = {}
+    condition: Expression = ()
 
 
-Node = Rule | Gap | Fields | Each | Listed
+Node = Rule | Gap | Fields | Each | Wrapped
 
 
 def children_of(node: Node) -> Iterator[tuple[str, Node]]:
     """The nodes directly below a node, each with its key in a path."""
     if isinstance(node, Fields):
         yield from node.fields.items()
-    elif isinstance(node, (Each, Listed)):
-        yield from (("[]", item) for item in ([node.item] if isinstance(node, Each) else node.items))
+    elif isinstance(node, (Each, Wrapped)):
+        yield "[]", node.item
 
 
 def walk(node: Node, path: Keys = ()) -> Iterator[tuple[Keys, Node]]:
@@ -101,10 +101,8 @@ def rewrite(node: Node, change: Callable[[Keys, Node], Node], path: Keys = ()) -
     match node := change(path, node):
         case Fields(fields):
             return Fields({key: rewrite(child, change, (*path, key)) for key, child in fields.items()})
-        case Each():
+        case Each() | Wrapped():
             return replace(node, item=rewrite(node.item, change, path))
-        case Listed():
-            return replace(node, items=[rewrite(item, change, path) for item in node.items])
     return node
 
 

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Sequence
-from functools import cached_property
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import cached_property, partial
+from itertools import permutations
 from typing import Any, Final
 
 from msgspec import Struct
@@ -15,9 +16,10 @@ from esb.features.new_map.expression import Expression, compose, literal
 from esb.features.new_map.names import Name
 from esb.features.new_map.samples import Side
 from esb.features.new_map.scopes import Column, Keys
-from esb.features.new_map.values import ABSENT, PLAIN_NUMBER, has_value, is_number, text_of, weigh_evidence
+from esb.features.new_map.values import ABSENT, PLAIN_NUMBER, has_value, is_number, show, text_of, weigh_evidence
 
 _PROBED_VALUES: Final = 12
+_MAX_FALLBACKS: Final = 12
 _AMOUNT: Final = re.compile(r"-?\d+[.,]\d\d")
 
 
@@ -181,7 +183,33 @@ def _guard(term: Term, wanted: Wanted, cases: Sequence[int]) -> Term | None:
     if wanted.side.has_rows or wanted.side.format == "hl7":
         defaults = {"absent": ABSENT} if not any(map(has_value, defaults.values())) else defaults
     default, *others = defaults.values()
-    return None if others or has_value(default) else with_default(term, default)
+    if others or (has_value(default) and (term.any_doubt or (len(term.sources) > 1 and not term.takes_blanks))):
+        return None
+    guarded = replace(with_default(term, default), cost=term.cost + 1.5 * has_value(default))
+    return guarded.doubted(f"{show(default)} is taken for the default" if has_value(default) else "")
+
+
+def list_fallbacks(terms: Iterable[Term], wanted: Wanted) -> Iterator[Term]:
+    """The first of two fields that has a value. Two different values of each prove that."""
+    partly: dict[Column, Term] = {}
+    for term in terms:
+        partly.setdefault(term.sources[0], term)
+    for first, second in permutations(list(partly.values())[:_MAX_FALLBACKS], 2):
+        own = [has_value(first.sources[0].values[case]) for case in wanted.probes]
+        if first.keeps_missing and not all(own):
+            yield Term(
+                expression=compose("default({}, {})", first.expression, second.expression),
+                sources=(*first.sources, *second.sources),
+                compute=partial(_first_value, first, second),
+                cost=0.8 + first.cost + second.cost,
+                takes_blanks=True,
+                keeps_missing=second.keeps_missing,
+                doubt="" if 1 < sum(own) < len(own) - 1 else "one value does not prove which field comes first",
+            )
+
+
+def _first_value(first: Term, second: Term, one: Any, other: Any) -> Any:
+    return first.compute(one) if has_value(one) else second.compute(other) if has_value(other) else ABSENT
 
 
 def _is_copied_blank(value: Any, wanted: Wanted, case: int) -> bool:

@@ -1,4 +1,4 @@
-"""Candidates for texts and truths: copies, capitals, padding, parts of a text, and joined texts."""
+"""Candidates for texts and truths: copies, capitals, padding, parts of a text, joined texts and joined lists."""
 
 from __future__ import annotations
 
@@ -10,9 +10,9 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from esb.features.new_map.expression import compose, join, literal
+from esb.features.new_map.expression import Ref, compose, join, literal, refs_of
 from esb.features.new_map.marks import describe_rival
-from esb.features.new_map.scopes import Column, Scope
+from esb.features.new_map.scopes import Column, Computed, Place, Reader, Scope, SourceList, single_of
 from esb.features.new_map.terms import Term, Wanted, fit
 from esb.features.new_map.values import ABSENT, has_value, show, text_of
 
@@ -122,6 +122,32 @@ def _cut_at(base: Term, sign: str, *, is_head: bool) -> tuple[Term, Term]:
         first = base.then_text("after({}, {})", lambda text: text.partition(sign)[2], quoted, cost=1)
         last = base.then_text("{}.split({}).last()", lambda text: text.split(sign)[-1], quoted, cost=1)
     return first, last
+
+
+def list_joined_lists(scope: Scope, wanted: Wanted) -> Iterator[Term]:
+    """One field of all items of a list in one text."""
+    for found in (found for found in scope.lists if not found.is_single):
+        case = max(wanted.probes, key=lambda case: len(found.items[case]))
+        items, text = found.items[case], wanted.values[case]
+        if not isinstance(text, str) or not 1 < len(items) <= len(text):
+            continue
+        for column in Reader(scope.source).read_item(Place(Ref("item"), found.keys), items[:2]).columns:
+            first, second = (re.escape(text_of(column.values[at])) for at in (0, 1))
+            if first and second and column.cost < 0.2 and (start := re.match(rf"{first}([\W_]+?){second}", text)):
+                yield replace(Term.of(_join_items(found, column, start[1], scope)), keeps_values=False)
+
+
+def _join_items(found: SourceList, field: Column, sign: str, scope: Scope) -> Column:
+    def compute(case: int) -> str:
+        values = (single_of(item, field.keys[len(found.keys) :], scope.source) for item in found.items[case])
+        return sign.join(text_of(value) for value in values if value is not ABSENT)
+
+    steps = [*["[*]"] * (found.ref.steps[-1:] != ("[*]",)), *refs_of(field.expression)[0].steps]
+    expression = compose("{}.join({})", found.ref.with_steps(*steps), literal(sign))
+    doubt = found.doubt or (f"only the items of {found.ref.steps[-1]} are taken" if found.is_selection else "")
+    return replace(
+        field, expression=expression, values=Computed(compute), cost=found.cost, doubt=doubt, is_derived=True
+    )
 
 
 def list_joins(columns: Sequence[Column], wanted: Wanted) -> Iterator[Term]:

@@ -15,30 +15,15 @@ MSH = "MSH|^~\\&|A|B|C|D|20260317||ADT^A01|M1|P|2.5\r"
 BILL = '{"use":"billing","city":"Kiel","street":"Holm 12"}'
 SHIP = '{"use":"delivery","city":"Bonn","street":"Markt 7"}'
 BILL_2 = '{"use":"billing","city":"Gera","street":"Anger 31"}'
-SHIP_2 = '{"use":"delivery","city":"Gera","street":"Anger 31"}'
 JSON = '{"n":"A771","bill":{"city":"Kiel","street":"Holm 12"},"ship":{"city":"Bonn","street":"Markt 7"}}'
 XML = (
     '<o><n>A771</n><Party role="BY"><city>Kiel</city><street>Holm 12</street></Party><Party role="SU"><city>Ulm</city>'
     '</Party><Party role="DP"><city>Bonn</city><street>Markt 7</street></Party></o>'
 )
 XML_2 = '<o><n>B882</n><Party role="{}"><city>Gera</city><street>Anger 31</street></Party></o>'
-BOTH = f'{{"n":"A771","addresses":[{BILL},{SHIP}]}}'
 PAIRS = {
-    "the last item": (
-        JSON, BOTH, '{"n":"B882","bill":{"city":"Gera","street":"Anger 31"}}', f'{{"n":"B882","addresses":[{BILL_2}]}}',
-    ),
-    "the first item": (
-        JSON, BOTH, '{"n":"B882","ship":{"city":"Gera","street":"Anger 31"}}', f'{{"n":"B882","addresses":[{SHIP_2}]}}',
-    ),
-    "all items": (JSON, BOTH, '{"n":"B882"}', '{"n":"B882","addresses":[]}'),
-    "the list": (JSON, BOTH, '{"n":"B882"}', '{"n":"B882"}'),
-    "the last role": (XML, BOTH, XML_2.format("BY"), f'{{"n":"B882","addresses":[{BILL_2}]}}'),
-    "the first role": (XML, BOTH, XML_2.format("DP"), f'{{"n":"B882","addresses":[{SHIP_2}]}}'),
-    "a wanted role": (
-        JSON,
-        '<o><n>A771</n><Party role="BY"><city>Kiel</city></Party><Party role="DP"><city>Bonn</city></Party></o>',
-        '{"n":"B882","ship":{"city":"Gera"}}', '<o><n>B882</n><Party role="DP"><city>Gera</city></Party></o>',
-    ),
+    "the only item": (JSON, f'{{"n":"A771","addresses":[{BILL}]}}', '{"n":"B882"}', '{"n":"B882","addresses":[]}'),
+    "the list of one item": (JSON, f'{{"n":"A771","addresses":[{BILL}]}}', '{"n":"B882"}', '{"n":"B882"}'),
     "the object of a role": (
         XML, f'{{"n":"A771","bill":{BILL},"ship":{SHIP}}}', XML_2.format("BY"), f'{{"n":"B882","bill":{BILL_2}}}',
     ),
@@ -52,32 +37,9 @@ PAIRS = {
     "an element with a constant": (
         JSON, '<o><n>A771</n><To kind="site">Bonn</To></o>', '{"n":"B882"}', "<o><n>B882</n></o>",
     ),
-    "a field of an item": (
-        JSON, BOTH, '{"n":"B882","bill":{"city":"Gera","street":"Anger 31"},"ship":{"city":"Jena"}}',
-        f'{{"n":"B882","addresses":[{BILL_2},{{"use":"delivery","city":"Jena"}}]}}',
-    ),
-    "a single value": (
-        '{"tel":"0431 7788","mail":"a@example.org"}', '{"reach":["0431 7788","a@example.org"]}',
-        '{"mail":"b@example.com"}', '{"reach":["b@example.com"]}',
-    ),
-    "an item with other fields": (
-        '{"tel":"0431 7788","mail":"a@example.org"}',
-        '{"l":[{"use":"phone","tel":"0431 7788"},{"to":{"mail":"a@example.org"}}]}',
-        '{"mail":"b@example.com"}', '{"l":[{"to":{"mail":"b@example.com"}}]}',
-    ),
-    "one item, while it has another": (
-        '{"tel":"0431 7788"}', '{"l":[{"use":"phone","value":"0431 7788"}]}',
-        '{"mail":"b@example.com"}', '{"l":[{"use":"email","value":"b@example.com"}]}',
-    ),
     "the items of a loop": (
         '{"n":"A771","l":[{"c":"Kiel"},{"c":"Bonn"}]}', '{"n":"A771","l":[{"x":"Kiel"},{"x":"Bonn"}]}',
         '{"n":"B882","l":[]}', '{"n":"B882","l":[]}',
-    ),
-    "a field of HL7": (
-        f"{MSH}PID|1||P4711||Kunz^Ina||||||||0431 7788|0228 9911\r",
-        '{"id":"P4711","telecom":[{"use":"home","value":"0431 7788"},{"use":"work","value":"0228 9911"}]}',
-        f"{MSH}PID|1||P8150||Roth^Udo|||||||||0365 2244\r",
-        '{"id":"P8150","telecom":[{"use":"work","value":"0365 2244"}]}',
     ),
     "a segment": (
         f"{MSH}PID|1||P4711\rPV1|1|I|Ward7^Room12\r", '{"id":"P4711","stay":{"kind":"visit","ward":"Ward7"}}',
@@ -104,10 +66,9 @@ def test_both_pairs_are_as_wanted_when_one_lacks(lacking: str, order: int) -> No
     assert [list_wrong_paths(suggestion, pair) for pair in pairs] == [set(), set()], suggestion.maps
 
 
-def test_an_item_without_a_source_leaves_the_rules_of_the_others() -> None:
-    texts = '{"c":"Kiel"}', '{"l":[{"c":"Kiel"}]}', '{"c":"Bonn"}', '{"l":[{"c":"Bonn"},{"d":"north"}]}'
-    suggestion = suggest(*as_pairs(*texts))
-    assert (marks_of(suggestion), json.loads(suggestion.results[0])) == ({"l": "GAP"}, json.loads(texts[1]))
+def test_a_list_whose_items_need_a_rule_each_is_one_gap() -> None:
+    suggestion = suggest(*as_pairs(JSON, f'{{"n":"A771","addresses":[{BILL},{SHIP}]}}'))
+    assert (marks_of(suggestion), json.loads(suggestion.results[0])) == ({"addresses": "GAP"}, {"n": "A771"})
 
 
 @pytest.mark.parametrize("name", ["postalCode", "account"])

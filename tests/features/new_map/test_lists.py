@@ -61,9 +61,6 @@ LACKING = {
         '{"n":"A771","rates":[{"amount":12.75},{"amount":77.7}],"total":90.45}',
         '{"n":"B882"}', '{"n":"B882","total":0}',
     ),
-    "a list with a rule for each item": (
-        '{"n":"A771","a":"Kiel","b":"Bonn"}', '{"n":"A771","l":[{"x":"Kiel"},{"y":"Bonn"}]}', '{"n":"B882"}', '{"n":"B882"}',
-    ),
 }  # fmt: skip
 
 
@@ -74,8 +71,8 @@ def test_a_group_that_a_further_pair_lacks_becomes_optional(name: str) -> None:
 
 
 def test_an_element_with_attributes_gives_its_text_within_a_list() -> None:
-    suggestion = suggest_for('<a><x s="1">GB9832</x><y>998877</y></a>', '{"l":[{"c":"GB9832"},{"c":"998877"}]}')
-    assert json.loads(suggestion.results[0]) == {"l": [{"c": "GB9832"}, {"c": "998877"}]}
+    suggestion = suggest_for('<a><x s="1">GB9832</x><y>998877</y></a>', '{"l":[{"c":"GB9832","d":"998877"}]}')
+    assert json.loads(suggestion.results[0]) == {"l": [{"c": "GB9832", "d": "998877"}]}
 
 
 def test_the_order_of_two_items_proves_no_sorting() -> None:

@@ -147,8 +147,6 @@ ONE_VALUE = {
 
 # No rule is searched for these, and no other rule may take its place without a mark.
 UNSEARCHED = {
-    "a default": ('[{"a":"Kiel"},{"n":1},{"a":"Ulm"},{"n":2}]', '[{"c":"Kiel"},{"c":"n/a"},{"c":"Ulm"},{"c":"n/a"}]', '[{"n":3}]', '[{"c":"n/a"}]'),
-    "a filter by a flag": ('[{"id":"A71","on":true},{"id":"B82","on":false},{"id":"C93","on":true}]', '[{"id":"A71"},{"id":"C93"}]', '[{"id":"D","on":false},{"id":"E","on":true}]', '[{"id":"E"}]'),
     "the number of groups": ("no,v\nA71,471\nA71,815\nB82,95\n", '{"count":2,"l":[{"no":"A71","sum":1286},{"no":"B82","sum":95}]}', "no,v\nC,1\nC,2\n", '{"count":1,"l":[{"no":"C","sum":3}]}'),
     "lines beside their heads": ('{"o":[{"id":"A71"},{"id":"B82"}],"l":[{"oId":"B82","s":"Pin"},{"oId":"A71","s":"Rope"},{"oId":"B82","s":"Sand"}]}', '[{"id":"A71","l":[{"s":"Rope"}]},{"id":"B82","l":[{"s":"Pin"},{"s":"Sand"}]}]', '{"o":[{"id":"C"}],"l":[{"oId":"X","s":"a"},{"oId":"C","s":"b"}]}', '[{"id":"C","l":[{"s":"b"}]}]'),
     "the position in a head as rows": ('{"o":[{"n":"A71","l":[{"s":"Pin"},{"s":"Rope"}]},{"n":"B82","l":[{"s":"Wax"}]}]}', "n,pos,s\nA71,1,Pin\nA71,2,Rope\nB82,1,Wax\n", '{"o":[{"n":"B","l":[{"s":"x"}]},{"n":"C","l":[{"s":"y"}]}]}', "n,pos,s\nB,1,x\nC,1,y\n"),
@@ -248,11 +246,10 @@ def test_texts_of_samples_stay_texts_in_keys_expressions_and_comments() -> None:
         "o": {name: source[name] for name in names},
         "c": constant,
         "j": f"{constant}Kiel",
-        "l": [constant, 7, True],
     }
     suggestion = suggest((("json", json.dumps(source)), ("json", json.dumps(wanted))))
     assert json.loads(apply(suggestion, ("json", json.dumps(source)))) == wanted
-    assert set(marks_of(suggestion)) == {"c", "j", "l"}
+    assert set(marks_of(suggestion)) == {"c", "j"}
 
 
 @pytest.mark.parametrize("rule", ['"other"', "body.missing", "no_function(1)", "[1].map(x, optional(body.a))"])

@@ -1,0 +1,116 @@
+"""Candidates for the condition that filters a list, and for the key that sorts it."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
+from datetime import UTC
+from functools import partial
+from itertools import combinations
+from typing import Any, Final
+
+from msgspec import Struct
+
+from esb.features.new_map.date_terms import DateTerms
+from esb.features.new_map.expression import Expression, Ref, compose, literal, spell, with_variables
+from esb.features.new_map.number_terms import read_numbers
+from esb.features.new_map.scopes import Column, Place, Reader, Scope
+from esb.features.new_map.terms import Term
+from esb.features.new_map.values import ABSENT, has_value, is_number, text_of
+
+_MAX_FIELDS: Final = 60
+_MAX_CODES: Final = 12
+_CODE_WORDS: Final = ("status", "type", "qualifier", "active", "flag")
+
+Numbers = Sequence[Sequence[int]]
+"""The items of each case, by their numbers through all cases."""
+
+
+class Condition(Struct, frozen=True):
+    """A test of the item `x`. `holds` takes the number of an item."""
+
+    expression: Expression
+    holds: Callable[[int], bool]
+    cost: float
+
+
+class Order(Struct, frozen=True):
+    """The `calls` behind a list that bring its items into the order of `numbers`. `words` describe them."""
+
+    calls: Expression
+    numbers: Numbers
+    cost: float
+    words: str
+
+
+class ItemFields:
+    """The fields of the items of a list that a map in `outer` reads. The items are numbered through all cases."""
+
+    def __init__(self, outer: Scope, items: Sequence[Any]) -> None:
+        reader = Reader(outer.source).read_item(Place(Ref("item", outer.depth + 1), ()), items)
+        self.columns: Final = [column for column in reader.columns if column.cost < 0.2][:_MAX_FIELDS]
+        self._scope = Scope(outer.source, outer.depth + 1, len(items), self.columns, ())
+
+    def list_conditions(self) -> Iterator[Condition]:
+        """Tests of one field: whether it has a value, whether it is 0, and which code it has."""
+        for column in self.columns:
+            values = dict.fromkeys(column.values[at] for at in range(self._scope.size))
+            codes, copy = [value for value in values if has_value(value)], Term.of(column)
+            if len(codes) < len(values):
+                yield self._test(copy, "has({})", has_value, 0.6)
+                yield self._test(copy, "!has({})", lambda value: value is ABSENT, 0.7)
+            if number := next(read_numbers(column, self._scope), None):
+                yield self._test(number, "{} > 0", lambda value: is_number(value) and value > 0, 0.3)
+                yield self._test(number, "{} != 0", lambda value: value != 0, 0.35)
+                yield self._test(number, "{} < 0", lambda value: is_number(value) and value < 0, 0.5)
+            is_figure = number is not None and column.name.has("quantity", "amount", "price", "position")
+            if len(codes) <= _MAX_CODES and not is_figure:
+                yield from self._list_code_tests(copy, codes, is_repeated=len(values) < self._scope.size)
+
+    def _list_code_tests(self, copy: Term, codes: Sequence[Any], *, is_repeated: bool) -> Iterator[Condition]:
+        """A value that only one item has is a code only if the name of its field says so."""
+        flags = [code for code in codes if text_of(code) == "true"]
+        is_named = copy.sources[0].name.has(*_CODE_WORDS)
+        cost = 0 if flags else 0.4 if is_named else 1
+        for code in flags or (codes if is_named or is_repeated else ()):
+            yield self._test(copy, "{} == {}", partial(_is_in, [code]), cost, literal(code))
+            yield self._test(copy, "{} != {}", partial(_is_not_in, [code]), cost + 0.1, literal(code))
+        for pair in combinations(codes, 2) if is_named and len(codes) > 3 else ():
+            yield self._test(copy, "{} in [{}]", partial(_is_in, pair), cost + 0.5, ", ".join(map(literal, pair)))
+
+    def _test(self, term: Term, template: str, holds: Callable[[Any], bool], cost: float, *values: str) -> Condition:
+        return Condition(compose(template, self._in_loop(term), *values), lambda at: holds(term.result(at)), cost)
+
+    def list_orders(self, numbers: Numbers) -> Iterator[Order]:
+        """The items reversed, or sorted by a field as a number, else as a day or a time, else as a text."""
+        yield Order((".reverse()",), [own[::-1] for own in numbers], 0.4, "reversed")
+        days = {term.sources[0]: term for term in reversed(DateTerms(self._scope, UTC).readings)}
+        for column in self.columns:
+            key = next(read_numbers(column, self._scope), None) or days.get(column) or Term.of(column)
+            with suppress(TypeError):  # an item lacks the key, or has one of another type
+                yield from self._list_sortings(key, numbers)
+
+    def _list_sortings(self, key: Term, numbers: Numbers) -> Iterator[Order]:
+        """Upwards and downwards. On the way down, items with equal keys can be reversed or keep their order."""
+        up, down = ([sorted(own, key=key.result, reverse=is_down) for own in numbers] for is_down in (False, True))
+        call, cost = compose(".sortBy(x, {})", self._in_loop(key)), _weigh_key(key.sources[0])
+        back, words = [own[::-1] for own in up], f"sorted by {spell(self._in_loop(key))}"
+        yield Order(call, up, cost, words)
+        yield Order((*call, ".reverse()"), back, cost + 0.05, words)
+        if down != back:
+            yield Order((".reverse()", *call, ".reverse()"), down, cost + 0.1, words)
+
+    def _in_loop(self, term: Term) -> Expression:
+        return with_variables(term.expression, self._scope.depth, "x")
+
+
+def _weigh_key(column: Column) -> float:
+    return 0 if column.name.has("position", "date", "time") else 0.1 if column.name.has("id") else 0.3
+
+
+def _is_in(codes: Sequence[Any], value: Any) -> bool:
+    return value in codes
+
+
+def _is_not_in(codes: Sequence[Any], value: Any) -> bool:
+    return value not in codes
