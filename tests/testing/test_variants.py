@@ -207,3 +207,18 @@ def test_the_command_names_the_tests_whose_message_is_not_utf_8(tmp_path: Path) 
     output = CliRunner().invoke(run_test_command, [*options, "--generate", "orders"]).output
     assert 'Not varied, since it is not UTF-8 text: the message of "latin".' in output
     assert "besides 1 that tests expect" in output
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "expect", ["bodies = { erp = ['{}'] }", "holds = { erp = 'true' }", 'ends = { erp = "delivered" }']
+)
+def test_the_command_begins_with_any_test_that_expects_a_delivery(tmp_path: Path, expect: str) -> None:
+    given = 'given = {{ file = "{0}.xml", source = {{ name = "{0}" }} }}\n'
+    test = ('[[test]]\nname = "{0}"\nroute = "orders"\n' + given + "expect = {{ {1} }}\n").format
+    tests = test("bad", "delivered = { erp = 0 }, bodies = { erp = [] }") + test("good", expect)
+    (tmp_path / "bad.xml").write_text("<Order/>")
+    (tmp_path / "good.xml").write_text(ORDER)
+    options = ["--file", str(write(tmp_path, XML_READ, XML_MAP + tests)), "--generate", "orders"]
+    made = CliRunner().invoke(run_test_command, options)
+    assert made.exit_code == 0, made.output

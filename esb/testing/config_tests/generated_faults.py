@@ -113,13 +113,21 @@ def _select_sample(config: Config, route: str, body: bytes | None, name: str) ->
     """A good message of the route: the given one, else the message of a test that expects a delivery."""
     start = TestSpec(name="", place=(), route=route, given={"source": {"name": name}} if name else {}, expect={})
     if body is None:
-        good = next((spec for spec in config.tests if spec.route == route and "delivered" in spec.expect), None)
+        good = next((spec for spec in config.tests if spec.route == route and _expects_delivery(spec)), None)
         if good is None:
             raise _sample_error(f'route "{route}" has no test that delivers one')
         start, body = replace(start, given=good.given), given_body(config, good)
     if not _is_text(body):
         raise _sample_error("it is not UTF-8 text, which a test needs")
     return start, body
+
+
+def _expects_delivery(spec: TestSpec) -> bool:
+    """A count of 0 and an empty list of bodies expect that nothing is delivered."""
+    expect = spec.expect
+    bodies = (*expect.get("bodies", {}).values(), *expect.get("holds", {}).values())
+    is_counted = any(expect.get("delivered", {}).values()) or "delivered" in expect.get("ends", {}).values()
+    return is_counted or any(wanted != [] for wanted in bodies)
 
 
 def _sample_error(reason: str) -> ConfigError:
