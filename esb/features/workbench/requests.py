@@ -124,9 +124,10 @@ class Edit(TypedDict):
 
 
 class Remedy(TypedDict):
-    """Makes a field optional, takes all items of a list, takes the other rule of a guess, or keeps its rule."""
+    """Makes a field optional, reads the other branch of a choice, takes all items of a list, takes the other rule of a
+    guess, or keeps its rule."""
 
-    kind: Literal["optional", "all", "other", "keep"]
+    kind: Literal["optional", "branch", "all", "other", "keep"]
     edits: list[Edit]
 
 

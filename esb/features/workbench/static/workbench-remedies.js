@@ -5,6 +5,7 @@ import { element } from "./workbench-parts.js";
 const MAX_ROUNDS = 50;
 const WORDS = {
   optional: ["Make it optional", "The field is optional now."], all: ["Take all items", "The rule takes all items now."],
+  branch: ["Read the other branch too", "The rule reads the other branch too."],
   other: ["Take the other rule", "The field has the other rule now."], keep: ["Keep it", "The rule stays, without its mark."],
 };
 

@@ -14,6 +14,7 @@ from esb.config.toml.positions import Positions
 from esb.errors import Problem
 from esb.features.new_map.marks import read_marks
 from esb.features.workbench.requests import Fault, FaultCase, MissedRow
+from esb.features.workbench.trial.choices import Choices
 from esb.features.workbench.trial.loading import LoadedWork
 from esb.features.workbench.trial.remedies import RemedyFinder, settle_guess
 from esb.features.workbench.trial.sample_tree import shorten
@@ -58,7 +59,7 @@ def describe_error(loaded: LoadedWork, config: Config, error: BaseException, fal
 
 
 def describe_field_errors(
-    loaded: LoadedWork, config: Config, errors: Sequence[FieldError], wanted: Any, fallback: Place
+    loaded: LoadedWork, config: Config, errors: Sequence[FieldError], wanted: Any, fallback: Place, choices: Choices
 ) -> Iterator[Fault]:
     """One fault for each field. The error of a named value stands at its line, not at those of its uses."""
     places, groups = locate_entries(config), dict[str, dict[object, FieldError]]()
@@ -68,7 +69,7 @@ def describe_field_errors(
         cause = (tuple((one.list_name, one.number) for one in item.items), str(item.error))
         groups.setdefault(label, {}).setdefault(cause, item)
         rules.setdefault(label, set()).add(item.field.place)
-    finder = RemedyFinder(loaded.text, config)
+    finder = RemedyFinder(loaded.text, config, choices)
     for label, group in groups.items():
         found = list(group.values())
         distinct = list({str(item.error): item for item in reversed(found)}.values())[::-1]

@@ -20,6 +20,7 @@ from esb.expressions.syntax_tree import Call, Index, ListLiteral, Macro, MapLite
 from esb.features.new_map.expression import literal
 from esb.features.new_map.marks import Mark
 from esb.features.workbench.requests import Edit, Remedy
+from esb.features.workbench.trial.choices import Choices
 from esb.message.element_text import TEXT_KEY, is_attribute
 
 _MARK_WITH_OFFER: Final = re.compile(r".*\n?(?:# if it is a code: .*\n?)?")
@@ -35,8 +36,8 @@ _TOLERANT: Final = ("==", "!=", "<", "<=", ">", ">=", "in", "has", "or", "orValu
 class RemedyFinder:
     """`text` is that of the editor, and `config` was loaded with it."""
 
-    def __init__(self, text: str, config: Config) -> None:
-        self._text, self._config = text, config
+    def __init__(self, text: str, config: Config, choices: Choices) -> None:
+        self._text, self._config, self._choices = text, config, choices
         self._entries = {f"map.{one.name}.{it.label}": (one, it) for one in config.maps.values() for it in one.entries}
 
     @cached_property
@@ -48,13 +49,30 @@ class RemedyFinder:
         if not isinstance(error, ExpressionError):
             return []
         if error.code == "M251":
-            edits = self._list_edits(self._make_optional(error, field))
-            return [{"kind": "optional", "edits": edits}] if edits else []
+            return self._mend_missing(error, field)
         written = expressions_of(self._find_value(error.place if error.place in self._entries else field))
         edits = self._list_edits(
             (one, error.for_all_items) for one in written if len(written) == 1 or one.text == error.text
         )
         return [{"kind": "all", "edits": edits}] if edits and error.for_all_items else []
+
+    def _mend_missing(self, error: ExpressionError, field: str) -> list[Remedy]:
+        """An optional rule would lose the value of each branch of a choice that it does not read."""
+        rules = list(self._with_named(expressions_of(self._find_value(field))))
+        if edits := self._list_edits((one, new) for one in rules if (new := self._choices.read_others(one))):
+            return [{"kind": "branch", "edits": edits}]
+        is_safe = not any(self._choices.loses_branch(one, error) for one in rules)
+        edits = self._list_edits(self._make_optional(error, field)) if is_safe else []
+        return [{"kind": "optional", "edits": edits}] if edits else []
+
+    def _with_named(self, rules: Iterable[Computed]) -> Iterator[Computed]:
+        """The rules and the named values that they read, which may be those of a map around them."""
+        named = [(it.path[0], it.value) for _, it in self._entries.values() if it.role == "let"]
+        found = list(rules)
+        for rule in found:
+            yield rule
+            names = set(_list_names(parse(rule.text)))
+            found += [one for name, one in named if name in names and isinstance(one, Computed) and one not in found]
 
     def _find_value(self, field: str) -> Computed | Fixed | Each | None:
         """The value of a field of a map, or the list of a step with `each`."""
@@ -97,6 +115,10 @@ class RemedyFinder:
             if place in self._positions:
                 edits.append(_make_edit(self._text, *self._positions.span(place), format_expression(new)))
         return edits
+
+
+def _list_names(node: Any) -> Iterator[str]:
+    yield from [node.name] if isinstance(node, Name) else (name for one in children(node) for name in _list_names(one))
 
 
 def _find_part(node: Any, offset: int) -> Any:

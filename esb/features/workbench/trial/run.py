@@ -25,6 +25,7 @@ from esb.engine.store.records import NewDelivery
 from esb.errors import ConfigError, Invalid, MessageError, Problem
 from esb.features.workbench.excerpt import choose_route
 from esb.features.workbench.requests import Fault, InputTree, Output, Tried
+from esb.features.workbench.trial.choices import Choices
 from esb.features.workbench.trial.faults import describe_error, describe_field_errors, describe_marks
 from esb.features.workbench.trial.job import Document, Focus, Job, Sample
 from esb.features.workbench.trial.likely_fields import rank_fields
@@ -186,7 +187,8 @@ class _TrialView:
         outputs = [self._describe_output(target, item) for target, item in self._delivered.items()]
         named = (self._name_as_map(tree, to, self._delivered[to].format) for to, tree in self._wanted.items())
         errors, wanted = self._trial.services.errors, next(named, None)
-        self._faults += describe_field_errors(self._loaded, self._config, errors, wanted, self._place)
+        choices = Choices(self._config, self._trial.route, self._trial.services.environment)
+        self._faults += describe_field_errors(self._loaded, self._config, errors, wanted, self._place, choices)
         is_empty = not outputs and self._recorder.last is not None and self._recorder.last[1] == {}
         is_known = is_empty or (self._recorder.rejected and any(item["code"] == UNMET for item in self._loaded.faults))
         self._faults += () if is_known else self._describe_step_errors()

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from esb.errors import MessageError
 from esb.features.workbench.excerpt import choose_route
 from esb.features.workbench.requests import Fault, Variant, Varied
+from esb.features.workbench.trial.choices import Choices
 from esb.features.workbench.trial.faults import describe_error, describe_field_errors
 from esb.features.workbench.trial.job import Job
 from esb.features.workbench.trial.loading import LoadedWork, load_work
@@ -31,20 +32,21 @@ async def vary_samples(job: Job, registry: Registry) -> Varied:
         found = find_refused_variants(trial.replanner, trial.route, given, tests, trial.services.clock.now())
         trial.services.is_tolerant = True
         variants: list[Variant] = []
+        choices = Choices(trial.services.config, trial.route, trial.services.environment)
         for item in found.refused:
             sample = samples[item.sample]
             trial.plan(replace(sample, data=item.body))
             variants.append({
                 "change": item.name, "name": item.name.rpartition(".")[2] + PurePath(sample.name).suffix,
                 "data": base64.b64encode(item.body).decode(), "headers": sample.headers,
-                "faults": _take_faults(loaded, trial, item.error),
+                "faults": _take_faults(loaded, trial, item.error, choices),
             })  # fmt: skip
     return {"summary": found.summary, "variants": variants, "lacks_shape": found.lacks_shape}
 
 
-def _take_faults(loaded: LoadedWork, trial: Trial, error: MessageError) -> list[Fault]:
+def _take_faults(loaded: LoadedWork, trial: Trial, error: MessageError, choices: Choices) -> list[Fault]:
     """All fields that have failed in the last plan, so that one click can mend them; else the error of the step."""
     config, place, errors = trial.services.config, ("route", trial.route), trial.services.errors
-    faults = list(describe_field_errors(loaded, config, errors, None, place))
+    faults = list(describe_field_errors(loaded, config, errors, None, place, choices))
     errors.clear()
     return faults or [describe_error(loaded, config, error, place)]

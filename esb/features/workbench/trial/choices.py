@@ -1,0 +1,179 @@
+"""Finds the fields of a route's maps that the sender's schema has in a choice, and their counterparts in the other
+branches: `xs:choice`, derived types, `oneOf` and `anyOf`."""
+
+from __future__ import annotations
+
+import re
+from collections import defaultdict
+from collections.abc import Collection, Iterator, Sequence
+from functools import cached_property
+from math import inf
+from typing import Any, Final
+
+from msgspec import Struct
+
+from esb.config.contracts.folder import ContractFolder
+from esb.config.lint.known_fields import path_keys
+from esb.config.lint.step_reads import StepReads
+from esb.config.map_fields import Computed
+from esb.config.model import Config
+from esb.config.sections.unavailable import steps_before_delivery
+from esb.errors import ExpressionError
+from esb.expressions import Environment
+from esb.expressions.body_reads import Keys, Value, Variables
+from esb.expressions.syntax_tree import Index, Select
+from esb.features.new_map.expression import field_step
+from esb.message.shapes.shape import UNKNOWN_SHAPE, Shape
+from esb.message.xsd_content import local_name
+from esb.message.xsd_particles import Particle
+
+_LAST_STEP: Final = re.compile(r"(\.\w+|\[[^\[]*\])$")
+_Place = tuple[str | int, ...]
+
+
+class _Fork(Struct, frozen=True):
+    """One other branch beside the field `step`, which is a part of the path `whole`. `companions` are the further
+    fields of the field's own branch. `counterpart` is the name that can take the field's place, or "". `is_read`: a
+    rule reads that one already. `is_alike`: it has each field that `whole` has."""
+
+    step: Any
+    whole: Any
+    companions: Collection[str]
+    counterpart: str
+    is_read: bool
+    is_alike: bool
+
+
+class _StepPaths(StepReads):
+    """Also notes each step of a path in an expression, with the paths of the body that it can stand for."""
+
+    def __init__(self, config: Config, environment: Environment) -> None:
+        super().__init__(config, environment)
+        self.steps: Final = defaultdict[_Place, list[tuple[Any, list[Keys]]]](list)
+
+    def follow(self, node: Any, variables: Variables) -> Value:
+        value = super().follow(node, variables)
+        if isinstance(node, (Select, Index)):
+            self.steps[self.place].append((node, [origin.path for origin in value]))
+        return value
+
+
+class Choices:
+    """The choices that the maps of one route read. The schemas are read at the first question."""
+
+    def __init__(self, config: Config, route: str, environment: Environment) -> None:
+        self._config, self._environment = config, environment
+        self._steps = list(steps_before_delivery(config.routes[route], config.targets))
+
+    @cached_property
+    def _paths(self) -> _StepPaths:
+        paths = _StepPaths(self._config, self._environment)
+        for step in (step for step in self._steps if step.effect.map is not None):
+            paths.add_step(step)
+        return paths
+
+    @cached_property
+    def _bodies(self) -> list[Shape]:
+        """The shapes that the body can have: those of reads and checks, and of the parts of a split."""
+        folder = ContractFolder(self._config.contracts_folder, compiled=self._config.compiled_schemas)
+        shapes: list[Shape] = []
+        for step in self._steps:
+            if step.effect.body == "parts":
+                shapes += [shape.at(path_keys(str(step.main_value))) for shape in shapes]
+            elif name := step.effect.shape or (step.effect.is_check and step.effect.contract):
+                shapes.append(folder.shape(name))
+        return shapes
+
+    def read_others(self, rule: Computed) -> str:
+        """The expression that also reads the counterparts which no rule reads yet; "" if there are none."""
+        text, others = rule.text, defaultdict[tuple[int, int], dict[str, None]](dict)
+        for fork in (fork for fork in self._list_forks(rule) if fork.counterpart and not fork.is_read):
+            owner = _LAST_STEP.sub("", text[fork.whole.start : fork.step.end])
+            other = owner + field_step(fork.counterpart, "") + text[fork.step.end : fork.whole.end]
+            others[fork.whole.start, fork.whole.end][other] = None
+        done = len(text)
+        for start, end in sorted(others, reverse=True):
+            if end <= done:  # else another path is within this one
+                paths = ", ".join([text[start:end], *others[start, end]])
+                text, done = f"{text[:start]}default({paths}){text[end:]}", start
+        return text if others else ""
+
+    def loses_branch(self, rule: Computed, error: ExpressionError) -> bool:
+        """Whether the rule, made optional, would give nothing for a branch that may have the value under another name.
+        That is not so for a field which its own branch lacks, where the sample has that branch."""
+        for fork in self._list_forks(rule):
+            is_failing, owner = error.text == rule.text, getattr(error, "owner", None)
+            is_below = is_failing and fork.step.end <= error.offset < fork.whole.end
+            is_here = is_failing and fork.step.operand.end <= error.offset < fork.step.end
+            is_beside = is_here and isinstance(owner, dict) and not owner.keys().isdisjoint(fork.companions)
+            if not (is_below or is_beside or (fork.is_read and fork.is_alike)):
+                return True
+        return False
+
+    def _list_forks(self, rule: Computed) -> Iterator[_Fork]:
+        """Leaves out the paths for which the rule itself says that they may be missing."""
+        steps = self._paths.steps[rule.place]
+        reads = (read for read in self._paths.reads if read.place == rule.place and not read.is_guarded)
+        needed = {path for read in reads if read.use == "name" for path in read.paths}
+        for step, paths in ((node, paths) for node, paths in steps if isinstance(node, Select)):
+            whole = step
+            for node, _ in steps:  # an operand is noted before its node
+                whole = node if node.operand is whole else whole
+            rest = next((its[0][len(paths[0]) :] for node, its in steps if node is whole and its and paths), ())
+            for path in needed.intersection(paths):
+                yield from self._list_forks_at(rule, step, whole, path, rest)
+
+    def _list_forks_at(self, rule: Computed, step: Any, whole: Any, path: Keys, rest: Keys) -> Iterator[_Fork]:
+        above, name = path[:-1], path[-1]
+        owner = next((found for body in self._bodies if (found := body.at(above)).field(name)), UNKNOWN_SHAPE)
+        is_many = "[*]" in rule.text[step.start : step.end]  # each item has its own branch
+        for own, others in _list_rivals(owner, name):
+            other = min(others) if len(own) == len(others) == 1 else name if rest else ""
+            mine, its = owner.at((name, *rest)), owner.at((other, *rest))
+            fits = other != name and not is_many and _has_path(owner, (other, *rest)) and _is_same_kind(mine, its)
+            is_read = self._is_read(rule.place, (*path, *rest), (*above, other, *rest))
+            is_alike = fits and mine.fields().keys() <= its.fields().keys()
+            yield _Fork(step, whole, own - {name}, other if fits else "", is_read, is_alike)
+
+    def _is_read(self, place: _Place, own: Keys, other: Keys) -> bool:
+        """Whether this rule reads the other path, or another rule takes its value and does not read `own`."""
+        reads = self._paths.reads
+        both = {read.place for read in reads if own in read.paths}
+        return any(
+            read.place == place or (read.use != "name" and read.place not in both)
+            for read in reads
+            if other in read.paths
+        )
+
+
+def _list_rivals(owner: Shape, name: str) -> Iterator[tuple[set[str], set[str]]]:
+    """For each branch that lacks a field: the names that only the field's branch has, and those that only it has."""
+    shapes = (owner.branches, list(owner.subtypes().values()))
+    choices = [*(_list_choices(owner.content) if owner.content else owner.choices())]
+    for branches in (*choices, *([list(one.fields()) for one in some] for some in shapes)):
+        own = {one for branch in branches if name in branch for one in branch}
+        yield from ((own - {*other}, {*other} - own) for other in branches if name in own and {*other} - own)
+
+
+def _list_choices(particle: Particle) -> Iterator[Sequence[Sequence[str]]]:
+    """A choice that can repeat or be left out at will only allows any order of its elements."""
+    if particle.least or particle.most != inf:
+        if particle.kind == "choice":
+            yield list(_list_branches(particle))
+        for part in particle.parts:
+            yield from _list_choices(part)
+
+
+def _list_branches(particle: Particle) -> Iterator[list[str]]:
+    if particle.kind == "choice":
+        yield from (branch for part in particle.parts for branch in _list_branches(part))
+    else:
+        yield [local_name(tag) for tag in particle.names]
+
+
+def _has_path(shape: Shape, path: Keys) -> bool:
+    return shape.at(path[:-1]).field(path[-1]) is not None or (path[-1] == "#text" and shape.at(path).known)
+
+
+def _is_same_kind(one: Shape, other: Shape) -> bool:
+    return one.type == other.type and (bool(one.type) or bool(one.fields()) == bool(other.fields()))
