@@ -241,7 +241,6 @@ class OutcomeClassifier:
             raise delivery_error(response, outcome, self._clock.now())
         except DeliveryError as error:
             error.words = self.read_reason(response)
-            error.is_about_caller = response.status == 403 and "403" not in self._classes
             raise
 
     def read_reason(self, response: Response) -> str | None:

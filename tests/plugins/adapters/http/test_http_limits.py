@@ -38,8 +38,8 @@ def test_another_refusal_stays_permanent(status, headers):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("more", "requests"), [("", 1), ('classes = { 403 = "permanent" }', 3)])
-async def test_a_batch_is_halved_for_a_403_only_on_demand(tmp_path, more, requests):
+@pytest.mark.parametrize("more", ["", 'classes = { 403 = "permanent" }'])
+async def test_a_batch_is_halved_for_a_403_without_a_sign_of_a_limit(tmp_path, more):
     async with peer(answer(403)) as there:
         text = f"""esb = 2
 defaults.owner = "a"
@@ -53,4 +53,4 @@ batch = {{ count = 2, wait = "10m" }}
             await bus.send("r", b'{"n": 1}')
             await bus.send("r", b'{"n": 2}')
             assert await bus.run_until_done(60)
-    assert len(there.seen) == requests
+    assert len(there.seen) == 3
