@@ -375,6 +375,7 @@ class TargetSpec(ComponentSpec, frozen=True, kw_only=True):
     is_unordered: bool = False  # `order_by = "none"`
     has_default_order: bool = False  # `order_by` is `Component.order_by`
     overwrites: OverwrittenKey | None = None  # gives the order, where there is no `order_by`
+    former_overwrites: OverwrittenKey | None = None  # may have ordered the deliveries from before its `order_by`
     partitions: int = 0  # queues on RabbitMQ, each delivered by one node at a time; 0: one for all nodes
     when_stuck: Literal["block", "skip", "park-key"] = "block"
     retry: str = "patient"

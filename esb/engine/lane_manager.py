@@ -5,10 +5,13 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import defaultdict
+from collections.abc import Callable
+from functools import partial
 
 from esb.config.model import Config
 from esb.engine.delivery.lane import Lane
-from esb.engine.store.outbox.ordering import apply_when_stuck
+from esb.engine.store.outbox.ordering import apply_when_stuck, end_lines
+from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.store import Store
 from esb.engine.tasks import Tasks
 from esb.errors import StoreError, describe
@@ -33,14 +36,16 @@ class LaneManager:
 
     async def _run(self, lane: Lane) -> None:
         async with self._turns[lane.name]:
-            if lane.spec.keeps_order and lane.spec.when_stuck != "block":
-                await self._apply_when_stuck(lane)
+            if lane.spec.is_unordered:
+                await self._unblock(lane, partial(end_lines, target=lane.name))
+            elif lane.spec.keeps_order and lane.spec.when_stuck != "block":
+                await self._unblock(lane, partial(apply_when_stuck, target=lane.name, when_stuck=lane.spec.when_stuck))
             with threads_of(f"target.{lane.name}"):
                 await lane.run()
 
-    async def _apply_when_stuck(self, lane: Lane) -> None:
+    async def _unblock(self, lane: Lane, change: Callable[[Transaction], int]) -> None:
         try:
-            await self._store.write(lambda transaction: apply_when_stuck(transaction, lane.name, lane.spec.when_stuck))
+            await self._store.write(change)
         except StoreError as error:
             log.warning(
                 "target %s: blocked deliveries stay blocked until the next start: %s", lane.name, describe(error)

@@ -61,7 +61,7 @@ Trait = Literal[
     "subscription", "files", "http", "ordered", "line", "texts", "rows", "lists", "elements", "inferred columns",
     "null cells", "own days", "own numbers", "no days",
     "own names", "packed", "internal", "login", "appends", "confirms", "delimited", "record", "waits", "callers",
-    "guarded", "repeats", "reply headers", "pages", "reads", "transactions",
+    "guarded", "repeats", "reply headers", "pages", "reads", "writes", "transactions",
 ]  # fmt: skip
 """A property of a source, target or codec that the bus acts on. `TRAITS` has the meanings."""
 TRAITS: Final[Mapping[Trait, str]] = {
@@ -78,6 +78,7 @@ TRAITS: Final[Mapping[Trait, str]] = {
     "reply headers": "sources: sends `Context.reply_headers` with its response to an accepted message",
     "pages": "targets: requests the page that `Delivery.page` names, so `enrich` can have `next` and `page`",
     "reads": "targets: a request changes nothing, so a released message sends it again",
+    "writes": "targets: the options show that a request changes data, so `esb check` does not ask for `only_reads`",
     "ordered": "targets: the receiver relies on the order, so `esb check` asks for `order_by`. "
     "Sources: the options ask for an order, so `esb check` says where it ends",
     "line": "sources and targets: two with the same main option share one connection, and run in one worker",

@@ -85,6 +85,7 @@ TARGET = Component(
     trusted=True,
     example='[target.out]\nmemory = "out"',
     idempotent="yes",
+    traits=lambda options: ["writes"],
 )
 
 

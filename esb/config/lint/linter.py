@@ -10,6 +10,7 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from esb.config.contracts.known_fields import KnownFields
+from esb.config.lint.assumed_meanings import check_assumed_meanings
 from esb.config.lint.body_state import BodyFlow, BodyState, option_place
 from esb.config.lint.dead_cases import CaseReachability
 from esb.config.lint.escaped_values import check_escaped_values
@@ -244,6 +245,7 @@ class Linter:
         check_row_parts(self._config, self._diagnostics)
         check_conflict_status(self._config, self._diagnostics)
         check_accepted_outages(self._config, self._diagnostics, self._expressions)
+        check_assumed_meanings(self._config, self._diagnostics, self._expressions)
         check_topics(self._config, self._diagnostics)
         check_unused(self._config, self._diagnostics)
 

@@ -50,7 +50,7 @@ def check_route_order(config: Config, diagnostics: Diagnostics) -> None:
         if has_order(route):
             _check_turns(graph, route, diagnostics)
             _check_nodes(config, graph, route, diagnostics)
-        elif "when_stuck" in _raw(config, route.place):
+        elif "when_stuck" in written_keys(config, route.place):
             message = f'route "{route.name}": when_stuck has no effect without order_by'
             diagnostics.warn((*route.place, "when_stuck"), "W785", message, "write it in the target", key=True)
         if route.sources and not (has_order(route) or route.is_unordered):
@@ -59,7 +59,7 @@ def check_route_order(config: Config, diagnostics: Diagnostics) -> None:
     _check_shared_places(config, diagnostics)
 
 
-def _raw(config: Config, place: Place) -> Mapping[str, Any]:
+def written_keys(config: Config, place: Place) -> Mapping[str, Any]:
     """The keys as they are written at this place."""
     found: Any = config.raw_values
     try:
@@ -228,7 +228,7 @@ def _asked_order(config: Config, source: SourceSpec) -> str | None:
     if "subscription" in source.traits:
         topics = (topic for name, topic in config.topics.items() if topic_matches(source.options.topic, name))
         return "{source.key}" if any(topic.partition_by is not None for topic in topics) else None
-    if "ordered" in source.traits or "order" in _raw(config, source.place):
+    if "ordered" in source.traits or "order" in written_keys(config, source.place):
         return _source_key(source) or "all"
     return None
 

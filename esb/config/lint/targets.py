@@ -225,13 +225,14 @@ def check_accepted_outages(config: Config, diagnostics: Diagnostics, expressions
         program = expressions.parse_expression(ok, "answer") if isinstance(ok, Expression) else None
         if program is None or not program.reads("status"):
             continue
-        if found := [str(status) for status in unclassified if _accepts(program, status)]:
+        if found := [str(status) for status in unclassified if accepts_status(program, status)]:
             message = f'target "{target.name}": ok is true for {", ".join(found)}, so such a message is lost'
             hint = "name the statuses of a success: status in [200, 201] && ..."
             diagnostics.warn((*target.place, "ok"), "W315", message, hint)
 
 
-def _accepts(ok: Program, status: int) -> bool:
+def accepts_status(ok: Program, status: int) -> bool:
+    """Whether `ok` is true for a response with this status and without any field."""
     try:
         return ok.evaluate({"status": status, "reply": {}}) is True
     except ExpressionError:

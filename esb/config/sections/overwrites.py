@@ -17,6 +17,8 @@ from esb.plugin.component import OverwrittenKey
 MESSAGE_ID: Final = "message.id"
 _BEFORE_QUERY: Final = re.compile(r"(?:[^?{]|\{[^{}]*\}|\{)*")
 _PLACEHOLDER: Final = re.compile(r"\{([^{}]+)\}")
+_REQUEST: Final = re.compile(r"(?:PUT|PATCH|DELETE) ")
+_OWN_ID: Final = re.compile(r"(?:body|header|source\.path)\.id", re.IGNORECASE)
 
 
 def with_overwrite_order(config: Config, diagnostics: Diagnostics) -> Config:
@@ -24,14 +26,17 @@ def with_overwrite_order(config: Config, diagnostics: Diagnostics) -> Config:
     deliveries would end a `batch` or a `concurrency`, so such a target gets a warning instead."""
     targets = dict(config.targets)
     for name, target in config.targets.items():
-        if target.order_by is not None or target.is_unordered or (key := find_overwritten(config, target)) is None:
+        if target.is_unordered or (key := find_overwritten(config, target)) is None:
+            continue
+        if target.order_by is not None:
+            targets[name] = replace(target, former_overwrites=key) if may_name_many(key) else target
             continue
         if not callable(key) and _is_constant(key) and (setting := _parallel_setting(target)):
             message = f'target "{name}" overwrites one place, and with {setting} its messages overtake each other'
             hint = 'write order_by = "all", a key such as "{body.id}", or "none" if the order does not matter'
             diagnostics.warn(target.place, "W780", message, hint, key=True)
             continue
-        if not callable(key) and not _path_values(key) and len(set(key_values(key)) - {MESSAGE_ID}) > 1:
+        if not callable(key) and _has_key_in_query(key):
             message = f'target "{name}": all values in the query count as its key, so one that changes ends the order'
             diagnostics.warn(target.place, "W780", message, 'write the key, such as order_by = "{body.id}"', key=True)
         when_stuck = target.when_stuck if "when_stuck" in config.raw_values["target"][name] else "skip"
@@ -53,6 +58,21 @@ def _own_key(target: TargetSpec) -> OverwrittenKey | None:
     if not key or callable(key):
         return key or None
     return None if MESSAGE_ID in _path_values(key) or set(key_values(key)) == {MESSAGE_ID} else key
+
+
+def may_name_many(key: OverwrittenKey) -> bool:
+    """Whether a URL may be that of a collection: `/customers` looks like `/settings`, and `/{body.shop}/items` like
+    `/{body.customer}/address`. A URL that ends with a value of the message, or has its `id`, names a record."""
+    if callable(key) or not _REQUEST.match(key[0]) or _has_key_in_query(key):
+        return False
+    last_segment = _PLACEHOLDER.sub(lambda found: found[0].replace("/", ""), _without_query(key[0])).rstrip("/")
+    values = [value for value in _values(last_segment.rpartition("/")[2]) if not value.startswith("var.")]
+    return not values and not any(map(_OWN_ID.fullmatch, key_values(key)))
+
+
+def _has_key_in_query(address: Sequence[str]) -> bool:
+    """Whether several values in the query make up the key."""
+    return not _path_values(address) and len(set(key_values(address)) - {MESSAGE_ID}) > 1
 
 
 def key_values(address: Sequence[str]) -> list[str]:

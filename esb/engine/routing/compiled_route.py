@@ -145,6 +145,7 @@ class CompiledTarget(Struct, frozen=True, kw_only=True):
     reply_from: str | None = None
     has_default_order: bool = False
     overwrite_key: FindKey | None = None
+    former_overwrite_key: FindKey | None = None
     has_key_in_body: bool = False
     takes_rows: bool = False
 
@@ -485,6 +486,9 @@ class RouteCompiler:
                 responds_once=spec.responds == "once",
                 has_default_order=spec.has_default_order,
                 overwrite_key=compile_overwrite_key(spec.overwrites, self.environment) if spec.overwrites else None,
+                former_overwrite_key=(
+                    compile_overwrite_key(spec.former_overwrites, self.environment) if spec.former_overwrites else None
+                ),
                 has_key_in_body=callable(spec.overwrites),
                 takes_rows="rows" in spec.traits,
             )

@@ -183,6 +183,9 @@ class RecipientList:
         if receiver.overwrite_key is not None and message.due is None:  # a delayed delivery would hold up its key
             key = receiver.overwrite_key(values, (message.raw if body is None else body.data) or b"")
             order_key = None if key is None else FilledKey(key)
+        former_key = None if order_key is None else order_key.former
+        if former_key is None and receiver.former_overwrite_key is not None:
+            former_key = receiver.former_overwrite_key(values, b"")
         if response is not None and receiver.name == target.name:
             values = {**values, **self._response_marks(response, message)}
         name, counters = receiver.name, context.counters
@@ -194,7 +197,7 @@ class RecipientList:
             body=body,
             due=message.accepted_at if message.due is None else message.due,
             order_key=None if order_key is None else order_key.text,
-            former_order_key=None if order_key is None else order_key.former,
+            former_order_key=former_key,
             values=values,
             headers=None if message.headers is headers else message.headers,
             media=media,

@@ -57,12 +57,14 @@ from esb import (
     Remote,
     Sample,
     SentSecrets,
+    Trait,
 )
 
 MAX_IN_PROGRESS_ATTEMPTS: Final = 8
 """Up to this attempt a 409 to a repeated Idempotency-Key means "in progress". Some targets mean a refusal by it."""
 
 PING_TIMEOUT_S: Final = 10.0
+_OVERWRITING: Final = ("PUT", "PATCH", "DELETE")
 
 
 class HttpCaller:
@@ -290,6 +292,13 @@ def _only_reads(options: HttpTarget) -> bool:
     return options.http.startswith(("GET", "HEAD"))
 
 
+def _traits(options: HttpTarget) -> list[Trait]:
+    """A POST may be a search or a write."""
+    if _only_reads(options):
+        return ["http", "pages", "reads"]
+    return ["http", "pages", "writes"] if options.http.startswith(_OVERWRITING) or options.upload else ["http", "pages"]
+
+
 @asynccontextmanager
 async def open_target(options: HttpTarget, context: Context) -> AsyncIterator[HttpCaller]:
     check_options(options)
@@ -331,12 +340,12 @@ TARGET: Final = Component(
     calls=calls,
     secret_options=("http", "headers", "upload.fields"),
     open=open_target,
-    traits=lambda options: ["http", "pages", "reads"] if _only_reads(options) else ["http", "pages"],
+    traits=_traits,
     responds=lambda options: "yes",
     trusted=True,
     idempotent="by id",
     safe_to_repeat=lambda options: options.http.partition(" ")[0] in REPEATABLE,
-    overwrites=lambda options: [options.http] if options.http.startswith(("PUT", "PATCH", "DELETE")) else None,
+    overwrites=lambda options: [options.http] if options.http.startswith(_OVERWRITING) else None,
     probe=probe,
     ping=ping,
     check=check_options,

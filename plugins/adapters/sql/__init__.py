@@ -22,6 +22,7 @@ from esb_plugins.adapters.sql.options import (
     only_reads,
     responds,
     warnings_of,
+    writes,
 )
 from esb_plugins.adapters.sql.row_keys import has_unknown_key, overwrites
 from msgspec.structs import astuple
@@ -114,7 +115,8 @@ def _traits(options: SqlTarget) -> list[Trait]:
         return ["rows", "appends"] if _is_safe_to_repeat(options) else ["rows"]
     if only_reads(options):
         return ["reads"]
-    return ["transactions", "ordered"] if has_unknown_key(options) else ["transactions"]
+    traits: list[Trait] = ["transactions", "writes"] if writes(options) else ["transactions"]
+    return [*traits, "ordered"] if has_unknown_key(options) else traits
 
 
 def _source_fields(options: SqlSource) -> list[str]:

@@ -102,6 +102,11 @@ def only_reads(options: SqlTarget) -> bool:
     return is_select(words) and "FROM" in words and options.id_table is None
 
 
+def writes(options: SqlTarget) -> bool:
+    """Whether the statement names a change, or `id_table` says that it makes one. A procedure may also only read."""
+    return options.id_table is not None or not _CHANGES.isdisjoint(_words(options))
+
+
 def returns_rows(options: SqlTarget) -> bool:
     """Whether the statement or the procedure is known to return rows."""
     words = _words(options)

@@ -170,7 +170,7 @@ def test_a_target_that_cannot_recognise_a_repeat_is_reported_r16() -> None:
     assert warned('http = "POST http://x/"\nid_header = "X-Id"') == []
     assert warned('http = "POST http://x/"\nretry = "p"\n[retry.p]\nunknown = { as = "park" }') == []
     assert warned('memory = "x"') == []
-    assert [warned(f'http = "{method} http://x/"') for method in ("GET", "PUT", "DELETE")] == [[], [], []], (
+    assert [warned(f'http = "{method} http://x/{{body.id}}"') for method in ("GET", "PUT", "DELETE")] == [[], [], []], (
         "as one call"
     )
 

@@ -80,3 +80,20 @@ def test_several_values_in_the_query_of_a_constant_path_do_not_show_the_key() ->
     assert about_order(query) == []
     [line] = about_order(query.replace("{message.id}", "{header.price}"))
     assert 'W780 target "api": all values in the query count as its key' in line
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("order", "early"), [("none", b"23"), ("all", b""), ("{raw}", b"")])
+async def test_deliveries_of_a_constant_url_follow_an_order_by_that_is_added(order: str, early: bytes) -> None:
+    config = HEAD + ROUTE + 'to = ["api"]\n' + PUT.replace("/{header.id}", "")
+    async with open_harness(config) as bus:
+        bus.targets["api"].answer("500")
+        for body in (b"1", b"2"):
+            await bus.send("r", body)
+        await bus.settled()
+        await bus.apply_config(f'{config}order_by = "{order}"\n')
+        await bus.send("r", b"3")
+        await bus.settled()
+        assert bytes(sorted(b"".join(bus.targets["api"].bodies))) == early
+        await bus.advance(600)
+        assert b"".join(bus.targets["api"].bodies) in ((b"231", b"321") if early else (b"123",))

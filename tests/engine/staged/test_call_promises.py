@@ -103,7 +103,8 @@ def test_the_warning_ends_when_each_use_has_a_promise(step: str) -> None:
 
 
 def test_a_promise_of_a_target_ends_the_warning_but_does_not_make_it_a_reader() -> None:
-    assert lint_messages(config(STEPS["ask"], "safe_to_repeat = true")) == []
+    [line] = lint_messages(config(STEPS["ask"], "safe_to_repeat = true"))
+    assert "W317" in line
     asking = config(STEPS["ask"], ASKS.replace("GET", "POST") + "safe_to_repeat = true")
     assert any("find may change something" in line for line in lint_messages(asking))
 

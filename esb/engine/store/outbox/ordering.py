@@ -59,6 +59,9 @@ _WITHOUT_KEY = f"""SELECT id FROM delivery INDEXED BY delivery_due
 WHERE state = 'due' AND due IS NOT NULL AND (attempts OR due <= :now) AND {_KEYLESS} UNION ALL
 SELECT id FROM delivery INDEXED BY delivery_held WHERE state IN ('dead', 'parked') AND {_KEYLESS} ORDER BY id"""
 _ADD_PLACE = f"UPDATE delivery SET seq = id, line = {IN_LINE} WHERE id = ? AND state = 'due'"
+_END_LINES = f"""UPDATE delivery INDEXED BY delivery_line
+SET line = NULL, order_key = NULL, due = CASE state WHEN 'due' THEN coalesce(due, ?) ELSE due END
+WHERE target = ? AND line IS NOT NULL AND order_key NOT LIKE '{SLIP_PREFIX}%'"""
 STUCK_REASON = "key-stuck: an earlier delivery of this key is stuck"
 
 Line = tuple[str, str]
@@ -142,7 +145,7 @@ def assign_places(db: sqlite3.Connection, drafts: Sequence[Draft]) -> None:
                 continue
             former = former_keys.get(row[_ID])
             if former is not None and ((row[_TARGET], former) in lines or _line_end(db, row[_TARGET], former)[0]):
-                row = DELIVERY_CELLS.replace(row, order_key=former)  # a line of format 1 goes on until it is empty
+                row = DELIVERY_CELLS.replace(row, order_key=former)  # the former line goes on until it is empty
             line = ("" if is_slip(row[_KEY]) else row[_TARGET], row[_KEY])
             state, last = lines.get(line) or stored.get(line) or _line_end(db, *line)
             # Row numbers are given out before the transaction: one that commits late must not get an earlier place.
@@ -217,6 +220,11 @@ def apply_when_stuck(transaction: Transaction, target: str, when_stuck: str) -> 
         else:
             park_line(transaction, row, target, key)
     return len(stuck)
+
+
+def end_lines(transaction: Transaction, target: str) -> int:
+    """Frees the deliveries that wait in the lines of a target which needs no order any more; returns how many."""
+    return transaction.db.execute(_END_LINES, (transaction.now, target)).rowcount
 
 
 def next_place(transaction: Transaction, target: str, key: str | None) -> int:

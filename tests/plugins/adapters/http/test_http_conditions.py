@@ -170,7 +170,7 @@ async def test_a_poll_takes_no_outage_for_a_page(tmp_path):
     ],
 )
 def test_the_check_warns_of_an_ok_that_reads_the_status_and_still_accepts_an_outage(tmp_path, ok, codes):
-    text = f"""esb = 2\ndefaults.owner = "a@example.org"\n[target.erp]\nhttp = "PUT http://127.0.0.1:9/a"\nok = '{ok}'
+    text = f"""esb = 2\ndefaults.owner = "a@example.org"\n[target.erp]\nhttp = "PUT http://127.0.0.1:9/a/{{message.id}}"\nok = '{ok}'
 [route.r]\nfrom = {{ memory = "in" }}\nto = ["erp"]"""
     problems = load_with_problems(write_config(tmp_path, text, {}), load_plugins(), {})[1]
     assert [problem.code for problem in problems] == codes

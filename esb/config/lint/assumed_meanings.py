@@ -1,0 +1,120 @@
+"""Warns of targets and requests that can be meant in two ways. Each warning says what esb assumes, and how to say what
+is meant."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from typing import Final
+
+from esb.config.lint.body_state import option_place
+from esb.config.lint.route_order import written_keys
+from esb.config.lint.targets import accepts_status
+from esb.config.model import Config, Place, StepSpec, TargetSpec
+from esb.config.sections.expressions import ExpressionChecker, Scope
+from esb.config.sections.option_values import leaves
+from esb.config.sections.overwrites import may_name_many
+from esb.config.sections.unavailable import steps_before_delivery
+from esb.config.toml.diagnostics import Diagnostics
+from esb.config.writes import may_change
+from esb.expressions.program import Program
+from esb.plugin.effects import UNKNOWN_EFFECT
+from esb.plugin.option_types import Expression
+
+_TEXT: Final = r"""(?:"[^"]+"|'[^']+')"""
+_CODE: Final = re.compile(rf"""{_TEXT}(?!\s*(?:\]|in\b))|\b[1-9]\d*\b""")
+"""A constant that names an outcome. The name of a field is none."""
+_SEVERAL: Final = re.compile(rf"""\bin\s*\[[^\]]*,|!=\s*{_TEXT}|{_TEXT}\s*!=|matches\([^)]*\||!\(|!reply[\w.]*\(""")
+"""A test that is true for more than one outcome."""
+_ERROR_ANSWER: Final = re.compile(rf"""(?i)!\s*has\(|error|fault|{_TEXT}(?!\s*\])|\b40\d\b""")
+"""A test for a missing field, a field of an error, or a code."""
+_MARKS: Final = frozenset({"only_reads", "safe_to_repeat"})
+_REFUSED_STATUS: Final = re.compile(r"\b4\d\d\b")
+
+
+def check_assumed_meanings(config: Config, diagnostics: Diagnostics, expressions: ExpressionChecker) -> None:
+    """Runs the checks of this module."""
+    members = {name for target in config.targets.values() for name in target.members}
+    for target in config.targets.values():
+        if target.overwrites is not None and target.name not in members and may_name_many(target.overwrites):
+            message = (
+                f'target "{target.name}": its URL may be that of one record or of many; esb assumes one, '
+                "so a message that is retried holds up all others for that URL"
+            )
+            hint = 'write order_by = "{body.id}" with the key of a record, "all" for one sequence, or "none"'
+            diagnostics.warn(target.place, "W780", message, hint, key=True)
+        for place, text in _conditions_for_refusals(config, target, expressions):
+            message = f'target "{target.name}": {place[-1]} does not read status, so it applies only to 2xx'
+            hint = f"name the statuses that it is for: status in [{text}] && (...)"
+            diagnostics.warn(place, "W316", message, hint)
+    _check_unmarked_requests(config, diagnostics)
+
+
+def _conditions_for_refusals(
+    config: Config, target: TargetSpec, expressions: ExpressionChecker
+) -> Iterator[tuple[Place, str]]:
+    """The conditions that do not read `status`, and seem to be meant for a 4xx. Each has an example of statuses."""
+
+    def without_status(text: str | None, scope: Scope = "answer") -> Program | None:
+        program = None if text is None else expressions.parse_expression(text, scope)
+        return None if program is None or program.reads("status") else program
+
+    ok = dict(leaves(target.options)).get(("ok",)) if "http" in target.traits else None
+    if isinstance(ok, Expression) and (program := without_status(ok)) and _has_choice(program):
+        yield (*target.place, "ok"), "200, 201, 409"
+    each = None if target.batch is None or target.batch.results else target.batch.each
+    if each and "[i]" not in each and _accepts_refusal(target) and without_status(each, "batch"):
+        yield (*target.place, "batch", "each"), "200, 400"
+    if (question := target.ask_first) is not None and (asked := config.targets.get(question.target)) is not None:
+        text = question.not_arrived
+        if "http" in asked.traits and _ERROR_ANSWER.search(text) and without_status(text):
+            yield (*target.place, "ask_first", "not_arrived"), "200, 404"
+
+
+def _has_choice(ok: Program) -> bool:
+    """Whether an `ok` accepts several outcomes. `!has(reply.errors) || size(reply.errors) == 0` accepts only one."""
+    if "||" in ok.text:
+        return bool(_CODE.search(ok.text)) or not accepts_status(ok, 200)
+    return bool(_SEVERAL.search(ok.text) and _CODE.search(ok.text))
+
+
+def _accepts_refusal(target: TargetSpec) -> bool:
+    """Whether `classes` or `ok` let a 4xx count as delivered."""
+    options = dict(leaves(target.options, all_fields=True))
+    texts = [str(path[-1]) for path, value in options.items() if (path[0], value) == ("classes", "delivered")]
+    ok = str(options.get(("ok",)))
+    return any(map(_REFUSED_STATUS.search, [*texts, ok] if "status" in ok else texts))
+
+
+def _check_unmarked_requests(config: Config, diagnostics: Diagnostics) -> None:
+    """Warns once for each target. A saga has its own warning for a call without an undo."""
+    warned: set[str] = set()
+    for route in config.routes.values():
+        for step in steps_before_delivery(route, config.targets):
+            for name in step.callees if _needs_mark(config, step) else ():
+                if name not in warned and _is_unmarked(config, name) and may_change(config, step, name):
+                    warned.add(name)
+                    message = (
+                        f'route "{route.name}": esb assumes that a request to "{name}" changes data, '
+                        "so a release keeps its old answer"
+                    )
+                    hint = f"write only_reads = true in [target.{name}] for a search, or only_reads = false for a write"
+                    diagnostics.warn(option_place(step, name), "W317", message, hint)
+
+
+def _needs_mark(config: Config, step: StepSpec) -> bool:
+    """Whether a step uses its answers, and says nothing about its requests although it could."""
+    if step.component.promises is None or step.effect.undoes or _MARKS & written_keys(config, step.place).keys():
+        return False
+    return bool(step.effect.responses) or step.effect is UNKNOWN_EFFECT
+
+
+def _is_unmarked(config: Config, name: str) -> bool:
+    """Whether nothing shows that a target reads or writes. Only a write needs a question or an idempotency key."""
+    target = config.targets.get(name)
+    if target is None or target.responds == "no" or "only_reads" in written_keys(config, target.place):
+        return False
+    if target.members:
+        return any(_is_unmarked(config, member) for member in target.members)
+    has_key = (target.id_header or "").lower().endswith("idempotency-key")
+    return not (has_key or target.ask_first or target.traits & {"reads", "writes", "internal"})
