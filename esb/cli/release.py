@@ -13,6 +13,7 @@ from esb.admin.messages.message_words import CHOICE_EFFECTS, describe_changed_wr
 from esb.cli.client import call_api
 from esb.cli.output import CommandError, print_next, print_response
 from esb.cli.selection import _describe_none, _print_count, read_dead_letters
+from esb.cli.status_problems import STATE_OF_KIND
 from esb.cli.terminal import print_line
 
 if TYPE_CHECKING:
@@ -45,7 +46,8 @@ def take_choice(options: dict[str, Any]) -> str | None:
 
 
 def run_release(file: Path | None, as_json: bool, request: Mapping[str, Any]) -> None:
-    """Releases the items. Asks at a terminal for those that need a choice; ends with 1 when they stay held."""
+    """Releases the items. Asks at a terminal for those that need a choice; ends with 1 when they stay held, or
+    are held again at once."""
     can_ask = os.isatty(0) and not as_json
     careful: dict[str, Any] = {"keep_newer": True} if can_ask and request["kind"] != "quarantine" else {}
     if can_ask and request.get("choice") == "from-start":
@@ -56,6 +58,8 @@ def run_release(file: Path | None, as_json: bool, request: Mapping[str, Any]) ->
         _release_outdated(file, request, outdated)
     undecided = [item["id"] for item in response.get("undecided", ())]
     if not undecided:
+        if again := response.get("held_again"):
+            raise CommandError(f"{len(again)} {STATE_OF_KIND[request['kind']]} again", 1)
         if not (response["released"] or outdated) and (request.get("ids") or request.get("group")):
             raise CommandError(_describe_none(request["kind"], request.get("ids")), 1)
         print_next(response)
@@ -109,8 +113,10 @@ def _release_outdated(file: Path | None, request: Mapping[str, Any], ids: Sequen
 
 
 def _print_released(response: Released) -> None:
-    _print_count("released", response)
-    lines = [f"repeats the write to {item['target']}: {item['id']}" for item in response.get("repeated", ())]
+    if response["released"] or not response.get("held_again"):
+        _print_count("released", response)
+    lines = [f"! {item['id']}: {item['reason']}" for item in response.get("held_again", ())]
+    lines += [f"repeats the write to {item['target']}: {item['id']}" for item in response.get("repeated", ())]
     lines += [f"keeps the old answer of {item['target']}: {item['id']}" for item in response.get("kept", ())]
     lines += [f"! {item['id']}: {item['reason']}" for item in response.get("undecided", ())]
     for line in lines[:MAX_NAMED]:

@@ -76,3 +76,13 @@ def test_a_replay_asks_before_it_overwrites_a_newer_value(
     result = CliRunner().invoke(esb, ["dead", "replay", "m.x", "--through", "now"], input=answer)
     assert (len(sent), result.exit_code) == (count, 1 - count)
     assert result.output.index("! overwrites") < result.output.index("Replay, and")
+
+
+def test_a_message_that_is_quarantined_again_is_not_called_released(monkeypatch: pytest.MonkeyPatch) -> None:
+    response = {"released": 0, "held_again": [{"id": "m", "reason": "it has kept an answer"}], "next": "esb status"}
+    monkeypatch.setattr(release, "call_api", lambda *given: response)
+    result = CliRunner().invoke(esb, ["quarantine", "release", "m"])
+    assert result.exit_code == 1
+    assert "! m: it has kept an answer" in result.output
+    assert "1 quarantined again" in result.output
+    assert "released" not in result.output

@@ -6,7 +6,7 @@ from __future__ import annotations
 import asyncio
 import base64
 import re
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from typing import Annotated, NotRequired, TypedDict
 
@@ -21,7 +21,7 @@ from esb.admin.held.dead_letter_details import PREVIEW_BYTES, DeadLetterDetails,
 from esb.admin.held.failing_step import replay_to_failure
 from esb.admin.held.release_preview import WriteJson, find_objection, preview_releases
 from esb.admin.held.row_editing import read_csv_form
-from esb.admin.messages.message_words import next_list_command
+from esb.admin.messages.message_words import describe_held_again, next_list_command
 from esb.admin.request_parsing import (
     BadRequest,
     NotFound,
@@ -70,6 +70,9 @@ from esb.engine.store.outbox.transaction import Transaction
 BATCH_ROWS = 200
 """Rows of one transaction, so that a hundred thousand dead letters do not delay live messages."""
 
+RELEASE_WAIT_S, RELEASE_CHECK_S = 3.0, 0.05
+"""How long a release waits to see whether a message with kept answers fails again, and how often it looks."""
+
 MAX_ROWS = 1_000_000
 """More rows than any store has of one kind."""
 
@@ -106,8 +109,8 @@ class Undecided(TypedDict):
 
 class Released(WithNext):
     """`undecided` are messages that stay held until a choice is made. `repeated` are the known writes that the
-    choice sends again, `kept` those whose old answers it keeps. `outdated` are the deliveries that `keep_newer` has
-    left held."""
+    choice sends again, `kept` those whose old answers are used. `outdated` are the deliveries that `keep_newer` has
+    left held. `held_again` are messages with kept answers that have failed again, and are not counted."""
 
     released: int
     warnings: list[str]
@@ -115,6 +118,7 @@ class Released(WithNext):
     repeated: NotRequired[list[WriteJson]]
     kept: NotRequired[list[WriteJson]]
     outdated: NotRequired[list[str]]
+    held_again: NotRequired[list[Undecided]]
 
 
 class Resent(WithNext):
@@ -218,33 +222,58 @@ async def release_held(control: ControlBus, request: ReleaseRequest) -> Released
         response["outdated"] = [old for old, _ in outdated.values()]
     named, name = request.get("writes"), request.get("choice")
     choice = Choice(name, None if named is None else frozenset(named)) if name else None
+    keeping: dict[str, list[WriteJson]] = {}
     for start in range(0, len(messages), BATCH_ROWS):
-        await _release_messages(control, messages[start : start + BATCH_ROWS], action, choice, response)
+        keeping |= await _release_messages(control, messages[start : start + BATCH_ROWS], action, choice, response)
     control.wake_lanes(None)
+    if keeping:
+        response["kept"] = [item for writes in keeping.values() for item in writes]
+    if keeping and control.bus is not None and (again := await _find_held_again(control, request, keeping)):
+        response["held_again"], response["released"] = again, response["released"] - len(again)
     return response
 
 
 async def _release_messages(
     control: ControlBus, rows: Sequence[int], action: OperatorAction, choice: Choice | None, response: Released
-) -> None:
-    """Releases the messages that need no other choice, and adds the result to the response."""
-    undecided = set()
+) -> dict[str, list[WriteJson]]:
+    """Releases the messages that need no other choice, and adds the result to the response. Returns the writes whose
+    answers are kept, by the ids of their messages."""
+    undecided, keeping = set(), {}
     for message, preview in await preview_releases(control, rows):
         changed = {item["id"] for item in preview["changed"]}
         if reason := find_objection(preview, choice):
             undecided.add(message.row)
             response.setdefault("undecided", []).append({"id": message.uid, "reason": reason})
-        elif choice is not None:
-            writes = [item for item in preview["writes"] if choice.name == "from-start" or item["id"] in changed]
-            if choice.name == "keep-answers":
-                response.setdefault("kept", []).extend(writes)
-            else:
-                response.setdefault("repeated", []).extend(writes)
+            continue
+        repeated: list[WriteJson] = []
+        if choice is not None and choice.name != "keep-answers":
+            repeated = [item for item in preview["writes"] if choice.name == "from-start" or item["id"] in changed]
+            response.setdefault("repeated", []).extend(repeated)
+        if kept := [item for item in preview["writes"] if item["is_sure"] and item not in repeated]:
+            keeping[message.uid] = kept
     if choice is not None and choice.name == "from-start":
         choice = Choice(choice.name)  # the preview lists no call that has failed, and that starts anew too
     decided = [row for row in rows if row not in undecided]
     release = partial(dead_letters.release_messages, rows=decided, act=action, choice=choice)
     response["released"] += (await control.access.commit(release)).count
+    return keeping
+
+
+async def _find_held_again(
+    control: ControlBus, request: ReleaseRequest, keeping: Mapping[str, Sequence[WriteJson]]
+) -> list[Undecided]:
+    """Waits briefly for the steps of released messages, and returns those that have failed again. A kept answer may be
+    the cause, and then no further release would help. The reasons have no values, since a release needs no right to
+    see payloads."""
+    deadline = asyncio.get_running_loop().time() + RELEASE_WAIT_S
+    while await control.query(dead_letter_queries.has_open_steps, list(keeping)):
+        if asyncio.get_running_loop().time() > deadline:
+            break
+        await asyncio.sleep(RELEASE_CHECK_S)
+    selection, redactor = Selection(ids=tuple(keeping)), masking_redactor(control.config, {"withhold": "1"})
+    rows = await control.query(dead_letter_queries.read_dead_letters, request["kind"], selection, limit=MAX_ROWS)
+    letters = [dead_letter_json(row, redactor) for row in rows if row.kind == "message" and row.id in keeping]
+    return [{"id": item["id"], "reason": describe_held_again(item["reason"], keeping[item["id"]])} for item in letters]
 
 
 async def _select_delivered(control: ControlBus, selection: Selection) -> Sequence[int]:

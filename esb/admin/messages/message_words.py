@@ -137,6 +137,15 @@ def describe_write(item: WriteJson) -> str:
     return f"{item['target']} {item['id']}".strip()
 
 
+def describe_held_again(reason: str, kept: Sequence[WriteJson]) -> str:
+    """The reason why a released message has failed again, with the answers that it has kept."""
+    targets = ", ".join(dict.fromkeys(item["target"] for item in kept))
+    return (
+        f"{reason}; the release has kept the old answer of {targets}. If that is a search, write only_reads = true in "
+        "its target and release again; --from-start sends all requests again, also the writes"
+    )
+
+
 def describe_changed_writes(preview: ReleasePreview) -> list[str]:
     """The writes that would now be different, each with its differences."""
     lines = []

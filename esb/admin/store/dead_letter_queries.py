@@ -7,6 +7,7 @@ import sqlite3
 from collections.abc import Mapping, Sequence
 from typing import Any, Literal
 
+import msgspec
 from msgspec import Struct
 
 from esb.admin.store.failed_calls import FailedCall, read_failed_calls
@@ -439,3 +440,10 @@ def count_held_deliveries(db: sqlite3.Connection) -> list[tuple[str, str, str, i
     return db.execute(
         "SELECT route, target, state, sum(n) FROM held_group WHERE target <> '' GROUP BY 1, 2, 3"
     ).fetchall()
+
+
+def has_open_steps(db: sqlite3.Connection, uids: Sequence[str]) -> bool:
+    """Whether one of these messages has steps still to run."""
+    query = """SELECT 1 FROM message INDEXED BY message_staged WHERE stage <> '' AND state = 'open'
+    AND uid IN (SELECT value FROM json_each(?)) LIMIT 1"""
+    return db.execute(query, (msgspec.json.encode(uids).decode(),)).fetchone() is not None

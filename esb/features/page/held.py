@@ -68,6 +68,9 @@ async def release(visit: Visit) -> web.Response:
     if undecided := found.get("undecided"):
         text = f"{found['released']} released, {len(undecided)} not: a request that has gone out would be different."
         return visit.redirect(url("/ui/held", selection.kind, "item", undecided[0]["id"]), Notice("attention", text))
+    if again := found.get("held_again"):
+        text = f"{len(again)} failed again, {found['released']} went on. {again[0]['id']}: {again[0]['reason']}."
+        return visit.redirect(url("/ui/held", selection.kind, "item", again[0]["id"]), Notice("attention", text))
     return _report(
         visit, selection, found, "released", selection.command("release") + (f" --{choice}" if choice else "")
     )

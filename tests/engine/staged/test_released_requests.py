@@ -153,7 +153,7 @@ async def test_writes_stay_final_through_releases_that_fail_before_and_behind_th
         uid = await refused(bus, ORDER | {"early": "x"})
         for fields in ({"early": "x"}, {}, {"early": "x", "late": "y"}):
             await correct(bus, uid, **fields)
-            assert (await release(bus, uid))["released"] == 1
+            assert (await release(bus, uid))["released"] == ("late" in fields)
         assert counts(bus, "create", "out") == [1, 1]
 
 
@@ -530,3 +530,29 @@ async def test_a_failed_undo_in_a_called_route_stays_a_dead_letter_also_with_the
         await release(bus, uid)
         assert counts(bus, "create", "cancel", "out") == [2, 2, 1]
         assert await is_finished(bus, uid)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("mark", ["", ", only_reads = true"])
+async def test_a_release_that_fails_again_by_a_kept_answer_says_so(mark: str) -> None:
+    search = FIND.replace('"find"', f'"create"{mark}')
+    async with open_harness(config_text(search, '{ set = { "body.id" = "local.found.id[0]" } }')) as bus:
+        bus.targets["create"].answer(reply([]), reply([7]))
+        uid = (await bus.send("r", json.dumps(ORDER))).id
+        await bus.settled()
+        response = await release(bus, uid)
+        assert response["released"] == bool(mark)
+        if not mark:
+            [again] = response["held_again"]
+            assert again["id"] == uid
+            assert all(word in again["reason"] for word in ("old answer of create", "only_reads", "--from-start"))
+            assert (await release(bus, uid, choice="from-start"))["released"] == 1
+        assert await is_finished(bus, uid)
+
+
+@pytest.mark.slow
+async def test_a_release_names_the_call_of_a_saga_that_it_does_not_repeat() -> None:
+    async with open_harness(config_text(SAGA.replace("UNDO", ""))) as bus:
+        response = await release(bus, await refused(bus))
+        assert [item["id"] for item in response["kept"]] == ids(bus, "create")
+        assert (response["released"], response.get("held_again")) == (1, None)
