@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from esb import Answer, ConfigFormat, MessageError
+from esb import Answer, ConfigFormat, MessageError, note_guess
 
 
 def missing_part(target: str, answer: Answer, format: ConfigFormat) -> str:
@@ -10,6 +10,8 @@ def missing_part(target: str, answer: Answer, format: ConfigFormat) -> str:
     if not answer.further:
         return ""
     if format.applies("further pages"):
+        remedy = f"follow the pages, or write partial = true in [target.{target}]"
+        note_guess("the response seems to have a further page, so it is not used", remedy, is_notice=True)
         return f"the response has a further page ({answer.further})"
     format.note("further pages", target)
     return ""

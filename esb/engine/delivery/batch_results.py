@@ -16,6 +16,7 @@ from esb.engine.routing.component_services import BusServices
 from esb.errors import ExpressionError, MaybeSent, Rejected
 from esb.message.bulk_items import bulk_error
 from esb.message.diff import answer_reader
+from esb.message.guesses import note_guess
 from esb.message.message import Delivery
 from esb.message.value_rules import has_no_value, keys_of
 from esb.plugin.context import Program
@@ -86,6 +87,7 @@ class BatchResults:
         except ExpressionError:
             length = None  # `each` decides what an absent list means
         if length != count and scope.get("status", 0) >= 300 and not self._each.reads("status"):
+            note_guess("each applies only to 2xx", "let it read status", self._each.text, is_notice=True)
             raise _Unreadable(f"answered {scope['status']}, and `each` does not read the status")
         if length not in (None, count):
             if self._format.applies("number of results"):

@@ -39,6 +39,7 @@ from esb.engine.store.records import AttemptRecord, Settlement, SettlementResult
 from esb.errors import BodyDamaged, DeliveryError, Rejected, StoreError, describe
 from esb.message.delivery_marks import RESPONSE_ROUTE_KEY
 from esb.message.exchange import Exchange
+from esb.message.guesses import note_guess
 from esb.message.masking import Mask, searchable_text
 from esb.plugin.remote_steps import Answer
 from esb.plugin.targets import Receipt, Reply
@@ -208,6 +209,8 @@ class OutcomeWriter:
         context, route = self._context, row.values.get(RESPONSE_ROUTE_KEY)
         if route and isinstance(result, Receipt) and _answer_of(result).is_absent and not context.reads_status(route):
             result = Rejected(f"not found, so there is no response for route {route}", code="D448")
+            remedy = f"read source.status in route {route} to get it there"
+            note_guess('"not found" is a dead letter, and no response', remedy, f"target.{row.target}", is_notice=True)
         if isinstance(result, Exception):
             self.failed(row, result, started, REJECTED_APART)
             return

@@ -12,6 +12,7 @@ from esb.config.model import AskFirst
 from esb.engine.routing.component_services import BusServices
 from esb.errors import EsbError, ExpressionError
 from esb.message.diff import answer_reader
+from esb.message.guesses import note_guess
 from esb.plugin.context import Program
 from esb.plugin.targets import Reply
 
@@ -44,6 +45,10 @@ class AnswerRules:
         variables, answered = self._variables(answer), f"answered {answer.status}"
         faults = {name: _fault(program, variables, is_refusal) for name, program in self._conditions.items()}
         if all(faults.values()):
+            for program in self._conditions.values():
+                if is_refusal and not _fault(program, variables, is_refusal=False):
+                    meaning = "a condition of ask_first is true for a refusal, but applies only to 2xx"
+                    note_guess(meaning, "let it read status", program.text, is_notice=True)
             reasons = ", and ".join(f"`{name}` {fault}" for name, fault in faults.items())
             return Verdict("unknown", f"{answered}: {reasons}")
         if not any(faults.values()):

@@ -33,6 +33,7 @@ from esb import (
     Unauthorized,
     Unavailable,
     element_text,
+    note_guess,
 )
 
 _VAGUE_TYPES: Final = ("", "text/plain", "text/html", "application/octet-stream", "binary/octet-stream")
@@ -43,6 +44,7 @@ OutcomeClass = Literal["delivered", "transient", "throttled", "auth", "permanent
 MAX_EVIDENCE_BYTES: Final = 4096
 _TEMPORARY_STATUSES: Final = (407, 408, 425)
 """Statuses below 500 that say nothing about the message: the request may be repeated."""
+_DONE_ALREADY: Final = (404, 409, 410)
 _RANGE: Final = re.compile(r"([0-9]{1,18})-([0-9]{1,18})/([0-9]{1,18})")
 _READS_FIELDS: Final = re.compile(
     r"\breply\s*(?:\[|\.\s*\??\s*(?:(?:all|exists|exists_one|filter|map)\b|\w+\b(?!\s*\()))"
@@ -267,7 +269,17 @@ class OutcomeClassifier:
                 self._check_later(response, self._later, outcome)
             if self._ok is not None and (outcome == "delivered" or self._ok_reads_status):
                 outcome = self._classify_by_expression(response, self._ok, outcome)
+            elif self._ok is not None and outcome == "permanent":
+                self._note_unused_ok(response, self._ok)
         return outcome
+
+    def _note_unused_ok(self, response: Response, ok: Program) -> None:
+        """An `ok` that is true for a refusal may be meant for it, as for "already exists". One that accepts an empty
+        body is true for most refusals, so it counts only with a status that can mean "done already"."""
+        may_be_meant = self.recognises_result() or (response.status in _DONE_ALREADY and not self._only_reads)
+        if may_be_meant and self._classify_by_expression(response, ok, "permanent") == "delivered":
+            remedy = f"name the statuses that it is for, such as status in [200, {response.status}] && (...)"
+            note_guess("ok is true for a refusal, but applies only to 2xx", remedy, ok.text, is_notice=True)
 
     def _check_later(self, response: Response, later: Program, outcome: OutcomeClass) -> None:
         """Raises Unavailable when `later` is true. It is false for a response that lacks a field that it reads."""

@@ -18,7 +18,7 @@ from esb_plugins.adapters.http.session import Session
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb import DeliveryError, MaybeSent, Receipt, Rejected, SentSecrets, is_login_header, one_line
+from esb import DeliveryError, MaybeSent, Receipt, Rejected, SentSecrets, is_login_header, note_guess, one_line
 
 MAX_REDIRECTS: Final = 10
 REDIRECT_STATUSES: Final = frozenset({301, 302, 303, 307, 308})
@@ -84,6 +84,9 @@ def _has_moved(call: Call, url: str) -> bool:
     old, new = _segments(call.url), _segments(url)
     if _gains_slash(call.url, url):
         return True
+    if call.method != "POST" or (old[-1:] == new[-1:] and not call.only_reads):
+        remedy = 'write the new address, or classes = { 302 = "delivered" } if the server has done the work'
+        note_guess("a 302 does not count as the result of a write", remedy, is_notice=True)
     if call.method == "POST":
         if old[-1:] == new[-1:] and not call.only_reads:
             raise ValueError("the address seems to have moved, and a GET would lose the POST")
@@ -113,6 +116,9 @@ def check_no_web_page(response: Response) -> None:
         cause = "a login page; check the login of the target"
     elif is_page and any(step.startswith("302") for step in response.redirects):
         cause = "a web page; write an `ok` that recognises the result"
+        note_guess(
+            "a web page behind a 302 does not count as a result", "write an ok that recognises it", is_notice=True
+        )
     else:
         return
     raise MaybeSent(f"answered {', '.join(response.redirects)}, which is {cause}", code="D531", is_answered=True)
