@@ -102,7 +102,7 @@ def _copies_of(readings: Sequence[Reading], expressions: ExpressionChecker) -> I
     for text, place, _, is_template, _ in readings:
         is_sent = (place[0] == "map" and place[-1] != "each") or _NEVER_SENT.isdisjoint(place[2:])
         if isinstance(text, str) and is_sent and not isinstance(text, _TAKE_LETTERS):
-            for program in expressions.parse_all(text, is_template):
+            for program in expressions.parse_in_any_scope(text, is_template):
                 yield from _copied_columns(program.tree)
 
 

@@ -215,7 +215,15 @@ def make_read_step(source: Side, *, is_one_row: bool = False) -> dict[str, Any]:
     is_unclear = source.decimal_mark == "," or (source.decimal_mark and "delimiter" in source.options)
     mark = {"decimal": source.decimal_mark} if source.format == "csv" and is_unclear else {}
     count = {"count": "1"} if is_one_row and source.format == "csv" else {}
-    return {"read": source.format, **source.options, **mark, **count}
+    texts = _text_columns(source) if mark.get("decimal") == "," else []
+    types = {"types": dict.fromkeys(texts, "text")} if texts else {}
+    return {"read": source.format, **source.options, **mark, **types, **count}
+
+
+def _text_columns(source: Side) -> list[str]:
+    """The columns with letters. Beside a decimal comma, a later `100.200` in one of them would be refused."""
+    cells = (cell for tree in source.trees for row in tree["rows"] for cell in row.items())
+    return list({name: None for name, value in cells if any(map(str.isalpha, value))})
 
 
 def make_write_step(wanted: Side, first: Sample, *, needs_columns: bool, may_be_null: bool) -> dict[str, Any]:

@@ -6,6 +6,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 import pytest
+from support.dry_runs import run_command
 from support.small_configs import find_problems, lint_messages, registry
 from support.written_bodies import route_config, written
 
@@ -37,6 +38,8 @@ def warnings(steps: str, more: str = "", **files: str) -> list[str]:
         (MAPPED, 'default(body["account"].trim(), "none")', True),
         (MAPPED, 'body.qty > 0 ? body.account : "none"', True),
         (MAPPED, "body", True),
+        ('{ map = "m", each = "[body]" }, { write = "json" }', "item.account", True),
+        ('{ map = "m", each = "[body]" }, { write = "json" }', "item.qty", False),
         (MAPPED, "string(body.account)", False),
         (MAPPED, "decimal(body.account) * body.qty", False),
         (MAPPED, '"A-" + body.account', False),
@@ -129,3 +132,13 @@ async def test_csv_without_quotes_must_say_whether_it_may_escape_a_comment() -> 
     unsaid, said = steps.replace("MORE", ""), steps.replace("MORE", ', lone_escape = "drop"')
     assert (len(warnings(unsaid)), await written('{"a": "#1"}', unsaid)) == (1, [])
     assert (warnings(said), await written('{"a": "#1"}', said)) == ([], [b"a\r\n\\#1\r\n"])
+
+
+@pytest.mark.slow
+def test_a_new_map_declares_the_texts_of_a_file_with_a_decimal_comma(tmp_path: Path) -> None:
+    (source := tmp_path / "in.csv").write_text("sku;price\nA-1;1.234,50\nB-2;3,10\n")
+    (wanted := tmp_path / "want.json").write_text('[{"no": "A-1", "net": 1234.50}, {"no": "B-2", "net": 3.10}]')
+    (file := tmp_path / "routes.toml").write_text('esb = 2\n[defaults]\nowner = "tests@example.org"\n')
+    assert run_command("new", "map", "stock", "--from", str(source), "--to", str(wanted), "-f", str(file))[0] == 0
+    assert any('types = { sku = "text" }' in path.read_text() for path in tmp_path.rglob("*.toml"))
+    assert find_problems(file, registry()) == []
