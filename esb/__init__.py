@@ -154,6 +154,7 @@ __all__ = [
     "Run",
     "Sample",
     "Schema",
+    "SchemaText",
     "ScopeMissing",
     "Script",
     "Secret",

@@ -71,6 +71,7 @@ from esb.message.tree_types import FieldType, TreeTypes
 from esb.message.typed_values import (
     ComposedText,
     DeclaredText,
+    SchemaText,
     TimeText,
     decimal_mark_of,
     declared_text,

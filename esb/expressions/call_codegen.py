@@ -168,8 +168,9 @@ def _read_argument(compiler: Compiler, node: Call, function: Function, index: in
     if isinstance(argument, ListLiteral) and not argument.optional:
         items = [compile_as_text(compiler, item, compiler.atom(item)) for item in argument.items]
         return compiler.assign(f"[{', '.join(items)}]", None)
-    kind = "list" if function.wants_list(index, len(node.arguments)) else "Decimal"
-    return compile_as_text(compiler, argument, _read_value(compiler, node, function, index), kind)
+    is_padded = node.name == "padLeft" and index == 0 and getattr(node.arguments[-1], "value", None) == "0"
+    maker_of_ids = node.name if is_padded or node.name == "uuid" else ""
+    return compile_as_text(compiler, argument, _read_value(compiler, node, function, index), maker_of_ids)
 
 
 def _takes_texts(node: Call, function: Function, index: int) -> bool:

@@ -18,7 +18,9 @@ from esb.expressions.syntax_tree import Constant, ListLiteral, Macro, MapLiteral
 from esb.expressions.values import KeyedMap, describe_value, type_name
 from esb.message.config_format import ConfigFormat
 from esb.message.element_text import element_text, operand_text
-from esb.message.typed_values import DeclaredText
+from esb.message.item_scope import body_scope
+from esb.message.typed_keys import is_typed_key, note_missed_key, sent_key
+from esb.message.typed_values import DeclaredText, SchemaText
 from esb.message.value_rules import guessed_key, has_no_value, key_of, keys_of, letters_of
 
 _SINGLE_VALUES: Final = (str, int, float, Decimal, date, timedelta, type(None))
@@ -46,6 +48,8 @@ class KeyFunctions:
         error. A code of the map that is written like the value goes first."""
         if type(codes) is not dict and not isinstance(codes, Mapping):
             raise TypeMismatch("translate()", codes, argument=1)
+        if type(value) is not str and is_typed_key(single := element_text(value)):
+            value = sent_key(single, codes, body_scope(scope).typed_from)
         is_exact = isinstance(value, str) or (type(value) is int and value > 1)  # Python takes 1 for true, 0 for false
         found = codes.get(value, ABSENT) if is_exact else ABSENT
         if found is ABSENT and other is not ABSENT and _lacks_word(codes, value):
@@ -62,10 +66,11 @@ class KeyFunctions:
             raise TypeMismatch("translate()", value)
         written = str(value).strip()
         if isinstance(value, DeclaredText):
-            return next(
-                (codes[code] for code in self._index_of(codes).get(key_of(written), ()) if letters_of(code) == written),
-                other,
-            )
+            similar = self._index_of(codes).get(key_of(written), ())
+            same = [codes[code] for code in similar if letters_of(code) == written]
+            if similar and not same and type(value) is SchemaText and self._is_by_value:
+                note_missed_key()
+            return same[0] if same else other
         if not (equal := self._index_of(codes).get((guessed_key if self._is_by_value else key_of)(value, mark))):
             return other
         exact = [code for code in equal if code == value and type_name(code) == type_name(value)]

@@ -104,7 +104,7 @@ class KeyTemplate:
             return self.fill(scope)
         values = self._values(scope, True)
         key = self._fill_with(values, scope, required=True)
-        is_declared = DeclaredText in map(type, map(element_text, values))
+        is_declared = any(isinstance(element_text(value), DeclaredText) for value in values)
         if not is_declared and (key.other is None or not any(map(has_thousands, values))):
             return key
         pairs = zip(values, self._are_in_payload, strict=True)

@@ -1,16 +1,17 @@
-"""Reads a field that is used as a text. A REAL column and pandas write the number 4711 as 4711.0, and both must give
-the same padded number, address or digest."""
+"""Reads a field with a number that is used as a text. It keeps the digits of the sender: the revision 2.0 is `2.0`.
+But a REAL column and pandas also write the order 4711 as 4711.0, and a shape makes the number 3 of the month `03`."""
 
 from __future__ import annotations
 
 from decimal import Decimal
 from typing import Any
 
+from esb.errors import ExpressionError
 from esb.expressions.repetition_codegen import Names, item_origin, known_origins, spelling
 from esb.expressions.selectors import is_plural
 from esb.expressions.syntax_tree import Index, Macro, Name, Select
 from esb.expressions.value_codegen import Compiler, rule_of
-from esb.message.guesses import is_noting_guesses, note_guess
+from esb.message.guesses import note_guess
 from esb.message.item_scope import declared_field
 
 
@@ -24,28 +25,31 @@ def is_field(node: Any) -> bool:
     return False
 
 
-def without_point_zero(scope: Any, node: Any, names: Names, value: Any) -> Any:
-    """4711.0 as 4711, also in a list. 10.50 and 10.00 keep their digits, which the sender has chosen. So does
-    a decimal that the read step has made of a text at the path `names`."""
-    if type(value) is list and Decimal in map(type, value):
-        return [without_point_zero(scope, node, names, item) for item in value]
-    if type(value) is not Decimal or not str(value).endswith(".0"):
-        return value
-    if (field := declared_field(scope, names)) is not None and not field.reading.has_numbers:
-        return value
-    if (rule := rule_of(node)).is_new:
-        if is_noting_guesses():
-            remedy = f"write string({spelling(node)}) to keep it, or int({spelling(node)})"
-            note_guess("a number loses its .0 in a text", remedy)
-        return value.to_integral_value()
-    rule.note("point zero")
-    return value
+def check_digits(scope: Any, node: Any, names: Names, value: Any, maker_of_ids: str = "") -> None:
+    """Reports a number, or a list with one, whose text may not be the wanted one. Raises ExpressionError for 4711.0 in
+    a function that is a `maker_of_ids`, because a wrong ID cannot be taken back."""
+    numbers = [item for item in (value if type(value) is list else (value,)) if isinstance(item, (int, Decimal))]
+    field = declared_field(scope, names) if numbers else None
+    if field is not None and field.has_lost_letters:
+        meaning = "a text is made of a field that has lost a zero or a plus to its shape, such as 3 of 03"
+        note_guess(meaning, 'give the field the type "text" or "int" in types of the read', is_notice=True)
+    has_point_zero = any(type(number) is Decimal and str(number).endswith(".0") for number in numbers)
+    if not has_point_zero or (field is not None and not field.reading.has_numbers):
+        return
+    remedy = f"write string(int({spelling(node)})) to drop the .0, or string({spelling(node)}) to keep it"
+    if not (rule := rule_of(node)).is_new:
+        if maker_of_ids:
+            rule.note("point zero")
+    elif maker_of_ids:
+        raise ExpressionError(f"{maker_of_ids}() got a whole number with .0; {remedy}", code="M258")
+    else:
+        note_guess("a whole number keeps its .0 in a text", remedy, is_notice=True)
 
 
-def compile_as_text(compiler: Compiler, node: Any, name: str, kind: str = "Decimal") -> str:
-    """Returns a name for the value `name` of a part that is used as a text, or with the `kind` list as texts."""
-    if not is_field(node):
-        return name
-    names = item_origin(node, known_origins(compiler))
-    called = f"{compiler.constant(without_point_zero)}(s, {compiler.constant(node)}, {names!r}, {name})"
-    return compiler.assign(f"{called} if type({name}) is {kind} else {name}", None)
+def compile_as_text(compiler: Compiler, node: Any, name: str, maker_of_ids: str = "") -> str:
+    """Adds `check_digits` for the value `name` of a part that is used as a text, or as texts. Returns the name."""
+    if is_field(node):
+        names = item_origin(node, known_origins(compiler))
+        called = f"{compiler.constant(check_digits)}(s, {compiler.constant(node)}, {names!r}, {name}, {maker_of_ids!r})"
+        compiler.add_line(f"if not isinstance({name}, str): {called}", node)
+    return name

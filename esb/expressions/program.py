@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Callable, Iterator, Mapping
-from decimal import Decimal
 from functools import lru_cache
 from types import CodeType
 from typing import Any, Final
@@ -17,7 +16,7 @@ from esb.expressions.evaluation_trace import LeafResult, Trace, deciding_leaves,
 from esb.expressions.functions import Function
 from esb.expressions.invariants import ITEM_VARIABLES
 from esb.expressions.no_value import is_absent
-from esb.expressions.number_texts import is_field, without_point_zero
+from esb.expressions.number_texts import check_digits, is_field
 from esb.expressions.operator_types import variable_type
 from esb.expressions.repetition_codegen import item_origin
 from esb.expressions.selectors import MATCHES, all_matches, is_selection
@@ -268,8 +267,8 @@ class Program:
         value = self.evaluate(scope)
         if type(value) is str and quote is None:
             return value
-        if type(value) in (Decimal, list) and is_field(self.tree):
-            value = without_point_zero(scope, self.tree, item_origin(self.tree, {}), value)
+        if not isinstance(value, str) and is_field(self.tree):
+            check_digits(scope, self.tree, item_origin(self.tree, {}), value)
         if quote == AS_PARAMETER:
             return parameter_text(value, self.text, self.offset)
         return placeholder_text(value, quote, self.text, self.offset)

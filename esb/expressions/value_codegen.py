@@ -31,6 +31,7 @@ from esb.expressions.value_comparisons import Comparison
 from esb.expressions.values import CalendarDuration
 from esb.message.element_text import operand_text
 from esb.message.readings import is_word
+from esb.message.value_order import is_limit_of_letters
 from esb.message.value_rules import has_no_value
 
 COMPARISONS: Final = frozenset(("==", "!=", "in", *operators.ORDER_FUNCTIONS))
@@ -248,7 +249,8 @@ def _order(compiler: Compiler, node: Call) -> str:
     def old(_scope: Any, left: Any, right: Any, _meter: Any) -> bool:
         return operators.compare(operand_text(left), operand_text(right), operator)
 
-    new = comparisons.ordering(operator, as_texts=_are_texts(left, right))
+    has_word = any(isinstance(side, Constant) and is_limit_of_letters(side.value) for side in node.arguments)
+    new = comparisons.ordering(operator, as_texts=_are_texts(left, right), has_word=has_word)
     general = f"{operands.function('order', old, new)}({compiler.scope}, {one}, {other}, None)"
     if {left.type, right.type} <= {"dyn", "string"}:
         is_fixed = compiler.constant(_FIXED_WIDTH.fullmatch)

@@ -23,8 +23,10 @@ from esb.expressions.spellings import mark_of_scope, number_in, read_number, tru
 from esb.expressions.tree_access import KeyAbsent, unwrap_optional
 from esb.message import readings, value_order
 from esb.message.element_text import element_text, operand_text
+from esb.message.item_scope import body_scope
 from esb.message.readings import is_number
-from esb.message.typed_values import DeclaredText, TimeText, decimal_mark_of
+from esb.message.typed_keys import is_typed_key, note_missed_key, sent_key
+from esb.message.typed_values import DeclaredText, SchemaText, TimeText, decimal_mark_of
 from esb.message.value_equality import are_equal, equal_among
 from esb.message.value_rules import has_no_value, key_of, letters_of, usual_spellings
 
@@ -44,7 +46,7 @@ def equal_values(scope: Any, left: Any, right: Any, meter: Meter) -> bool:
     """`left == right`. No value equals only no value. A text equals the number, boolean or time that it spells. Raises
     ExpressionError for a text that only resembles the other value."""
     if type(left) is type(right):
-        if type(left) in _PLAIN_TYPES or (type(left) is str and left == right):
+        if type(left) in _PLAIN_TYPES or (type(left) in (str, SchemaText) and left == right):
             return bool(left == right)
         if type(left) is DeclaredText:
             return bool(left.strip() == right.strip())
@@ -110,10 +112,15 @@ def spelling_of_key(scope: Any, operand: Any, key: Any) -> Any:
     owner = unwrap_optional(operand)
     if isinstance(owner, (list, tuple)):
         return place if isinstance(key, str) and (place := number_in(scope, key)) is not None else key
+    if is_typed_key(key) and type(owner) is dict:
+        key = sent_key(key, owner, body_scope(scope).typed_from)
     if not isinstance(owner, Mapping) or isinstance(key, (list, tuple, Mapping)) or find(owner, key) is not ABSENT:
         return key
     if isinstance(key, DeclaredText):
-        return next((name for name in owner if letters_of(name) == key.strip()), key)
+        name = next((name for name in owner if letters_of(name) == key.strip()), key)
+        if name is key and type(key) is SchemaText and any(text in owner for text in usual_spellings(str(key))):
+            note_missed_key()
+        return name
     if (plain := key_of(key, mark_of_scope(scope))) in owner or plain != key_of(plain):  # 1.250 can be thousands
         return plain
     if (spelt := next((text for text in usual_spellings(plain) if text in owner), None)) is not None:
@@ -131,8 +138,9 @@ def required_key(scope: Any, operand: Any, key: Any) -> Any:
     return key
 
 
-def ordering(operator: str, *, as_texts: bool = False) -> Comparison:
-    """The function of `<`, `<=`, `>` or `>=`. It is false when a side has no value."""
+def ordering(operator: str, *, as_texts: bool = False, has_word: bool = False) -> Comparison:
+    """The function of `<`, `<=`, `>` or `>=`. It is false when a side has no value. `has_word`: one side is a written
+    word, beside which a text has only the order of its letters."""
     holds = ORDER_FUNCTIONS[operator]
 
     def is_in_order(scope: Any, left: Any, right: Any, _meter: Any) -> bool:
@@ -141,8 +149,8 @@ def ordering(operator: str, *, as_texts: bool = False) -> Comparison:
         left, right = operand_text(left), operand_text(right)
         if has_no_value(left) or has_no_value(right):
             return False
-        if as_texts and isinstance(left, str) and isinstance(right, str):
-            return holds(left, right)
+        if (as_texts or has_word) and isinstance(left, str) and isinstance(right, str):
+            return holds(left, right) if as_texts else holds(left.strip(), right.strip())
         one, other = order_keys(scope, (left, right), operator)
         if type(one) is type(other) in (Decimal, str, time):
             return holds(one, other)
@@ -161,7 +169,8 @@ def _quick_keys(left: Any, right: Any) -> tuple[Any, Any] | None:
         return (one, other) if (one := left.strip()) and (other := right.strip()) else None
     if type(left) is TimeText:
         return _times_of(left, right)
-    are_plain = readings.is_word(left) and readings.is_word(right) if type(left) is str else type(left) in _PLAIN_TYPES
+    are_texts = type(left) in (str, SchemaText)
+    are_plain = readings.is_word(left) and readings.is_word(right) if are_texts else type(left) in _PLAIN_TYPES
     return (left, right) if are_plain else None
 
 
@@ -181,8 +190,6 @@ def order_keys(scope: Any, values: Sequence[Any], operator: str) -> Sequence[Any
     keys = value_order.order_keys(values, zone_of_scope(scope), operator)
     if keys is values and any(map(is_number, values)):
         for text in (value for value in values if isinstance(value, str)):
-            if isinstance(text, DeclaredText):
-                raise UnreadableValue(text, "is declared as a text; write decimal(x) to compare it as a number")
             if readings.read_number(text) is None:
                 read_number(scope, text)  # its error names the reason, such as the decimal mark
                 raise UnreadableValue(text, "is not a number")

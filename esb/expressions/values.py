@@ -369,5 +369,5 @@ class KeyedMap(dict[Any, Any]):
         if isinstance(name, str) and super().__contains__(name):
             return name
         own = self._names.get(key_of(name, self._decimal_mark))
-        is_declared = DeclaredText in (type(name), type(own))
+        is_declared = isinstance(name, DeclaredText) or isinstance(own, DeclaredText)
         return None if is_declared and letters_of(own) != letters_of(name) else own

@@ -148,9 +148,9 @@ DIFFERENCES: Final[Mapping[str, Difference]] = {
     ),
     "point zero": Difference(
         "Functions",
-        '`padLeft(body.no, 6, "0")` and `/orders/{body.no}` for the number 4711.0; so `uuid`, `sha256` and `join`',
-        "`4711.0`, `/orders/4711.0`",
-        "`004711`, `/orders/4711`",
+        '`padLeft(body.no, 8, "0")` and `uuid(body.no)` for the number 4711.0',
+        "`004711.0`, and another UUID than for 4711",
+        "refused; write `int(x)` or `string(x)`",
     ),
     "index": Difference(
         "Functions",

@@ -7,6 +7,7 @@ from datetime import UTC, tzinfo
 from typing import Any, Final
 
 from esb.message.tree_types import TreeTypes
+from esb.message.typed_keys import TypedFrom
 
 ONE_ITEM: Final = "[]"
 """Stands for an index among the names of a path."""
@@ -25,6 +26,10 @@ class BodyScope(dict[str, Any]):
     @property
     def types(self) -> TreeTypes | None:
         return None
+
+    @property
+    def typed_from(self) -> TypedFrom:
+        return ""
 
     @property
     def zone(self) -> tzinfo:

@@ -20,6 +20,7 @@ from esb.message.tree import levels_of
 from esb.message.tree_path import TreePath
 from esb.message.tree_rules import TREE_RULES, TreeRules
 from esb.message.tree_types import TreeTypes, without_types
+from esb.message.typed_keys import TypedFrom
 from esb.message.typed_values import tree_for, with_decimal_mark
 from esb.message.written_values import refuse_misread_numbers
 
@@ -213,6 +214,13 @@ class Message(Struct, frozen=True, kw_only=True):
         """The `types`, unless a step has made a body of another format since."""
         return self.types if self.types is not None and self.types.reading.format == self.format else None
 
+    @property
+    def typed_from(self) -> TypedFrom:
+        """The values of which the read may have made numbers, booleans and days, also after a map."""
+        if self.types is not None:
+            return "any" if self.types.reading.has_numbers else "texts"
+        return "texts" if TREE_RULES[self.format or self.mapped_from].only_texts else ""
+
     def untyped_body(self) -> Any:
         """The body in which each value that no step has changed is as the codec has read it. In a format with numbers
         that holds only for an unchanged body: a step may have set the number 5 for the text "5"."""
@@ -334,6 +342,11 @@ class MessageScope(BodyScope):
     def types(self) -> TreeTypes | None:
         """See `Message.types_of_body`."""
         return self._message.types_of_body
+
+    @property
+    def typed_from(self) -> TypedFrom:
+        """See `Message.typed_from`."""
+        return self._message.typed_from
 
     @property
     def zone(self) -> ZoneInfo:

@@ -20,6 +20,8 @@ class TreeRules(Struct, frozen=True, kw_only=True):
 
     typed: bool = False
     """Numbers and booleans differ from texts. Otherwise a contract reads a text as the type of its field."""
+    only_texts: bool = False
+    """All values are texts until `types` convert them, so the number 100 may have been `0100` and finds that key."""
     numbered: bool = False
     """Fields have numbers, as in `body.PID.5.1`. A text is its own first part, and of a list a number takes the first
     item."""

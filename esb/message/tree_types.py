@@ -14,7 +14,7 @@ from esb.errors import DecodeError
 from esb.message.element_text import TEXT_KEY, is_attribute
 from esb.message.shapes.shape import UNKNOWN_SHAPE, Shape, either
 from esb.message.tree_rules import TREE_RULES
-from esb.message.typed_values import DeclaredText, TimeText, plain_text, with_repeat
+from esb.message.typed_values import DeclaredText, SchemaText, TimeText, declared_as, plain_text, with_repeat
 
 FieldType = Literal["text", "int", "decimal", "bool", "date"]
 """The words of `types`. A date is a day, or a day with a time."""
@@ -25,6 +25,8 @@ Convert = Callable[[Any, FieldType, Sequence[str]], Any]
 _Read = TypeVar("_Read", bound=Struct)
 _MAX_NAMES: Final = 500
 """The names that one place remembers, and their characters. A sender can invent any number of names."""
+_LOST_LETTERS: Final = re.compile(r"\s*(?:\+|-?0[0-9]|[01]\s*$)").match
+"""A plus, a leading zero, and the digits of a boolean."""
 _OF_SHAPE: Final[Mapping[str, FieldType]] = {
     "text": "text", "int": "int", "decimal": "decimal", "boolean": "bool", "date": "date", "timestamp": "date"
 }  # fmt: skip
@@ -33,34 +35,38 @@ _OF_SHAPE: Final[Mapping[str, FieldType]] = {
 class Reading(Struct, frozen=True, eq=False):
     """The way in which one read step gives types. `has_numbers`: the format writes a number otherwise than a text.
     `keeps_spelling`: the types are only for the route, and an unchanged document is sent as it came. `has_counts`: the
-    shape names each object that may repeat, which a field list need not."""
+    shape is a schema, which names each object that may repeat. A field list need not, and its texts are the user's
+    own word. `respelled` has the names of the fields of which the shape has ever made a value with other letters."""
 
     format: str
     convert: Convert
     has_numbers: bool
     keeps_spelling: bool
     has_counts: bool
-    places: dict[tuple[Shape, Paths, bool | None], TreeTypes] = {}
+    places: dict[tuple[Shape, Paths, bool | None, str], TreeTypes] = {}
+    respelled: set[str] = set()
 
-    def place(self, shape: Shape, paths: Paths, repeats: bool | None = None) -> TreeTypes:
+    def place(self, shape: Shape, paths: Paths, repeats: bool | None = None, name: str = "") -> TreeTypes:
         """The same object for equal places, since a shape can contain itself."""
-        key = (shape, paths, repeats)
+        key = (shape, paths, repeats, name)
         return self.places.get(key) or self.places.setdefault(key, TreeTypes(self, *key))
 
 
 class TreeTypes:
     """The declarations for one place of a tree, and for the places below it. `repeats` is None when no shape says
-    whether the field may repeat."""
+    whether the field may repeat. `name` is that of a field with a number or a boolean."""
 
-    def __init__(self, reading: Reading, shape: Shape, paths: Paths, repeats: bool | None) -> None:
+    def __init__(self, reading: Reading, shape: Shape, paths: Paths, repeats: bool | None, name: str) -> None:
         self.reading = reading
         self.repeats = repeats
+        self._name = name
         self._shape = shape
         self._paths = paths
         self._rules = TREE_RULES[reading.format]
         self._is_body = not reading.places
         self._is_declared = "" in dict(paths)
         self._type = dict(paths).get("", _OF_SHAPE.get(shape.type))
+        self._text = SchemaText if reading.has_counts and not self._is_declared else DeclaredText
         forms = shape.limits.get("format", ()) if self._type == "date" else ()
         self._forms = tuple(form for form in ([forms] if isinstance(forms, str) else forms) if "%" in form)
         self._fields: dict[str, TreeTypes | None] = {}
@@ -95,6 +101,11 @@ class TreeTypes:
             place = place and place._field(key)
         return place
 
+    @property
+    def has_lost_letters(self) -> bool:
+        """Whether the shape has made a number or a boolean of a text such as `03` here, in any message so far."""
+        return not self._is_declared and self._name in self.reading.respelled
+
     def is_text_at(self, keys: Iterable[str]) -> bool:
         """Whether the value at a path of names is declared as a text."""
         place = self.at(keys)
@@ -103,7 +114,7 @@ class TreeTypes:
     def apply(self, value: Any, path: str = "body") -> Any:
         """A copy of a tree with the types. Raises DecodeError for a value that does not fit `types`."""
         if self._type == "text" and type(value) is str:
-            return DeclaredText(value)
+            return self._text(value)
         if type(value) is list:
             return [self.apply(item, f"{path}[{at}]" if self._paths else path) for at, item in enumerate(value)]
         if type(value) is not dict:
@@ -115,7 +126,7 @@ class TreeTypes:
             if (field := fields.get(key) or place._field(key)) is None:
                 typed[key] = item
             elif field._type == "text" and type(item) is str:  # most values
-                typed[key] = text = DeclaredText(item)
+                typed[key] = text = field._text(item)
                 if field.repeats is not None:
                     text.repeats = field.repeats
             else:
@@ -134,7 +145,13 @@ class TreeTypes:
             if self._is_declared:
                 raise DecodeError(f"{path} {error}", code="M293", place=path) from None
             return value
-        return value if typed is None and not self._is_declared else typed
+        if self._is_declared or typed is None:
+            return typed if self._is_declared else value
+        if isinstance(typed, str):
+            return declared_as(self._text, typed) if isinstance(typed, DeclaredText) else typed
+        if isinstance(value, str) and _LOST_LETTERS(value) and value.strip() != str(typed):
+            self.reading.respelled.add(self._name)
+        return typed
 
     def _field(self, key: str) -> TreeTypes | None:
         if key in self._fields:
@@ -147,14 +164,15 @@ class TreeTypes:
     def _find_field(self, key: str) -> TreeTypes | None:
         """A key is a name, the text of its owner, a column with dots, or the list of the rows or messages."""
         if (self._type or self._is_declared) and key == ("1" if self._rules.numbered else TEXT_KEY):
-            return self.reading.place(self._shape, self._paths)
+            return self.reading.place(self._shape, self._paths, None, self._name)
         paths = tuple((path[len(key) + 1 :], kind) for path, kind in self._paths if f"{path}.".startswith(f"{key}."))
         is_rows = self._is_body and key == (self._rules.messages or "rows") and not self._rules.xml
         paths += self._paths if is_rows else ()
         local = "@" * is_attribute(key) + key.rpartition(":")[2] if ":" in key and self._rules.xml else key
         if (field := self._shape.field(local)) is not None:
             is_counted = field.most > 1 or field.shape.type or (field.shape.known and self.reading.has_counts)
-            return self.reading.place(field.shape, paths, field.most > 1 if is_counted else None)
+            name = field.name if field.shape.type in ("int", "decimal", "boolean") else ""
+            return self.reading.place(field.shape, paths, field.most > 1 if is_counted else None, name)
         shape = self._shape if is_rows else self._shape.at(key.split("."))
         return self.reading.place(shape, paths) if paths or shape.known else None
 

@@ -42,6 +42,12 @@ class DeclaredText(TypedText):
     mark: str
 
 
+class SchemaText(DeclaredText):
+    """A declared text that only a schema calls a string. It may be an amount or a time with a fixed form."""
+
+    __slots__ = ()
+
+
 class ComposedText(TypedText):
     """A text of the configuration or of an expression. Writers keep its letters, and operators see a plain text."""
 
@@ -96,16 +102,26 @@ _MARKS: Final = {
     DEFAULT_POINT: (_PointText, re.compile(r"\s*[+-]?[0-9]{1,3}\.[0-9]{3}\s*").fullmatch),
 }
 """For each mark its class, and the test for a text whose meaning depends on the mark. Other texts stay plain."""
-TYPED_TEXTS: Final = (TypedText, DeclaredText, TimeText, _CommaText, _PointText, _UnclearText, ComposedText)
-"""The store has their positions."""
+TYPED_TEXTS: Final = (TypedText, DeclaredText, TimeText, _CommaText, _PointText, _UnclearText, ComposedText, SchemaText)
+"""The store has their positions. For a SchemaText it has that of DeclaredText, which earlier releases know."""
 
 
 def declared_text(text: str) -> DeclaredText:
     """The text as a DeclaredText. It keeps its decimal mark."""
-    declared = DeclaredText(text)
+    return declared_as(DeclaredText, text)
+
+
+def declared_as(kind: type[DeclaredText], text: str) -> DeclaredText:
+    """Like `declared_text`, with the class of the result."""
+    declared = kind(text)
     if type(text) is not str and hasattr(text, "mark"):
         declared.mark = text.mark
     return declared
+
+
+def without_schema(value: Any) -> Any:
+    """A SchemaText as the read gives it without a shape. Any other value is unchanged."""
+    return with_decimal_mark(str(value), getattr(value, "mark", "")) if type(value) is SchemaText else value
 
 
 def with_decimal_mark(value: Any, mark: str) -> Any:
@@ -124,8 +140,8 @@ def with_decimal_mark(value: Any, mark: str) -> Any:
             key: (kind(item) if needs_mark(item) else item) if type(item) is str else with_decimal_mark(item, mark)
             for key, item in value.items()
         }
-    if type(value) is DeclaredText and not hasattr(value, "mark") and needs_mark(value):
-        return declared_text(kind(value))
+    if isinstance(value, DeclaredText) and not hasattr(value, "mark") and needs_mark(value):
+        return declared_as(type(value), kind(value))
     return kind(value) if type(value) is str and needs_mark(value) else value
 
 
@@ -166,8 +182,8 @@ def with_repeat(value: Any, repeats: bool) -> Any:
         return {_field_name(key, repeats): item for key, item in value.items()}
     if not isinstance(value, str):
         return value
-    kind = declared_text if type(value) is DeclaredText else type(value) if isinstance(value, TypedText) else TypedText
-    text: TypedText = kind(value)
+    kind = type(value) if isinstance(value, TypedText) else TypedText
+    text = declared_as(kind, value) if issubclass(kind, DeclaredText) else kind(value)
     text.repeats = repeats
     return text
 

@@ -4,15 +4,16 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Hashable, Iterable, Iterator
+from contextlib import suppress
 from datetime import UTC, date, tzinfo
 from typing import Any, Final, TypeVar
 
 from esb.errors import ExpressionError
 from esb.message import readings
 from esb.message.days import as_day_or_time, moment_in
-from esb.message.guesses import note_guess
+from esb.message.guesses import note_guess, without_guesses
 from esb.message.readings import is_number, read_clock, read_day, read_number, read_truth
-from esb.message.typed_values import DeclaredText, decimal_mark_of
+from esb.message.typed_values import DeclaredText, SchemaText, decimal_mark_of, without_schema
 from esb.message.value_rules import key_of, letters_of
 
 _CODE: Final = re.compile(r"\+?[0-9]+")
@@ -44,18 +45,31 @@ def are_equal(left: Any, right: Any, zone: tzinfo = UTC) -> bool:
         return False  # the usual case of two words
     if _ISO_DAY.fullmatch(one) and _ISO_DAY.fullmatch(other):
         return False
+    are_texts = isinstance(left, str) and isinstance(right, str)
+    if are_texts and _CODE.fullmatch(one) and _CODE.fullmatch(other):
+        return False
+    if are_texts and SchemaText in (kinds := (type(left), type(right))) and DeclaredText not in kinds:
+        return _are_equal_strings(without_schema(left), without_schema(right), zone)
     if isinstance(left, DeclaredText) or isinstance(right, DeclaredText):
         return _equals_declared(*((one, right) if isinstance(left, DeclaredText) else (other, left)), zone)
     if _is_boolean(left) or _is_boolean(right):
         return _are_equal_truths(left, right) if _is_boolean(left) else _are_equal_truths(right, left)
-    are_texts = isinstance(left, str) and isinstance(right, str)
-    if are_texts and _CODE.fullmatch(one) and _CODE.fullmatch(other):
-        return False
     is_equal = _are_equal_readings(left, right, zone)
     if is_equal and are_texts:
         remedy = "write decimal(FIELD) or string(FIELD)"
         note_guess("two different texts are equal as numbers or times", remedy, is_notice=True)
     return is_equal
+
+
+def _are_equal_strings(left: str, right: str, zone: tzinfo) -> bool:
+    """Two strings of a schema with other letters may be the positions 1.1 and 1.10. No two codes spell one time."""
+    with suppress(UnclearValue):
+        if without_guesses(are_equal, left, right, zone):
+            if all(read_day(text) or read_clock(text) for text in (left, right)):
+                return True
+            meaning = "two strings of a schema differ by their letters, but are one value, such as 6.00 and 6.0000"
+            note_guess(meaning, "write decimal(x) or string(x)", is_notice=True)
+    return False
 
 
 def _equals_declared(text: str, other: Any, zone: tzinfo) -> bool:
@@ -75,13 +89,13 @@ def _is_boolean(value: Any) -> bool:
 
 
 def _are_equal_truths(boolean: Any, other: Any) -> bool:
-    """The text "true" may be one code among others, so it differs from `N`. The boolean asks for a boolean."""
+    """`N` differs from true as a code and as a boolean. `X` differs only as a code."""
     if (truth := read_truth(other)) is not None:
         return truth is read_truth(boolean)
     likely = readings.likely_truth(letters_of(other))
     if likely is None and (number := read_number(other)) is not None:
         return read_truth(number) is read_truth(boolean)
-    if likely is not None and (type(boolean) is bool or likely is read_truth(boolean)):
+    if likely is read_truth(boolean):
         raise UnclearValue("a text", "true or false", 'compare it with its own word: x == "X"')
     return False
 

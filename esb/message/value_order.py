@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
+from contextlib import suppress
 from datetime import date, datetime, tzinfo
 from decimal import Decimal
 from itertools import pairwise
@@ -12,9 +13,9 @@ from typing import Any, Final
 from esb.errors import ExpressionError
 from esb.message import readings
 from esb.message.days import as_day_or_time, moment_in
-from esb.message.guesses import is_noting_guesses, note_guess
+from esb.message.guesses import is_noting_guesses, note_guess, without_guesses
 from esb.message.readings import read_clock, read_day, read_number, read_truth
-from esb.message.typed_values import DeclaredText, decimal_mark_of
+from esb.message.typed_values import DeclaredText, SchemaText, decimal_mark_of, without_schema
 from esb.message.value_equality import UnclearValue
 
 _COMPACT_TIME: Final = re.compile(r"(19|20)\d\d(0[1-9]|1[0-2])[0-3]\d([0-2]\d([0-5]\d){0,2}(\.\d+)?)?", re.ASCII)
@@ -25,6 +26,12 @@ _TO_ZEROS: Final = str.maketrans("123456789", "000000000")
 _MAY_BE_CODE: Final = re.compile(r"[0-9]+(\.[0-9]+)?")
 """Such a number can stand among codes: `4711` beside `A100`, or `1.2` beside `1.2.1`."""
 _WHOLE_PART: Final = re.compile(r"[-\d]+")
+_SHORT_NUMBERS: Final = re.compile(r"\d\d?([./-])\d\d?(\1\d\d?)?", re.ASCII)
+_SHORT_DAYS: Final = ("%d.%m.%y", "%m.%d.%y", "%y.%m.%d", "%m.%y")
+"""The days and months that a version such as `10.1.20`, or a bin such as `01-02-03`, could be."""
+_NO_NUMBER: Final = re.compile(r"\W*|n\W?a\W?|nan|null|nil|none|tb[acd]|unknown", re.IGNORECASE)
+"""Texts that stand for a missing number."""
+_AS_NUMBERS: Final = 'write decimal(x), decimal(x, ",") or string(x)'
 _AS_DAYS: Final = 'read them with their format: date(x, "%d/%m/%Y"), or write string(x)'
 
 
@@ -33,9 +40,13 @@ def order_keys(values: Sequence[Any], zone: tzinfo, operator: str) -> Sequence[A
     values are returned as they are. Raises ExpressionError for texts whose letters would give a wrong order."""
     kinds = set(map(type, values))
     are_texts = all(issubclass(kind, str) for kind in kinds)
-    if DeclaredText in kinds:
-        if are_texts:
+    if DeclaredText in kinds or SchemaText in kinds:
+        if are_texts and DeclaredText in kinds:
             return _declared_letters(values, operator)
+        if are_texts:
+            return _schema_letters(values, zone, operator)
+        if any(map(readings.is_number, values)):
+            return _read_all(read_number, values) or values
         if not all(isinstance(value, date) or as_day_or_time(value) for value in values):
             return values
     if bool in kinds:
@@ -58,6 +69,11 @@ def order_keys(values: Sequence[Any], zone: tzinfo, operator: str) -> Sequence[A
         marked = {text.strip() for text in values if decimal_mark_of(text) in (",", "?") and text.strip()[-4:-3] == "."}
         _check_letters(different, set(filter(_MAY_BE_CODE.fullmatch, different - marked)), operator)
     return texts
+
+
+def is_limit_of_letters(limit: Any) -> bool:
+    """Whether a value of the configuration is a word such as `M`, beside which a text has no other order."""
+    return isinstance(limit, str) and (limit.isalpha() or readings.is_word(limit))
 
 
 def refuse_unreadable_days(values: Sequence[Any]) -> None:
@@ -84,6 +100,18 @@ def _declared_letters(values: Sequence[str], operator: str) -> list[str]:
     return texts
 
 
+def _schema_letters(values: Sequence[str], zone: tzinfo, operator: str) -> list[str]:
+    """Strings of a schema may be codes, amounts or times, so they have an order only where all of these agree. Only a
+    sort may take `6.00` and `6.0000` in any order."""
+    texts = [text.strip() for text in values]
+    keys = without_guesses(order_keys, list(map(without_schema, values)), zone, operator)
+    pairs = pairwise(key for _, key in sorted(dict(zip(texts, keys, strict=True)).items()))
+    if any(one > other or (one == other and not operator.endswith("()")) for one, other in pairs):
+        found = "strings of a schema whose letters have another order than their values"
+        raise _no_order(operator, found, "write decimal(x), timestamp(x), date(x, FORMAT) or string(x)")
+    return texts
+
+
 def _check_numbers(texts: Sequence[str], numbers: Sequence[Any], operator: str) -> None:
     """As numbers, 199912312359 is greater than 20000101, and 11.2025 greater than 02.2026."""
     is_compact = len(set(map(len, texts))) > 1 and all(map(_COMPACT_TIME.fullmatch, texts))
@@ -101,19 +129,37 @@ def _check_letters(texts: set[str], number_texts: set[str], operator: str) -> No
     if _begin_alike(texts):
         return
     times = set(filter(readings.resembles_time, texts))
+    if times and all(map(_SHORT_NUMBERS.fullmatch, texts)) and _is_order_of_any_days(texts):
+        return
     if times == texts or not all(map(str.isidentifier, times)):  # among other codes, SET10 is no September
         raise _no_order(operator, "days or times that cannot all be read", _AS_DAYS)
     numbers = {text: Decimal(text) for text in number_texts}
     others = texts - numbers.keys()
-    is_beside_word = not operator.startswith("sort") and not all(map(_WHOLE_PART.search, others))
+    is_beside_word = numbers and not operator.startswith("sort") and not all(map(_WHOLE_PART.search, others))
+    lacks_amount = is_beside_word and (any(map(_NO_NUMBER.fullmatch, others)) or "." in "".join(numbers))
     widths = {len(found[0]) for text in texts if (found := _WHOLE_PART.search(text))}
     if (
         any(map(_is_amount, others))
-        or (numbers and (is_beside_word or not _is_order_of_letters(numbers)))
+        or lacks_amount
+        or not _is_order_of_letters(numbers)
         or (len(widths) > 1 and all(map(readings.has_unit, others)))
     ):
         kind = "texts that have another order as numbers, and not all can be read as numbers"
-        raise _no_order(operator, kind, 'write decimal(x), decimal(x, ",") or string(x)')
+        raise _no_order(operator, kind, _AS_NUMBERS)
+    if is_beside_word:
+        note_guess("a text of digits is ordered by its letters beside a word", _AS_NUMBERS, is_notice=True)
+
+
+def _is_order_of_any_days(texts: set[str]) -> bool:
+    """Whether the letters give the order of the calendar, by each format that reads some of the texts."""
+    for form in _SHORT_DAYS:
+        days = {}
+        for text in texts:
+            with suppress(ValueError):
+                days[text] = datetime.strptime(re.sub("[/-]", ".", text), form)
+        if not _is_order_of_letters(days):
+            return False
+    return True
 
 
 def _is_amount(text: str) -> bool:

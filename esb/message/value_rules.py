@@ -16,7 +16,7 @@ from esb.message.element_text import TEXT_KEY, element_text, is_attribute
 from esb.message.guesses import is_noting_guesses, note_guess
 from esb.message.readings import read_number
 from esb.message.scalar_format import spell_moment
-from esb.message.typed_values import DeclaredText, TimeText, decimal_mark_of, plain_text
+from esb.message.typed_values import DeclaredText, SchemaText, TimeText, decimal_mark_of, plain_text
 
 _NUMBER_KEY: Final = re.compile(r"-?(?:(?:0|[1-9][0-9]*)(?:\.[0-9]+)?|\.[0-9]+)(?:[eE][+-]?[0-9]{1,2})?")
 """A number without a leading zero or plus. These belong to a code: `007`, `+4930123`."""
@@ -63,7 +63,7 @@ def key_of(value: Any, decimal_mark: str = "") -> str:
     if type(value) is str:
         return _key_of_text(value.strip(), decimal_mark)
     if isinstance(value, str):
-        if type(value) is DeclaredText:
+        if isinstance(value, DeclaredText):
             return value.strip()
         if has_thousands(value):
             return key_of(read_number(value))
@@ -104,7 +104,7 @@ def guessed_key(value: Any, decimal_mark: str = "", place: str = "") -> str:
 
 def keys_of(values: Sequence[Any], decimal_mark: str = "") -> list[str]:
     """The keys of values that are compared with each other. Beside a declared text, texts count by their letters."""
-    if DeclaredText in map(type, values):
+    if not {DeclaredText, SchemaText}.isdisjoint(map(type, values)):
         return [letters_of(element_text(value)) for value in values]
     return list(map(guessed_key if is_noting_guesses() else key_of, values, repeat(decimal_mark)))
 
@@ -131,7 +131,7 @@ def with_keys(tree: Any, decimal_mark: str = "", is_typed: bool = False) -> Any:
         return {str(name): key for name, item in tree.items() if (key := with_keys(item, decimal_mark, is_typed))}
     if isinstance(tree, (list, tuple)):
         return [with_keys(item, decimal_mark, is_typed) or "" for item in tree]
-    if is_typed and type(tree) is DeclaredText and (letters := tree.strip()):
+    if is_typed and isinstance(tree, DeclaredText) and (letters := tree.strip()):
         return f"'{letters}"
     return key_of(plain_text(tree), decimal_mark)
 

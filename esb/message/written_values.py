@@ -10,9 +10,9 @@ from typing import Any, Final
 
 from esb.errors import EncodeError
 from esb.message.days import as_day_or_time
-from esb.message.typed_values import DeclaredText, TimeText, has_made_thousands, looks_like_fraction
+from esb.message.typed_values import DeclaredText, SchemaText, TimeText, has_made_thousands, looks_like_fraction
 
-_WITHOUT_MARK: Final = frozenset({str, int, bool, Decimal, NoneType, DeclaredText, TimeText})
+_WITHOUT_MARK: Final = frozenset({str, int, bool, Decimal, NoneType, DeclaredText, SchemaText, TimeText})
 _NAMES: Final = re.compile(r"\.(\w+)")
 
 

@@ -7,7 +7,16 @@ from collections.abc import Callable, Collection, Mapping
 from decimal import Decimal
 from typing import Any, Final
 
-from esb import ComposedText, DeclaredText, Message, decimal_mark_of, element_text, misread_number, note_guess
+from esb import (
+    ComposedText,
+    DeclaredText,
+    Message,
+    SchemaText,
+    decimal_mark_of,
+    element_text,
+    misread_number,
+    note_guess,
+)
 
 _NUMBER: Final = re.compile(r"-?(?:0|[1-9][0-9]*+)(?:\.[0-9]++)?")
 """A leading zero or plus belongs to a code: `007`, `01.10`, `+4930123`."""
@@ -16,6 +25,8 @@ _AMOUNT: Final = re.compile(r"(?:[+-][0-9]++|[0-9]{4,}+|[0-9]++(?=.*-))\.[0-9]{1
 _GROUPED: Final = re.compile(r"[+-]?[1-9][0-9]{0,2}(?:,[0-9]{3})+\.[0-9]+-?")
 """Groups without a fraction can be a code, such as an account or an IP address."""
 _UNCLEAR: Final = re.compile(r"[+-]?[1-9][0-9]{0,2}[.,][0-9]{3}-?")
+_FRACTION: Final = re.compile(r"-?(?:0|[1-9][0-9]*+)\.[0-9]++").fullmatch
+_DECLARE: Final = 'give it the type "decimal" or "text" in types of the read, or write decimal(x) or string(x)'
 _OTHER_MARKS: Final = str.maketrans(".,", ",.")
 _MAX_WHOLE_DIGITS: Final = 7
 """A longer whole number is mostly an identifier or a date, such as 20261231."""
@@ -55,6 +66,10 @@ class CopiedNumbers:
             is_copy = isinstance(text, str) and not isinstance(text, (DeclaredText, ComposedText))
             if is_copy and name not in self._texts and (number := self._number(text, name, source)) is not None:
                 changes[name] = number
+            elif type(text) is SchemaText and name not in self._texts and self._mark != "." and _FRACTION(text):
+                note_guess(
+                    "a string of a schema that looks like an amount is written as a text", _DECLARE, is_notice=True
+                )
         return changes
 
     def _number(self, value: str, name: str, source: str) -> Decimal | str | None:

@@ -41,7 +41,7 @@ class Lookup(Protocol):
 
     name: str
 
-    def find(self, key: Any, /, *, decimal_mark: str = ...) -> Any: ...
+    def find(self, key: Any, /, *, decimal_mark: str = ..., typed_from: str = ...) -> Any: ...
 
 
 class EnrichOptions(CallPromises, frozen=True, forbid_unknown_fields=True, kw_only=True):
@@ -93,7 +93,7 @@ class LookupEnrich:
     def _find(self, message: Message) -> Any:
         keys, mark = self._key.lookup_keys(message), message.key_mark
         try:
-            return self._lookup.find(keys[0], decimal_mark=mark)
+            return self._lookup.find(keys[0], decimal_mark=mark, typed_from=message.typed_from)
         except MissingField:
             if len(keys) == 1:
                 raise

@@ -14,6 +14,7 @@ from support.shapes import hl7, message_of
 
 from esb.errors import ExpressionError
 from esb.expressions.environment import SHIPPED_FUNCTIONS
+from esb.message.guesses import noting_guesses
 from esb.message.message import MessageScope
 
 
@@ -96,7 +97,7 @@ def outcome(text: str, number: Any) -> Any:
         return error.code
 
 
-def test_each_function_of_texts_gives_the_same_for_4711_and_4711_point_0() -> None:
+def test_each_function_of_texts_keeps_a_point_zero_with_a_notice_or_refuses_it() -> None:
     joined = ['"PO-" + body.no', '[body.no, "x"].join("-")', '"%s".format([body.no])', "body.lines[*].no.join()"]
     joined += [
         "reverse(body.no)",
@@ -106,7 +107,22 @@ def test_each_function_of_texts_gives_the_same_for_4711_and_4711_point_0() -> No
     ]
     texts = calls_with_a_text() + joined
     assert len(texts) > 60
-    assert [text for text in texts if outcome(text, 4711) != outcome(text, Decimal("4711.0"))] == []
+    for text in texts:
+        with noting_guesses((guesses := []).append):
+            found = outcome(text, Decimal("4711.0"))
+        if text.startswith("uuid(") or '8, "0")' in text:
+            assert found == "M258", text
+        elif found != outcome(text, 4711):
+            assert found == outcome(text, "4711.0"), text
+            assert any(guess.is_notice and "int(" in guess.remedy for guess in guesses), text
+
+
+@pytest.mark.parametrize(("no", "number"), [("string(int(body.no))", "4711"), ("string(body.no)", "4711.0")])
+def test_int_and_string_say_what_a_point_zero_means(no: str, number: str) -> None:
+    text = f'["PO-" + {no}, padLeft({no}, 8, "0"), uuid({no}) == uuid("{number}")]'
+    with noting_guesses((guesses := []).append):
+        assert outcome(text, Decimal("4711.0")) == [f"PO-{number}", number.zfill(8), True]
+    assert guesses == []
 
 
 @pytest.mark.parametrize(
@@ -123,11 +139,17 @@ def test_chosen_decimal_places_stay(text: str, number: str, expected: str) -> No
     assert str(result(text, Decimal(number))) == expected
 
 
-@pytest.mark.parametrize(("version", "url", "noted"), [(1, "/o/4711.0", ["point zero"]), (2, "/o/4711", [])])
-def test_a_placeholder_drops_the_point_zero_and_format_1_notes_that(version: int, url: str, noted: list[str]) -> None:
-    environment = environment_in(version)
-    assert environment.compile_template("/o/{body}").fill(scope_of(Decimal("4711.0")), "url") == url
-    assert [name for name, _ in environment.format.noted] == noted
+@pytest.mark.parametrize(("version", "notices"), [(1, []), (2, [True])])
+def test_a_placeholder_keeps_the_point_zero(version: int, notices: list[bool]) -> None:
+    with noting_guesses((guesses := []).append):
+        url = environment_in(version).compile_template("/o/{body}").fill(scope_of(Decimal("2.0")), "url")
+    assert (url, [guess.is_notice for guess in guesses]) == ("/o/2.0", notices)
+
+
+def test_format_1_pads_a_point_zero_and_notes_that() -> None:
+    environment = environment_in(1)
+    assert environment.compile('padLeft(body, 8, "0")').evaluate(scope_of(Decimal("4711.0"))) == "004711.0"
+    assert [name for name, _ in environment.format.noted] == ["point zero"]
 
 
 PATHS_PAGE = (ROOT / "docs" / "reference" / "paths.md").read_text()

@@ -40,11 +40,11 @@ EQUALITIES = [
     ("1", "true", True), ("9:30", "09:30:00", True), (comma("1.250"), "1250", True),
     *((text, 0, False) for text in ("n/a", "OK", "N", "1,000", "12 EUR", "A0")),
     *((text, DAY, False) for text in ("n/a", "00000000", "0000-00-00", 0, "2026-01")),
-    *((text, True, False) for text in ("n/a", "0", 500)),
+    *((text, True, False) for text in ("n/a", "0", "N", 500)),
     ("007", "7", False), ("+4930", "4930", False), ("100A", 100, False), ("E11.9", "11.9", False), ("N", "true", False),
     ("01/02/2026", "02/02/2026", False), ("200 OK", "200", False),
     (comma("1.250"), with_decimal_mark("1.250", "."), False),
-    *((text, True, "M770") for text in ("WAHR", "X", "N", -1)),
+    *((text, True, "M770") for text in ("WAHR", "X", -1)),
     *((text, 1000, "M770") for text in ("1,000", "1000 EUR", "(1,000.00)")),
     *((text, DAY, "M770") for text in ("01/02/2026", "15.01.26", "15-JAN-2026", "260115", 46037)),
     ("Y", "true", "M770"), ("038.10", "038.1", "M770"), ("0100", "100.00", "M770"),
@@ -102,7 +102,8 @@ def test_texts_are_ordered_by_their_reading_or_as_codes():
         ("99,5", "100,5"), ("500.00", "1,000.00"), ("1.00-", "0"), ("99", comma("1.000")),
         ("2026-01-15", "2026-06"), ("2026", "2026-06-01"), ("2026/01/15", "2026/06/01"), ("2026-W05", "2026-W10"),
         ("0000-00-00", "2026-01-01"), ("A10", "A9"), ("4711", "A100"), ("1012 AB", "3011 XZ"), ("1.2.3", "1.2.4"), ("1.2", "1.2.1"),
-        ("A01.1", "E11.9"), ("99.5", 100), (TimeText("2026-01-15T10:30:00+01:00"), TimeText("2026-01-15T10:00:00Z")), (DeclaredText("10"), "9"), (DeclaredText("1.10"), DeclaredText("1.9")),
+        ("A01.1", "E11.9"), ("10.1.20", "10.1.21"), ("01-02-03", "01-02-04"), ("02/26", "03/26"), ("365", "Alpha"),
+        ("99.5", 100), (TimeText("2026-01-15T10:30:00+01:00"), TimeText("2026-01-15T10:00:00Z")), (DeclaredText("10"), "9"), (DeclaredText("1.10"), DeclaredText("1.9")),
         (DeclaredText("2026-01-15"), "2026-06-01"), (DeclaredText("2026-01-15"), date(2026, 6, 1)),
     ]  # fmt: skip
     for a, b in rising:
@@ -116,15 +117,29 @@ def test_a_code_that_begins_like_a_month_is_ordered_among_other_codes():
     assert [outcome("body.a < body.b", "JAN26", other) for other in ("FEB26", "2026-06-01")] == ["M770"] * 2
 
 
+@pytest.mark.parametrize("word", ["M", "N", "Max Mara"])
+def test_beside_a_written_word_each_text_counts_by_its_letters_without_a_guess(word):
+    with noting_guesses((guesses := []).append):
+        found = [outcome(f'body.a < "{word}"', name) for name in ("365", " 7.11", "1,000", "31.01.26", "Zeta")]
+    assert (found, guesses) == ([True, True, True, True, False], [])
+
+
+def test_digits_beside_a_word_of_the_message_are_ordered_by_letters_with_a_notice():
+    with noting_guesses((guesses := []).append):
+        assert outcome("min(body.a, body.b)", "Alpha", "365") == "365"
+    assert [guess.is_notice for guess in guesses] == [True]
+
+
 def test_an_order_by_letters_of_texts_that_resemble_values_is_refused():
     pairs = [
-        ("31.01.26", "01.02.26"), ("15-JAN-2026", "01-FEB-2026"), ("Jan 15, 2026", "Feb 1, 2026"), ("02/2026", "11/2025"),
+        ("31.01.26", "01.02.26"), ("31.12.99", "01.01.00"), ("12/25", "01/26"), ("9.1.20", "10.1.20"),
+        ("15-JAN-2026", "01-FEB-2026"), ("Jan 15, 2026", "Feb 1, 2026"), ("02/2026", "11/2025"),
         ("02.2026", "11.2025"), ("9:30 AM", "1:15 PM"), ("1,000", "2,000"), ("n/a", "500"), ("TBD", "2026-06-01"),
         ("9 kg", "10 kg"), (with_decimal_mark("1.250", "?"), "2"), ("9,00S", "1,00H"), ("n/a", "5.00"), ("09:30+01:00", "09:00Z"), (DeclaredText("20260115"), "2026-06-01"),
     ]  # fmt: skip
     for (a, b), text in product(pairs, ["body.a < body.b", "max(body.a, body.b)"]):
         assert outcome(text, a, b) == "M770", (a, b)
-    assert outcome("body.a < 5", DeclaredText("4")) == "M259"
+    assert [outcome("body.a < 10", DeclaredText(text)) for text in ("4", "A")] == [True, "M259"]
     assert outcome("[body.a, body.b].sort()", "n/a", "500") == ["500", "n/a"]
 
 

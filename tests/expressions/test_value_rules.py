@@ -20,6 +20,7 @@ from esb.message.config_format import ConfigFormat
 from esb.message.item_scope import BodyScope
 from esb.message.message import Headers
 from esb.message.typed_values import DeclaredText
+from esb.message.value_order import is_limit_of_letters
 
 BERLIN = ZoneInfo("Europe/Berlin")
 ABSENT = object()
@@ -261,7 +262,8 @@ def test_the_quick_ways_agree_with_the_general_function(literal):
         texts = [f"body.x == {literal}", f"!({literal} != body.x)", f"body.x in [{literal}]", f"{literal} in [body.x]"]
         assert [outcome(partial(NEW.compile(text).evaluate, scope)) for text in texts] == [equal] * 4, x
         if literal != "null":
-            less = outcome(lambda x=x, scope=scope: ordering("<")(scope, x, LITERALS[literal], None))
+            is_less = ordering("<", has_word=is_limit_of_letters(LITERALS[literal]))
+            less = outcome(partial(is_less, scope, x, LITERALS[literal], None))
             assert outcome(lambda scope=scope: NEW.compile(f"body.x < {literal}").evaluate(scope)) == less, x
 
 

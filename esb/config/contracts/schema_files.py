@@ -32,6 +32,8 @@ class SchemaFolder:
         self.path = (folder or file.parent).resolve()
         self.files = [file]
         self.first_error = ""
+        self.shadowed: list[tuple[str, str]] = []
+        """Each file with a location that names one schema beside it, and another one in the folder."""
         self._known = {file.resolve(): file}
         self._ids: dict[Path, str] = {}
 
@@ -49,7 +51,11 @@ class SchemaFolder:
         name = location.strip().replace("\\", "/")
         beside = posixpath.join(posixpath.dirname(self.name_of(file)), name)
         names = [name.partition("://")[2]] if "://" in name else [beside, name]
-        return self._first_file([spelling for one in names for spelling in (unquote(one), one)], location)
+        found = self._first_file([spelling for one in names for spelling in (unquote(one), one)], location)
+        other = None if name.startswith(".") else self._file_at(name)
+        if other is not None and other != found.resolve() and other.read_bytes() != found.read_bytes():
+            self.shadowed.append((self.name_of(file), name))
+        return found
 
     def _first_file(self, names: list[str], reference: str) -> Path:
         for path in filter(None, map(self._file_at, names)):

@@ -37,6 +37,11 @@ def xsd_contract(name: str, file: Path) -> Contract:
         raise OptionError("", f"{file.name} is not an XML Schema that can be used: {later}", code="E233") from error
     hint = "remove it if the schema means the same without it, and write other rules in Schematron"
     warnings = [Problem("W423", later, hint, severity="warning")] if later else []
+    for owner, location in files.shadowed:
+        message = f"{owner} refers to {location}, which is beside it and also in contracts/; the one beside it is used"
+        warnings.append(
+            Problem("W425", message, f"write ./{location}, or the way to the other one", severity="warning")
+        )
     order = ElementOrder(files.schemas, files.roots)
     return Contract(name, "xsd", files.files, XsdChecker(schema, order.shape, files.roots), order, warnings)
 

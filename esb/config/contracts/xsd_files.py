@@ -43,7 +43,7 @@ class XsdFiles:
         for path, link, reason in self._missing:
             if link.tag != _IMPORT or link.get("namespace") not in given:
                 raise self._error(path, link.sourceline, reason)
-        self.files = self._folder.files
+        self.files, self.shadowed = self._folder.files, self._folder.shadowed
         self.schemas = list(self.by_file.values())
         """All `xs:schema` elements."""
         main = self.by_file[file]

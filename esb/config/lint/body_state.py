@@ -16,6 +16,7 @@ from esb.config.contracts.known_fields import KnownFields
 from esb.config.lint.contract_flow import ContractFlow
 from esb.config.lint.edited_paths import Advice, body_path, compared_texts, joined_texts, named_fields, unreachable
 from esb.config.lint.known_fields import fields_after_step
+from esb.config.lint.shape_types import ShapedBody, written_as_text
 from esb.config.lint.table_columns import AddedRow, missing_in_rows, rows_after
 from esb.config.lint.two_meanings import Reading, expressions_of_map, two_meanings
 from esb.config.lint.unknown_fields import FieldAccessChecker, LocatedText
@@ -96,6 +97,11 @@ class BodyFlow:
         self._header_once_places = header_once_places
         self.seen: dict[tuple[str, Place], BodyState] = {}
         """The body at each step and each text, by the route and the place."""
+        reads = (step for step in with_inner_steps(route.do) if step.effect.shape)
+        self._schema_reads = [step for step in reads if not fields.paths_of_contract(str(step.effect.shape))]
+        """A field list is the user's own word, and is left out."""
+        self._copied_amounts: dict[str, list[Place]] = {}
+        """The fields that copy an amount which a shape declares as a string, by the origin of the map's result."""
         self._prefix = f'route "{route.name}": '
         self._contract_flow = ContractFlow(config, route, diagnostics, fields)
 
@@ -261,6 +267,8 @@ class BodyFlow:
         if body.kind in ("bytes", "written"):
             self._check_on_bytes(step, where, written=body.kind == "written")
         self._check_paths(step, body)
+        if effect.body == "written" and "own numbers" in step.codec_traits:
+            self._check_amounts(step, body)
         if effect.contract is not None and body.has_only_rows:
             self._check_row_contract(effect.contract, where)
         if effect.is_check and step.condition is None and not self._only_notes_faults(step):
@@ -290,6 +298,26 @@ class BodyFlow:
             for program in self._expressions.parse_in_any_scope(text, template):
                 found = two_meanings(program.tree, self._reading(body), known, is_list=place[-1] == "each")
                 self._advise(place, (advice._replace(offset=None) for advice in found) if template else found)
+
+    def _shaped(self, body: BodyState) -> ShapedBody | None:
+        """The body, if a read of the route has given it the types of a schema."""
+        if not self._schema_reads or body.fields is None or body.fields.origin.startswith("map "):
+            return None
+        types = (
+            step.options.codec_options.get("types") or getattr(step.options, "types", ()) for step in self._schema_reads
+        )
+        return ShapedBody(body.fields.shape, {path.rpartition(".")[2] for paths in types for path in paths})
+
+    def _check_amounts(self, write: StepSpec, body: BodyState) -> None:
+        """Warns of amounts that a shape keeps from becoming numbers of the written format."""
+        if body.fields is None or write.options.codec_options.get("decimal") == ".":
+            return
+        columns = [(str(place[-1]), place) for place in self._copied_amounts.get(body.fields.origin, ())]
+        if (shaped := self._shaped(body)) is not None:
+            columns += [(name, (*write.place, write.component.name)) for name in shaped.amount_columns()]
+        named = {*getattr(write.options, "text_columns", ()), *write.options.codec_options.get("types", ())}
+        for name, place in columns:
+            self._advise(place, () if name in named or name.startswith("let ") else [written_as_text(name)])
 
     def _reading(self, body: BodyState) -> Reading:
         steps = list(with_inner_steps(self._route.do))
@@ -398,6 +426,10 @@ class BodyFlow:
         parse, reading = partial(self._expressions.parse_expression, scope="item"), self._reading(body)
         for here, tree, known in expressions_of_map(entries, dict(self._config.maps), parse, {}):
             self._advise(here, two_meanings(tree, reading, known, is_list=here[-1] == "each"))
+            if (shaped := self._shaped(body)) is not None:
+                self._advise(here, shaped.advise(tree, known))
+                if shaped.copies_amount(tree, known):
+                    self._copied_amounts.setdefault(f"map {name}", []).append(here)
 
     def _report_unread(self, place: Place, reason: str, offset: int | None = None, *, written: bool = False) -> None:
         message, hint = "the body has not been read", 'add { read = "json" } (or xml, csv) before it'
@@ -424,6 +456,10 @@ class BodyFlow:
         self._check_added_rows(text, place, body, template=template)
         rules = TreeRules.of(body.format)
         self._check_meanings(text, place, body, template=template)
+        if place[0] != "map" and (shaped := self._shaped(body)) is not None:
+            for program in self._expressions.parse_all(text, template):
+                found = shaped.advise(program.tree, {}, is_text=template)
+                self._advise(place, (advice._replace(offset=None) for advice in found) if template else found)
         for program in self._expressions.parse_all(text, template) if rules.resolve is not None else ():
             self._advise(place, named_fields(program.tree, rules))
         if not template and rules.joined_text is not None:

@@ -35,11 +35,11 @@ class Reading(NamedTuple):
 def two_meanings(tree: Any, reading: Reading, known: Mapping[str, Names], *, is_list: bool) -> Iterator[Advice]:
     """Finds the parts whose meaning for a single value would be guessed. `known` has the paths of the variables.
     `is_list`: the value of the whole expression must be a list."""
-    nodes, compared = list(_nodes(tree, known)), dict(compared_sizes(tree))
+    nodes, compared = list(nodes_of(tree, known)), dict(compared_sizes(tree))
     lists = {id(part) for node, _ in nodes for part in _parts_used_as_lists(node)} | ({id(tree)} if is_list else set())
     for node, variables in nodes:
         subject = node.operand if isinstance(node, Macro) else next(iter(getattr(node, "arguments", ())), None)
-        names = _field_names(subject, variables)
+        names = field_names(subject, variables)
         if not names or reading.is_declared(names):
             continue
         is_element = reading.rules.xml and len(names) > 1 + reading.has_root and names[-1][:1] not in ("@", "#")
@@ -93,7 +93,7 @@ def _parts_used_as_lists(node: Any) -> Iterator[Any]:
         yield from (part for place, part in enumerate(node.arguments) if function.wants_list(place, count))
 
 
-def _field_names(node: Any, known: Mapping[str, Names]) -> Names:
+def field_names(node: Any, known: Mapping[str, Names]) -> Names:
     """The names of the path of a field below `body`; none for any other value."""
     names = origin(node, known) if node is not None and node.type == "dyn" and not is_selection(node) else ()
     is_field = names[:1] == ("body",) and len(names) > 1 and names[-1] != ONE_ITEM
@@ -121,7 +121,7 @@ def expressions_of_map(
             known = {**known, entry.path[0]: origin(tree, known)}
 
 
-def _nodes(node: Any, known: Mapping[str, Names]) -> Iterator[tuple[Any, Mapping[str, Names]]]:
+def nodes_of(node: Any, known: Mapping[str, Names]) -> Iterator[tuple[Any, Mapping[str, Names]]]:
     """The parts of an expression, each with the paths of the variables that are bound there."""
     yield node, known
     inner = known
@@ -129,4 +129,4 @@ def _nodes(node: Any, known: Mapping[str, Names]) -> Iterator[tuple[Any, Mapping
         bound = (origin if node.name == "bind" else item_origin)(node.operand, known)
         inner = {**known, **dict.fromkeys(node.variables, ()), node.variables[-1]: bound}
     for part in children(node):
-        yield from _nodes(part, known if isinstance(node, Macro) and part is node.operand else inner)
+        yield from nodes_of(part, known if isinstance(node, Macro) and part is node.operand else inner)

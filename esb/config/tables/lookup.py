@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from datetime import date
 from decimal import Decimal
+from functools import cached_property
+from itertools import product
 from typing import Any, Final
 
 from msgspec import Struct
@@ -16,6 +18,15 @@ from esb.expressions.spellings import mark_of_scope
 from esb.message.config_format import ConfigFormat
 from esb.message.element_text import element_text
 from esb.message.guesses import note_guess
+from esb.message.item_scope import body_scope
+from esb.message.typed_keys import (
+    TypedFrom,
+    choose_key,
+    is_typed_key,
+    may_be_respelled,
+    note_missed_key,
+    sent_spellings,
+)
 from esb.message.typed_values import DeclaredText
 from esb.message.value_rules import has_no_value, key_of, letters_of
 
@@ -28,7 +39,7 @@ def _ignore(key: Key) -> None:
     pass
 
 
-class Lookup(Struct, frozen=True):
+class Lookup(Struct, frozen=True, dict=True):
     """The rows of one lookup table. `key` are the columns that identify a row; spaces around a key are ignored. A row
     is a map of its columns, or the value of a single column."""
 
@@ -50,11 +61,14 @@ class Lookup(Struct, frozen=True):
         """The lookup that follows the rules of this format, unless it has a format already."""
         return replace(self, format=format) if self.format is _UNBOUND else self
 
-    def find(self, key: Any, default: Any = _MISSING, decimal_mark: str = "") -> Any:
+    def find(self, key: Any, default: Any = _MISSING, decimal_mark: str = "", typed_from: TypedFrom = "") -> Any:
         """The row for a key; a key of several columns is a list. A row that is written like the key goes first. Raises
-        MissingField when there is no such row, and MessageError for a value that cannot be a key."""
+        MissingField when there is no such row, and MessageError for a value that cannot be a key. `typed_from` is that
+        of the message."""
         found: Key | None
         found = written = self.key_of(key)
+        if type(key) is not str:
+            found = written = choose_key(written, self._sent_keys(key, written), self.rows, typed_from)
         if written not in self.rows and (found := self._find_by_value(key, written, decimal_mark)) is None:
             if default is not _MISSING:
                 return default
@@ -64,14 +78,32 @@ class Lookup(Struct, frozen=True):
         self.on_hit(found)
         return self.rows[found]
 
+    @cached_property
+    def _cells(self) -> list[frozenset[str]]:
+        """For each column of the key, the cells that a type may spell otherwise."""
+        return [frozenset(filter(may_be_respelled, cells)) for cells in zip(*self.rows, strict=True)]
+
+    def _sent_keys(self, value: Any, written: Key) -> list[Key]:
+        """The other rows that a key may have named before the read gave it its types."""
+        parts = [element_text(part) for part in self._parts_of(value)]
+        if not any(map(is_typed_key, parts)) or not any(self._cells):
+            return []
+        columns = zip(written, parts, self._cells, strict=False)
+        choices = [(own, *(sent_spellings(part, cells) if is_typed_key(part) else ())) for own, part, cells in columns]
+        return [key for key in product(*choices) if key != written and key in self.rows]
+
     def _find_by_value(self, value: Any, written: Key, mark: str) -> Key | None:
         """The key of the row that has the same value in another spelling."""
         parts = [element_text(part) for part in self._parts_of(value)]
         key = tuple([key_of(part.strip() if isinstance(part, DeclaredText) else part, mark) for part in parts])
         equal: list[Key] = [*self.spellings.get(key, ()), *([key] if key in self.rows else ())]
         for at, part in enumerate(parts if equal else ()):
-            if isinstance(part, DeclaredText) or self.key[at] in self.text_columns:
+            declared = (isinstance(part, DeclaredText), self.key[at] in self.text_columns)
+            if any(declared) and equal:
                 equal = [row for row in equal if row[at] == letters_of(part)]
+                if not equal and not all(declared) and self.format.applies("keys of tables"):
+                    remedy = 'look up decimal(x), or string(x) with types = { COLUMN = "text" } in the lookup'
+                    note_missed_key(remedy, f"lookup.{self.name}")
         if not equal:
             return None
         if not self.format.applies("keys of tables"):
@@ -136,8 +168,9 @@ def lookup_function(lookups: Mapping[str, Lookup]) -> Callable[..., Any]:
         table = lookups.get(name) if isinstance(name, str) else None
         if table is None or more:
             raise ExpressionError(f'lookup(): write lookup("NAME", key, default); names are {_names(lookups)}')
-        is_word = isinstance(key, str) and key.isalnum()
-        return table.find(key, default, "" if is_word else mark_of_scope(scope))
+        if isinstance(key, str) and key.isalnum():
+            return table.find(key, default)
+        return table.find(key, default, mark_of_scope(scope), body_scope(scope).typed_from)
 
     with_empty_keys = {name for name, table in lookups.items() if table.has_empty_key}
     vars(lookup).update(wants_scope=True, with_empty_keys=with_empty_keys)

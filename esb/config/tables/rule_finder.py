@@ -20,9 +20,10 @@ from esb.message.config_format import ConfigFormat
 from esb.message.days import day_in
 from esb.message.guesses import note_guess, without_guesses
 from esb.message.readings import is_word, read_day, read_number
-from esb.message.typed_values import DeclaredText, with_decimal_mark
+from esb.message.typed_keys import TypedFrom, may_be_respelled, note_missed_key, sent_key
+from esb.message.typed_values import DeclaredText, SchemaText, TimeText, with_decimal_mark
 from esb.message.value_equality import ValueIndex
-from esb.message.value_order import order_keys
+from esb.message.value_order import is_limit_of_letters, order_keys
 from esb.message.value_rules import is_number_key, key_of
 
 _ISO_DAY: Final = re.compile(r"\d{4}-\d\d-\d\d")
@@ -36,6 +37,7 @@ class Column:
         self._zone = zone
         self._listed = frozenset(value for condition in conditions for value in condition.values)
         names = [value for value in self._listed if type(value) is str]
+        self._names = {name: name for name in names} if any(map(may_be_respelled, names)) else {}
         counts = Counter(map(key_of, names))
         self._twins = frozenset(name for name in names if counts[key_of(name)] > 1)
         """Texts with one key, such as `1.1` and `1.10`."""
@@ -60,9 +62,17 @@ class Column:
             return value in self._plain_texts or (self._has_plain_words and value.isalpha() and value[0] not in "tTfF")
         return self._has_plain_numbers and (type(value) is int or type(value) is Decimal)
 
+    def as_sent(self, value: Any, typed_from: TypedFrom) -> Any:
+        """The cell `0100` for the number 100 that a read has made of it; else the value. Raises ExpressionError.
+        A boolean meets its other spellings anyway."""
+        is_respelled = type(value) in (int, Decimal) or (typed_from and type(value) is TimeText)
+        return sent_key(value, self._names, typed_from) if self._names and is_respelled else value
+
     def read(self, value: Any, mark: str) -> tuple[Any, Any]:
         """A value as the cells list it, and as ranges compare it. Raises ExpressionError."""
         if isinstance(value, DeclaredText):
+            if type(value) is SchemaText and value.strip() not in self._listed and self._has_key(key_of(str(value))):
+                note_missed_key("write decimal(x) or string(x) in when")
             return value.strip(), value if value.strip() else NO_VALUE
         if self._has_days and (moment := read_day(value)) is not None:
             value = day_in(moment, self._zone)
@@ -70,6 +80,9 @@ class Column:
             return "", NO_VALUE
         number = read_number(value) if self._has_number_ranges else None
         return self._as_listed(value, key) if self._listed else key, value if number is None else number
+
+    def _has_key(self, key: str) -> bool:
+        return (Decimal(key) if is_number_key(key) else key) in self._listed
 
     def _as_listed(self, value: Any, key: str) -> Any:
         """The cell that is written like a value, else one that equals it, else the key."""
@@ -87,6 +100,8 @@ class Column:
 
 def _by_readings(zone: tzinfo, value: Any, limit: Any, name: str) -> Sequence[Any]:
     """The `OrderKeys` of format 2: a limit is compared as `<` compares it."""
+    if isinstance(value, str) and is_limit_of_letters(limit):
+        return value.strip(), limit
     pair = (value, limit)
     try:
         keys = order_keys(pair, zone, name)
@@ -128,8 +143,12 @@ class RuleFinder:
         self._is_by_value = format.applies("decision tables")
         self._own_index = self._index if self._is_by_value else RuleIndex(decision)
 
-    def matching_rules(self, values: Sequence[Any], decimal_mark: str = "") -> Iterator[Rule]:
-        """The rules whose conditions all hold, in the order of the file. Raises MessageError."""
+    def matching_rules(
+        self, values: Sequence[Any], decimal_mark: str = "", typed_from: TypedFrom = ""
+    ) -> Iterator[Rule]:
+        """The rules whose conditions all hold, in the order of the file. `typed_from` is that of the message. Raises
+        MessageError."""
+        values = [column.as_sent(value, typed_from) for column, value in zip(self._columns, values, strict=True)]
         if all(map(Column.is_plain, self._columns, values)):
             return self._own_index.match(values, values)
         if self._is_by_value:

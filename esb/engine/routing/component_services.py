@@ -202,7 +202,7 @@ class ScopedDecision(DecisionTable):
                 if type(value) is list and (not message.tree_rules.numbered or self._depends_on_items(values, at)):
                     refuse_repeated(scope, value, str(program.text), None)
         rule = None
-        for rule in self._finder.matching_rules(values, message.key_mark):
+        for rule in self._finder.matching_rules(values, message.key_mark, message.typed_from):
             self._uses.count(rule.text)
             yield rule
         if rule is None:

@@ -14,7 +14,15 @@ from typing import Any, Final
 import msgspec
 
 from esb.engine.staged.decimal_marks import NO_MARKS, Marks
-from esb.message.typed_values import TYPED_TEXTS, DeclaredText, TimeText, may_repeat, with_decimal_mark, with_repeat
+from esb.message.typed_values import (
+    TYPED_TEXTS,
+    DeclaredText,
+    SchemaText,
+    TimeText,
+    may_repeat,
+    with_decimal_mark,
+    with_repeat,
+)
 
 TYPES_MARK: Final = b"\0"
 """Stands between the JSON of a group's item and its types. JSON never has this byte."""
@@ -28,6 +36,8 @@ def types_of(tree: Any) -> list[Any] | None:
         below = {key: found for key, item in items if type(item) not in _UNTYPED and (found := types_of(item))}
         repeats = may_repeat(tree)
         return [repeats, below] if below or repeats is not None else None
+    if type(tree) is SchemaText:
+        return [may_repeat(tree), TYPED_TEXTS.index(DeclaredText), getattr(tree, "mark", ""), True]
     kind = TimeText if isinstance(tree, date) else type(tree)
     return [may_repeat(tree), TYPED_TEXTS.index(kind), getattr(tree, "mark", "")] if kind in TYPED_TEXTS else None
 
@@ -36,8 +46,8 @@ def with_types(tree: Any, types: list[Any]) -> Any:
     """Gives a tree that was just decoded the result of `types_of`. A branch that was edited away is skipped."""
     repeats, kind, *mark = types
     if isinstance(tree, str) and mark:
-        tree = TYPED_TEXTS[kind](tree)
-        if type(tree) is DeclaredText and mark[0]:
+        tree = SchemaText(tree) if mark[1:] else TYPED_TEXTS[kind](tree)
+        if isinstance(tree, DeclaredText) and mark[0]:
             tree.mark = mark[0]
     elif isinstance(tree, (dict, list)) and not mark:
         for key in filter(kind.__contains__, tree if isinstance(tree, dict) else range(len(tree))):

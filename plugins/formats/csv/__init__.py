@@ -38,6 +38,7 @@ from esb import (
     Sample,
     Size,
     Trait,
+    TreeRules,
     hook,
     rows_of,
 )
@@ -328,6 +329,7 @@ def esb_codecs() -> list[Component[Any]]:
             source_fields=lambda options: ["head", "foot"],
             reach=Reach.nothing,
             traits=_traits,
+            tree=TreeRules(only_texts=True),
             reading=frozenset(
                 {
                     "row_names",

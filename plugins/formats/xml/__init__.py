@@ -88,7 +88,7 @@ def esb_codecs() -> list[Component[Any]]:
             escapes=lambda field: r"<!\[CDATA\[|&(?:amp|lt|gt|quot|apos|#\w+);",
             reach=Reach.nothing,
             traits=_traits,
-            tree=TreeRules(xml=True),
+            tree=TreeRules(xml=True, only_texts=True),
             reading=frozenset({"arrays", "types", "prefixes", "max_attributes", "max_size"}),
             writing=frozenset({"root", "declaration", "indent", "empty", "cdata", "nulls", "order"}),
             open=open_codec,

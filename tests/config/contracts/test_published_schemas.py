@@ -394,3 +394,19 @@ def test_the_list_of_contracts_has_the_files_without_a_version_that_are_in_use(t
     )
     output = CliRunner().invoke(contracts, ["list", "--json", "-f", str(tmp_path)]).output
     assert [row["name"] for row in json.loads(output)] == ["doc", "a.1.xsd", "a.wsdl#In", "b.wsdl"]
+
+
+@pytest.mark.parametrize(
+    ("location", "outer", "codes"), [("b.xsd", "B", ["W425"]), ("./b.xsd", "B", []), ("b.xsd", "A", [])]
+)
+def test_a_location_that_names_two_different_files_is_a_warning(
+    tmp_path: Path, location: str, outer: str, codes: list[str]
+) -> None:
+    schema = '<schema xmlns="http://www.w3.org/2001/XMLSchema">{}</schema>'.format
+    files = {
+        "doc@1.xsd": schema('<include schemaLocation="c/a.xsd"/>'),
+        "c/a.xsd": schema(f'<include schemaLocation="{location}"/>'),
+        "c/b.xsd": schema('<element name="A"/>'),
+        "b.xsd": schema(f'<element name="{outer}"/>'),
+    }
+    assert [problem.code for problem in load(tmp_path, files).warnings] == codes

@@ -93,7 +93,7 @@ def test_a_decision_table_reads_a_value_by_its_format_and_notes_another_row(
         ("0", "n/a", "*"),
         ("1.1", DeclaredText("1.10"), "*"),
         ("1.10", DeclaredText(" 1.10"), "1.10"),
-        (">= 1", DeclaredText("1.10"), "M353"),
+        (">= 1", DeclaredText("1.10"), ">= 1"),
     ],
 )
 def test_a_cell_is_compared_as_an_expression_compares(cell: str, value: Any, result: str) -> None:
