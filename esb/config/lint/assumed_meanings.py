@@ -41,7 +41,10 @@ def check_assumed_meanings(config: Config, diagnostics: Diagnostics, expressions
                 f'target "{target.name}": its URL may be that of one record or of many; esb assumes one, '
                 "so a message that is retried holds up all others for that URL"
             )
-            hint = 'write order_by = "{body.id}" with the key of a record, "all" for one sequence, or "none"'
+            hint = (
+                'write order_by = "{body.id}" with the key of a record, "all" for one sequence, or "none"; '
+                'with a key or "all", add when_stuck = "skip" so that a dead letter still blocks nothing'
+            )
             diagnostics.warn(target.place, "W780", message, hint, key=True)
         for place, text in _conditions_for_refusals(config, target, expressions):
             message = f'target "{target.name}": {place[-1]} does not read status, so it applies only to 2xx'

@@ -97,3 +97,20 @@ async def test_deliveries_of_a_constant_url_follow_an_order_by_that_is_added(ord
         assert bytes(sorted(b"".join(bus.targets["api"].bodies))) == early
         await bus.advance(600)
         assert b"".join(bus.targets["api"].bodies) in ((b"231", b"321") if early else (b"123",))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("order", ["all", "{raw}"])
+async def test_the_advice_for_a_constant_url_lets_no_dead_letter_block_the_target(order: str) -> None:
+    config = HEAD + ROUTE + 'to = ["api"]\n' + PUT.replace("/{header.id}", "")
+    [line] = about_order(config.removeprefix(HEAD))
+    setting = 'when_stuck = "skip"'
+    assert setting in line
+    async with open_harness(config) as bus:
+        bus.targets["api"].answer("500", "400")
+        await bus.send("r", b"1")
+        await bus.settled()
+        await bus.apply_config(f'{config}order_by = "{order}"\n{setting}\n')
+        await bus.send("r", b"2")
+        await bus.advance(600)
+        assert bus.targets["api"].bodies == [b"2"]
