@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 from typing import Final
 
@@ -49,6 +50,9 @@ def with_plain_folders(config: Config, registry: Registry, diagnostics: Diagnost
                 reason, hint = "a batch has one folder for all its messages", "use a gather step in place of batch"
             else:
                 diagnostics.folder_templates.add(place)
+                if os.path.isdir(config.folder / text):  # noqa: PTH112 - Path raises for a name that is too long
+                    message = f"{message_prefix(place)}the files do not go to the folder that has these braces"
+                    diagnostics.warn(place, "W962", message, "double each brace to use that folder, or rename it")
                 continue
             diagnostics.warn(place, "W962", f"{message_prefix(place)}the folder keeps its braces: {reason}", hint)
         targets[name] = replace(target, options=replace(target.options, **{target.component.main: str(text)}))

@@ -253,3 +253,12 @@ async def test_a_refused_marker_does_not_upload_its_file_again_after_a_restart(
         async with place.open() as target:
             await target.deliver(replace(delivery, maybe_sent=isinstance(failure.value, MaybeSent)))
     assert place.files() == {"a.ok": b""}
+
+
+@pytest.mark.parametrize("name", ["{{a}}", "{today}"])
+def test_a_folder_that_exists_with_the_braces_of_its_template_gets_a_warning(tmp_path: Path, name: str) -> None:
+    (tmp_path / name).mkdir()
+    [line] = lint_messages(f'{HEAD}[target.out]\nfile = "{tmp_path}/{name}"\n{ROUTE}')
+    assert "W962" in line
+    doubled = name.replace("{", "{{").replace("}", "}}")
+    assert lint_messages(f'{HEAD}[target.out]\nfile = "{tmp_path}/{doubled}"\n{ROUTE}') == []
