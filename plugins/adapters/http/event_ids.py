@@ -5,12 +5,13 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Callable, Mapping
 from contextlib import suppress
+from contextvars import copy_context
 from typing import Any, Final
 
 import msgspec
 from esb_plugins.adapters.http.options import Verify
 
-from esb import CaselessHeaders, Context, ExpressionError
+from esb import CaselessHeaders, Context, ExpressionError, note_guess
 
 MAX_KEY_CHARS: Final = 255
 
@@ -28,7 +29,11 @@ def _field(body: bytes, name: str) -> Any:
 
 def _stripe(headers: Mapping[str, str], body: bytes) -> Any:
     """Other senders sign in the same way. Their `id` may be that of an order, whose next change is no retry."""
-    return found if str(found := _field(body, "id")).startswith("evt_") else None
+    if (found := _field(body, "id")) is None or str(found).startswith("evt_"):
+        return found
+    remedy = 'write id = "body.id" in verify if it identifies the event'
+    note_guess("an id without evt_ is not that of the event, so a retry is delivered again", remedy, is_notice=True)
+    return None
 
 
 def _shopify(headers: Mapping[str, str], body: bytes) -> Any:
@@ -77,6 +82,7 @@ class EventIds:
         self._context = context
         self._owes_warning = has_event_id(rule)
         self._known = _FINDERS.get(rule.header.lower())
+        self._in_source = copy_context()  # a request runs in a task of the listener, which other routes share
         self.may_differ = rule.id is None and rule.header.lower() in _REWRITING
 
     def find(self, headers: Mapping[str, str], body: bytes) -> str | None:
@@ -86,7 +92,7 @@ class EventIds:
             with suppress(ExpressionError):
                 value = self._own.evaluate({"header": CaselessHeaders(headers), "body": _json(body)})
         elif self._known is not None:
-            value = self._known(headers, body)
+            value = self._in_source.run(self._known, headers, body)
         if value in (None, "", [], {}):
             self._warn_once()
             return None

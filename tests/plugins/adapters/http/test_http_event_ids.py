@@ -165,3 +165,18 @@ async def test_the_id_of_an_order_is_no_id_of_an_event_for_a_sender_that_signs_l
     requests = [({"id": order, "state": state}, {}) for order in (7, "A-7") for state in ("open", "paid", "open")]
     async with api_bus(tmp_path, config(route("stripe-signature"))) as bus:
         assert await outcomes(bus, "stripe-signature", requests) == [False] * 6
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("event", "verify", "is_noticed"), [("8f3a", "", True), ("8f3a", ', id = "body.id"', False), ("evt_1", "", False)]
+)
+async def test_an_id_that_is_not_taken_for_that_of_an_event_gets_a_notice(tmp_path, event, verify, is_noticed):
+    text = config(route("stripe-signature", name="first"), route("stripe-signature", verify))
+    async with api_bus(tmp_path, text) as bus:
+        assert await outcomes(bus, "stripe-signature", [({"id": event}, {})] * 2) == [False, not is_noticed]
+        lines = (tmp_path / "routes.toml").read_text().splitlines()
+        found = [(made.route, lines[problem.line - 1], problem.hint) for made, problem in bus.bus.notices.list_open()]
+        assert [(name, "POST /r" in line, "body.id" in hint) for name, line, hint in found] == [
+            ("r", True, True)
+        ] * is_noticed
