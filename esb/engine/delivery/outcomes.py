@@ -222,14 +222,14 @@ class OutcomeWriter:
         spec = reply_spec_for(context.replies, row) if context.replies and not is_request else None
         reply = None if spec is None else delivered_reply(spec, row.uid, result)
         exchange, recorder = self._take_exchange(row)
-        keeps_sent = context.keeps_sent(row.route)
+        keeps_sent, note = context.keeps_sent(row.route), "" if result is None else recorder.note(result.note)
         settlement = Settlement(
             delivery=row,
             state="delivered",
-            note="" if result is None else recorder.note(result.note),
+            note=note,
             reply=None if reply is None else encode_reply(reply),
             decides=spec is None or spec.target is not None,
-            answer=_answer_of(result) if is_request else None,
+            answer=_answer_of(result, note) if is_request else None,
             shadow_answer=context.keep_answer(row, "delivered", result, "") if row.values else None,
             sent=recorder.record(row, exchange, started, result.reply if result else None) if keeps_sent else None,
         )
@@ -527,11 +527,12 @@ def _may_have_acted(failure: Failure, exchange: Exchange | None) -> bool:
     return failure.kind == "transient" and status >= 500 and status != 503
 
 
-def _answer_of(receipt: Receipt | None) -> Answer:
-    """The target's response, as the reply to the message that sent the request."""
+def _answer_of(receipt: Receipt | None, note: str = "") -> Answer:
+    """The target's response, as the reply to the message that sent the request. The masked `note` of the receipt
+    says why there is none."""
     reply = None if receipt is None else receipt.reply
     if reply is None:
-        return Answer(reason="it accepts messages, but does not respond", taken=True)
+        return Answer(reason=f"no usable response: {note or 'it only accepts messages'}", taken=True)
     return Answer(
         status=reply.status, body=reply.body, media_type=reply.media_type, headers=reply.headers, further=reply.further
     )

@@ -161,10 +161,18 @@ def delivery_error(response: Response, outcome: OutcomeClass, now: float) -> Del
             return Unavailable(reason, evidence=evidence)
 
 
+def describe_incomplete(response: Response) -> str:
+    """Says why a response is not complete."""
+    if response.body:
+        return "the answer broke off, or is longer than max_reply"
+    advice = "a server without content must answer 204, or without these headers"
+    return f"the answer has zero bytes, but its length or encoding needs some; {advice}"
+
+
 def to_receipt(response: Response) -> Receipt:
     """Returns the receipt of a successful response. It has no reply if the response is incomplete."""
     if not response.is_complete:
-        return Receipt(note=f"{response.status}, the answer was cut off")
+        return Receipt(note=f"{response.status}, {describe_incomplete(response)}")
     text = response.body[:MAX_EVIDENCE_BYTES].decode("utf-8", "replace")
     headers = {name: response.headers[name] for name in REPLY_HEADERS if name in response.headers}
     declared = response.headers.get("content-type", "")
@@ -296,7 +304,7 @@ class OutcomeClassifier:
         """Raises ExpressionError, and MaybeSent when the expression needs more of a success than has come."""
         uses_reply = "reply" in program.text
         if uses_reply and not response.is_complete and outcome == "delivered":
-            reason = f"answered {response.status}, but the answer broke off or is longer than max_reply"
+            reason = f"answered {response.status}, but {describe_incomplete(response)}"
             evidence = response.body[:MAX_EVIDENCE_BYTES]
             raise MaybeSent(reason, evidence=evidence, code="D454", is_answered=not self._only_reads)
         reply = self._parse_reply(response, program) if uses_reply else None

@@ -13,7 +13,14 @@ from zoneinfo import ZoneInfo
 import msgspec
 from esb_plugins.adapters.http.call_url import check_filled
 from esb_plugins.adapters.http.connection import Response
-from esb_plugins.adapters.http.outcome import MAX_EVIDENCE_BYTES, classify, delivery_error, format_of, media_type_of
+from esb_plugins.adapters.http.outcome import (
+    MAX_EVIDENCE_BYTES,
+    classify,
+    delivery_error,
+    describe_incomplete,
+    format_of,
+    media_type_of,
+)
 from esb_plugins.adapters.http.paging import Progress, next_address, parse_response, source_message_ids
 from esb_plugins.adapters.http.poll_options import HttpPoll
 from esb_plugins.adapters.http.poll_request import PollRequests
@@ -362,11 +369,8 @@ class HttpPoller:
             if outcome == "auth" and auth is not None:
                 auth.invalidate_token()
             raise delivery_error(response, outcome, self._context.clock.now())
-        if not (response.is_complete or response.body):
-            advice = "a server without items must answer 204, or without these headers"
-            raise Rejected(f"the answer has zero bytes, but its length or encoding needs some; {advice}", code="D446")
         if not response.is_complete:
-            raise Rejected("the answer broke off, or is longer than max_reply", code="D446")
+            raise Rejected(describe_incomplete(response), code="D446")
         return response
 
     def _is_behind_last_page(self, status: int) -> bool:

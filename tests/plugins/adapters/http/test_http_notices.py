@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 from esb_plugins.adapters.http.poll_state import state_after_empty_page
+from support.held_items import found
 from support.http_peer import answer, peer
 from support.small_configs import registry
 
@@ -138,3 +139,21 @@ def test_a_number_that_an_empty_page_moves_gets_a_notice(text: str, value: Any, 
     with noting_guesses(found.append):
         state_after_empty_page({"at": compile(text)}, scope, compile("body.items"), has_had_items=True)
     assert [guess.is_notice for guess in found] == [True] * is_noted
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("response", "cause"),
+    [(answer(200, "", content_encoding="gzip"), "zero bytes"), (answer(200, "1" * 2000), "max_reply")],
+)
+async def test_a_step_names_the_reason_why_a_response_is_incomplete(
+    tmp_path: Path, response: bytes, cause: str
+) -> None:
+    async with peer(response) as there:
+        text = f'{ASKS}http = "GET {there.url()}"\nmax_reply = "1kB"'
+        config = load(write_config(tmp_path, text, {}), registry())
+        async with open_config_harness(config, registry(), tmp_path, real=["api"]) as bus:
+            await bus.send("r", b"{}")
+            assert await bus.run_until_done(600)
+            [held] = await found(bus.bus.store, "quarantine")
+            assert cause in held.reason

@@ -409,7 +409,7 @@ async def test_an_endless_answer_is_cut_off_and_its_status_counts() -> None:
 
     async with peer(endless) as there, target(there.url(), max_reply="50kB") as made:
         receipt = await made.deliver(delivery())
-        assert (receipt.note, receipt.reply) == ("200, the answer was cut off", None)
+        assert (receipt.note, receipt.reply) == ("200, the answer broke off, or is longer than max_reply", None)
         assert (await made.deliver(delivery())).note == "200"
         assert there.connections == 2
 
