@@ -87,7 +87,7 @@ class TextCodec:
                 yield BadPart(raw, error, line)
 
     def _lines(self, chunks: Iterable[bytes], letters: LineEncoding) -> Iterator[tuple[int, bytes]]:
-        for line, raw in read_records(letters.watch(chunks), self._form, None):
+        for line, raw, _ in read_records(letters.watch(chunks), self._form, None):
             if raw.decode(self.encoding, "replace").strip():
                 yield line, raw
 

@@ -12,7 +12,7 @@ from typing import Any, Literal
 
 from esb_plugins.formats.fixed.layout import Record, read_layout
 from esb_plugins.formats.fixed.lines import read_line, write_line
-from esb_plugins.formats.fixed.records import TextForm, read_records
+from esb_plugins.formats.fixed.records import RawRecord, TextForm, read_records
 from msgspec import Struct
 from msgspec.structs import replace
 
@@ -75,14 +75,14 @@ class FixedCodec:
             raise DecodeError(f"a document of over {self._options.max_size} (option max_size)", code="M215", line=1)
         letters = LineEncoding(self.encoding)
         lines = self._read_records(letters.watch([body]))
-        return Decoded({"rows": [self._read_row(raw, line, letters) for line, raw in lines]})
+        return Decoded({"rows": [self._read_row(raw, line, letters, has_end) for line, raw, has_end in lines]})
 
     def decode_part(self, raw: bytes, /) -> Decoded:
         """The row of one line."""
         return Decoded(
             next(
                 self._read_row(row, line, LineEncoding(self.encoding))
-                for line, row in read_records([raw], self._form, self._width)
+                for line, row, _ in read_records([raw], self._form, self._width)
             )
         )
 
@@ -109,28 +109,28 @@ class FixedCodec:
             raise DecodeError(f'there are only "rows" to split, not "{path}"', code="M219", place=f"body.{path}")
         outer: dict[str, Any] = {"rows": []}
         letters = LineEncoding(self.encoding)
-        for line, raw in self._read_records(letters.watch(chunks)):
+        for line, raw, has_end in self._read_records(letters.watch(chunks)):
             try:
-                yield Part(tree=self._read_row(raw, line, letters), raw=raw, line=line, outer=outer)
+                yield Part(tree=self._read_row(raw, line, letters, has_end), raw=raw, line=line, outer=outer)
             except DecodeError as error:
                 yield BadPart(raw, error, line)
 
-    def _read_records(self, chunks: Iterable[bytes]) -> Iterator[tuple[int, bytes]]:
+    def _read_records(self, chunks: Iterable[bytes]) -> Iterator[RawRecord]:
         """The numbered records. A rejected line that was put back loses the line number and the reason behind it."""
         widths = {record.width for record in self._records.values()}
-        for line, raw in read_records(chunks, self._form, self._width):
+        for line, raw, has_end in read_records(chunks, self._form, self._width):
             if len(raw) in widths:
-                yield line, raw
+                yield line, raw, has_end
             elif b"line " in raw:
-                yield line, CsvDialect.without_reason(raw.decode("latin-1")).encode("latin-1")
+                yield line, CsvDialect.without_reason(raw.decode("latin-1")).encode("latin-1"), has_end
             elif raw.strip():
-                yield line, raw
+                yield line, raw, has_end
 
-    def _read_row(self, raw: bytes, line: int, letters: LineEncoding) -> dict[str, Any]:
+    def _read_row(self, raw: bytes, line: int, letters: LineEncoding, has_end: bool = True) -> dict[str, Any]:
         text = self._form.decode(raw, line, letters)
         if self._options.count is None and len(raw) > len(text):
             self._refuse_width_in_bytes(raw, text, line)
-        return read_line(text, line, self._records, self._form, self._options.short == "pad")
+        return read_line(text, line, self._records, self._form, self._options.short == "pad", has_end=has_end)
 
     def _refuse_width_in_bytes(self, raw: bytes, text: str, line: int) -> None:
         """Raises DecodeError for a line that is short in characters, but not in bytes: its sender counts bytes."""

@@ -11,14 +11,16 @@ from typing import Any, Final, NoReturn
 from esb_plugins.formats.fixed.layout import Field, Record
 from esb_plugins.formats.fixed.records import TextForm
 
-from esb import DecodeError, EncodeError, shown, spell_moment, spell_number, time_of
+from esb import DecodeError, EncodeError, note_guess, shown, spell_moment, spell_number, time_of
 
 _NUMBER: Final = re.compile(r"([+-]?)(\d+)(?:\.(\d+))?([+-]?)", re.ASCII)
 _SAFE_DIGITS: Final = 18
 """Every integer with so many digits fits into 64 bits."""
 
 
-def read_line(text: str, line: int, records: Mapping[str, Record], form: TextForm, pad: bool) -> dict[str, Any]:
+def read_line(
+    text: str, line: int, records: Mapping[str, Record], form: TextForm, pad: bool, *, has_end: bool = True
+) -> dict[str, Any]:
     """The row of a line in units of the form. `pad`: the blanks at its end may be missing. Raises DecodeError."""
     name, record = next(
         ((name, record) for name, record in records.items() if text.startswith(record.begins)), ("", None)
@@ -29,6 +31,8 @@ def read_line(text: str, line: int, records: Mapping[str, Record], form: TextFor
     if len(text) != record.width and not (pad and len(text) < record.width):
         message = f"line {line} has {len(text)} {form.unit}, the layout {record.width}"
         raise DecodeError(message, code="M387", line=line)
+    if len(text) < record.width and not has_end:
+        _check_short_end(text, line, record)
     row: dict[str, Any] = {"record": name} if name else {}
     at, is_bytes = 0, form.counts_bytes
     for field in record.field:
@@ -37,6 +41,19 @@ def read_line(text: str, line: int, records: Mapping[str, Record], form: TextFor
             row[field.name] = _parse_field(_decode_field(value, form, field, line) if is_bytes else value, field, line)
         at += field.width
     return row
+
+
+def _check_short_end(text: str, line: int, record: Record) -> None:
+    """A short last line without its line end has lost blanks, or is cut off. Raises DecodeError if it ends within a
+    value that is aligned to the right, which has no blanks behind it."""
+    end = 0
+    for field in record.field:
+        start, end = end, end + field.width
+        if field.name and field.is_right_aligned and len(text) < end and text[start:].strip():
+            message = f"line {line} ends within {field.name} and has no line end; the file seems to be cut off"
+            raise DecodeError(message, code="M388", line=line, place=f"body.{field.name}")
+    meaning = "a short last line without a line end is taken as complete"
+    note_guess(meaning, "let the sender end or fill up its last line", is_notice=True)
 
 
 def _decode_field(units: str, form: TextForm, field: Field, line: int) -> str:

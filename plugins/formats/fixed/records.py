@@ -14,6 +14,9 @@ from esb import DecodeError, LineEncoding, file_of
 
 _MAX_LINE_BYTES: Final = 1_000_000
 
+RawRecord = tuple[int, bytes, bool]
+"""The number and the bytes of a record, and whether a line end follows it."""
+
 
 class TextForm(Struct, frozen=True):
     """How records are encoded, and the unit of their widths.
@@ -53,8 +56,8 @@ class TextForm(Struct, frozen=True):
         return raw.decode("latin-1") if self.counts_bytes else text
 
 
-def read_records(chunks: Iterable[bytes], form: TextForm, width: int | None) -> Iterator[tuple[int, bytes]]:
-    """Yields the number and the bytes of each record. `width` is None for lines; empty ones are skipped.
+def read_records(chunks: Iterable[bytes], form: TextForm, width: int | None) -> Iterator[RawRecord]:
+    """Yields each record. `width` is None for lines; empty ones are skipped.
 
     Raises DecodeError for an endless line, and for wrong bytes where the end of a record is only known after decoding.
     """
@@ -64,12 +67,12 @@ def read_records(chunks: Iterable[bytes], form: TextForm, width: int | None) -> 
         file, number = file_of(chunks), 0
         while raw := file.read(width):
             number += 1
-            yield number, raw
+            yield number, raw, False
     else:
         yield from _read_decoded(chunks, form.encoding, width)
 
 
-def _read_lines(chunks: Iterable[bytes]) -> Iterator[tuple[int, bytes]]:
+def _read_lines(chunks: Iterable[bytes]) -> Iterator[RawRecord]:
     file, number = TextIOWrapper(file_of(chunks), "latin-1"), 0  # one character for each byte, and any line end
     while text := file.readline(_MAX_LINE_BYTES + 1):
         number += 1
@@ -77,10 +80,10 @@ def _read_lines(chunks: Iterable[bytes]) -> Iterator[tuple[int, bytes]]:
             raise _endless_line(number)
         raw = text.removesuffix("\n").encode("latin-1").removeprefix(BOM_UTF8)
         if raw:
-            yield number, raw
+            yield number, raw, text.endswith("\n")
 
 
-def _read_decoded(chunks: Iterable[bytes], encoding: str, width: int | None) -> Iterator[tuple[int, bytes]]:
+def _read_decoded(chunks: Iterable[bytes], encoding: str, width: int | None) -> Iterator[RawRecord]:
     """Reads records from the decoded text, for encodings in which a byte does not show the end of a line or of a
     character."""
     file, number = TextIOWrapper(file_of(chunks), encoding, newline="\n"), 0
@@ -94,10 +97,11 @@ def _read_decoded(chunks: Iterable[bytes], encoding: str, width: int | None) -> 
             return
         if len(text) > _MAX_LINE_BYTES:
             raise _endless_line(number)
+        has_end = width is None and text.endswith(("\n", "\r"))
         if width is None:
             text = text.removesuffix("\n").removesuffix("\r")
         if text:
-            yield number, text.encode(encoding)
+            yield number, text.encode(encoding), has_end
 
 
 def _endless_line(number: int) -> DecodeError:

@@ -62,11 +62,13 @@ class SegmentTexts(Sequence[str]):
 
 
 class Block(NamedTuple):
-    """`line` is the number of its first line in the body. With `only_cr` a line feed never ends a segment."""
+    """`line` is the number of its first line in the body. With `only_cr` a line feed never ends a segment.
+    `is_last` marks the last of several blocks."""
 
     raw: bytes
     line: int
     only_cr: bool = False
+    is_last: bool = False
 
     @property
     def content(self) -> bytes:
@@ -114,7 +116,7 @@ def read_blocks(chunks: Iterable[bytes], max_size: int, *, only_cr: bool = False
         buffer = buffer[start:] if start else buffer
         searched = max(sure - start, 0)
         if is_last or len(buffer) > max_size + _BOUNDARY_BYTES:
-            yield _within(Block(bytes(buffer), line, only_cr), max_size)
+            yield _within(Block(bytes(buffer), line, only_cr, is_last), max_size)
 
 
 def blocks_of(body: bytes, *, only_cr: bool = False) -> Iterable[Block]:

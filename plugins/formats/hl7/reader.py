@@ -23,7 +23,7 @@ from esb_plugins.formats.hl7.trees import (
     stated_count,
 )
 
-from esb import DecodeError
+from esb import DecodeError, note_guess
 
 _MANY_SEGMENTS: Final = 1000
 _MAX_SNAPSHOT_BYTES: Final = 262_144
@@ -143,6 +143,8 @@ class BatchReader:
         for block in blocks:
             if block.name == "MSH":
                 self.count_message(block.line)
+                if block.is_last and self.envelope:
+                    self._check_last_message(block)
                 yield block
             else:
                 if separators is None and before is not None:  # a trailer without its header
@@ -152,6 +154,19 @@ class BatchReader:
                 self.add_segment(*next(read_segments(lines, exact=self._exact)), block.line)
             before = block
         self.finish()
+
+    def _check_last_message(self, block: Block) -> None:
+        """Raises DecodeError for a message that may be cut off, at the end of an envelope without a trailer. The
+        standard allows a single batch without BTS, but no segment without its end."""
+        self.finish()
+        if self._counts:
+            remedy = 'if the sender writes no trailer, write tolerate = ["count"]'
+            if not block.raw.rstrip(b" \t\0").endswith((b"\r", b"\n", b"\x1c", b"\x1a")):
+                message = (
+                    f"line {block.line}: the batch ends within a segment of this message, so it seems to be cut off"
+                )
+                raise DecodeError(f"{message}; {remedy}", line=block.line)
+            note_guess("a batch of HL7 without BTS or FTS is taken as complete", remedy, is_notice=True)
 
     def count_message(self, line: int) -> None:
         """Counts a message. Raises DecodeError when it cannot stand here."""

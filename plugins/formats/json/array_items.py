@@ -111,6 +111,8 @@ class TokenReader:
             self._skip_to_close(limit)
         elif first in (b"", b"}", b"]", b",", b":"):
             raise self.error("not JSON: a value is missing")
+        elif self._position >= len(self._buffer) and not first.startswith(b'"'):  # 35 may be the beginning of 3500
+            raise self.error("not JSON: the document ends in the middle of a value")
 
     def _skip_to_close(self, limit: int) -> None:
         """Moves behind the bracket that closes the one just read."""

@@ -209,11 +209,14 @@ class ElementStream:
                 yield from self._read_events(parser)
                 raise_fatal_error(parser)
                 self._free_read_elements()
-            parser.close()
-            yield from self._read_events(parser)
         except etree.XMLSyntaxError as error:
             yield from self._read_events(parser)
             raise syntax_error(error) from None
+        try:
+            parser.close()
+        except etree.XMLSyntaxError as error:  # since 6.2 lxml has now reported an end for each unfinished element
+            raise syntax_error(error) from None
+        yield from self._read_events(parser)
         if self._matched_levels < max(1, len(self._keys) - 1):
             raise self._missing_error(self._matched_levels)
 

@@ -153,8 +153,7 @@ class YamlCodec:
             before[wanted] = before = {}
             event, place = reader.next_event(), f"{place}.{wanted}"
         if type(event).__name__ == "SequenceStartEvent":
-            while type(event := reader.next_event()).__name__ != "SequenceEndEvent":
-                yield reader.line, reader.read_value(event, place, depth)
+            yield from reader.read_items(event, place, depth)
         elif type(event).__name__ != "ScalarEvent" or reader.read_value(event, place, depth) is not None:
             reader.refuse(f"the value at {place} is not a list", "M219", place)
         self._check_rest(reader, owners, keys)

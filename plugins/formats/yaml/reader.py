@@ -108,6 +108,17 @@ class Reader:
         """The next event, for a caller that reads a list or a map itself."""
         return next(self._events)
 
+    def read_items(self, start: Any, place: str, depth: int) -> Iterator[tuple[int, Any]]:
+        """Yields (line, value) of the items of the list that `start` begins. Within brackets an unquoted scalar waits
+        for the next event: if the stream breaks off, 35 may be the beginning of 3500."""
+        event = next(self._events)
+        while not isinstance(event, yaml.SequenceEndEvent):
+            item = self.line, self.read_value(event, place, depth)
+            may_go_on = start.flow_style and isinstance(event, yaml.ScalarEvent) and event.implicit[0]
+            following = next(self._events) if may_go_on else None
+            yield item
+            event = following or next(self._events)
+
     def read_value(self, event: Any, place: str, depth: int) -> Any:
         """The value that begins with this event."""
         if isinstance(event, yaml.AliasEvent):
