@@ -44,7 +44,59 @@ class Change:
         )
 
 
-CHANGES: list[Change] = []
+ORDER = r"( [<>]=? |\.min\(|\.sort\()"
+EQUALITY = "( [=!]= | in )"
+POINT_ZERO = r"^-?\d+\.0 "
+CHANGES = [
+    Change(
+        "one forbidden record made dead letters of its whole batch",
+        route="batch (whole|lines|each); answer 403 error",
+        given="record [134]|all requests",
+        now="^(done|POST)",
+    ),
+    Change(
+        "a revision 2.0 lost its digits; an ID from a workbook was right without them",
+        route=r'^esb = 2.*("No " \+ A|sha256|size|a URL)',
+        given=f"{POINT_ZERO}|^-99 ",  # the sender of MessagePack writes each number with a fraction
+        now="^done",
+        told="W481 .*keeps its .0",
+    ),
+    Change(
+        "4711.0 can be the ID 4711 or not, and a wrong ID cannot be taken back; the refusal names both remedies",
+        route="^esb = 2.*padLeft",
+        now=r"^quarantined .*whole number with \.0",
+    ),
+    Change(
+        "an order was refused although the values have one reading, or all their readings agree",
+        route=f"^esb = 2.*{ORDER}",
+        was="^quarantined",
+        now="^done",
+    ),
+    Change(
+        "a word such as FALSCH was refused beside true, which it equals in no reading",
+        route=f"^esb = 2.*{EQUALITY}",
+        given="(?i)[a-z]",
+        was="^quarantined",
+        now="^done",
+    ),
+    Change(
+        "the strings of a schema were ordered by their letters, so 10.00 came before 9.00; the refusal names the remedy",
+        route=f"^esb = 2; csv, shape of text.*{ORDER}",
+        now="^quarantined .* got (strings of a schema|days or times|texts that have another order|a day, and)",
+    ),
+    Change(
+        "one day in two spellings was unequal to itself if a schema declared it as a string",
+        route=f"^esb = 2; csv, shape of text.*{EQUALITY}",
+        given=r'"\d{4}-\d\d-\d\d"$',
+        now="^done",
+    ),
+    Change(
+        "a key such as 0111 missed its own row when a type had made a number or a boolean of it",
+        route="(int|decimal|bool); (lookup|translate)",
+        was='"none"',
+        now='^done {"x":"[abc]"}',
+    ),
+]
 
 BROKEN_BY_0_5 = [
     Change("a code is taken for thousands", '; comma.*write "json"', r'^"\d{3}\.\d{3}"', "^done", "^quarantined"),
