@@ -151,7 +151,10 @@ def _check_letters(texts: set[str], number_texts: set[str], operator: str) -> No
 
 
 def _is_order_of_any_days(texts: set[str]) -> bool:
-    """Whether the letters give the order of the calendar, by each format that reads some of the texts."""
+    """Whether the letters give the order of the calendar, by each format that reads some of the texts. Texts with
+    different separators may each have their own format, as `10/12/26` and `09.12.26` do."""
+    if len({text.strip("0123456789")[0] for text in texts}) > 1:
+        return False
     for form in _SHORT_DAYS:
         days = {}
         for text in texts:

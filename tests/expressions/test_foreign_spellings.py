@@ -1,6 +1,7 @@
 """A spelling that esb may not know gives the right value or a refusal, on each side of each operator."""
 
 import operator
+from contextlib import suppress
 from datetime import UTC, date
 from functools import cache
 from random import Random
@@ -17,6 +18,8 @@ from esb.expressions import Environment
 from esb.expressions.operators import ORDER_FUNCTIONS
 from esb.expressions.value_codegen import COMPARISONS
 from esb.message.config_format import ConfigFormat
+from esb.message.guesses import noting_guesses
+from esb.message.typed_values import decimal_mark_of, with_decimal_mark
 
 ENVIRONMENT = Environment(zone=UTC, format=ConfigFormat(2))
 MEANINGS = {"==": operator.eq, "!=": operator.ne, "in": operator.eq, **ORDER_FUNCTIONS}
@@ -126,6 +129,16 @@ def meets(cell, value):
     return any(RuleFinder(Decision("d", {"x": "x"}, "first", (rule,)), ConfigFormat(2)).matching_rules([value]))
 
 
+def is_taken_for(cell, text):
+    """Whether a notice says that `1.000` of a file with semicolons has met the cell `1.00`. That is right for a file
+    with a decimal point, so the result stays."""
+    if decimal_mark_of(text) != "?":
+        return False
+    with noting_guesses((guesses := []).append), suppress(MessageError):
+        return meets(cell, text) and any(guess.is_notice for guess in guesses)
+    return False
+
+
 def is_first_case(literal, value):
     cases = ENVIRONMENT.compile_cases([f"body.a == {literal}", 'body.a == "A"', 'body.a == "B"'])
     return cases.choose({"body": {"a": value}}).index == 0
@@ -149,4 +162,10 @@ def test_cells_cases_and_selectors(seed):
             for selector in (written, "(body.b)"):
                 check_text(f"size(body.a[k={selector}][*]) == 1", value == other, a=[{"k": text}], b=other)
         for cell, name in cells.items():
-            check(lambda: meets(cell, text), MEANINGS[name](value, other), text, cell)  # noqa: B023
+            if name in ORDER_FUNCTIONS or not is_taken_for(written, text):
+                check(lambda: meets(cell, text), MEANINGS[name](value, other), text, cell)  # noqa: B023
+
+
+def test_a_number_with_an_unclear_mark_meets_the_cell_of_its_fraction_only_with_a_notice():
+    assert is_taken_for("1.25", with_decimal_mark("1.250", "?"))
+    assert not meets("1.25", with_decimal_mark("1.250", ","))

@@ -111,6 +111,10 @@ def test_texts_are_ordered_by_their_reading_or_as_codes():
         assert [outcome(text, a, b) for text in texts] == [True] * 3, (a, b)
 
 
+def test_short_days_with_different_separators_may_have_different_formats():
+    assert outcome("body.a < body.b", "10/12/26", "09.12.26") == "M770"
+
+
 def test_a_code_that_begins_like_a_month_is_ordered_among_other_codes():
     assert outcome("body.a.sort()", ["SET10", "4711", "MAR20", "A100"]) == ["4711", "A100", "MAR20", "SET10"]
     assert outcome("body.a < body.b", "DEC12", "M") is True
