@@ -133,7 +133,9 @@ class StoredPlans:
             return old, None
         new = replace(new, inner=tuple(item for _, item in inner if item), outputs=new_outputs, group=None)
         has_failed, fails = old.state in FAILED_STATES, new.state in FAILED_STATES
-        if has_failed == fails and new.state != "unknown" and (fails or bool(old.deliveries) == bool(new.deliveries)):
+        is_parked_alike = row.made == "call" or (old.state == "unmatched") == (new.state == "unmatched")
+        ends_alike = is_parked_alike if fails else bool(old.deliveries) == bool(new.deliveries)
+        if has_failed == fails and new.state != "unknown" and ends_alike:
             # Each version has its own words and codes for an end. The deliveries show whether it is another end.
             old = replace(old, state=new.state, reason=new.reason, trace=new.trace, refusal=new.refusal)
         return replace(old, deliveries=tuple(self._align_deliveries(old, new))), new

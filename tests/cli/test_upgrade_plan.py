@@ -376,6 +376,25 @@ async def test_each_result_that_is_not_compared_is_named_with_its_reason(tmp_pat
     assert effects(await asyncio.to_thread(shop.impact)) == {("unedited", "go to erp with different content")}
 
 
+PARKED = """
+[route.parked]
+from = { memory = "parked" }
+unmatched = "park"
+do = [{ read = "json" }]
+cases = [{ name = "urgent", when = "body.rush == 7", to = ["erp", "archive"] }]
+"""
+
+
+async def test_a_parked_message_that_would_be_quarantined_is_a_difference(tmp_path: Path) -> None:
+    shop = Shop(tmp_path, PARKED)
+    async with shop.serving():
+        await shop.send_all([("parked", '{"rush": "X"}')])
+    assert (await asyncio.to_thread(shop.impact))["same"] == 1
+    shop.edit(("== 7", "== true"))
+    [(_, effect)] = effects(await asyncio.to_thread(shop.impact))
+    assert "quarantined" in effect
+
+
 ENCRYPTED = """
 [target.bank]
 file = "bank"
