@@ -52,7 +52,9 @@ def _check_read(
     copies = set(_copies_of(later, expressions))
     is_gathered = mark == "," and any(step.effect.body == "tree" for step in steps) and not writes
     if is_gathered or any(_misreads_thousands(step, mark) for step in writes):
-        if not any(step.effect.body == "mapped" for step in steps):
+        if not any(
+            step.effect.body == "mapped" or ("body" in step.effect.sets and not step.condition) for step in steps
+        ):
             copies.update(options.get("columns") or [_WHOLE_ROW])
     else:
         sent = [item for item in later if mark == "," and (item.is_template or "header." in str(item.place[-1]))]
@@ -64,6 +66,7 @@ def _check_read(
             f"{message_prefix(read.place)}{columns} can be taken for thousands, so a code such as {code} is refused"
         )
         hint = f'write types = {{ {untyped[-1] or "NAME"} = "text" }} for codes and texts, and "decimal" for numbers'
+        hint += "" if named else "; for a file of only numbers, list its columns too"
         diagnostics.warn(read.place, "W444", message, hint)
 
 

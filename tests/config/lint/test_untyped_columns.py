@@ -34,6 +34,9 @@ def warnings(steps: str, more: str = "", **files: str) -> list[str]:
         ('{ write = "xlsx" }', "", True),
         ('{ gather = "split" }', "", True),
         ('{ set = { "header.x" = "body.account" } }', "", True),
+        ("""{ set = { body = '{"x": body.account}' } }, { write = "json" }""", "", True),
+        ("""{ set = { body = '{"x": body.qty}' } }, { write = "json" }""", "", False),
+        ("""{ set = { body = '{"x": body.qty}' }, if = "body.qty > 9" }, { write = "json" }""", "", True),
         (MAPPED, "body.account", True),
         (MAPPED, 'default(body["account"].trim(), "none")', True),
         (MAPPED, 'body.qty > 0 ? body.account : "none"', True),
@@ -70,6 +73,8 @@ def test_a_file_of_numbers_lists_its_columns() -> None:
     [line] = warnings(read.replace("TYPES", 'a = "int"'))
     assert "columns without a type (b) can be taken for thousands" in line
     assert warnings(read.replace("TYPES", 'a = "int", b = "decimal"')) == []
+    lines = lint_messages(route_config(READ.replace("TYPES", "") + ', { write = "json" }'))
+    assert any("list its columns" in line for line in lines)
 
 
 @pytest.mark.parametrize(
