@@ -50,13 +50,15 @@ def choose_key(own: K, others: list[K], rows: Mapping[K, Any], typed_from: Typed
         return own
     if twins := [key for key in (own, *others) if key in rows and rows[key] != rows[others[0]]]:
         one, other = (", ".join(key) if isinstance(key, tuple) else key for key in (twins[0], others[0]))
-        hint = 'give the field the type "text" in types of the read'
+        hint = 'give the field the type "text" in types of the read, or write string(x) for a computed value'
         raise ExpressionError(f'a value with a type can be the key "{one}" or "{other}"; {hint}', code="M351")
     return own if own in rows else others[0]
 
 
 def sent_key(value: Any, rows: Mapping[Any, Any], typed_from: TypedFrom) -> Any:
     """The key of `rows` that the sender has written for a value with a type; else the value."""
+    if typed_from != "texts" and str(value) in rows:
+        return value  # the usual case, which needs no search
     is_truth = type(value) is bool  # Python takes true for 1
     if not (others := sent_spellings(value, rows)) or (is_truth and any(key is value for key in rows)):
         return value

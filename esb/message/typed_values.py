@@ -119,9 +119,9 @@ def declared_as(kind: type[DeclaredText], text: str) -> DeclaredText:
     return declared
 
 
-def without_schema(value: Any) -> Any:
-    """A SchemaText as the read gives it without a shape. Any other value is unchanged."""
-    return with_decimal_mark(str(value), getattr(value, "mark", "")) if type(value) is SchemaText else value
+def undeclared(value: Any) -> Any:
+    """A declared text as the read gives it without a shape and types. Any other value is unchanged."""
+    return with_decimal_mark(str(value), getattr(value, "mark", "")) if isinstance(value, DeclaredText) else value
 
 
 def with_decimal_mark(value: Any, mark: str) -> Any:

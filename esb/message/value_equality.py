@@ -13,7 +13,7 @@ from esb.message import readings
 from esb.message.days import as_day_or_time, moment_in
 from esb.message.guesses import note_guess, without_guesses
 from esb.message.readings import is_number, read_clock, read_day, read_number, read_truth
-from esb.message.typed_values import DeclaredText, SchemaText, decimal_mark_of, without_schema
+from esb.message.typed_values import DeclaredText, SchemaText, decimal_mark_of, undeclared
 from esb.message.value_rules import key_of, letters_of
 
 _CODE: Final = re.compile(r"\+?[0-9]+")
@@ -49,7 +49,7 @@ def are_equal(left: Any, right: Any, zone: tzinfo = UTC) -> bool:
     if are_texts and _CODE.fullmatch(one) and _CODE.fullmatch(other):
         return False
     if are_texts and SchemaText in (kinds := (type(left), type(right))) and DeclaredText not in kinds:
-        return _are_equal_strings(without_schema(left), without_schema(right), zone)
+        return _are_equal_strings(undeclared(left), undeclared(right), zone)
     if isinstance(left, DeclaredText) or isinstance(right, DeclaredText):
         return _equals_declared(*((one, right) if isinstance(left, DeclaredText) else (other, left)), zone)
     if _is_boolean(left) or _is_boolean(right):
@@ -120,7 +120,7 @@ def _are_equal_readings(left: Any, right: Any, zone: tzinfo) -> bool:
         )
         return is_equal and not any(isinstance(value, str) and _NANOSECONDS.search(value) for value in (left, right))
     if (day or other_day) and readings.resembles_day(letters_of(right if day else left), in_digits=True):
-        raise UnclearValue("a value", "a day", 'read it with its format: date(x, "%d/%m/%Y")')
+        raise UnclearValue("a value", "a day", 'read it with its format: date(x, "%d/%m/%Y"), or write string(x)')
     return (clock := read_clock(left)) is not None and clock == read_clock(right)
 
 

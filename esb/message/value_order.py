@@ -15,7 +15,7 @@ from esb.message import readings
 from esb.message.days import as_day_or_time, moment_in
 from esb.message.guesses import is_noting_guesses, note_guess, without_guesses
 from esb.message.readings import read_clock, read_day, read_number, read_truth
-from esb.message.typed_values import DeclaredText, SchemaText, decimal_mark_of, without_schema
+from esb.message.typed_values import DeclaredText, SchemaText, decimal_mark_of, undeclared
 from esb.message.value_equality import UnclearValue
 
 _COMPACT_TIME: Final = re.compile(r"(19|20)\d\d(0[1-9]|1[0-2])[0-3]\d([0-2]\d([0-5]\d){0,2}(\.\d+)?)?", re.ASCII)
@@ -29,6 +29,8 @@ _WHOLE_PART: Final = re.compile(r"[-\d]+")
 _SHORT_NUMBERS: Final = re.compile(r"\d\d?([./-])\d\d?(\1\d\d?)?", re.ASCII)
 _SHORT_DAYS: Final = ("%d.%m.%y", "%m.%d.%y", "%y.%m.%d", "%m.%y")
 """The days and months that a version such as `10.1.20`, or a bin such as `01-02-03`, could be."""
+_PERIOD_OR_TIME: Final = re.compile(r"[A-Z]* ?\d+[./ -]((?:19|20)\d\d)|\d\d:\d\d ?Uhr|(?:19|20)\d{10,12}UTC", re.ASCII)
+"""`007/2026`, `KW 05 2026`, `15:15 Uhr` and `202601311030UTC`."""
 _NO_NUMBER: Final = re.compile(r"\W*|n\W?a\W?|nan|null|nil|none|tb[acd]|unknown", re.IGNORECASE)
 """Texts that stand for a missing number."""
 _AS_NUMBERS: Final = 'write decimal(x), decimal(x, ",") or string(x)'
@@ -42,7 +44,7 @@ def order_keys(values: Sequence[Any], zone: tzinfo, operator: str) -> Sequence[A
     are_texts = all(issubclass(kind, str) for kind in kinds)
     if DeclaredText in kinds or SchemaText in kinds:
         if are_texts and DeclaredText in kinds:
-            return _declared_letters(values, operator)
+            return _declared_letters(values, zone, operator)
         if are_texts:
             return _schema_letters(values, zone, operator)
         if any(map(readings.is_number, values)):
@@ -92,11 +94,17 @@ def _read_all(read: Any, values: Sequence[Any]) -> list[Any] | None:
     return keys
 
 
-def _declared_letters(values: Sequence[str], operator: str) -> list[str]:
+def _declared_letters(values: Sequence[str], zone: tzinfo, operator: str) -> list[str]:
     """The letters of `20260115` are behind those of `2026-06-01`, which nobody means."""
     texts = [text.strip() for text in values]
     if any(type(value) is not DeclaredText and as_day_or_time(value) for value in values) and not _begin_alike(texts):
         raise _no_order(operator, "a day, and a declared text in another form", _AS_DAYS)
+    if operator[0] in "<>" and not all(isinstance(value, DeclaredText) for value in values):
+        with suppress(ExpressionError):
+            keys = without_guesses(order_keys, list(map(undeclared, values)), zone, operator)
+            if not _is_order_of_letters(dict(zip(texts, keys, strict=True))):
+                meaning = "a declared text is ordered by its letters, and the values have another order"
+                note_guess(meaning, "write decimal(x) or date(x, FORMAT), or string(x) on both sides", is_notice=True)
     return texts
 
 
@@ -104,7 +112,7 @@ def _schema_letters(values: Sequence[str], zone: tzinfo, operator: str) -> list[
     """Strings of a schema may be codes, amounts or times, so they have an order only where all of these agree. Only a
     sort may take `6.00` and `6.0000` in any order."""
     texts = [text.strip() for text in values]
-    keys = without_guesses(order_keys, list(map(without_schema, values)), zone, operator)
+    keys = without_guesses(order_keys, list(map(undeclared, values)), zone, operator)
     pairs = pairwise(key for _, key in sorted(dict(zip(texts, keys, strict=True)).items()))
     if any(one > other or (one == other and not operator.endswith("()")) for one, other in pairs):
         found = "strings of a schema whose letters have another order than their values"
@@ -130,6 +138,8 @@ def _check_letters(texts: set[str], number_texts: set[str], operator: str) -> No
         return
     times = set(filter(readings.resembles_time, texts))
     if times and all(map(_SHORT_NUMBERS.fullmatch, texts)) and _is_order_of_any_days(texts):
+        return
+    if times and _is_order_of_years(texts):
         return
     if times == texts or not all(map(str.isidentifier, times)):  # among other codes, SET10 is no September
         raise _no_order(operator, "days or times that cannot all be read", _AS_DAYS)
@@ -163,6 +173,13 @@ def _is_order_of_any_days(texts: set[str]) -> bool:
         if not _is_order_of_letters(days):
             return False
     return True
+
+
+def _is_order_of_years(texts: set[str]) -> bool:
+    """Whether the texts are periods or times of one form, and no year contradicts the order of their letters."""
+    years = {text: found[1] or "" for text in texts if (found := _PERIOD_OR_TIME.fullmatch(text))}
+    is_one_form = len({text.translate(_TO_ZEROS) for text in texts}) == 1
+    return is_one_form and len(years) == len(texts) and _is_order_of_letters(years)
 
 
 def _is_amount(text: str) -> bool:

@@ -103,6 +103,8 @@ def test_texts_are_ordered_by_their_reading_or_as_codes():
         ("2026-01-15", "2026-06"), ("2026", "2026-06-01"), ("2026/01/15", "2026/06/01"), ("2026-W05", "2026-W10"),
         ("0000-00-00", "2026-01-01"), ("A10", "A9"), ("4711", "A100"), ("1012 AB", "3011 XZ"), ("1.2.3", "1.2.4"), ("1.2", "1.2.1"),
         ("A01.1", "E11.9"), ("10.1.20", "10.1.21"), ("01-02-03", "01-02-04"), ("02/26", "03/26"), ("365", "Alpha"),
+        ("007/2026", "009/2026"), ("02/2025", "03/2026"), ("KW 05 2026", "KW 11 2026"), ("12:15 Uhr", "15:15 Uhr"),
+        ("202511010000UTC", "202601100000UTC"),
         ("99.5", 100), (TimeText("2026-01-15T10:30:00+01:00"), TimeText("2026-01-15T10:00:00Z")), (DeclaredText("10"), "9"), (DeclaredText("1.10"), DeclaredText("1.9")),
         (DeclaredText("2026-01-15"), "2026-06-01"), (DeclaredText("2026-01-15"), date(2026, 6, 1)),
     ]  # fmt: skip
@@ -134,10 +136,25 @@ def test_digits_beside_a_word_of_the_message_are_ordered_by_letters_with_a_notic
     assert [guess.is_notice for guess in guesses] == [True]
 
 
+@pytest.mark.parametrize(("a", "b"), [("9.00", "10.00"), ("12.07.2025", "01.03.2026"), ("-5", "-3")])
+def test_a_text_that_is_declared_on_one_side_is_a_notice_where_its_value_has_another_order(a, b):
+    def order(text, *values):
+        with noting_guesses((guesses := []).append):
+            return outcome(text, *values), [guess.is_notice for guess in guesses]
+
+    assert order("string(body.a) < body.b", a, b) == (False, [True])
+    assert order(f'"{b}" > body.a', DeclaredText(a)) == (False, [True])
+    assert order("string(body.a) < string(body.b)", a, b) == (False, [])
+    assert order("body.a < body.b", DeclaredText(a), DeclaredText(b)) == (False, [])
+    for one, other in (("1.1", "1.10"), ("10.00", "9 kg"), ("A10", "A9"), ("1.5", "2")):
+        assert order("string(body.a) < body.b", one, other) == (True, [])
+
+
 def test_an_order_by_letters_of_texts_that_resemble_values_is_refused():
     pairs = [
         ("31.01.26", "01.02.26"), ("31.12.99", "01.01.00"), ("12/25", "01/26"), ("9.1.20", "10.1.20"),
         ("15-JAN-2026", "01-FEB-2026"), ("Jan 15, 2026", "Feb 1, 2026"), ("02/2026", "11/2025"),
+        ("9/2026", "10/2026"), ("01:15 PM", "12:15 PM"), ("9:15 Uhr", "12:15 Uhr"), ("007/2027", "009/2026"),
         ("02.2026", "11.2025"), ("9:30 AM", "1:15 PM"), ("1,000", "2,000"), ("n/a", "500"), ("TBD", "2026-06-01"),
         ("9 kg", "10 kg"), (with_decimal_mark("1.250", "?"), "2"), ("9,00S", "1,00H"), ("n/a", "5.00"), ("09:30+01:00", "09:00Z"), (DeclaredText("20260115"), "2026-06-01"),
     ]  # fmt: skip

@@ -90,7 +90,8 @@ async def test_a_stored_part_still_knows_the_strings_of_its_schema() -> None:
 
 async def test_types_are_the_word_of_the_user() -> None:
     read = '{ read = "xml", shape = "r@1", types = { "R.a" = "text", "R.b" = "int" } }'
-    assert await outcome("string", "950", "1200", 'body.R.a < "1200"', read) == (False, 0)
+    assert await outcome("string", "950", "1200", 'body.R.a < "1200"', read) == (False, 1)
+    assert await outcome("string", "950", "1200", 'string(body.R.a) < "1200"', read) == (False, 0)
     assert await outcome("int", "03", "04", '"2026-" + body.R.a + "-" + body.R.b', read) == ("2026-03-4", 0)
 
 
@@ -130,6 +131,15 @@ async def test_a_type_loses_no_row(value: str, step: str) -> None:
     assert await site("integer", "0300", "0100 1000", value, step) == ("none", 0)
     assert 'can be the key "100' in (await site("integer", "0100", "0100 100", value, step))[0]
     assert await site("string", "1.10", "1.1 1000", value, step) == ("none", 1)
+
+
+async def test_the_refusal_of_a_computed_key_names_a_remedy_that_ends_it() -> None:
+    read, value = '{ read = "xml" }', 'lookup("plain", KEY, "none")'
+    refusal, _ = await site("string", "00100", "0100 100", value.replace("KEY", "int(body.R.a)"), "", read)
+    assert "string(x)" in refusal
+    assert (await site("string", "00100", "0100 100", value.replace("KEY", "string(int(body.R.a))"), "", read))[
+        0
+    ] == "at 100"
 
 
 async def test_a_number_finds_its_row_after_a_map() -> None:
