@@ -36,7 +36,8 @@ def check_digits(scope: Any, node: Any, names: Names, value: Any, maker_of_ids: 
     has_point_zero = any(type(number) is Decimal and str(number).endswith(".0") for number in numbers)
     if not has_point_zero or (field is not None and not field.reading.has_numbers):
         return
-    remedy = f"write string(int({spelling(node)})) to drop the .0, or string({spelling(node)}) to keep it"
+    spelled = spelling(node)
+    remedy = f"write string(int({spelled})) to drop the .0 and any other fraction, or string({spelled}) to keep it"
     if not (rule := rule_of(node)).is_new:
         if maker_of_ids:
             rule.note("point zero")

@@ -114,7 +114,9 @@ def test_each_function_of_texts_keeps_a_point_zero_with_a_notice_or_refuses_it()
             assert found == "M258", text
         elif found != outcome(text, 4711):
             assert found == outcome(text, "4711.0"), text
-            assert any(guess.is_notice and "int(" in guess.remedy for guess in guesses), text
+            assert any(
+                guess.is_notice and "int(" in guess.remedy and "fraction" in guess.remedy for guess in guesses
+            ), text
 
 
 @pytest.mark.parametrize(("no", "number"), [("string(int(body.no))", "4711"), ("string(body.no)", "4711.0")])

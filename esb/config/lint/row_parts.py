@@ -53,8 +53,9 @@ def _way_to_share(target: TargetSpec) -> str:
         return "give the target batch = { count = 500 }, or count = 1 if each needs its own transaction"
     if "rows" in target.traits and not target.sends_all_ready and target.has_default_concurrency:
         return (
-            'give the target id_column = "delivery_id" or upsert, so that rows can share a transaction and a crash '
-            "writes none twice; or write concurrency = 8 to keep single transactions"
+            'add a text column with a unique index to the table and write id_column = "COLUMN", or write upsert, so '
+            "that rows can share a transaction and a crash writes none twice; or write concurrency = 8 to keep single "
+            "transactions"
         )
     return ""
 

@@ -236,3 +236,4 @@ async def test_the_size_of_one_route_lets_no_other_route_share_transactions(db):
 def test_the_check_points_a_split_without_a_choice_to_id_column(keys, size):
     found = [line for line in lint_messages(config("sqlite:shop.db", keys, size), password="") if "W994" in line]
     assert ["id_column" in line for line in found] == ([] if keys or size else [True])
+    assert all("add a text column with a unique index" in line for line in found)
