@@ -16,7 +16,7 @@ from esb.expressions.file_numbers import decimal_of_file
 from esb.expressions.format_function import format_text, format_values
 from esb.expressions.functions import Function, size
 from esb.expressions.list_functions import reverse
-from esb.expressions.number_texts import compile_as_text
+from esb.expressions.number_texts import compile_as_string, compile_as_text
 from esb.expressions.repetitions import ListUse, as_list, declared_repeat, letters_hint
 from esb.expressions.selectors import has_fields_of_one_list
 from esb.expressions.syntax_tree import Call, Constant, ListLiteral, is_new
@@ -163,6 +163,8 @@ def _argument(compiler: Compiler, node: Call, function: Function, index: int) ->
 
 def _read_argument(compiler: Compiler, node: Call, function: Function, index: int) -> str:
     argument = node.arguments[index]
+    if node.name == "string":
+        return compile_as_string(compiler, argument, _read_value(compiler, node, function, index))
     if not _takes_texts(node, function, index):
         return _read_value(compiler, node, function, index)
     if isinstance(argument, ListLiteral) and not argument.optional:
@@ -179,7 +181,7 @@ def _takes_texts(node: Call, function: Function, index: int) -> bool:
     if function.call is format_text:
         return "%s" in str(getattr(node.arguments[0], "value", "%s"))
     is_of_numbers = "decimal" in accepted and function.result_type != "string" and function.call is not length
-    keeps_digits = is_of_numbers or function.exact_literals or node.name == "string"
+    keeps_digits = is_of_numbers or function.exact_literals
     return function.call is join or ("string" in accepted and not keeps_digits)
 
 

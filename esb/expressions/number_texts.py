@@ -25,16 +25,22 @@ def is_field(node: Any) -> bool:
     return False
 
 
+def check_lost_letters(scope: Any, names: Names) -> None:
+    """Reports a field whose text is not the sender's, because a shape has made a number of it."""
+    if (field := declared_field(scope, names)) is not None and field.has_lost_letters:
+        meaning = "a text is made of a field that has lost a zero or a plus to its shape, such as 3 of 03"
+        note_guess(meaning, 'give the field the type "text" or "int" in types of the read', is_notice=True)
+
+
 def check_digits(scope: Any, node: Any, names: Names, value: Any, maker_of_ids: str = "") -> None:
     """Reports a number, or a list with one, whose text may not be the wanted one. Raises ExpressionError for 4711.0 in
     a function that is a `maker_of_ids`, because a wrong ID cannot be taken back."""
     numbers = [item for item in (value if type(value) is list else (value,)) if isinstance(item, (int, Decimal))]
-    field = declared_field(scope, names) if numbers else None
-    if field is not None and field.has_lost_letters:
-        meaning = "a text is made of a field that has lost a zero or a plus to its shape, such as 3 of 03"
-        note_guess(meaning, 'give the field the type "text" or "int" in types of the read', is_notice=True)
-    has_point_zero = any(type(number) is Decimal and str(number).endswith(".0") for number in numbers)
-    if not has_point_zero or (field is not None and not field.reading.has_numbers):
+    if numbers:
+        check_lost_letters(scope, names)
+    if not any(type(number) is Decimal and str(number).endswith(".0") for number in numbers):
+        return
+    if (field := declared_field(scope, names)) is not None and not field.reading.has_numbers:
         return
     spelled = spelling(node)
     remedy = f"write string(int({spelled})) to drop the .0 and any other fraction, or string({spelled}) to keep it"
@@ -45,6 +51,15 @@ def check_digits(scope: Any, node: Any, names: Names, value: Any, maker_of_ids: 
         raise ExpressionError(f"{maker_of_ids}() got a whole number with .0; {remedy}", code="M258")
     else:
         note_guess("a whole number keeps its .0 in a text", remedy, is_notice=True)
+
+
+def compile_as_string(compiler: Compiler, node: Any, name: str) -> str:
+    """Adds `check_lost_letters` for the argument of `string()`, which asks for the digits of a number, but cannot bring
+    back those that a shape has removed. Returns the name."""
+    if is_field(node):
+        called = f"{compiler.constant(check_lost_letters)}(s, {item_origin(node, known_origins(compiler))!r})"
+        compiler.add_line(f"if not isinstance({name}, str): {called}", node)
+    return name
 
 
 def compile_as_text(compiler: Compiler, node: Any, name: str, maker_of_ids: str = "") -> str:

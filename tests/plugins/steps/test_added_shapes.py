@@ -133,6 +133,15 @@ async def test_a_type_loses_no_row(value: str, step: str) -> None:
     assert await site("string", "1.10", "1.1 1000", value, step) == ("none", 1)
 
 
+@pytest.mark.parametrize("value", [value for value, step in FINDERS if not step])
+async def test_a_string_of_a_number_that_has_lost_its_zero_misses_no_row_in_silence(value: str) -> None:
+    value = value.replace("body.R.a", "string(body.R.a)")
+    assert await site("integer", "0100", "0100", value, "") == ("none", 1)
+    assert await site("integer", "100", "100", value, "") == ("at 100", 0)
+    as_text = '{ read = "xml", shape = "r@1", types = { "R.a" = "text" } }'
+    assert await site("integer", "0100", "0100", value, "", as_text) == ("at 0100", 0)
+
+
 async def test_the_refusal_of_a_computed_key_names_a_remedy_that_ends_it() -> None:
     read, value = '{ read = "xml" }', 'lookup("plain", KEY, "none")'
     refusal, _ = await site("string", "00100", "0100 100", value.replace("KEY", "int(body.R.a)"), "", read)
