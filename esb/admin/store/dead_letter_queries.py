@@ -30,7 +30,7 @@ from esb.engine.store.journeys import (
 from esb.engine.store.outbox.rows import ENDED_IN_PLANNING, IS_HELD, Row, read_params, unpack_values
 from esb.engine.store.sqlite import body_table
 from esb.engine.store.sqlite.selects import Columns, select_value
-from esb.engine.store.sqlite.uid_index import ROW_OF_UID
+from esb.engine.store.sqlite.uid_index import ROW_OF_UID, ROWS_OF_UIDS
 from esb.message.causes import Cause
 
 Kind = Literal["delivery", "message"]
@@ -444,6 +444,5 @@ def count_held_deliveries(db: sqlite3.Connection) -> list[tuple[str, str, str, i
 
 def has_open_steps(db: sqlite3.Connection, uids: Sequence[str]) -> bool:
     """Whether one of these messages has steps still to run."""
-    query = """SELECT 1 FROM message INDEXED BY message_staged WHERE stage <> '' AND state = 'open'
-    AND uid IN (SELECT value FROM json_each(?)) LIMIT 1"""
+    query = f"SELECT 1 FROM message WHERE id IN {ROWS_OF_UIDS} AND stage <> '' AND state = 'open' LIMIT 1"
     return db.execute(query, (msgspec.json.encode(uids).decode(),)).fetchone() is not None
