@@ -1,7 +1,7 @@
 """Runs commands and buses of the esb that PYTHONPATH names, one after the other in this process. The clients:
 old_programs.py and release_trials.py.
 
-A request is a marshalled (name of a function, arguments). The script uses only names that every release since 0.3 has.
+A request is a marshalled (name of a function, arguments). The script imports only names that every release since 0.3 has.
 """
 
 from __future__ import annotations
@@ -23,8 +23,6 @@ from click.testing import CliRunner
 
 from esb.cli import esb
 from esb.clock import VirtualClock
-from esb.engine.store.journeys import list_deliveries
-from esb.engine.store.outbox.engine_queries import message_state
 from esb.errors import ConfigError, MessageError
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import Double, Harness, open_harness
@@ -117,6 +115,10 @@ async def _send(harness: Harness, route: str, body: bytes, turn: int) -> str:
 
 async def _read_outcomes(harness: Harness, ids: dict[str, list[str]]) -> dict[str, tuple[str, str]]:
     """For each message: its state and those of its deliveries, with all that the doubles got of it; and the reason."""
+    # Version 0.3 lacks these modules, and runs only commands.
+    from esb.engine.store.journeys import list_deliveries
+    from esb.engine.store.outbox.engine_queries import message_state
+
     await harness.settled()
     store, uids = harness.bus.store, [uid for sent in ids.values() for uid in sent if uid]
     states = await store.read(lambda db: {uid: message_state(db, uid) for uid in uids})
