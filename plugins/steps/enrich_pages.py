@@ -21,6 +21,7 @@ from esb_plugins.steps.paging import (
     pointer_to_next,
     reports_errors,
 )
+from esb_plugins.steps.whole_answers import note_further_page
 from msgspec import Struct
 
 from esb import (
@@ -172,6 +173,7 @@ class PagedEnrich:
         else:
             is_new, following = self._count_further(self._numbers, course, answer, items)
         if following is None and items and answer.further:
+            note_further_page(self._target)
             raise self._cut(f"the response has a further page ({answer.further}) that next, cursor or page do not find")
         is_circle = hash(repr(following)) in course.seen
         if is_circle and is_new and items:  # some APIs repeat their last cursor when there is nothing more

@@ -5,13 +5,18 @@ from __future__ import annotations
 from esb import Answer, ConfigFormat, MessageError, note_guess
 
 
+def note_further_page(target: str) -> None:
+    """Reports that a response is refused for a sign of a further page, which may mean something else in its API."""
+    remedy = f"follow the pages, or write partial = true in [target.{target}]"
+    note_guess("the response seems to have a further page, so it is not used", remedy, is_notice=True)
+
+
 def missing_part(target: str, answer: Answer, format: ConfigFormat) -> str:
     """Returns why a response cannot be used, or "". Format 1 uses a part of a list, and warns."""
     if not answer.further:
         return ""
     if format.applies("further pages"):
-        remedy = f"follow the pages, or write partial = true in [target.{target}]"
-        note_guess("the response seems to have a further page, so it is not used", remedy, is_notice=True)
+        note_further_page(target)
         return f"the response has a further page ({answer.further})"
     format.note("further pages", target)
     return ""

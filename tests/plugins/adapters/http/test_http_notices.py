@@ -99,6 +99,14 @@ async def notices(folder: Path, text: str, script: list[bytes]) -> list[str]:
             id="further page",
         ),
         pytest.param(
+            ASKS.replace('with = "1"', 'with = "1", items = "body.items", next = "body.link"')
+            + 'http = "GET URL/list"',
+            [document(200, items=[1], hasMore=True)],
+            "route.r",
+            ('/list"', '/list"\npartial = true'),
+            id="further page that next does not find",
+        ),
+        pytest.param(
             RESPONDS + 'http = "GET URL/a"\nok = "status == 404"',
             [answer(404)],
             "[target.api]",
