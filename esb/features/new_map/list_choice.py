@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from esb.features.new_map.expression import Expression, Ref, compose, literal, spell
 from esb.features.new_map.flat_lists import Levels, flatten
 from esb.features.new_map.item_fields import ItemFields, Numbers
-from esb.features.new_map.marks import ONE_VALUE, describe_rival
+from esb.features.new_map.marks import ONE_VALUE, describe_rival, join_reasons
 from esb.features.new_map.names import Name, is_in_line, is_line_name
 from esb.features.new_map.scopes import Column, Keys, Place, Reader, Scope, SourceList, single_of
 from esb.features.new_map.values import leaves_of, loose_keys, number_of, text_of
@@ -76,7 +76,7 @@ class ListChooser:
         for other_rating, other in rated:
             is_nested = best.keys[: len(other.keys)] == other.keys or other.keys[: len(best.keys)] == best.keys
             if other_rating == rating and not is_nested and other.cost < best.cost + 0.5:
-                return replace(best, doubt=best.doubt or describe_rival(other.expression))
+                return replace(best, doubt=join_reasons(best.doubt, describe_rival(other.expression)))
         return best
 
     def _rate(self, found: Arrangement, leaves: Leaves) -> int:
@@ -114,7 +114,9 @@ class ListChooser:
                         items=lists,
                         keys=(*column.keys, "[]"),
                         cost=column.cost + 1 + sign.isspace() / 10,
-                        doubt=column.doubt or ("" if len(set(map(tuple, filter(None, lists)))) > 1 else ONE_VALUE),
+                        doubt=join_reasons(
+                            column.doubt, "" if len(set(map(tuple, filter(None, lists)))) > 1 else ONE_VALUE
+                        ),
                     )
 
     def _list_flattened(self, found: SourceList, above: Sequence[SourceList]) -> Iterator[Arrangement]:
@@ -174,7 +176,7 @@ class ListChooser:
                     expression=compose("{}.filter(x, {})", source.expression, test.expression),
                     items=_pick(items, chosen),
                     cost=source.cost + 1 + test.cost,
-                    doubt=source.doubt or f"only items with {spell(test.expression)} are taken",
+                    doubt=join_reasons(source.doubt, f"only items with {spell(test.expression)} are taken"),
                 )
                 yield subset, chosen
 
@@ -191,7 +193,7 @@ class ListChooser:
                 expression=(*source.expression, *order.calls),
                 items=_pick(items, order.numbers),
                 cost=source.cost + 1.5 + order.cost,
-                doubt=source.doubt or doubt,
+                doubt=join_reasons(source.doubt, doubt),
             )
 
     def _is_in_order(self, source: Arrangement) -> bool:
@@ -216,7 +218,8 @@ class ListChooser:
                     found.append((rank, replace(source, items=groups, by=by, cost=cost)))
         for rank, one in found:
             rivals = [other for its, other in found if other is not one and its > rank - 1]
-            yield replace(one, doubt=f"groups by {spell(rivals[0].by[0])} fit too") if rivals else one
+            doubt = f"groups by {spell(rivals[0].by[0])} fit too" if rivals else ""
+            yield replace(one, doubt=join_reasons(one.doubt, doubt))
 
     def _shows_key(self, groups: Lists, key: Column) -> bool:
         """Whether the first wanted item has the key of its group. If not, a filter that fits as well is more likely."""

@@ -22,6 +22,7 @@ _STRING_OR_COMMENT: Final = re.compile(
     r'''"""(?:[^\\]|\\.)*?"{3,5}|\'\'\'.*?'{3,5}|"(?:[^"\\\n]|\\.)*"|'[^'\n]*'|#[^\n]*''', re.DOTALL
 )
 _MAX_REASON_CHARS: Final = 80
+_BETWEEN_REASONS: Final = "; and "
 _MARK: Final = re.compile(rf"#\s*(GUESS|GAP) (\S.*?)(?:: ((?:{ALSO_FITS}(.*?))|.*?))?\s*")
 _ADVICE: Final = {
     "GUESS": "correct the rule if it is wrong, then remove the comment",
@@ -59,9 +60,17 @@ def describe_rival(rule: Expression) -> Rival:
     return reason
 
 
+def join_reasons(first: str, second: str) -> str:
+    """The reason for a rule of two parts. A part that is proven has none."""
+    return f"{first}{_BETWEEN_REASONS}{second}" if first and second else first or second
+
+
 def shorten(reason: str) -> str:
-    """A reason that fits a line."""
-    return reason if len(reason) <= _MAX_REASON_CHARS else f"{reason[: _MAX_REASON_CHARS - 3]}..."
+    """A reason of which each part fits a line."""
+    return _BETWEEN_REASONS.join(
+        part if len(part) <= _MAX_REASON_CHARS else f"{part[: _MAX_REASON_CHARS - 3]}..."
+        for part in reason.split(_BETWEEN_REASONS)
+    )
 
 
 def read_marks(text: str) -> list[Mark]:

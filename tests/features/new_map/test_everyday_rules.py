@@ -318,3 +318,16 @@ def test_the_rule_is_right_for_a_further_document_and_marked_unless_proven(name:
     suggestion = suggest((source, wanted))
     assert list_wrong_paths(suggestion, further) == set(), suggestion.maps
     assert marks_of(suggestion) == dict.fromkeys(marked.split(), "GUESS"), suggestion.maps
+
+
+def test_the_mark_names_a_filter_and_an_order_that_are_both_unproven() -> None:
+    source = xml(
+        'kind="goods" art="C-3" price="30.00"',
+        'kind="freight" art="FR" price="7.90"',
+        'kind="goods" art="A-1" price="120.50"',
+        'kind="goods" art="B-2" price="9.95"',
+    )
+    wanted = '{"l":[{"art":"A-1","price":120.50},{"art":"C-3","price":30.00},{"art":"B-2","price":9.95}]}'
+    [mark] = suggest((("xml", source), ("json", wanted))).marks
+    assert '== "goods" are taken' in mark.reason
+    assert mark.reason.endswith('sorted by decimal(x["@price"])')
