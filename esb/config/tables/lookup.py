@@ -116,7 +116,7 @@ class Lookup(Struct, frozen=True, dict=True):
             text = f'lookup {self.name}: "{", ".join(written)}" can be the row "{one}" or "{other}"'
             raise MessageError(text, code="M351", place=f"lookup.{self.name}")
         if any(map(is_other_text, parts, equal[0])):
-            remedy = 'write types = { COLUMN = "text" } for a key that is a code, or look up decimal(x)'
+            remedy = 'look up decimal(x) to keep the match, or string(x) with types = { COLUMN = "text" } for two codes'
             meaning = "a text finds the row of the same number, such as 1.1 for 1.10"
             note_guess(meaning, remedy, f"lookup.{self.name}", is_notice=True)
         return equal[0]
