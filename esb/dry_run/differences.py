@@ -17,7 +17,7 @@ from esb.dry_run.replayed_requests import OutputKind
 from esb.engine.store.outbox.rows import fingerprint
 from esb.engine.store.records import NewDelivery
 from esb.message.delivery_marks import planned_values
-from esb.message.diff import describe_changes
+from esb.message.diff import describe_changes, describe_placeholders
 from esb.message.masking import Mask
 from esb.message.topic_names import TOPIC_PREFIX
 from esb.plugin.option_types import Template
@@ -113,13 +113,14 @@ class PlanComparison:
         for name, item in targets.items():
             found += self._compare_content(f"to {name}", f"go to {name}", item)
         others = [what for name, item in targets.items() for what in self._compare_metadata(name, item)]
+        addresses = {f"{_METADATA['values']} to {name}": item for name, item in targets.items()}
         found += self._compare_outputs(before, after, ends, failures)
         found.sort(key=lambda item: get_args(DifferenceKind).index(item.kind))
         if before.key != after.key and not (found and None in (before.key, after.key)):  # an ended plan has no key
             others.insert(0, "the idempotency key")
         if not found and all(ends) and _groups(before) != _groups(after):
             others.append("the key of a group")
-        found += [Difference("otherwise", what, f"differ in {what}") for what in dict.fromkeys(others)]
+        found += [_differ_in(what, addresses.get(what)) for what in dict.fromkeys(others)]
         if not found and all(ends) and _end_states(before) != _end_states(after):
             found.append(_moved("otherwise", _destination(after), _destination(before)))
         if not found and all(ends) and _keys(before) != _keys(after):
@@ -146,7 +147,7 @@ class PlanComparison:
                 others.append(f"the {option}")
             others += ["the order"] * change.is_reordered
             for what in dict.fromkeys(others):
-                yield Difference("otherwise", f"{what} of {noun}", f"differ in {what} of {noun}")
+                yield _differ_in(f"{what} of {noun}", change if what == _METADATA["values"] else None)
 
     def _compare_content(self, what: str, verb: str, change: TargetChange) -> Iterator[Difference]:
         if not (pairs := change.changed):
@@ -184,6 +185,15 @@ _OUTPUT_WORDS: Final[Mapping[OutputKind, tuple[str, str]]] = {
     "reply": ("a reply of route {}", "get a reply of route {}"),
 }
 """The noun and the verb for each output apart from events, which count as deliveries."""
+
+
+def _differ_in(what: str, addressed: TargetChange | None) -> Difference:
+    """A difference apart from the content. It shows the first changed address of the `addressed` deliveries."""
+    for pair in addressed.pairs if addressed else ():
+        old, new = (planned_values(side.delivery.values) for side in pair)
+        if old != new:
+            return Difference("otherwise", what, f"differ in {what}", partial(describe_placeholders, old, new))
+    return Difference("otherwise", what, f"differ in {what}")
 
 
 def _changed_metadata(old: Sent, new: Sent) -> list[str]:

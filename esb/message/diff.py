@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import difflib
+import re
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any, Final
 
@@ -15,6 +16,7 @@ from esb.redaction import one_line, shown
 MAX_LINES: Final = 6
 """Changes that are listed for two bodies; a last line counts the others."""
 _ABSENT: Final = object()
+_QUOTING: Final = re.compile(r"^[\w-]+:")
 
 TreeReader = Callable[[bytes, str], Any]
 """Reads a body into a plain tree by its media type; None for a body that cannot be read."""
@@ -36,6 +38,15 @@ def describe_changes(
     lines = lines or [f"written otherwise: {len(after)} bytes, was {len(before)}"]
     more = [f"and {len(lines) - MAX_LINES} more"] if len(lines) > MAX_LINES else []
     return (*lines[:MAX_LINES], *more)
+
+
+def describe_placeholders(before: Mapping[str, str], after: Mapping[str, str], mask: Mask) -> tuple[str, ...]:
+    """One line for each changed placeholder of a target, without the quoting with which its key begins."""
+    mask = mask.with_placeholders(before).with_placeholders(after)
+    return tuple(
+        mask.values(f"{{{_QUOTING.sub('', key)}}}") + _describe_change(was, now, mask.hidden_field_in(key) or "", mask)
+        for key, was, now in changed_values(dict(before), dict(after))
+    )
 
 
 def mark_lines(before: str, after: str) -> list[tuple[str, str]]:

@@ -245,6 +245,11 @@ def test_another_result_is_listed(jobs: Shop, old: str, new: str, route: str, ef
     assert any(name == route and text.startswith(effect) for name, text in found), found
 
 
+def test_another_address_is_shown_with_both_values(jobs: Shop) -> None:
+    jobs.edit(('id = "body.id"', 'id = "body.id + 10"'))
+    assert any(f'    {{body.id}}: "1{number}", was "{number}"\n' in jobs.text() for number in (1, 2))
+
+
 def test_one_row_of_a_part_counts_as_one_delivery(jobs: Shop) -> None:
     jobs.edit(("int(body.n) * 3", "body.n == '2' ? 0 : int(body.n) * 3"))
     assert jobs.impact()["targets"] == [{"name": "rows", "changed": 1, "added": 0, "removed": 0}]

@@ -207,6 +207,18 @@ async def test_a_changed_status_or_time_is_found(step: str, old: str, new: str, 
     assert has((await plan(route("r", step), old, new))[1], effect)
 
 
+@pytest.mark.parametrize(
+    ("field", "shown"), [("price", ('{body.price}: "', '00", was "')), ("password", ("changed, the value is hidden",))]
+)
+@pytest.mark.parametrize(("step", "effect"), [(LOG, "to api"), (enrich("api"), "of a request to api")])
+async def test_another_address_is_shown_with_its_values(
+    field: str, shown: tuple[str, ...], step: str, effect: str
+) -> None:
+    target = f'[target.api]\nhttp = "POST http://127.0.0.1:1/{{body.{field}}}"\n'
+    _, lines = await plan(target + route("r", f"{PRICE.replace('price', field)}, {step}, {WRITE}", 'to = ["api"]'))
+    assert has(lines, f"differ in the address {effect}", *shown), lines
+
+
 HIDDEN = """{ set = { "body.password" = '"hunter" + string(body.n * 7)' } }, { set = { "body.x" = 'body.password' } },
 { remove = ["body.password"] }"""
 
