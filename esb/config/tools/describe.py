@@ -207,9 +207,13 @@ def describe_route(route: RouteSpec) -> dict[str, Fact]:
 
 
 def describe_target(target: TargetSpec) -> dict[str, Fact]:
-    """The component with its options, the steps and all settings of a target."""
+    """The component with its options, the steps and all settings of a target. The key by which it overwrites is no
+    setting: it follows from the options, and for a group from those of its members."""
     return {
         **_describe_component(target),
-        **describe_struct(target, {*_IDENTITY_FIELDS, "do"}),
+        **describe_struct(target, {*_IDENTITY_FIELDS, "do", "overwrites", "former_overwrites"}),
+        "the key of its members": describe_value(
+            (target.overwrites or target.former_overwrites) if target.members else None
+        ),
         "do": _describe_steps(target.do),
     }

@@ -132,3 +132,11 @@ def test_only_routes_that_use_a_changed_part_may_plan_differently_r20(tmp_path: 
     assert changes_of(tmp_path, 'memory = "bank"', 'memory = "bank"\nexpires = "1h"')[1] == {"orders", "others"}
     assert changes_of(tmp_path, 'cap = "5m"', 'cap = "9m"')[1] == set()
     assert changes_of(tmp_path, '"1234"', '"9876"')[1] == {"orders", "others"}
+
+
+@pytest.mark.parametrize("path", ["orders", "orders/{body.id}"])
+def test_an_order_for_a_target_that_overwrites_shows_only_keys_of_the_configuration(path: str, tmp_path: Path) -> None:
+    text = CONFIG.replace("POST http://127.0.0.1:9/orders", f"PUT http://127.0.0.1:9/{path}")
+    ordered = text.replace('auth = "erp"', 'auth = "erp"\norder_by = "{body.id}"')
+    changes = compare_configs(loaded(tmp_path, text), loaded(tmp_path, ordered))
+    assert [item.text for item in changes] == ["order_by: {body.id}, was not set", "when_stuck: block, was skip"]
