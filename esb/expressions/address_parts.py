@@ -24,10 +24,11 @@ class AddressPart(Struct, frozen=True):
     programs: tuple[Program, ...]
     place: str
     is_certain: bool
+    template: str
 
     def check(self, scope: Mapping[str, Any], format: ConfigFormat) -> None:
         """Raises ExpressionError when the part is empty or blank."""
-        if any(program.text_value(scope).strip() for program in self.programs):
+        if any(program.text_value(scope, None, self.template).strip() for program in self.programs):
             return
         text = self.programs[0].text
         if self.is_certain or format.applies("empty_address_part"):
@@ -49,4 +50,4 @@ def address_parts(option: str, template: TemplateProgram, quote: str | None) -> 
         programs = tuple(segment for segment in run if isinstance(segment, Program))
         if programs and not before[-1:].isalnum() and not after[:1].isalnum():
             is_certain = before.endswith("/") if is_url else ADDRESS_OPTIONS[option]
-            yield AddressPart(programs, "the host or path of a URL" if is_url else option, is_certain)
+            yield AddressPart(programs, "the host or path of a URL" if is_url else option, is_certain, template.text)

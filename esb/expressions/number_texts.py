@@ -25,19 +25,20 @@ def is_field(node: Any) -> bool:
     return False
 
 
-def check_lost_letters(scope: Any, names: Names) -> None:
+def check_lost_letters(scope: Any, names: Names, place: str = "") -> None:
     """Reports a field whose text is not the sender's, because a shape has made a number of it."""
     if (field := declared_field(scope, names)) is not None and field.has_lost_letters:
         meaning = "a text is made of a field that has lost a zero or a plus to its shape, such as 3 of 03"
-        note_guess(meaning, 'give the field the type "text" or "int" in types of the read', is_notice=True)
+        note_guess(meaning, 'give the field the type "text" or "int" in types of the read', place, is_notice=True)
 
 
-def check_digits(scope: Any, node: Any, names: Names, value: Any, maker_of_ids: str = "") -> None:
+def check_digits(scope: Any, node: Any, names: Names, value: Any, maker_of_ids: str = "", place: str = "") -> None:
     """Reports a number, or a list with one, whose text may not be the wanted one. Raises ExpressionError for 4711.0 in
-    a function that is a `maker_of_ids`, because a wrong ID cannot be taken back."""
+    a function that is a `maker_of_ids`, because a wrong ID cannot be taken back. `place` is the template of a
+    placeholder."""
     numbers = [item for item in (value if type(value) is list else (value,)) if isinstance(item, (int, Decimal))]
     if numbers:
-        check_lost_letters(scope, names)
+        check_lost_letters(scope, names, place)
     if not any(type(number) is Decimal and str(number).endswith(".0") for number in numbers):
         return
     if (field := declared_field(scope, names)) is not None and not field.reading.has_numbers:
@@ -50,7 +51,7 @@ def check_digits(scope: Any, node: Any, names: Names, value: Any, maker_of_ids: 
     elif maker_of_ids:
         raise ExpressionError(f"{maker_of_ids}() got a whole number with .0; {remedy}", code="M258")
     else:
-        note_guess("a whole number keeps its .0 in a text", remedy, is_notice=True)
+        note_guess("a whole number keeps its .0 in a text", remedy, place, is_notice=True)
 
 
 def compile_as_string(compiler: Compiler, node: Any, name: str) -> str:

@@ -57,7 +57,7 @@ class TemplateProgram:
             assert isinstance(program, Program)
             return require_value(program.evaluate(scope), program.text, program.offset)
         texts = [
-            segment if isinstance(segment, str) else segment.text_value(scope, self.quote_of(segment, quote))
+            segment if isinstance(segment, str) else segment.text_value(scope, self.quote_of(segment, quote), self.text)
             for segment in self.segments
         ]
         return join_filled(texts, quote)
@@ -262,13 +262,14 @@ class Program:
         message = f"{self.text:.60} is {describe_value(value)}, where true or false is wanted"
         return ExpressionError(message, code="M253", text=self.text, place=self.text[:80])
 
-    def text_value(self, scope: Mapping[str, Any], quote: str | None = None) -> str:
-        """Returns the value as the text of a placeholder, escaped for `quote`. Null is an error."""
+    def text_value(self, scope: Mapping[str, Any], quote: str | None = None, template: str = "") -> str:
+        """Returns the value as the text of a placeholder, escaped for `quote`. Null is an error. Templates share their
+        programs, so a notice needs the `template` to find its line."""
         value = self.evaluate(scope)
         if type(value) is str and quote is None:
             return value
         if not isinstance(value, str) and is_field(self.tree):
-            check_digits(scope, self.tree, item_origin(self.tree, {}), value)
+            check_digits(scope, self.tree, item_origin(self.tree, {}), value, place=template)
         if quote == AS_PARAMETER:
             return parameter_text(value, self.text, self.offset)
         return placeholder_text(value, quote, self.text, self.offset)

@@ -113,6 +113,7 @@ class Placeholder(Struct, frozen=True):
     format: ConfigFormat | None = None
     make_body: Callable[[Mapping[str, Any]], Any] | None = None
     """Makes the `body` that the program reads."""
+    template: str = ""
 
     def fill(self, scope: Mapping[str, Any]) -> str:
         """The text of the value. Raises MessageError."""
@@ -120,7 +121,7 @@ class Placeholder(Struct, frozen=True):
             return self.program.text_value({"body": self.make_body(scope)})
         if self.as_key is not None:
             return self.as_key.fill_for_hash(scope)
-        text = self.program.text_value(scope, self.quote)
+        text = self.program.text_value(scope, self.quote, self.template)
         if self.parts and not text[:1].isalnum() and self.format is not None:
             for part in self.parts:
                 part.check(scope, self.format)
@@ -707,7 +708,15 @@ def iter_placeholders(options: Any, environment: Environment) -> Iterator[Placeh
                 as_key = KeyTemplate(alone, environment.format) if quote == AS_KEY else None
                 own = tuple(part for part in parts if part.programs[0] is segment)
                 key = placeholder_key(segment.text, quote)
-                yield Placeholder(key, segment, program.quote_of(segment, quote), as_key, own, environment.format)
+                yield Placeholder(
+                    key,
+                    segment,
+                    program.quote_of(segment, quote),
+                    as_key,
+                    own,
+                    environment.format,
+                    template=program.text,
+                )
 
 
 def question_body(spec: TargetSpec, environment: Environment) -> Template | None:

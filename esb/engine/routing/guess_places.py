@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final
@@ -59,6 +60,8 @@ def add_origin(guess: Guess) -> MadeGuess:
         text = node.rules.text
         fields = [text[side.start : side.end] for side in _fields_of(node)]
         guess = replace(guess, place=text[node.start : node.end])
+    elif "://" in text:  # the path of a URL can be a secret
+        guess = replace(guess, place=" ".join(re.findall(r"\{[^{}]*\}", text)) or text)
     if "FIELD" in guess.remedy:
         first, *others = fields or ["x"]
         also = f", and the same for {', '.join(others)}" if others else ""

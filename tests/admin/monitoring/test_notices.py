@@ -357,3 +357,55 @@ async def test_an_expression_outside_of_the_plain_steps_makes_a_notice_too(steps
         await bus.settled()
         [(made, problem)] = bus.bus.notices.list_open()
         assert made.route == "orders" and "body.b == body.a" in config.splitlines()[problem.line - 1]
+
+
+async def test_a_notice_of_a_placeholder_is_at_the_line_of_its_template() -> None:
+    url = 'http = "PUT http://127.0.0.1:9/docs/{body.id}/v/{body.version}"'
+    config = f"""esb = 2
+[defaults]
+owner = "tests@example.org"
+[target.docs]
+{url}
+[map.doc]
+id = "body.id"
+version = "body.version"
+[route.docs]
+from = {{ memory = "docs" }}
+do = [{{ read = "json" }}, {{ map = "doc" }}, {{ write = "json" }}]
+to = ["docs"]
+"""
+    async with running(config) as bus:
+        await bus.send("docs", '{"id": "A", "version": 2.0}')
+        await bus.settled()
+        found = {problem.line: problem.message for _, problem in bus.bus.notices.list_open()}
+    assert found.keys() == {5}
+    assert found[5].startswith("{body.id} {body.version}: a whole number")
+
+
+@pytest.mark.parametrize(
+    ("key", "types", "name"),
+    [("body.O.Art", "", "Bolt"), ("decimal(body.O.Art)", "", "Bolt"), ("string(body.O.Art)", '{ no = "text" }', "?")],
+)
+async def test_each_remedy_for_a_key_in_another_spelling_ends_its_notice(key: str, types: str, name: str) -> None:
+    config = f"""esb = 2
+[defaults]
+owner = "tests@example.org"
+[lookup.articles]
+csv = "articles.csv"
+key = "no"
+value = "name"
+types = {types or "{}"}
+[target.erp]
+memory = "erp"
+[route.orders]
+from = {{ memory = "orders" }}
+do = [{{ read = "xml" }}, {{ set = {{ body = '[default(lookup("articles", {key}), "?")]' }} }}, {{ write = "json" }}]
+to = ["erp"]
+"""
+    async with open_harness(config, files={"lookups/articles.csv": "no,name\n1.1,Bolt\n"}, sources=True) as bus:
+        await bus.send("orders", "<O><Art>1.10</Art></O>")
+        await bus.settled()
+        assert bus.targets["erp"].bodies == [f'["{name}"]'.encode()]
+        hints = [problem.hint for _, problem in bus.bus.notices.list_open()]
+    both = 'look up decimal(x) to keep the match, or string(x) with types = { COLUMN = "text" } for two codes'
+    assert hints == ([both] if key == "body.O.Art" else [])
