@@ -31,8 +31,6 @@ def read_line(
     if len(text) != record.width and not (pad and len(text) < record.width):
         message = f"line {line} has {len(text)} {form.unit}, the layout {record.width}"
         raise DecodeError(message, code="M387", line=line)
-    if len(text) < record.width and not has_end:
-        _check_short_end(text, line, record)
     row: dict[str, Any] = {"record": name} if name else {}
     at, is_bytes = 0, form.counts_bytes
     for field in record.field:
@@ -40,6 +38,8 @@ def read_line(
             value = text[at : at + field.width]
             row[field.name] = _parse_field(_decode_field(value, form, field, line) if is_bytes else value, field, line)
         at += field.width
+    if len(text) < record.width and not has_end:
+        _check_short_end(text, line, record)
     return row
 
 
