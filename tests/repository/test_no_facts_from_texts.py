@@ -31,7 +31,7 @@ EXCEPTIONS = {
         Postgresql._errors FtpSession.size _login_error ClientConnection.connection_lost ServerConnection.handle_error
         Mailbox.open Mailbox._log_in Session.bind""",
     "a part of the text goes into another text": """read_window _parse_quantity SectionReader.quantity
-        _check_time_limits check_match _describe _findings _name_error resolve Acknowledgement.quoted_reason""",
+        _check_time_limits check_match _describe _findings _name_error resolve Acknowledgement.quoted_reason shorten""",
     "the same words are not shown twice": """_is_repeated _halt_line list_other_titles list_problems format_rejected
         Scanner._decode message.html supersede_failures read_failed_calls _with_line""",
     "the words of a target are found for lists and notifications": "has_words cause_mark",
