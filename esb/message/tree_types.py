@@ -56,7 +56,7 @@ class TreeTypes:
     """The declarations for one place of a tree, and for the places below it. `repeats` is None when no shape says
     whether the field may repeat. `name` is that of a field with a number or a boolean."""
 
-    def __init__(self, reading: Reading, shape: Shape, paths: Paths, repeats: bool | None, name: str) -> None:
+    def __init__(self, reading: Reading, shape: Shape, paths: Paths, repeats: bool | None, name: str = "") -> None:
         self.reading = reading
         self.repeats = repeats
         self._name = name
