@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator
-from contextlib import AbstractAsyncContextManager
+from contextlib import AbstractAsyncContextManager, suppress
 from pathlib import Path
 from typing import Any
 
@@ -56,6 +56,12 @@ class Shop:
 
     async def is_caught_up(self) -> bool:
         return await self.lag() == 0
+
+    async def has_loaded(self) -> bool:
+        """Redis opens its port before it has read its files, and refuses commands until then."""
+        with suppress(redis.ConnectionError):
+            return not (await self.client.info("persistence"))["loading"]
+        return False
 
     def tray(self) -> list[int]:
         return sorted(int(path.read_text()) for path in self.folder.glob("tray/*.xml"))
@@ -162,6 +168,7 @@ async def test_source_and_target_go_on_after_a_restart_of_redis(shop: Shop) -> N
         await shop.server.stop()
         await until(lambda: shop.services.healths[-1][1] == "down")
         await shop.server.start()
+        await until(shop.has_loaded)
         await target.deliver(new_delivery(b"8"))
         await until(lambda: len(accept.taken) == 5)
     assert (accept.taken[-1].body, accept.taken[-1].incoming.headers) == (b"8", {"id": "1.x"})
