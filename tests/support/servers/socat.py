@@ -31,10 +31,17 @@ async def socat(*addresses: str) -> AsyncIterator[asyncio.subprocess.Process]:
 
 @asynccontextmanager
 async def serial_device(path: Path, other: str = "-") -> AsyncIterator[asyncio.subprocess.Process]:
-    """A pseudo-terminal at `path` whose other end is that address of socat."""
-    async with socat(f"PTY,link={path},rawer", other) as process:
-        await until(path.exists)
-        yield process
+    """A pseudo-terminal at `path` whose other end is that address of socat. socat makes its link first, and then sets
+    the line, also its speed to 0. So `path` is a second link, which appears when socat is ready."""
+    link, log = path.with_suffix(".socat"), path.with_suffix(".log")
+    async with socat("-d", "-d", "-lf", str(log), f"PTY,link={link},rawer", other) as process:
+        await until(lambda: "starting data transfer loop" in log.read_text())
+        path.symlink_to(link)
+        try:
+            yield process
+        finally:
+            path.unlink()
+            log.unlink()
 
 
 def client(port: int) -> str:
