@@ -82,6 +82,7 @@ class Inbound:
             make_acceptor=self._acceptor_for_source,
             lease=self._cluster.placement,
             ordered_deliveries_ended=lambda: self._ordered_deliveries_ended(route.name),
+            lack_of_room=lambda: self._lack_of_room(route.name),
             worker=self._cluster.workers.number,
         )
         with threads_of(f"source {name}"):
@@ -93,6 +94,10 @@ class Inbound:
         for wrap in self._slots.wrap_source:
             accept = wrap(accept, state, self._context)
         return accept
+
+    def _lack_of_room(self, route: str) -> str:
+        planner = self._planners.current(route)
+        return str(self._context.store.admission_error(() if planner is None else planner.route.targets) or "")
 
     async def _ordered_deliveries_ended(self, route: str) -> None:
         """The workers of one machine need no wait: the ordered deliveries of a target are all in one store."""

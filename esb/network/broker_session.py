@@ -24,6 +24,22 @@ class BrokerSession(ABC, Generic[Item]):
     """`refuse` takes the items that the route rejects. Otherwise they are quarantined and acknowledged."""
     expects_items: bool = True
     """With a lag, a session that gets no item is stalled. False while the waiting messages may be for others."""
+    counts_returns: bool = False
+    """The broker may delete an item that was returned to it too often. The session then takes no item before `start`,
+    and is not ended by a fault of the bus."""
+
+    async def start(self) -> None:
+        """Lets the broker send items. With `counts_returns` it is called only when the route has room."""
+        return
+
+    def returns_of(self, item: Item, /) -> int:
+        """How often the broker has counted a return of this item. An item with a return does not wait for room in a
+        backlog, and is stored before its session ends."""
+        return 0
+
+    def take_unfetched(self) -> Sequence[Item]:
+        """The session ends: the items that it has received, and that no `fetch` has returned."""
+        return ()
 
     @abstractmethod
     async def fetch(self, limit: int, /) -> Sequence[Item]:
@@ -60,8 +76,8 @@ class BrokerSession(ABC, Generic[Item]):
         return
 
     def report_wait(self, reason: str, /) -> None:
-        """Items have waited for room for over a second; "" when they are stored. A session shows the reason in its
-        health, beside its own problems."""
+        """The source has waited for room, or for a reply, for over a second; "" when it goes on. A session shows the
+        reason in its health, beside its own problems."""
         return
 
     async def refuse(self, item: Item, error: MessageError, /) -> None:

@@ -8,6 +8,7 @@ from collections import deque
 from collections.abc import AsyncIterable, Callable, Coroutine, Sequence
 from contextlib import AbstractAsyncContextManager
 from functools import partial
+from itertools import takewhile
 from pathlib import Path
 from typing import Any, Final, Generic
 
@@ -34,6 +35,8 @@ MAX_BATCHES: Final = 3
 """Batches in progress: one is planned, one is sent or waits, one is committed."""
 MAX_HELD_BYTES: Final = 8_000_000
 """No `fetch` begins while the items that are not stored have this size."""
+MANY_RETURNS: Final = 2
+"""Returns of an item that are worth a warning: its broker may delete it at the next one."""
 _BODY_TYPES: Final = (bytes, bytearray, memoryview, Path, AsyncIterable)
 
 
@@ -84,6 +87,11 @@ class Consumer(Generic[Item]):
         are not stored, which their next owner reads. Must not be called from `acknowledge`."""
         if self._flow is not None:
             await self._flow.flush(is_revoked)
+
+    def report_wait(self, reason: str, /) -> None:
+        """Passes on to the session that `accept` waits for something else than room; "" when it goes on."""
+        if self._flow is not None:
+            self._flow.report_wait(reason)
 
 
 def _check_message(message: Incoming) -> None:
@@ -144,6 +152,8 @@ class _Flow(Generic[Item]):
         self._is_paused = False
         self._lack_of_room = ""
         self._is_ending = False
+        self._most_returns = MANY_RETURNS - 1
+        self.report_wait = session.report_wait
         self._changed = asyncio.Event()
         self._may_fetch = asyncio.Event()
         self.has_stored = False
@@ -161,12 +171,16 @@ class _Flow(Generic[Item]):
                 await self._wait_for_room(reader)
                 if self._is_lost(reader):
                     break
+        except asyncio.CancelledError:
+            self._context.stopping.set()  # an `accept` that waits for the broker must end before the last commits
+            raise
         finally:
             self._is_ending = True
             for task in (reader, *self._watchers):
                 task.cancel()
-            await self._finish(reader)
-        if self._waiting:
+            await self._finish([reader, *self._watchers, *self._commits])
+            await self._store_returned()
+        if self._waiting or self._unread:
             unstored = [item for item, is_stored in self._waiting if not is_stored]
             await self._session.rescue([*unstored, *self._unread], self._store_when_there_is_room)
         if (lost := self._session.lost) is not None:
@@ -210,6 +224,7 @@ class _Flow(Generic[Item]):
 
     async def _read(self) -> None:
         """Fetches while less than a batch is unread, and the items in memory are small enough."""
+        await self._start()
         await self._read_unacknowledged()
         while not self._is_ending:  # a library may swallow the cancellation
             await self._until(self._has_room)
@@ -217,6 +232,21 @@ class _Flow(Generic[Item]):
                 self._put(items)
             else:
                 await asyncio.sleep(0)  # a `fetch` that never waits must not hold the event loop
+
+    async def _start(self) -> None:
+        """A window that is taken without room would return at the next stop, and each restart would count."""
+        reported = ""
+        while self._session.counts_returns and (lack := self._context.lack_of_room()):
+            if (lost := self._session.lost) is not None:
+                raise lost
+            if not reported:
+                self._is_paused, reported = True, f"the source takes no messages until there is room: {lack}"
+                self._session.report_wait(reported)
+            await self._context.clock.sleep(RETRY_DELAY_S)
+        if reported:
+            self._is_paused = False
+            self._session.report_wait("")
+        await self._session.start()
 
     async def _read_unacknowledged(self) -> None:
         """Ends also when only odd items come twice in a row: they stay unacknowledged, and would come for ever."""
@@ -305,7 +335,7 @@ class _Flow(Generic[Item]):
             await self._context.clock.sleep(wait_s)
             if self._waiting and not self._flushes and not self._is_lost(reader):
                 entries, self._waiting, self._lack_of_room = self._waiting, [], ""
-                self._begin(self._store_again(entries))
+                self._begin(self._store_again(entries, self._batch))
                 await asyncio.wait(self._commits)
                 self._commits.pop().result()
                 if self._lack_of_room and not is_reported:
@@ -326,12 +356,27 @@ class _Flow(Generic[Item]):
         """Raises the error of an odd item, and Unavailable for a message that must not pass one."""
         message = self._session.to_incoming(item)
         _check_message(message)
+        if self._session.counts_returns and self._is_urgent(item):
+            message = replace(message, urgent=True)
         can_refuse, in_order = self._session.can_refuse, self._session.in_order
         if self._odd_item and not _may_pass(message, in_order):
             raise Unavailable(f"{self._odd_item}; later items wait, so that it is not lost")
         if can_refuse and not in_order:
             return message
         return replace(message, can_reject=can_refuse and message.can_reject, in_order=in_order or message.in_order)
+
+    def _is_urgent(self, item: Item) -> bool:
+        """Whether an item must not return once more. An urgent one also passes the `limit` of its source, so there
+        the first return is let go."""
+        returns = self._session.returns_of(item)
+        if returns > self._most_returns:
+            self._most_returns = returns
+            self._context.logger("sources").warning(
+                "D554 messages have returned to %s %d times; at its delivery limit the broker deletes them",
+                self._name,
+                returns,
+            )
+        return returns > 0 and (returns >= MANY_RETURNS or not self._context.accepted_format().limit_policies)
 
     async def _store(self, items: list[Item], messages: list[Incoming], earlier: asyncio.Future[None] | None) -> None:
         """Stores items in one commit, never before those of `earlier`, and acknowledges them."""
@@ -348,10 +393,10 @@ class _Flow(Generic[Item]):
         else:
             await self._settle_each(items, outcomes)
 
-    async def _store_again(self, entries: list[tuple[Item, bool]]) -> None:
+    async def _store_again(self, entries: list[tuple[Item, bool]], size: int) -> None:
         """Stores the items that have waited, batch after batch, until some must wait again."""
         while entries and not self._waiting:
-            batch, entries = entries[: self._batch], entries[self._batch :]
+            batch, entries = entries[:size], entries[size:]
             messages = [self._to_message(item) for item, is_stored in batch if not is_stored]
             found = iter(await self._accept.many(messages) if messages else ())
             outcomes = [None if is_stored else next(found) for _, is_stored in batch]
@@ -384,8 +429,10 @@ class _Flow(Generic[Item]):
             else:
                 stored.append(item)
         await self._acknowledge(stored)
-        if faults:
+        if faults and not self._session.counts_returns:
             raise faults[0]
+        if faults:  # each new session would return the window
+            self._lack_of_room = f"a message cannot be stored: {describe(faults[0])}"
 
     async def _refuse(self, item: Item, error: MessageError) -> None:
         self._held_bytes -= self._size_of([item])
@@ -406,17 +453,37 @@ class _Flow(Generic[Item]):
 
     async def _store_when_there_is_room(self, message: Incoming) -> bool:
         while True:
-            [outcome] = await self._accept.many([message])
+            [outcome] = await self._accept.many([replace(message, urgent=self._session.counts_returns)])
             if not isinstance(outcome, Refusal | StoreError):
                 return isinstance(outcome, Accepted)
             if not isinstance(outcome, OverLimit):
                 self._context.health("down", f"{self._name} is not read until there is room: {outcome}")
             await self._context.clock.sleep(RETRY_DELAY_S)
 
-    async def _finish(self, reader: asyncio.Future[None]) -> None:
+    async def _store_returned(self) -> None:
+        """Stores the urgent items that the end of the session would return once more, and warns of those that stay."""
+        session = self._session
+        if not session.counts_returns:
+            return
+        self._unread.extend(session.take_unfetched())
+        held = [*(item for item, is_stored in self._waiting if not is_stored), *self._unread]
+        items = list((takewhile if session.in_order else filter)(self._is_urgent, held))
+        has_gap = any(commit.cancelled() or commit.exception() for commit in self._commits)
+        left = len(items)
+        if items and session.lost is None and not (session.in_order and has_gap):
+            settled, self._waiting, self._unread = self._settled, [], deque()
+            await self._finish([asyncio.ensure_future(self._store_again([(item, False) for item in items], left))])
+            left -= self._settled - settled
+        if left:
+            self._context.logger("sources").warning(
+                "D554 %d messages return to %s once more; at its delivery limit the broker deletes them",
+                left,
+                self._name,
+            )
+
+    async def _finish(self, tasks: Sequence[asyncio.Future[None]]) -> None:
         """Lets the commits end, also after a cancellation. Otherwise an item that was stored but not acknowledged would
         come again after each restart."""
-        tasks = [reader, *self._watchers, *self._commits]
         try:
             await asyncio.wait(tasks, timeout=FINAL_COMMIT_TIMEOUT_S)
         finally:

@@ -298,6 +298,8 @@ class Context(Struct, frozen=True, kw_only=True):
     ordered_deliveries_ended: Callable[[], Awaitable[None]] = _no_wait
     """Sources: returns when the deliveries with an order key that the route has stored so far have ended or are stuck,
     so that another node cannot overtake them. Without RabbitMQ it returns at once. Raises StoreError."""
+    lack_of_room: Callable[[], str] = str
+    """Sources: returns why the route cannot store a message now, such as a full backlog; "" when it has room."""
     lag: Callable[[], Awaitable[Lag]] | None = None
     """Sources that do not block: calls the `lag` of the component, if it has one."""
     subscription: str = ""

@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+import asyncio
 import re
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Final
 
 import msgspec
 
-from esb import Accept, Accepted, Context, DeliveryError, Incoming, Invalid, MessageError, Reply
+from esb import Accept, Accepted, Closing, Context, DeliveryError, Incoming, Invalid, MessageError, Reply
 
 STATUS_HEADER: Final = "esb_status"
 """The HTTP status of a route's reply. JMS allows no hyphen in the name of a property."""
+RETRY_DELAY_S: Final = 1.0
+"""The pause between two attempts to send a reply, and the time after which a reply is reported as waiting."""
 _REPLY_ADDRESS: Final = re.compile(r"""\{\s*source(\.|\[["'])(reply_to|response_topic)(["']\])?\s*\}""")
 
 
@@ -40,13 +43,22 @@ def _reply_for(request: Incoming, outcome: Accepted | Exception) -> Reply | None
 
 class ReplyingAccept:
     """An `accept` that also replies to each message with `source.reply_to`. `send` raises ReplyRefused, or a
-    DeliveryError when the broker is lost. The request then comes again as a duplicate, and gets its stored reply."""
+    DeliveryError when the broker is lost. The reply then waits, as a message without room does: a new connection would
+    return the whole window to its queue. `report_wait` gets the reason, and "" when the reply has gone."""
 
     def __init__(
-        self, accept: Accept, send: Callable[[Incoming, Reply], Awaitable[None]], context: Context, subject: str
+        self,
+        accept: Accept,
+        send: Callable[[Incoming, Reply], Awaitable[None]],
+        context: Context,
+        subject: str,
+        report_wait: Callable[[str], None],
     ) -> None:
         self._accept = accept
         self._send = send
+        self._context = context
+        self._report_wait = report_wait
+        self._obstacle = ""
         self._log = context.logger(subject)
 
     async def __call__(self, message: Incoming, /) -> Accepted:
@@ -56,25 +68,50 @@ class ReplyingAccept:
         return outcome
 
     async def many(self, messages: Sequence[Incoming], /) -> Sequence[Accepted | Exception]:
-        """The replies go one by one, so that a refusal of one does not hide the outcome of the others. After a failure
-        the requests without a reply have that error as their result."""
+        """The replies go one by one, so that a refusal of one does not hide the outcome of the others. When the source
+        stops meanwhile, the requests without a reply have an error as their result. They come again as duplicates, and
+        get their stored replies."""
         outcomes = list(await self._accept.many(messages))
-        failure: DeliveryError | None = None
+        failure: Closing | None = None
         for place, (message, outcome) in enumerate(zip(messages, outcomes, strict=True)):
             if not message.about["reply_to"] or (reply := _reply_for(message, outcome)) is None:
                 continue
             try:
                 if failure is None:
-                    await self._send(message, reply)
+                    await self.send(message, reply)
             except ReplyRefused as error:
                 self._log_unsent(outcome, error)
-            except DeliveryError as error:
+            except Closing as error:
                 failure = error
             if failure is not None and message.source_id is None:  # each return to the queue would run the route again
                 self._log_unsent(outcome, failure)
             else:
                 outcomes[place] = failure or outcome
         return outcomes
+
+    async def send(self, request: Incoming, reply: Reply) -> None:
+        """Returns when the broker has the reply. Raises ReplyRefused, and Closing when the source stops first."""
+        self._obstacle, is_reported = "the broker does not confirm it, as during an alarm for memory or disk", False
+        sending = asyncio.ensure_future(self._send_until_taken(request, reply))
+        try:
+            while not (await asyncio.wait([sending], timeout=RETRY_DELAY_S))[0]:
+                if self._context.stopping:
+                    raise Closing(f"the source stops while a reply waits: {self._obstacle}")
+                is_reported = True
+                self._report_wait(f"a reply waits: {self._obstacle}")
+        finally:
+            sending.cancel()
+        if is_reported:
+            self._report_wait("")
+        sending.result()
+
+    async def _send_until_taken(self, request: Incoming, reply: Reply) -> None:
+        while True:
+            try:
+                return await self._send(request, reply)
+            except DeliveryError as error:
+                self._obstacle = str(error)
+            await asyncio.sleep(RETRY_DELAY_S)
 
     def _log_unsent(self, outcome: Accepted | Exception, error: Exception) -> None:
         request = outcome.id if isinstance(outcome, Accepted) else "a refused request"

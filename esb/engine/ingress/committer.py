@@ -292,7 +292,7 @@ class Committer:
         """Lets another worker accept the messages."""
         if self._preparer.is_closed:
             return [Closing(GIVEN_UP)] * len(messages)
-        if self._store.is_draining:
+        if self._store.is_draining and not all(message.urgent for message in messages):
             return [Closing("the bus is stopping or was drained: it accepts no messages until it is restarted")] * len(
                 messages
             )

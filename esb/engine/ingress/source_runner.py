@@ -139,6 +139,7 @@ class SourceRunner(msgspec.Struct, frozen=True, kw_only=True):
     make_acceptor: Callable[[SourceState], ClosableAccept]
     lease: Callable[[SourceState], AbstractAsyncContextManager[Share]]
     ordered_deliveries_ended: Callable[[], Awaitable[None]]
+    lack_of_room: Callable[[], str]
     worker: int
 
 
@@ -284,7 +285,7 @@ async def _open_and_run(state: SourceState, runner: SourceRunner, share: Share, 
     context = replace(
         runner.services.context(state.spec, state.name), encoding=encoding, share=share,
         accepted_format=accepted_format, siblings=lambda: _sibling_options(state, runner.config()),
-        ordered_deliveries_ended=runner.ordered_deliveries_ended,
+        ordered_deliveries_ended=runner.ordered_deliveries_ended, lack_of_room=runner.lack_of_room,
         is_spare_worker=runner.worker > 1 and not state.spec.runs_on_one_node and "/" not in (state.spec.node or ""),
         runs_on_other_nodes=state.spec.node is None and runner.config().bus.broker != "embedded",
     )  # fmt: skip

@@ -123,6 +123,7 @@ class ForwardedMessage(Struct, frozen=True, kw_only=True):
     in_order: bool = False
     only_repeat: bool = False
     may_differ: bool = False
+    urgent: bool = False
 
 
 class AcceptRequest(Struct, frozen=True, tag="take"):
@@ -282,6 +283,7 @@ class MessageForwarding:
             in_order=message.in_order,
             only_repeat=message.only_repeat,
             may_differ=message.may_differ,
+            urgent=message.urgent,
         )
 
     def _to_accepted(self, owner: int, message: Incoming, result: AcceptResult) -> Accepted | Exception:
@@ -314,6 +316,7 @@ def to_incoming(item: ForwardedMessage) -> Incoming:
         in_order=item.in_order,
         only_repeat=item.only_repeat,
         may_differ=item.may_differ,
+        urgent=item.urgent,
     )
 
 

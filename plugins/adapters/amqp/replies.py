@@ -5,11 +5,12 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 from contextlib import aclosing, asynccontextmanager
 
-from esb_plugins.adapters.amqp.client import Client, ConnectionEnded, Unroutable, publish_frame
+from esb_plugins.adapters.amqp.client import Client, ConnectionEnded, ReceivedMessage, Unroutable, publish_frame
 from esb_plugins.adapters.amqp.connection import (
     MESSAGE_ERROR_CODES,
     ConnectionOptions,
     SharedConnection,
+    delivery_error,
     open_client,
     translate_setup_errors,
 )
@@ -17,13 +18,13 @@ from esb_plugins.adapters.amqp.properties import Properties, TooLong, encode_con
 from esb_plugins.adapters.broker_replies import STATUS_HEADER, ReplyingAccept, ReplyRefused
 from pamqp import commands
 
-from esb import Accept, Context, Incoming, Reply, Source
+from esb import Accept, Consumer, Context, Incoming, Reply
 
 
 class ReplyingSource:
     """Replies go over a connection of their own, because a broker ends the one on which it refuses a message."""
 
-    def __init__(self, consumer: Source, options: ConnectionOptions, context: Context) -> None:
+    def __init__(self, consumer: Consumer[ReceivedMessage], options: ConnectionOptions, context: Context) -> None:
         self._consumer = consumer
         self._options = options
         self._context = context
@@ -31,7 +32,9 @@ class ReplyingSource:
 
     async def run(self, accept: Accept, /) -> None:
         async with aclosing(self._connection):
-            await self._consumer.run(ReplyingAccept(accept, self._send, self._context, "amqp"))
+            await self._consumer.run(
+                ReplyingAccept(accept, self._send, self._context, "amqp", self._consumer.report_wait)
+            )
 
     @asynccontextmanager
     async def _open_client(self) -> AsyncIterator[Client]:
@@ -41,20 +44,21 @@ class ReplyingSource:
             yield client
 
     async def _send(self, request: Incoming, reply: Reply) -> None:
-        """Returns when the broker has confirmed the reply. Raises ReplyRefused, and DeliveryError."""
+        """Returns when the broker has confirmed the reply. Raises ReplyRefused, and DeliveryError.
+
+        The wait has no time limit: a reply that an alarm holds up arrives later, so a second attempt would double it.
+        Heartbeats end a connection whose broker is silent."""
         method, header = _encode(request, reply)
         client = await self._connection.client()
         if len(header) > client.max_payload_bytes:
             raise ReplyRefused(f"its headers have {len(header)} bytes, the broker takes {client.max_payload_bytes}")
         async with translate_setup_errors(self._options.url, self._context):
-            if client.blocked_reason:  # each further attempt would wait in the socket, and arrive later
-                raise ConnectionEnded(f"the broker takes no replies now: {client.blocked_reason}")
             await client.wait_writable()
-            confirms = client.publish([(method, header, reply.body, "")])
-            await confirms.complete
-            failure = confirms.outcomes[0]
-            if isinstance(failure, ConnectionEnded) and failure.code not in MESSAGE_ERROR_CODES:
-                raise failure
+        confirms = client.publish([(method, header, reply.body, "")])
+        await confirms.complete
+        failure = confirms.outcomes[0]
+        if isinstance(failure, ConnectionEnded) and failure.code not in MESSAGE_ERROR_CODES:
+            raise delivery_error(failure, self._options.url)
         if isinstance(failure, ConnectionEnded):
             raise ReplyRefused(str(failure))
         if failure is not None:

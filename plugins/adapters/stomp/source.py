@@ -378,10 +378,11 @@ class StompConsumer:
         options, context = self._options, self._context
         batch = min(MAX_BATCH, max(1, options.prefetch // 2))
         async with aclosing(shared_client(options, context)) as sender:
+            consumer = Consumer(context, partial(_open_session, options, context, Conversion()), options.label, batch)
             if sends_replies(context):
-                accept = ReplyingAccept(accept, partial(_send_reply, sender, options, context), context, "stomp")
-            connect = partial(_open_session, options, context, Conversion())
-            await Consumer(context, connect, options.label, batch).run(accept)
+                send = partial(_send_reply, sender, options, context)
+                accept = ReplyingAccept(accept, send, context, "stomp", consumer.report_wait)
+            await consumer.run(accept)
 
 
 @asynccontextmanager

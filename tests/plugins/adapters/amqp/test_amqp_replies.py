@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 from contextlib import asynccontextmanager
 from uuid import uuid4
 
 import pytest
+from esb_plugins.adapters import broker_replies
 from esb_plugins.adapters.amqp.client import Client, Login, publish_frame
 from esb_plugins.adapters.amqp.methods import Consume, DeclareQueue
 from esb_plugins.adapters.amqp.properties import Properties, encode_content_header
@@ -17,7 +19,7 @@ from support.plugin_context import FakeServices, make_context
 from support.small_configs import HEAD, lint_messages
 from support.waiting import until
 
-from esb import Accepted, Incoming, Reply, Unavailable
+from esb import Accepted, Closing, Incoming, Reply, Unavailable
 
 DIRECT = "amq.rabbitmq.reply-to"
 REPLY = ', reply = "from:route:in"'
@@ -104,19 +106,24 @@ async def test_a_reply_that_the_broker_refuses_is_logged_and_holds_up_no_other(b
     assert caplog.text.count("caller is gone") == caplog.text.count("caller is full") == 1
 
 
-async def test_without_a_broker_for_replies_only_a_request_with_an_id_returns_to_its_queue(caplog):
-    accepted, lost = Accepted(id="m1", reply=Reply()), Unavailable("lost")
+async def test_a_reply_waits_for_its_broker_and_at_a_stop_only_a_request_with_an_id_returns(caplog, monkeypatch):
+    monkeypatch.setattr(broker_replies, "RETRY_DELAY_S", 0.005)
+    accepted, context, waits = Accepted(id="m1", reply=Reply()), make_context(FakeServices()), []
 
     class Store:
         async def many(self, messages):
             return [accepted] * len(messages)
 
     async def send(request, reply):
-        raise lost
+        raise Unavailable("lost")
 
     requests = [Incoming(body=b"", about={"reply_to": "q"}, source_id=name) for name in ("a", None)]
-    assert await ReplyingAccept(Store(), send, make_context(FakeServices()), "amqp").many(requests) == [lost, accepted]
-    assert "M781 the reply to m1 was not sent: lost" in caplog.text
+    replying = asyncio.ensure_future(ReplyingAccept(Store(), send, context, "amqp", waits.append).many(requests))
+    await until(lambda: waits.count("a reply waits: lost") > 2)
+    context.stopping.set()
+    with_id, without_id = await replying
+    assert (type(with_id), without_id) == (Closing, accepted)
+    assert "M781 the reply to m1 was not sent: the source stops while a reply waits: lost" in caplog.text
 
 
 async def test_a_target_replies_once_with_its_content_type_and_gives_up_on_a_caller_that_has_gone(
