@@ -87,6 +87,8 @@ class MessageError(EsbError):
 
     code = "M200"
     after: Any = None  # see `Invalid`
+    outcome: Any = None  # an outcome as it is written in an option of the step; it applies in place of `bad`
+    is_unanswered = False  # a target has failed, so the message may be valid: it is neither dropped nor refused
     admin_status = 422
 
     def __init__(

@@ -65,6 +65,7 @@ from esb.config.toml.keys import explain_usual_word
 from esb.errors import ConfigError, Problem
 from esb.message.config_format import LATEST_FORMAT, ConfigFormat
 from esb.plugin.registry import Registry
+from esb.plugin.steps import OUTCOME_WORDS
 
 S = TypeVar("S", bound=Struct)
 V = TypeVar("V")
@@ -349,7 +350,7 @@ class ConfigBuilder:
     def _read_defaults(self) -> Defaults:
         value = dict(self._section("defaults"))
         outcomes: dict[str, OutcomeSpec] = {}
-        for key, allowed in (("unmatched", forms.UNMATCHED_OUTCOMES), ("bad", forms.BAD_OUTCOMES)):
+        for key, allowed in (("unmatched", OUTCOME_WORDS), ("bad", forms.BAD_OUTCOMES)):
             if key in value:
                 given = value.pop(key)
                 parse = partial(forms.parse_outcome, given, allowed)

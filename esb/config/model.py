@@ -47,8 +47,7 @@ Place = tuple[str | int, ...]
 
 class OutcomeSpec(Struct, frozen=True):
     """The outcome of a message that goes to no target: the value of `unmatched` or `bad`, or the end of a case.
-    `reason` is mandatory for drop, park and dead, except in the short forms "park", "dead" and "quarantine", where
-    esb fills it in. `status` is for reply only."""
+    In a short form such as "park" esb fills in the `reason`. `status` is for reply only."""
 
     kind: Literal["quarantine", "park", "dead", "drop", "reply", "note"]
     reason: str = ""

@@ -148,6 +148,8 @@ def replay_requests(
         if found is not None:
             replies, message = found, planner.apply_answers(stop, message, found, decisions, listener)
     except (PlanEnded, MessageError) as error:
-        return ReplayedRequests(planner.end_with_error(message, body, row.made, decisions, error, **place))
+        return ReplayedRequests(
+            planner.end_with_error(message, body, row.made, decisions, error, may_refuse=True, **place)
+        )
     new = replace(planner.plan_after(message, body, row.made, stop, decisions, listener), **place)
     return ReplayedRequests(new, {**row.answers, stop: replies})

@@ -313,6 +313,9 @@ class _StepFields(_CodecFields[O], Generic[O], frozen=True, kw_only=True):
     asks: Callable[[O], Sequence[str]] | None = None
     promises: Callable[[O], Mapping[str, Promise]] | None = None
     """The targets that the step sends requests to. It is then a `RemoteStep`."""
+    outcomes: Mapping[str, tuple[str, ...]] = {}
+    """Steps: the options that take an outcome such as `"reply 404"`, each with its further words. The step sets the
+    value as `outcome` of its MessageError."""
     inner: Callable[[O], Sequence[Inner]] | None = None
     """The lists of steps within the step. It is then a `Block`."""
 

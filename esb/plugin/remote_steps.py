@@ -119,6 +119,11 @@ class Answer(Struct, frozen=True, kw_only=True):
         return self.status in (404, 410) and self.body.strip() in (b"", b"null")
 
     @property
+    def is_refusal(self) -> bool:
+        """Whether the bus has made this reply itself, for the outcome `reply N`. Only then a reply has a `reason`."""
+        return self.status > 0 and self.reason != ""
+
+    @property
     def missing(self) -> str:
         """The reason why there is no result."""
         return self.reason or f"no result (status {self.status})"

@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
-from typing import Any, Literal, NamedTuple, Protocol, runtime_checkable
+import re
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, Final, Literal, NamedTuple, Protocol, runtime_checkable
 
 from msgspec import Struct
 
 from esb.errors import MessageError
 from esb.message.message import Message
 from esb.plugin.old_names import EitherName, renamed
+
+OUTCOME_WORDS: Final = ("quarantine", "park", "drop", "dead", "reply")
+"""The outcomes of a message that cannot go on. Every key that chooses one takes them all."""
 
 
 @runtime_checkable
@@ -113,18 +117,25 @@ class Parked(Exception):
         self.reason = reason
 
 
+def is_outcome(miss: Any) -> bool:
+    """Whether a `miss` is an outcome and no value. The bare words "drop", "dead" and "quarantine" are values there:
+    they can be the status of an article."""
+    if isinstance(miss, Mapping) and len(miss) == 1:
+        [(word, reason)] = miss.items()
+        return word in OUTCOME_WORDS and isinstance(reason, str) and (word != "reply" or is_outcome(f"reply {reason}"))
+    return isinstance(miss, str) and re.match(r"park\Z|reply \d{3}\b", miss) is not None
+
+
 def value_for_missing(miss: Any, error: MessageError) -> Any:
-    """The configured replacement of a missing value: None for `"null"`, else `miss` itself. Raises the error for
-    `"error"` and Parked for `"park"`."""
-    match miss:
-        case "error":
-            raise error
-        case "park":
-            raise Parked(str(error)) from error
-        case "null":
-            return None
-        case _:
-            return miss
+    """The configured replacement of a missing value: None for `"null"`, else `miss` itself. Raises Parked for `"park"`,
+    and the error for `"error"` and for any other outcome, which the bus then applies."""
+    if miss == "park":
+        raise Parked(str(error)) from error
+    if is_outcome(miss):
+        error.outcome = miss
+    elif miss != "error":
+        return None if miss == "null" else miss
+    raise error
 
 
 instead = value_for_missing

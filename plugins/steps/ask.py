@@ -7,6 +7,7 @@ from contextlib import AbstractAsyncContextManager, nullcontext
 from http import HTTPStatus
 from typing import Any, Literal
 
+from esb_plugins.steps.misses import missing_response
 from esb_plugins.steps.promises import CallPromises
 from esb_plugins.steps.whole_answers import check_whole
 from msgspec import field
@@ -17,7 +18,6 @@ from esb import (
     Context,
     Duration,
     Message,
-    MissingField,
     OptionError,
     Question,
     RequestTemplate,
@@ -40,7 +40,7 @@ class AskOptions(CallPromises, frozen=True, forbid_unknown_fields=True, kw_only=
     key: RequestTemplate | None = field(name="with", default=None)
     need: Literal["all", "first"] | int = "all"
     timeout: Duration | None = None
-    missing: Literal["error", "park", "null"] = "error"
+    missing: str | dict[str, str] = "error"
 
     @property
     def names(self) -> tuple[str, ...]:
@@ -78,10 +78,20 @@ class Ask:
         if len(found) < self._min_answers:
             reasons = ", ".join(f"{name}: {answers[name].missing}" for name in self.targets if name not in found)
             text = f"{len(found)} of {self._min_answers} answered; {reasons}"
-            value_for_missing(self._missing, MissingField(text, code="M354", place="ask"))
+            self.apply_missing(text, *answers.values())
         if self._missing == "null":
             found = {name: found.get(name) for name in self.targets}
         return self.with_result(message, found)
+
+    def apply_missing(self, text: str, *answers: Answer) -> None:
+        """Raises the error that ends the message, unless `missing` is "null". An outcome is meant for targets that do
+        not respond, too."""
+        error = missing_response(text, "ask", *answers)
+        if self._missing in ("error", "park", "null"):
+            value_for_missing(self._missing, error)
+            return
+        error.outcome, error.is_unanswered = self._missing, False
+        raise error
 
     def with_result(self, message: Message, result: Any) -> Sequence[Message]:
         return (message if self._into is None else message.with_fields([(self._into, result)], "ask"),)
@@ -98,8 +108,8 @@ class AskOne(Ask):
         (name,) = self.targets
         answer = answers[name]
         if not (answer.found or answer.taken or answer.status == HTTPStatus.NO_CONTENT):
-            missing = MissingField(f"{name}: {answer.missing}", code="M354", place="ask")
-            return self.with_result(message, value_for_missing(self._missing, missing))
+            self.apply_missing(f"{name}: {answer.missing}", answer)
+            return self.with_result(message, None)
         if self._into is None or not answer.body:
             return self.with_result(message, None)
         check_whole(name, answer, self._format)
@@ -147,6 +157,7 @@ def esb_steps() -> Iterable[Component[Any]]:
   { ask = ["erp", "wms"], need = "first", timeout = "5s", into = "body.stock" },
 ]""",
             check=_check,
+            outcomes={"missing": ("error", "null")},
             asks=lambda options: options.names,
             promises=lambda options: dict.fromkeys(options.names, options.promise),
         )

@@ -6,9 +6,10 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext
 from typing import Any, Protocol
 
+from esb_plugins.steps.misses import check_miss, resolve_miss
 from msgspec import Struct
 
-from esb import Component, Context, Message, MissingField, StepEffect, TreePath, hook, value_for_missing
+from esb import Component, Context, Message, MissingField, StepEffect, TreePath, hook
 
 
 class Row(Protocol):
@@ -26,26 +27,28 @@ class Decision(Protocol):
 
     name: str
     every: bool
+    columns: tuple[str, ...]
 
     def matching_rules(self, message: Message, /) -> Iterator[Row]: ...
 
 
 class DecideOptions(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     """`into` is the field of the body for the row, or for the list of rows with `match = "all"`. `miss` says what
-    happens when no row matches."""
+    happens when no row matches, or `default` is the result then."""
 
     table: str
     into: str
     miss: Any = "error"
+    default: Any = None
 
 
 class Decide:
     """Adds the result of the fitting rows. Pure: the rows are part of the configuration."""
 
-    def __init__(self, decision: Decision, into: TreePath, miss: Any) -> None:
+    def __init__(self, decision: Decision, into: TreePath, options: DecideOptions) -> None:
         self._decision = decision
         self._into = into
-        self._miss = miss
+        self._options = options
 
     def apply(self, message: Message) -> Sequence[Message]:
         rows = self._decision.matching_rules(message)
@@ -53,7 +56,8 @@ class Decide:
         if not found:
             name = self._decision.name
             text = f"no row of decision table {name} fits"
-            found = value_for_missing(self._miss, MissingField(text, code="M352", place=f"decision.{name}"))
+            error = MissingField(text, code="M352", place=f"decision.{name}")
+            found = resolve_miss(self._options, error, self._decision.columns)
         return (message.with_fields([(self._into, found)], "decide"),)
 
     def explain_result(self, message: Message) -> str:
@@ -65,7 +69,7 @@ class Decide:
 
 def _open(options: DecideOptions, context: Context) -> AbstractAsyncContextManager[Decide]:
     into = TreePath.field(options.into, "into")
-    return nullcontext(Decide(context.decision(options.table), into, options.miss))
+    return nullcontext(Decide(context.decision(options.table), into, options))
 
 
 @hook
@@ -79,6 +83,7 @@ def esb_steps() -> Iterable[Component[Any]]:
             main="table",
             open=_open,
             trusted=True,
+            check=check_miss,
             effect=lambda options: StepEffect(body="same", sets=(options.into,), decision=options.table),
             example='do = [{ read = "json" }, { decide = "terms", into = "body.terms" }]',
         )

@@ -8,6 +8,7 @@ from contextlib import AbstractAsyncContextManager, nullcontext
 from typing import Annotated, Any, Final, Literal, Protocol
 
 from esb_plugins.steps.enrich_pages import PagedEnrich
+from esb_plugins.steps.misses import check_miss, missing_response, resolve_miss
 from esb_plugins.steps.paging import check_paging
 from esb_plugins.steps.promises import CallPromises
 from esb_plugins.steps.whole_answers import check_whole
@@ -28,7 +29,6 @@ from esb import (
     Text,
     TreePath,
     hook,
-    value_for_missing,
 )
 
 MAX_PAGES: Final = 900
@@ -40,6 +40,7 @@ class Lookup(Protocol):
     """The lookup that `context.lookup` returns (esb.config.tables.lookup.Lookup)."""
 
     name: str
+    columns: tuple[str, ...]
 
     def find(self, key: Any, /, *, decimal_mark: str = ..., typed_from: str = ...) -> Any: ...
 
@@ -47,13 +48,15 @@ class Lookup(Protocol):
 class EnrichOptions(CallPromises, frozen=True, forbid_unknown_fields=True, kw_only=True):
     """`source` is a lookup, or a target that responds. `key` is the key of the row, or the content of the request:
     `{body}` in the target's options. `into` is the field of the body for the result. `miss` says what happens when
-    nothing is found. A response is used again for `cache`, a "not found" response for `negative`. With `items`
+    nothing is found, or `default` is the result then.
+    A response is used again for `cache`, a "not found" response for `negative`. With `items`
     the result is the list of all pages; the other options are those of the source `poll`."""
 
     source: str
     key: RequestTemplate = field(name="with")
     into: str
     miss: Any = "error"
+    default: Any = None
     cache: Duration | None = None
     negative: Duration | None = None
     # These read a page and not the message, so they are no `Expression`.
@@ -81,13 +84,13 @@ class LookupEnrich:
         self._lookup = lookup
         self._key = key
         self._into = into
-        self._miss = options.miss
+        self._options = options
 
     def apply(self, message: Message) -> Sequence[Message]:
         try:
             found = self._find(message)
         except MissingField as error:
-            found = value_for_missing(self._miss, error)
+            found = resolve_miss(self._options, error, self._lookup.columns)
         return (message.with_fields([(self._into, found)], "enrich"),)
 
     def _find(self, message: Message) -> Any:
@@ -135,9 +138,7 @@ class RequestEnrich:
             check_whole(name, answer, self._format)
             found = answer.tree(self._codec)
         else:
-            found = value_for_missing(
-                self._options.miss, MissingField(f"{name}: {answer.missing}", code="M354", place=name)
-            )
+            found = resolve_miss(self._options, missing_response(f"{name}: {answer.missing}", name, answer))
         return (message.with_fields([(self._into, found)], "enrich"),)
 
     def reuse_seconds(self, answer: Answer) -> float:
@@ -147,7 +148,7 @@ class RequestEnrich:
 
 
 def _effect(options: EnrichOptions) -> StepEffect:
-    is_needed = options.miss in ("error", "park")
+    is_needed = options.miss in ("error", "park") and options.default is None
     return StepEffect(
         body="same",
         sets=(options.into,),
@@ -158,6 +159,7 @@ def _effect(options: EnrichOptions) -> StepEffect:
 
 
 def _check(options: EnrichOptions) -> None:
+    check_miss(options)
     check_paging(options)
     if options.items is None and (options.next is not None or options.end is not None):
         raise OptionError("next" if options.next else "end", "pages need items", "write items = 'body.data'")

@@ -6,6 +6,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Final, Protocol
 
 import msgspec
+from esb_plugins.steps.misses import MissOptions, missing_response, resolve_miss
 from esb_plugins.steps.page_numbers import PageNumbers, join_references, page_numbers
 from esb_plugins.steps.paging import (
     NUMBER_HEADER,
@@ -36,7 +37,6 @@ from esb import (
     Rejected,
     Text,
     TreePath,
-    value_for_missing,
 )
 
 MAX_LIST_BYTES: Final = 50_000_000
@@ -44,11 +44,9 @@ MAX_LIST_BYTES: Final = 50_000_000
 _MAX_COURSES: Final = 1000
 
 
-class ListOptions(PagingOptions, Protocol):
+class ListOptions(PagingOptions, MissOptions, Protocol):
     """The options of the step."""
 
-    @property
-    def miss(self) -> Any: ...
     @property
     def pages(self) -> int: ...
     @property
@@ -82,7 +80,7 @@ class PagedEnrich:
 
     def __init__(self, target: str, key: Text, into: TreePath, paging: ListOptions, context: Context) -> None:
         self.targets = (target,)
-        self._target, self._key, self._into, self._miss = target, key, into, paging.miss
+        self._target, self._key, self._into = target, key, into
         self._paging, self._most, self._repeats = paging, paging.pages, paging.repeats
         self._items = compile_option(context, "items", paging.items)
         self._pointer = compile_option(context, "next" if paging.next else "cursor", paging.next or paging.cursor)
@@ -118,7 +116,9 @@ class PagedEnrich:
         try:
             found = self._follow(course, message, answers)
         except _NoList as error:
-            found = value_for_missing(self._miss, MissingField(f"{self._target}: {error}", code="M354", place="enrich"))
+            found = resolve_miss(
+                self._paging, missing_response(f"{self._target}: {error}", "enrich", *answers.values())
+            )
         else:
             if not course.is_over:
                 raise self._cut(f"page {course.count + 1} was not requested")

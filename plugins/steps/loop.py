@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext
-from typing import Annotated, Any, Literal
+from typing import Annotated, Any
 
 from esb_plugins.steps.cases import is_true
 from esb_plugins.steps.promises import CallPromises
@@ -34,7 +34,7 @@ from esb import (
 
 MAX_ROUNDS = 900
 """Number of rounds that the store can distinguish."""
-LimitAction = Literal["error", "park", "go on"]
+LimitAction = str | dict[str, str]
 
 
 class LoopOptions(CallPromises, frozen=True, forbid_unknown_fields=True, kw_only=True):
@@ -67,7 +67,9 @@ class LoopLimit(Struct, frozen=True):
             text = f"{self.again.text:.60} is still true after {self.most} rounds"
             if self.left == "park":
                 raise Parked(text)
-            raise MessageError(text, code="M664", place="loop")
+            error = MessageError(text, code="M664", place="loop")
+            error.outcome = None if self.left == "error" else self.left
+            raise error
         return (message,)
 
 
@@ -174,6 +176,7 @@ def esb_steps() -> Iterable[Component[Any]]:
 ]""",
             check=_check,
             warnings=_warnings,
+            outcomes={"left": ("error", "go on")},
             asks=lambda options: (options.rounds,) if isinstance(options.rounds, str) else (),
             promises=lambda options: {options.rounds: options.promise} if isinstance(options.rounds, str) else {},
             inner=lambda options: () if isinstance(options.rounds, str) else [Inner(("loop",), options.rounds)],

@@ -243,14 +243,14 @@ def test_an_outcome_is_read_in_both_forms(text: str, expected: OutcomeSpec) -> N
 
 
 WRONG_OUTCOMES = {
-    'bad = "parc"': ("9:7 E140", 'write "quarantine" or "reply 422 why" or "dead" or "note"'),
+    'bad = "parc"': ("9:7 E140", 'did you mean "park"?'),
+    'bad = "Park"': ("9:7 E140", 'did you mean "park"?'),
     'bad = "replay 422"': ("9:7 E140", 'did you mean "reply 422"?'),
     'bad = "reply 42"': ("9:14 E141", "reply needs a status first"),
     'bad = "reply 503"': ("9:14 E141", "the status must be 400 to 499, not 503"),
     'bad = "dead because"': ("9:13 E140", 'write { dead = "because" }'),
     'bad = { dead = "" }': ("9:16 E142", 'write dead = "why"'),
-    'unmatched = "drop"': ("9:13 E142", 'write { drop = "why" }'),
-    'unmatched = "quarantine"': ("9:13 E140", 'write "park" or "dead" or { drop = "why" } or "reply 422 why"'),
+    'unmatched = "note"': ("9:13 E140", 'write "quarantine" or "park" or "drop" or "dead" or "reply 422 why"'),
     'unmatched = { drop = "x", park = "y" }': ("9:13 E140", "this outcome is not possible here"),
     "unmatched = 5": ("9:13 E140", "this outcome is not possible here"),
 }
@@ -265,7 +265,7 @@ def test_a_wrong_outcome_is_reported_inside_its_text(text: str, expected: tuple[
 
 def test_a_wrong_default_outcome_is_reported_in_the_defaults() -> None:
     assert errors('esb = 1\n[defaults]\nowner = "x"\nbad = "parc"\nretry = "x"\n') == [
-        '4:7 E140 this outcome is not possible here; write "quarantine" or "reply 422 why" or "dead" or "note"',
+        '4:7 E140 this outcome is not possible here; did you mean "park"?',
         '5:10 E208 no retry policy named "x"; there is patient',
     ]
 

@@ -21,6 +21,7 @@ from esb.config.lint.idle_braces import check_idle_braces
 from esb.config.lint.idle_spellings import check_idle_spellings
 from esb.config.lint.loops import RouteLoops
 from esb.config.lint.map_checks import MapChecker
+from esb.config.lint.outcome_words import check_outcome_words
 from esb.config.lint.questions import check_questions
 from esb.config.lint.replies import ReplyRules, check_reply_headers
 from esb.config.lint.route_order import check_route_order
@@ -86,15 +87,6 @@ _UNBRACED_EXPRESSION: Final = re.compile(r"(body|header|source|parent|part|messa
 """An expression without its braces."""
 _MAP_IN_TWO_BRACES: Final = re.compile(r"\{\{(?=[^{}]*:\s*(?:\w+\()*(?:body|local|header)\b)[^{}]*\}\}")
 """A map of values of the message, whose brace and that of its placeholder read as one escaped brace."""
-_MISS_WORDS: Final = {
-    **{word: word for word in ("error", "park", "null")},
-    "parked": "park",
-    "errors": "error",
-    "fail": "error",
-    "quarantine": "error",
-    "quarantined": "error",
-}
-"""Values of `miss` that are nearly one of its keywords, and would be inserted as a text."""
 MAX_BROKER_TIMEOUT_S: Final = 25 * 60
 """The longest delivery with a broker: RabbitMQ gives a message to another node after half an hour without an
 acknowledgement."""
@@ -343,17 +335,9 @@ class Linter:
                 self._seen.add(step.place)
                 self._check_component(step)
                 self._check_sections(step)
-                self._check_miss(step)
+                check_outcome_words(step, self._config, self._diagnostics)
                 for inner in step.inner:
                     self._check_steps(inner)
-
-    def _check_miss(self, step: StepSpec) -> None:
-        """Warns of a `miss` that looks like a misspelt keyword. Any other text is inserted when nothing is found."""
-        miss = step.option("miss")
-        meant = _MISS_WORDS.get(miss.lower()) if isinstance(miss, str) else None
-        if meant is not None and meant != miss:
-            message = f'{message_prefix(step.place)}"{miss}" is used as the value when nothing is found'
-            self._diagnostics.warn((*step.place, "miss"), "W367", message, f'did you mean "{meant}"?')
 
     def _check_component(self, spec: ComponentSpec) -> None:
         component = spec.component

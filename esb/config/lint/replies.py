@@ -6,18 +6,20 @@ import re
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from esb.config.lint.outcome_words import step_outcomes
 from esb.config.model import Config, Place, RecipientSpec, ReplySpec, RouteSpec, SourceSpec, StepSpec
 from esb.config.route_graph import Edge, RouteGraph
 from esb.config.sections.callable_routes import has_answers_step, has_reply_step
 from esb.config.sections.expressions import ExpressionChecker
 from esb.config.sections.part_keys import has_order, part_once
-from esb.config.sections.stateful import first_stored_step, is_stateful, joins_parts, runs_from_store
+from esb.config.sections.stateful import can_refuse_late, first_stored_step, is_stateful, joins_parts, runs_from_store
 from esb.config.sections.unavailable import steps_before_delivery, with_inner_steps
 from esb.config.toml.diagnostics import Diagnostics, message_prefix
 from esb.expressions.program import root_of
 from esb.plugin.remote_steps import requested_route
 
 _BODY_VARIABLES: Final = re.compile(r"\b(body|raw|xpath)\b")
+_OF_OTHER_ROUTES: Final = "senders of messages from other routes already have their reply"
 
 
 def check_reply_headers(source: SourceSpec, diagnostics: Diagnostics, expressions: ExpressionChecker) -> None:
@@ -34,7 +36,7 @@ def check_reply_headers(source: SourceSpec, diagnostics: Diagnostics, expression
 
 
 class ReplyRules:
-    """Checks the replies of one route. Once a message is stored and acknowledged, its sender cannot be refused."""
+    """Checks the replies of one route. Once a message is acknowledged, its sender cannot be refused."""
 
     def __init__(self, config: Config, route: RouteSpec, diagnostics: Diagnostics) -> None:
         self._config = config
@@ -54,11 +56,16 @@ class ReplyRules:
         self._check_source_replies()
         self._check_handovers()
         self._check_reply_is_awaited()
+        if can_refuse_late(self._route):
+            return
+        is_inner_route = not self._route.sources and self._route.from_route
         if self._first_stored is not None:
             self._check_late_refusals()
-        elif not self._route.sources and self._route.from_route:
+        elif is_inner_route:
             for place, _ in self._refusals(self._route.do):
-                self._warn_of_late_refusal(place)
+                self._warn_of_late_refusal(place, _OF_OTHER_ROUTES)
+        if is_inner_route or self._first_stored is not None:
+            self._check_late_options(0 if is_inner_route else self._first_stored, is_inner_route=is_inner_route)
 
     def _check_sources_agree(self) -> None:
         """All sources of a route must have the same `once` and `reply`."""
@@ -190,15 +197,26 @@ class ReplyRules:
         if route.bad.kind == "reply" and is_streamed:
             self._report_too_late((*route.place, "bad"))
 
+    def _check_late_options(self, first: int | None, *, is_inner_route: bool) -> None:
+        """Warns of a `miss` or the like that refuses a sender who has its reply at the step `first`."""
+        cause = _OF_OTHER_ROUTES if is_inner_route else "the sender already has its reply at this step"
+        for step in with_inner_steps(self._with_later_steps(self._route.do[first:])):
+            for key, value in step_outcomes(step, self._config).items():
+                if "reply" in (value.split(" ")[:1] if isinstance(value, str) else value):
+                    self._warn_of_late_refusal((*step.place, key), cause)
+
+    def _with_later_steps(self, do: Sequence[StepSpec]) -> list[StepSpec]:
+        """These steps, and those of the route's cases and recipients."""
+        return [
+            *do,
+            *(step for case in self._route.cases for step in case.do),
+            *(step for to in self._route.recipients for step in to.do),
+        ]
+
     def _refusals(self, do: Sequence[StepSpec]) -> Iterator[tuple[Place, bool]]:
         """The places that refuse the sender, among these steps and everything after them, and whether each is within
         another step."""
-        route = self._route
-        steps = [
-            *do,
-            *(step for case in route.cases for step in case.do),
-            *(step for to in route.recipients for step in to.do),
-        ]
+        route, steps = self._route, self._with_later_steps(do)
         for step in with_inner_steps(steps):
             if step.bad is not None and step.bad.kind == "reply":
                 yield (*step.place, "bad"), step not in steps
@@ -220,12 +238,17 @@ class ReplyRules:
             and not any(_BODY_VARIABLES.search(text) for text in texts)
         )
 
-    def _warn_of_late_refusal(self, place: Place) -> None:
-        message = (
-            f"{self._prefix}senders of messages from other routes already have their reply: such a "
-            f"message is quarantined instead"
-        )
-        self._diagnostics.warn(place, "W304", message, 'write "quarantine" or "dead"')
+    def _warn_of_late_refusal(self, place: Place, cause: str) -> None:
+        message = f"{self._prefix}{cause}: such a message is quarantined instead"
+        hint = 'write "error"' if place[-1] == "miss" else 'write "quarantine" or "dead"'
+        self._diagnostics.warn(place, "W304", message, hint + self._advise_waiting())
+
+    def _advise_waiting(self) -> str:
+        """The end of a hint, where a sender could wait for the requests of its message."""
+        route = self._route
+        can_wait = any(source.component.answers for source in route.sources)
+        is_whole = all(step.callees for step in route.do if runs_from_store(step))
+        return ', or let the sender wait with reply = "200 after delivered" in from' if can_wait and is_whole else ""
 
     def _report_too_late(self, place: Place, *, is_inner: bool = False) -> None:
         message = (
@@ -233,6 +256,7 @@ class ReplyRules:
             f"sender cannot get an error here"
         )
         hint = f'write "quarantine" or "dead", or add a check before the {self._first_stored_name}'
+        hint += self._advise_waiting()
         self._diagnostics.add_for_step(place, "E176", message, hint, is_inner=is_inner)
 
 

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from esb.config.model import RouteSpec, StepSpec
 from esb.config.sections.part_keys import find_split, is_streamed, keeps_all_parts, steps_before_split
-from esb.config.sections.stateful import first_stored_step, joins_parts
+from esb.config.sections.stateful import can_refuse_late, first_stored_step, joins_parts
 from esb.config.toml.diagnostics import Diagnostics, message_prefix
 
 
@@ -23,7 +23,8 @@ def check_step_keys(route: RouteSpec, diagnostics: Diagnostics) -> None:
 def _idle_keys(route: RouteSpec) -> Iterator[tuple[StepSpec, str, str, str]]:
     """Each step with its key, the reason and the advice."""
     split, first = find_split(route), first_stored_step(route)
-    if first is not None and (step := route.do[first]) is not split and step.bad and step.bad.kind == "reply":
+    step = None if first is None or can_refuse_late(route) else route.do[first]
+    if step is not None and step is not split and step.bad and step.bad.kind == "reply":
         yield step, "bad", "the message is stored before this step, and is quarantined", "remove bad"
     if split is None:
         return

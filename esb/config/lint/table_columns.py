@@ -33,14 +33,15 @@ def rows_after(step: StepSpec, rows: Sequence[AddedRow], config: Config) -> tupl
         rows = [row for row in rows if row.path[0] != "body" and effect.body in ("mapped", "read")]
     for path in map(_keys_of, effect.sets):
         rows = [_with_field(row, path) for row in rows if row.path[: len(path)] != path]
-    table, columns = _table_of(step, config)
+    table, columns = table_of(step, config)
     if columns and len(effect.sets) == 1 and (path := _keys_of(effect.sets[0])):
-        miss = step.option("miss")
+        miss = getattr(step.options, "default", None) or step.option("miss")
         rows = [*rows, AddedRow(path, table, (*columns, *(miss if isinstance(miss, Mapping) else ())))]
     return tuple(rows)
 
 
-def _table_of(step: StepSpec, config: Config) -> tuple[str, Keys]:
+def table_of(step: StepSpec, config: Config) -> tuple[str, Keys]:
+    """The name and the columns of the table that a step reads."""
     if (lookup := config.lookups.get(step.effect.lookup or "")) is not None:
         return f"lookup {lookup.name}", lookup.columns
     if (decision := config.decisions.get(step.effect.decision or "")) is not None and decision.rules:

@@ -26,6 +26,7 @@ from esb.config.toml import structs as values
 from esb.config.toml.diagnostics import message_prefix, suggest_name
 from esb.plugin.option_types import Duration, Rate, Template
 from esb.plugin.remote_steps import ROUTE_PREFIX, requested_route
+from esb.plugin.steps import OUTCOME_WORDS
 
 MAX_COUNT: Final = 1_000_000_000
 
@@ -126,7 +127,7 @@ def read_route(context: ParseContext, name: str, value: Mapping[str, Any]) -> Ro
         expires=section.quantity("expires", Duration),
         retry=context.read_retry(section, place, None),
         bad=context.read_outcome(value, "bad", place, forms.BAD_OUTCOMES, context.defaults.bad),
-        unmatched=context.read_outcome(value, "unmatched", place, forms.UNMATCHED_OUTCOMES, context.defaults.unmatched),
+        unmatched=context.read_outcome(value, "unmatched", place, OUTCOME_WORDS, context.defaults.unmatched),
         off=section.text("off", None),
         paused=section.text("paused", None),
     )

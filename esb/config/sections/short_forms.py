@@ -14,13 +14,12 @@ from esb.config.toml.diagnostics import Diagnostics, closest_name, message_prefi
 from esb.errors import OptionError
 from esb.plugin.option_types import Duration, Rate, check_time_limit
 from esb.plugin.reply_headers import ReplyHeaders
+from esb.plugin.steps import OUTCOME_WORDS
 
 T = TypeVar("T")
-BAD_OUTCOMES: Final = ("quarantine", "reply", "dead", "note")
-UNMATCHED_OUTCOMES: Final = ("park", "dead", "drop", "reply")
+BAD_OUTCOMES: Final = (*OUTCOME_WORDS, "note")
 CASE_OUTCOMES: Final = ("drop", "park", "dead", "reply")
-_OUTCOMES_WITH_REASON: Final = ("drop", "park", "dead", "quarantine", "reply")
-_OUTCOME_EXAMPLES: Final = {"reply": '"reply 422 why"', "drop": '{ drop = "why" }'}
+_OUTCOME_EXAMPLES: Final = {"reply": '"reply 422 why"'}
 _REPLY_KEYS: Final = ("answer", "from", "timeout", "late", "headers")
 _REPLY_HINT: Final = (
     'write "202 after stored", "200 after delivered", "200 after delivered:TARGET", "from:TARGET" or "from:route:NAME"'
@@ -52,13 +51,13 @@ def parse_or_report(parse: Callable[[], T], place: Place, diagnostics: Diagnosti
         return None
 
 
-def parse_outcome(value: Any, allowed: tuple[str, ...]) -> OutcomeSpec:
+def parse_outcome(value: Any, allowed: tuple[str, ...] = OUTCOME_WORDS) -> OutcomeSpec:
     """Parses `"park"`, `"reply 422 why"`, `{ drop = "why" }` or `{ reply = "422 why" }`, as far as `allowed` here."""
     if isinstance(value, str):
         return _parse_outcome_text(value, allowed)
     if isinstance(value, Mapping) and len(value) == 1:
         kind, reason = next(iter(value.items()))
-        if kind in _OUTCOMES_WITH_REASON and isinstance(reason, str):
+        if kind in OUTCOME_WORDS and isinstance(reason, str):
             return outcome_with_reason(kind, reason, allowed, key=kind)
     raise _outcome_error(allowed)
 
@@ -66,12 +65,10 @@ def parse_outcome(value: Any, allowed: tuple[str, ...]) -> OutcomeSpec:
 def _parse_outcome_text(value: str, allowed: tuple[str, ...]) -> OutcomeSpec:
     kind, _, rest = value.partition(" ")
     if kind not in allowed:
-        near = closest_name(kind, allowed)
+        near = closest_name(kind.lower(), allowed)
         raise _outcome_error(allowed, f'did you mean "{value.replace(kind, near, 1)}"?' if near else "")
     if kind == "reply":
         return _parse_refusal(rest, 6)
-    if kind == "drop" and not rest:
-        raise ShortFormError("E142", "drop needs a reason", 'write { drop = "why" }')
     if rest:
         raise ShortFormError(
             "E140", "a reason needs the long form", f'write {{ {kind} = "{rest}" }}', offset=len(kind) + 1

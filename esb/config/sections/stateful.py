@@ -111,3 +111,9 @@ def _check_parts_join(route: RouteSpec, index: int, split: int | None, diagnosti
 
 def _holding(steps: Sequence[StepSpec]) -> Iterator[StepSpec]:
     return (step for step in steps if step.component.stateful)
+
+
+def can_refuse_late(route: RouteSpec) -> bool:
+    """Whether a sender can be refused after the commit: it waits for the outcome, and its message stays whole."""
+    is_whole = all(step.callees for step in route.do if runs_from_store(step))
+    return is_whole and any(source.reply.kind != "stored" for source in route.sources)

@@ -147,7 +147,7 @@ def _short_form_definitions() -> Schema:
         for by in ("from", "slip")
     ]
     whens = [{"required": ["when"]}, {"required": ["otherwise"], "properties": {"otherwise": {"const": True}}}]
-    outcomes = sorted({*forms.BAD_OUTCOMES, *forms.UNMATCHED_OUTCOMES})
+    outcomes = sorted(forms.BAD_OUTCOMES)
     return {
         "to": {"anyOf": [*to["anyOf"], *choices]},
         "items": _one_or_list(_TYPE_SCHEMAS[model.RecipientSpec]),

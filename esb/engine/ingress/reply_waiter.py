@@ -78,7 +78,7 @@ class ReplyWaiter:
         """Waits for a message that got another uid in the commit: its key was used again after its lifetime."""
         with self._pending_replies.expect(uid) as future:
             state = await self._store.read(message_state, uid)
-            if state is not None and state.state != "open":
+            if state is not None and state.state != "open" and not future.done():
                 return final_reply(uid, state.state, state.reason)
             return await self._pending_replies.wait(future, uid, self._reply.timeout)
 

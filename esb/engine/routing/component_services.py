@@ -186,6 +186,7 @@ class ScopedDecision(DecisionTable):
     def __init__(self, decision: Decision, services: BusServices) -> None:
         self.name = decision.name
         self.every = decision.match == "all"
+        self.columns = tuple(decision.rules[0].gives) if decision.rules else ()
         self._finder = RuleFinder(decision, services.format, services.zone)
         self._columns = tuple(decision.when)
         self._uses = services.row_counters[f"decision.{decision.name}"]

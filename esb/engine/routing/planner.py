@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from esb.config.model import OutcomeSpec
 from esb.config.sections.part_keys import has_order
+from esb.config.sections.stateful import can_refuse_late
 from esb.engine.routing.absence_watch import AbsenceWatch
 from esb.engine.routing.compiled_route import (
     STAGED_KINDS,
@@ -33,6 +34,7 @@ from esb.engine.routing.message_keys import (
 )
 from esb.engine.routing.probe_mark import NOT_SENT, mark_headers
 from esb.engine.routing.recipient_list import RecipientList
+from esb.engine.routing.reply_correlation import refusal_answer
 from esb.engine.routing.route_reads import CASES
 from esb.engine.routing.row_use import DRY_RUN, note_missed
 from esb.engine.routing.step_runner import (
@@ -198,6 +200,7 @@ class Planner:
         has_responses = any(to.response is not None for to in route.spec.recipients)
         stores_bodies = any(step.members.stores_bodies for step in all_steps(route))
         self._must_store = has_responses or stores_bodies or has_order(route.spec)
+        self._refuses_late = can_refuse_late(route.spec)
         self._split_at = route.split_index or 0
         # The codec of a streamed split is the one component that runs outside of its step.
         self._work_place = route.steps[self._split_at - 1].spec.place if route.streaming else route.spec.place
@@ -350,8 +353,9 @@ class Planner:
         listener: PlanListener | None = None,
     ) -> NewMessage:  # fmt: skip
         """Plans from the staged step at index `after` to the next one, or to the deliveries. A rejected message is
-        quarantined, since it was accepted already."""
+        quarantined, unless its sender waits."""
         context = PlanContext(decisions, message.raw, message.headers, listener or self.listener, after + 1)
+        context.can_reject = self._refuses_late and made == "source"
         item = Unplanned(message, body, context, (message,))
         self._plan_together((item,), made, after, iter)
         assert item.plan is not None
@@ -394,11 +398,15 @@ class Planner:
         decisions: DecisionLog,
         error: Exception,
         place: PartPlace = NO_PLACE,
+        *,
+        may_refuse: bool = False,
         **fields: Any,
     ) -> NewMessage:
         """Ends a stored message because of an error: in the state of a PlanEnded, else quarantined. `fields` are
-        set in its record."""
+        set in its record. With `may_refuse` a sender that waits gets a rejection."""
         context = PlanContext(decisions, message.raw, message.headers, place=place)
+        if may_refuse and self._refuses_late and made == "source" and isinstance(error, Invalid):
+            return self._record_refusal(message, body, error, context)
         errors = error.errors if isinstance(error, MessageError) else ()
         ending = error if isinstance(error, PlanEnded) else PlanEnded("quarantined", describe(error), errors)
         return replace(self._record_end(message, body, made, ending, context), **fields)
@@ -645,6 +653,8 @@ class Planner:
         self, message: Message, body: NewBody, made: MessageOrigin, error: BaseException, context: PlanContext
     ) -> NewMessage:
         """The message whose planning has raised this error. A rejection that no sender gets quarantines it."""
+        if isinstance(error, Invalid) and context.can_reject:
+            return self._record_refusal(message, body, error, context)
         if isinstance(error, PlanEnded):
             ending = error
         elif isinstance(error, Invalid):
@@ -652,6 +662,14 @@ class Planner:
         else:
             ending = self._steps.plugin_fault(message, error)
         return self._record_end(message, body, made, ending, context)
+
+    def _record_refusal(self, message: Message, body: NewBody, refusal: Invalid, context: PlanContext) -> NewMessage:
+        """A stored message whose sender gets the rejection as its reply. Nothing is left for an operator."""
+        ending = PlanEnded("dropped", f"refused with {refusal.status}: {refusal}", refusal.errors)
+        context.copies.clear()
+        new = self._record_end(message, body, "source", ending, context)
+        self._mask_refusal(message, refusal, context)
+        return replace(new, answer=refusal_answer(refusal))
 
     def _record_end(
         self, message: Message, body: NewBody, made: MessageOrigin, ending: PlanEnded, context: PlanContext

@@ -16,6 +16,7 @@ from esb.config.model import ReplySpec
 from esb.engine.staged.store.stages import Progress
 from esb.engine.store.outbox.rows import HELD_STATES
 from esb.engine.store.records import AWAITED_ORIGINS, MessageOrigin, NewDelivery, NewMessage
+from esb.errors import Invalid
 from esb.message.delivery_marks import RESPONSE_ROUTE_KEY
 from esb.message.refusal_words import without_words
 from esb.plugin.remote_steps import Answer, requested_route
@@ -49,6 +50,18 @@ def failed_reply(uid: str, state: str, reason: str) -> Reply:
     problem = {"type": "urn:esb:D460", "title": "not delivered", "status": 502, "code": "D460"}
     body = _json({**problem, "id": uid, "state": state, "detail": without_words(reason)[:200]})
     return Reply(status=502, body=body, media_type="application/problem+json")
+
+
+def refusal_answer(refusal: Invalid) -> Answer:
+    """The reply `reply N` after the commit. It has the fields of a refusal before the commit."""
+    code, status, title = refusal.code, refusal.status, "the message is refused"
+    errors = [
+        {"code": item.code, "message": without_words(item.message), **({"path": item.place} if item.place else {})}
+        for item in refusal.errors
+    ]
+    problem = {"type": f"urn:esb:{code}", "title": title, "status": status, "code": code}
+    body = _json({**problem, "detail": without_words(str(refusal)), "errors": errors})
+    return Answer(status=status, body=body, media_type="application/problem+json", reason=title)
 
 
 def failed_reply_for(uid: str, why: str) -> Reply:
@@ -169,6 +182,10 @@ class PendingReplies:
         if state == "unmatched":
             return Reply(status=202, body=_json({"id": uid, "state": state}), headers={"location": f"/messages/{uid}"})
         return final_reply(uid, state, "")
+
+    def is_awaited(self, uid: str) -> bool:
+        """Whether a request still waits for this message."""
+        return any(not future.done() for future in self._waiting.get(uid, ()))
 
     def resolve(self, uid: str, reply: Reply) -> None:
         """Passes the reply to every request that waits for this message."""

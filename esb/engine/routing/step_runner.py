@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from esb.config.contracts.waivers import Waiver, apply_waivers, waivers_of
 from esb.config.model import OutcomeSpec
 from esb.config.sections.part_keys import condition_reads_body, find_split, with_whole_read_cause
+from esb.config.sections.short_forms import parse_outcome
 from esb.engine.routing.absence_watch import AbsenceWatch
 from esb.engine.routing.compiled_route import STAGED_KINDS, CompiledChoice, CompiledRoute, CompiledStep
 from esb.engine.routing.content_router import RoutingDecision
@@ -53,7 +54,7 @@ _SEVERITY_OUTCOMES: Mapping[str, OutcomeSpec] = {
     "reject": OutcomeSpec("reply"),
 }
 """The outcome of a finding by the severity that its contract declares. The outcomes below are ordered by severity."""
-_OUTCOME_ORDER = ("note", "quarantine", "dead", "reply")
+_OUTCOME_ORDER = ("note", "drop", "park", "quarantine", "dead", "reply")
 _ONLY_MESSAGES = frozenset({Message}).issuperset
 
 
@@ -423,7 +424,8 @@ class StepRunner:
     def _handle_bad_data(
         self, step: CompiledStep, message: Message, error: MessageError, context: PlanContext
     ) -> Sequence[Message]:
-        outcome = worst_outcome(error, step.bad or self._route.spec.bad)
+        chosen = step.bad if error.outcome is None else parse_outcome(error.outcome)
+        outcome = worst_outcome(error, chosen or self._route.spec.bad)
         if outcome.kind == "note" and not _protects(step):  # the values are still readable
             mask = mask_for(self._route, message)
             first = mask.values(str(error))
@@ -453,6 +455,8 @@ class StepRunner:
         """The error for bad data: Invalid for a rejection, which the sender gets, or PlanEnded with state and
         reason."""
         outcome = outcome or self._route.spec.bad
+        if error.is_unanswered and outcome.kind in ("drop", "reply"):
+            outcome = OutcomeSpec("quarantine")
         if outcome.kind == "reply":
             return Invalid(outcome.reason or str(error), code=error.code, errors=error.errors, status=outcome.status)
         state = OUTCOME_STATES.get(outcome.kind, "quarantined")

@@ -216,7 +216,7 @@ class RequestReply:
     async def _commit(self, turns: Sequence[RequestTurn]) -> None:
         if not turns:
             return
-        turns = [self._with_reply_deadline(turn) for turn in turns]
+        turns = [self._with_reply_deadline(self._hold_unawaited_refusal(turn)) for turn in turns]
         deliveries = await asyncio.shield(self._store.staged.save_requests(turns))
         if deliveries:
             self._context.enqueue(deliveries)
@@ -224,6 +224,15 @@ class RequestReply:
             self._notify(turn.progress)
             if turn.calls:
                 self._context.wake_for(["release"])
+
+    def _hold_unawaited_refusal(self, turn: RequestTurn) -> RequestTurn:
+        """Quarantines a refused message whose sender has gone or has its 202: nobody would learn of the refusal."""
+        progress = turn.progress
+        is_refused = progress.answer is not None and progress.answer.is_refusal
+        if not is_refused or self._pending_replies.is_awaited(progress.message.uid):
+            return turn
+        reason = f"{progress.reason}; its sender no longer waits"
+        return replace(turn, progress=replace(progress, state="quarantined", reason=reason, answer=None))
 
     def _with_reply_deadline(self, turn: RequestTurn) -> RequestTurn:
         """The turn, in which the delivery that a sender waits for expires with the sender's timeout."""

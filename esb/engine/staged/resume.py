@@ -221,7 +221,7 @@ def end_at_stage(planner: Planner, row: OpenMessage, message: Message, error: Ex
     body = NewBody(data=message.raw, size=row.size, media=row.media)
     decisions, is_remote = decisions_of(row), Stage.parse(row.stage).kind == "remote"
     decisions.step = planner.route.step_name(step_index(row.stage)) if is_remote else decisions.step
-    ended = to_progress(row, planner.end_with_error(message, body, row.made, decisions, error))
+    ended = to_progress(row, planner.end_with_error(message, body, row.made, decisions, error, may_refuse=is_remote))
     return msgspec.structs.replace(ended, has_failed=is_remote)
 
 

@@ -1,0 +1,40 @@
+"""The options `miss` and `default` of the steps that look something up."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from typing import Any, Protocol
+
+from esb import Answer, MissingField, OptionError, value_for_missing
+
+
+class MissOptions(Protocol):
+    """`miss` is an outcome or a value. `default` is a value, whatever it spells."""
+
+    @property
+    def miss(self) -> Any: ...
+
+    @property
+    def default(self) -> Any: ...
+
+
+def check_miss(options: MissOptions) -> None:
+    if options.default is not None and options.miss != "error":
+        raise OptionError("default", "miss has no effect beside default", "remove one of them")
+
+
+def resolve_miss(options: MissOptions, error: MissingField, columns: Collection[str] = ()) -> Any:
+    """Returns the value for a missing result, or raises the error that ends the message. `{ drop = "no" }` is a row
+    where `drop` is one of the table's `columns`."""
+    if options.default is not None:
+        return options.default
+    if isinstance(options.miss, Mapping) and any(name in columns for name in options.miss):
+        return options.miss
+    return value_for_missing(options.miss, error)
+
+
+def missing_response(text: str, place: str, *answers: Answer) -> MissingField:
+    """The error for these answers without a result."""
+    error = MissingField(text, code="M354", place=place)
+    error.is_unanswered = not all(answer.status for answer in answers)
+    return error
