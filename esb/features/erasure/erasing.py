@@ -46,7 +46,7 @@ from esb.features.erasure.store.erasure import Effects, Plan
 from esb.features.erasure.store.family import Member, Sources
 from esb.features.erasure.store.own_rows import read_own_rows
 from esb.features.erasure.store.subject import Subject
-from esb.features.erasure.store.tokens import has_encrypted_fields
+from esb.features.erasure.store.tokens import UNUSED_KEY_ADVICE, find_other_tokens, has_encrypted_fields
 
 FIND_KEYS_S: Final = 10.0
 """Seconds for which a search in a running bus computes the keys of older messages."""
@@ -175,6 +175,10 @@ async def list_unseen(control: ControlBus, key: str, late: LateKeys) -> list[Pla
     ]
     if problems := sources.tokens.problems:
         places.append({"name": "tokens", "what": f"they cannot be computed: {'; '.join(problems)}"})
+    others = sources.tokens.finder_of_others()(repr([keys.get(key) for keys in late.keys.values()]).encode())
+    for head in sorted(others.union(*(await control.query(find_other_tokens, sources.tokens, key)).values())):
+        what = f"messages have them as {key}, and the search did not use their key; {UNUSED_KEY_ADVICE}"
+        places.append({"name": f"tokens of {head}", "what": what})
     return places
 
 

@@ -5,8 +5,7 @@ from __future__ import annotations
 import asyncio
 import re
 import sqlite3
-from collections.abc import Collection
-from itertools import chain
+from collections.abc import Collection, Iterator
 from typing import Final, TypedDict
 
 import msgspec
@@ -21,7 +20,7 @@ from esb.errors import EsbError
 from esb.features.erasure.store.content_search import ContentSearch
 from esb.features.erasure.store.full_search import Finds, FullSearch
 from esb.features.erasure.store.subject import ERASED, Subject
-from esb.features.erasure.store.tokens import read_tokens
+from esb.features.erasure.store.tokens import UNUSED_KEY_ADVICE, Tokens, read_tokens
 from esb.message.value_rules import usual_spellings
 
 REQUEST_S: Final = 10.0
@@ -38,6 +37,7 @@ _WHAT: Final = {
     "other-tests": "files of tests are binary or cannot be read",
     "other-drafts": "samples in drafts are binary, and cannot be searched",
     "tokens": "the tokens and hashes of the value cannot be computed",
+    "tokens-of": f"tokens or hashes of a key that the search did not use may be the person's; {UNUSED_KEY_ADVICE}",
     "keys": "the key cannot be computed for messages that lack it",
     "broker": "its queues cannot be searched, and may still have erased deliveries",
     "search": "the search has failed",
@@ -78,12 +78,20 @@ class FinalSearch:
         if tokens.problems:
             self._search.places["tokens", ""] = Finds(examples=list(tokens.problems), count=len(tokens.problems))
         self._search.places |= {("keys", route): Finds(count=count) for route, count in without_keys}
-        self._steps = chain(self._search.steps(), self._search.search_tests((config.folder / TEST_FILES).parent))
+        self._steps = self._search_all(config, tokens)
         self._labels = "" if subject.is_distinct else ", ".join(labels)
         self._turn = asyncio.Lock()
         self.is_done = False
         self.recorded = ""
         """The last result that the journal has."""
+
+    def _search_all(self, config: Config, tokens: Tokens) -> Iterator[None]:
+        find, others = tokens.finder_of_others(), set[str]()
+        self._content.on_content = lambda data: others.update(find(data))
+        yield from self._search.steps()
+        # Not those of the tests, which have keys of their own.
+        self._search.places |= {("tokens-of", head): Finds(count=1) for head in others}
+        yield from self._search.search_tests((config.folder / TEST_FILES).parent)
 
     async def proceed(self, control: ControlBus) -> None:
         """Searches on, also when the caller stops waiting."""

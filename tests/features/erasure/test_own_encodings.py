@@ -159,3 +159,27 @@ async def test_a_hold_without_the_key_of_its_tokens_stops_pruning_and_other_eras
         exported = {item["id"]: item for item in (await call(bus, "export", subject=SUBJECT))["exported"]}
         assert len(exported) == 2 and "Qzcase7" in json.dumps(exported[finding]["body"])
         assert files_with(tmp_path / "var", "Qzfree7") == []
+
+
+@pytest.mark.parametrize("sealed", ["", '[bus]\nencrypt = "secret:store"\n'])
+@pytest.mark.parametrize(("step", "later"), [("tokenize", ""), ("hash", ""), ("tokenize", "hash"), ("hash", "hash")])
+async def test_tokens_of_a_removed_step_or_a_replaced_key_are_named_and_held(tmp_path, step, later, sealed):
+    def opened(text, key=KEY["key"]):
+        text = text.replace("[secrets]", '[secrets]\nstore = "file:store"') + sealed
+        return open_subject_bus(tmp_path, text, {"key": key, "store": "s" * 40})
+
+    async with opened(protecting(step)) as bus:
+        await send_finding(bus)
+        head = json.loads(bus.targets["erp"].bodies[0])["customer"].rpartition(".")[0]
+    async with opened(protecting(later) if later else small() + RETURNS, ("n" if later == step else "k") * 40) as bus:
+        for verb, more in {"find": {}, "export": {}, "hold": {"name": "case", "reason": "court"}}.items():
+            response = await call(bus, verb, subject=SUBJECT, **more)
+            assert "back into" in {item["name"]: item["what"] for item in response["not_seen"]}[f"tokens of {head}"]
+        assert response["holds"][0]["messages"] == 2
+        await call(bus, "release", name="case", reason="closed")
+        assert set(await erase(bus)) == {f"tokens-of.{head}"}
+    old = f'[route.old]\noff = "for erasures"\nfrom = {{ memory = "old" }}\nto = ["erp"]\ndo = [{{ read = "json" }}, {{ {step} = ["body.a"] }}]\n'
+    async with opened(small() + RETURNS + old, f"{'n' * 40}\n{KEY['key']}") as bus:
+        write(tmp_path / "tests/expected.json", b"tok.0123abcd." + b"A" * 30)
+        receipt = await call(bus, "erase", subject=SUBJECT)
+        assert not remains(receipt) and receipt["counts"]["messages"] == 1

@@ -60,9 +60,11 @@ class Result(Flag):
 
 class ContentSearch:
     """A short value is in most content by chance. It counts only behind one of the `labels`, as in `"customer": 7`,
-    and in a column of a table with such a name. The `tokens` of the value count anywhere."""
+    and in a column of a table with such a name. The `tokens` of the value count anywhere. `on_content` gets
+    all content that is searched for them, unpacked."""
 
     def __init__(self, subject: Subject, labels: Collection[str] = (), tokens: Collection[str] = ()) -> None:
+        self.on_content: Callable[[bytes], object] = len
         value = subject.value.strip()
         self._forms = {_fold(form) for form in (value, value.replace(" ", "+"), *_number_forms(value))}
         self._is_ascii = value.isascii()
@@ -86,8 +88,8 @@ class ContentSearch:
         """A quick test of many cells at once. False is certain."""
         joined = b"\n".join(cells)
         return (
-            any(mark in joined for mark in self._packed)
-            or self._has_token(joined)
+            self._has_token(joined)
+            or any(mark in joined for mark in self._packed)
             or any(cell.startswith(_ZLIB) for cell in cells)
             or any(map(self._has_form, self._texts(joined)))
         )
@@ -103,7 +105,7 @@ class ContentSearch:
         )
 
     def _has_token(self, data: bytes) -> bool:
-        narrow = data.replace(b"\0", b"") if self._tokens else b""
+        self.on_content(narrow := data.replace(b"\0", b""))
         heads = tuple(head for head in self._token_heads if head in narrow)
         return any(form.startswith(heads) and form in narrow for form in self._tokens)
 

@@ -13,6 +13,7 @@ from esb.engine.store.hold_terms import can_store_holds, read_hold_rows
 from esb.engine.store.outbox.transaction import Transaction
 from esb.features.erasure.store.family import Sources, find_family
 from esb.features.erasure.store.subject import Subject
+from esb.features.erasure.store.tokens import find_other_tokens
 
 MAX_HOLDS = 100
 """Each hold on a subject costs a search of the store once a minute."""
@@ -65,10 +66,12 @@ def delete_hold(transaction: Transaction, name: str) -> bool:
 
 def find_covered(db: sqlite3.Connection, sources: Sources) -> dict[Hold, set[int]]:
     """The rows of the messages that each hold on a subject covers: all that an erasure would concern, in each spelling
-    of the key."""
+    of the key, and those whose key is a token that may be the subject's."""
     holds, sources = read_holds(db), replace(sources, text_keys=())
-    families = {hold: find_family(db, sources, hold.subject) for hold in holds if hold.subject is not None}
-    return {hold: {*family.own, *family.shared} for hold, family in families.items()}
+    subjects = {hold: hold.subject for hold in holds if hold.subject is not None}
+    families = {hold: find_family(db, sources, subject) for hold, subject in subjects.items()}
+    unsure = {name: find_other_tokens(db, sources.tokens, name) for name in {item.name for item in subjects.values()}}
+    return {hold: {*family.own, *family.shared, *unsure[subjects[hold].name]} for hold, family in families.items()}
 
 
 def read_coverage(db: sqlite3.Connection, sources: Sources) -> Coverage:

@@ -2,19 +2,29 @@
 
 from __future__ import annotations
 
+import re
+import sqlite3
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from decimal import Decimal
-from typing import Any
+from typing import Any, Final
 
 from msgspec import Struct
 
 from esb.config.model import Config
 from esb.config.sections.unavailable import steps_before_delivery, with_inner_steps
+from esb.engine.store.encryption.sealing import cipher_of
 from esb.errors import SecretMissing
 from esb.keys import Key, parse_keys
 from esb.plugin.effects import StepEffect
 from esb.redaction import Secrets
+
+_HEAD: Final = re.compile(rb"((?:tok|hash)\.[0-9a-f]{8}\.)[\w-]{16}")
+"""The beginning of a token or hash: its kind and the id of its key. It is known without the step that has made it."""
+_KEY_VALUES: Final = "SELECT message, value FROM keyed WHERE name = ? AND (? OR value GLOB '*.*.*')"
+UNUSED_KEY_ADVICE: Final = (
+    "put the key with this id back into the secret of such a step (its route may be off), and repeat the command"
+)
 
 
 class Tokens(Struct, frozen=True):
@@ -25,6 +35,18 @@ class Tokens(Struct, frozen=True):
 
     def compute(self, texts: Iterable[str]) -> set[str]:
         return {make(key, value) for text in texts for make, key in self.makers for value in _typed_values(text)}
+
+    def finder_of_others(self) -> Callable[[bytes], set[str]]:
+        """A function that finds the tokens which no step and key of these has made, each as `KIND.KEY_ID`."""
+        own = {head for token in self.compute(["any value"]) for head in _HEAD.findall(token.encode())}
+        return lambda data: {head[:-1].decode() for head in {*_HEAD.findall(data)} - own}
+
+
+def find_other_tokens(db: sqlite3.Connection, tokens: Tokens, name: str) -> dict[int, set[str]]:
+    """The rows of the messages whose key of this name is a token that cannot be computed, so that it may be anybody's.
+    Each has its `KIND.KEY_ID`."""
+    find, rows = tokens.finder_of_others(), db.execute(_KEY_VALUES, (name, cipher_of(db).is_on))
+    return {row: others for row, value in rows if (others := find(value.encode()))}
 
 
 def read_tokens(config: Config) -> Tokens:
