@@ -81,7 +81,7 @@ class Signer:
         """The function for an environment."""
         checks = {1: self._check_key, 2: _check_algorithm}
         types = (_CONTENT, "string|bytes", "string")
-        return Function("hmac", self.sign, types, "string", 2, wants_meter=True, literal_checks=checks)
+        return Function("hmac", self.sign, types, "string", 2, wants_meter=True, literal_checks=checks, protects=True)
 
     def sign(self, meter: Meter, value: Any, key: Any, algorithm: Any = "sha256") -> str:
         """`hmac(text, "secret:hmac_NAME")`: the signature as hexadecimal digits."""
@@ -118,7 +118,7 @@ def _check_algorithm(algorithm: Any) -> None:
 
 
 FUNCTIONS: Final = (
-    Function("sha256", sha256, (_CONTENT,), "string", wants_meter=True),
+    Function("sha256", sha256, (_CONTENT,), "string", wants_meter=True, protects=True),
     Function("hex", encode_hex, (_CONTENT,), "string", counts_size=True),
     Function("unhex", decode_hex, ("string",), "bytes", counts_size=True),
     Function("base64.encode", encode_base64, (_CONTENT,), "string", counts_size=True),

@@ -9,6 +9,7 @@ from decimal import Decimal
 from typing import Any, Final
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from esb.errors import ExpressionError
 from esb.expressions import cleansing, conversions, file_numbers
@@ -55,6 +56,8 @@ class Function(Struct, frozen=True):
     """By the index of an argument, what raises ExpressionError for a literal that can never be right."""
     reads_item: bool = False
     """Whether it may read `item` from the scope, so that its result can differ between items."""
+    protects: bool = False
+    """Whether its result hides or signs its argument. A plan and a rollback warn when a call goes away."""
 
     def accepts_count(self, count: int) -> bool:
         """Whether the function can be called with `count` arguments."""
@@ -317,7 +320,10 @@ STANDARD: Final[Mapping[str, Function]] = {function.name: function for function 
 def plugin_functions(functions: Mapping[str, Callable[..., Any]]) -> dict[str, Function]:
     """Functions of plugins. They accept any arguments, unless they have the attribute `argument_types`."""
     return {
-        name: (_declared_function if hasattr(call, "argument_types") else _undeclared_function)(name, call)
+        name: replace(
+            (_declared_function if hasattr(call, "argument_types") else _undeclared_function)(name, call),
+            protects=bool(getattr(call, "protects", False)),
+        )
         for name, call in functions.items()
     }
 

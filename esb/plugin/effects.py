@@ -81,6 +81,8 @@ class StepEffect(Struct, frozen=True, kw_only=True):
     """The step runs from the store although it is no split, keeps no state and names no target."""
     rows: int = 1
     """Beside "parts": up to so many items with the same deliveries are stored as one message."""
+    seals: bool = False
+    """The step encrypts or signs the whole body. A plan and a rollback warn when it goes away, as for `protects`."""
 
     @property
     def is_check(self) -> bool:

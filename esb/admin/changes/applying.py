@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from esb.admin.changes.approvals import ChangeState, check_approved, set_approval_warning
 from esb.admin.changes.kept_access import keep_access
+from esb.admin.changes.lost_protection import describe_lost_protection
 from esb.admin.changes.new_routes import describe_moved_logins
 from esb.admin.changes.other_stores import import_history, import_holds
 from esb.admin.changes.rule_check import require_no_new_breach
@@ -278,9 +279,10 @@ async def list_rollback_warnings(bus: Bus, config: Config, registry: Registry, k
     running, verdict = bus.config, await asyncio.to_thread(check_rules, config, bus.clock.now())
     shown = sorted(running.field_classes.keys() - config.hidden_fields.keys())
     moved = await describe_moved_logins((running, bus.registry), (config, registry), kept) if kept else []
+    lost = await asyncio.to_thread(describe_lost_protection, (running, bus.registry), (config, registry))
     return [
         *(problem.message for problem in verdict.errors),
-        *(f"route {note['route']} {note['text']}" if note["route"] else note["text"] for note in moved),
+        *(f"route {note['route']} {note['text']}" if note["route"] else note["text"] for note in (*moved, *lost)),
         *(f"the removed secret {name} comes back" for name in config.secrets if name not in running.secrets),
         *([f"the earlier contracts do not hide these fields: {', '.join(shown)}"] if shown else []),
     ]

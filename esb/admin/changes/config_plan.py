@@ -12,6 +12,7 @@ from typing import TypedDict
 from msgspec import Struct, to_builtins
 
 from esb.admin.changes.impact_view import ChangeJson, ImpactJson
+from esb.admin.changes.lost_protection import describe_lost_protection
 from esb.admin.changes.new_routes import RouteNote, describe_moved_logins, describe_new_routes
 from esb.admin.changes.plan_basis import PlanBasis
 from esb.admin.changes.trial_components import require_listed_hosts
@@ -158,7 +159,7 @@ def build_plan(
         "changes": to_builtins(differences), "waiting": to_builtins(left), "begins": begins,
         "events": [{"subscription": name, "events": number} for name, number in unread.items()], "as_planned": others,
         "leftovers": describe_leftovers(running.config, config),
-        "notes": [*notes, *asyncio.run(describe_moved_logins(*sides))],
+        "notes": [*notes, *asyncio.run(describe_moved_logins(*sides)), *describe_lost_protection(*sides)],
         "impact": impact_json(impact), "hash": None if is_same else name,
         "next": "esb status" if is_same else _next_command(name, moves, running, config, can_apply=can_apply),
         "refused": running.running and refused,

@@ -67,7 +67,7 @@ def _new_step(options: StepOptions, keyring: Keyring, context: Context) -> objec
 
 def _effect(options: StepOptions) -> StepEffect:
     if isinstance(options, EncryptOptions | SignOptions):
-        return StepEffect()
+        return StepEffect(seals=True)
     is_detached = isinstance(options, VerifyOptions) and options.signature is not None
     return StepEffect(body="same" if is_detached else "unwrapped")
 
