@@ -163,6 +163,8 @@ class ExpressionError(MessageError):
     """In a map, for each `each` from the outermost: its expression, the number of the item from 1, and the item."""
     for_all_items = ""
     """Where a list was read as one item: a text in place of `text` that takes all items."""
+    quotes: Sequence[tuple[str, str, str]] = ()
+    """For values that the message quotes: the part of the expression that gave it, the value, and its spelling."""
 
     def __init__(
         self, message: str, *, code: str | None = None, text: str = "", offset: int = 0, place: str = ""

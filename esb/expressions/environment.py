@@ -24,6 +24,7 @@ from esb.expressions.time_checks import TimeChecks
 from esb.expressions.time_functions import GETTERS
 from esb.expressions.type_checker import TypeChecker
 from esb.message.config_format import ConfigFormat
+from esb.message.masking import Mask
 from esb.redaction import Secrets
 
 _DAY: Final = "day|timestamp|string"
@@ -88,7 +89,8 @@ class ExpressionGroup(Protocol):
 
 
 class Environment:
-    """The variables, functions, step budget, time zone and format of expressions. Caches programs by their text."""
+    """The variables, functions, step budget, time zone and format of expressions. Caches programs by their text.
+    `mask` gives the mask for their errors."""
 
     def __init__(
         self,
@@ -102,6 +104,7 @@ class Environment:
         format: ConfigFormat | None = None,
         secrets: Secrets | None = None,
         holidays: Holidays = no_holidays,
+        mask: Callable[[], Mask] = Mask,
     ) -> None:
         is_of_messages = variables is None or not VARIABLES.isdisjoint(variables)
         self.format: Final = format if format is not None and is_of_messages else ConfigFormat()
@@ -117,6 +120,7 @@ class Environment:
         }
         self._times = TimeChecks(zone, self.format, holidays, self.functions)
         self._container = container
+        self._mask = mask
         self._reports_findings = checked
         self._programs: dict[str, Program] = {}
         self._named_programs: dict[tuple[str, frozenset[tuple[str, str]]], Program] = {}
@@ -133,7 +137,7 @@ class Environment:
         if program is None:
             _check_length(text)
             tree, warnings = self._build_tree(text)
-            program = self._programs[text] = Program(text, tree, self.functions, self.budget)
+            program = self._programs[text] = Program(text, tree, self.functions, self.budget, mask=self._mask)
             program.warnings = warnings
         return program
 
@@ -143,7 +147,7 @@ class Environment:
             _check_length(text)
             tree, findings = self._check_types(text, parse(text), named)
             _raise_errors(text, findings)
-            self._named_programs[key] = Program(text, tree, self.functions, self.budget)
+            self._named_programs[key] = Program(text, tree, self.functions, self.budget, mask=self._mask)
             self._named_programs[key].warnings = findings
         return self._named_programs[key]
 
@@ -212,7 +216,7 @@ class Environment:
         try:
             return self.compile(inner)
         except ExpressionProblems:
-            return Program(text, tree, self.functions, self.budget, start)
+            return Program(text, tree, self.functions, self.budget, start, mask=self._mask)
 
     def compile_cases(self, texts: Sequence[str | None]) -> Cases:
         """Compiles a case list; None is `otherwise`. Raises ExpressionProblems for the first case with findings."""

@@ -24,10 +24,12 @@ from esb.expressions.tree_access import KeyAbsent, NotBool, is_bare_element
 from esb.expressions.values import NUMBERS, describe_value
 from esb.message.element_text import element_text
 from esb.message.item_scope import body_scope
+from esb.message.masking import Mask
+from esb.message.message import MessageScope
 from esb.message.positions import is_position
 from esb.message.tree_rules import TREE_RULES
 from esb.message.value_equality import UnclearValue
-from esb.redaction import HIDDEN, is_hidden_name, quoted
+from esb.redaction import HIDDEN, quoted
 
 _END_CHARS = 200
 """A longer part of an expression loses its middle. Its end has the name that is missing."""
@@ -41,10 +43,8 @@ _OPERAND_TYPES = {
 
 
 class LazyMissingField(MissingField):
-    """A missing field. Its message, with similar names, is built only when it is read."""
-
-    sought: Sequence[tuple[str, Any]] = ()
-    """For an empty result of `filter` or a selector: the fields that the items are compared with, and their values."""
+    """A missing field. Its message, with similar names, is built only when it is read. For an empty result of `filter`
+    or a selector, `quotes` are the fields that the items are compared with."""
 
     def __init__(self, text: str, offset: int, place: str, owner: Any, field: Any) -> None:
         Exception.__init__(self)
@@ -56,10 +56,10 @@ class LazyMissingField(MissingField):
 
     def __str__(self) -> str:
         owner, field = self.owner, self.field
-        if self.sought:
-            values = (
-                f"{path} = {HIDDEN if is_hidden_name(path) else quoted(str(value))}" for path, value in self.sought
-            )
+        if self.args:  # see `hide_values`
+            return str(self.args[0])
+        if self.quotes:
+            values = (f"{path} = {spelling}" for path, _, spelling in self.quotes)
             return f"{self.place} is missing: nothing matches {', '.join(values)}"
         if isinstance(owner, Mapping):
             hint = did_you_mean(str(field), [key for key in owner if isinstance(key, str)][:200])
@@ -76,6 +76,27 @@ class LazyMissingField(MissingField):
     @errors.setter
     def errors(self, value: tuple[Problem, ...]) -> None:
         raise AttributeError("a missing field says what it says")
+
+
+def hide_values(error: ExpressionError, mask: Mask, text: str, scope: Mapping[str, Any]) -> None:
+    """Takes hidden values and secrets out of the error of the expression `text`. Only here its variables are at hand:
+    the response of another system is not kept, so whoever logs or stores the error could not recognise them."""
+    is_lazy = isinstance(error, LazyMissingField)
+    if is_lazy and not error.quotes:
+        return
+    message = str(error)
+    for part, value, spelling in error.quotes:  # also a short value, and one that is computed from a hidden one
+        if (field := mask.hidden_field_in(part)) is not None:
+            alias = mask.alias(field, value)
+            message = message.replace(spelling, alias if alias == HIDDEN else quoted(alias))
+    if mask.has_fields or mask.hidden_field_in(text) is not None:
+        mask = mask.with_values_of([value for name, value in scope.items() if name in text])
+    if isinstance(body_scope(scope), MessageScope):
+        mask = mask.with_secrets(None)  # the planner hides them, except in a refusal: that would confirm a guess
+    if (message := mask.values(message)) != str(error):
+        error.args = (message,)
+        if not is_lazy:
+            error.errors = (Problem(error.code, message, place=error.place),)
 
 
 class ErrorMapper:
@@ -109,7 +130,7 @@ class ErrorMapper:
         found = self._map(error, scope)
         if isinstance(found, LazyMissingField):
             if found.field == "" or (found.owner == [] and "filter" in self._text):  # "" is a selector's field
-                found.sought = _sought_values(self._failed_line(error.__traceback__)[0].node, scope)
+                found.quotes = _sought_values(self._failed_line(error.__traceback__)[0].node, scope)
             found = self._of_several_messages(found, scope)
         if found.__cause__ is None:
             error.__traceback__ = None  # its frames reference it
@@ -137,12 +158,8 @@ class ErrorMapper:
             return self._no_value_error(node, error.argument)
         if isinstance(error, TypeMismatch):
             return self._mismatch_error(error, node)
-        if (
-            isinstance(error, UnreadableValue)
-            and node is not None
-            and is_hidden_name(self._text[node.start : node.end])
-        ):
-            return self._error(f"*** {error.reason}", node.start, error.code)
+        if isinstance(error, UnreadableValue) and node is not None:
+            error.comes_from(self._text[node.start : node.end])
         if isinstance(error, NotBool) and node is not None:
             message = f"{self._source(node)} is {describe_value(error.value)}, where true or false is wanted"
             return self._error(message, node.start, "M253", self._source(node))
@@ -307,7 +324,7 @@ class ErrorMapper:
         return self._type_error(message, parts[0].start, self._source(parts[0]), parts[at], values[at])
 
 
-def _sought_values(node: Any, scope: Mapping[str, Any]) -> list[tuple[str, Any]]:
+def _sought_values(node: Any, scope: Mapping[str, Any]) -> list[tuple[str, str, str]]:
     """The single values from outside the list that `LIST.filter(...)[0]` or `LIST[a=...]` looks for, by their paths."""
     match node:
         case Index(index=Selector(value=value)) if value is not None:
@@ -320,7 +337,11 @@ def _sought_values(node: Any, scope: Mapping[str, Any]) -> list[tuple[str, Any]]
     for names in paths:
         with suppress(LookupError, TypeError, MessageError):
             found[".".join(names)] = element_text(reduce(getitem, names, scope))
-    return [(path, value) for path, value in found.items() if not isinstance(value, (Mapping, list, bytes))]
+    return [
+        (path, str(value), quoted(str(value)))
+        for path, value in found.items()
+        if not isinstance(value, (Mapping, list, bytes))
+    ]
 
 
 def _paths_in(node: Any, bound: Sequence[str]) -> Iterator[tuple[str, ...]]:

@@ -70,6 +70,10 @@ class UnreadableValue(ExpressionError):
         self.value = value
         self.reason = reason
 
+    def comes_from(self, part: str) -> None:
+        """Notes the part of the expression that gave the value."""
+        self.quotes = ((part, self.value, f'"{one_line(self.value)}"'),)
+
 
 class Meter:
     """Counts the steps of one evaluation."""

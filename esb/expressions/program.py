@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from esb.errors import ExpressionError, MissingField
 from esb.expressions.codegen import CODE_FILE_NAME, NEVER_ABSORBED, ExpressionCompiler
-from esb.expressions.error_mapping import ErrorMapper
+from esb.expressions.error_mapping import ErrorMapper, hide_values
 from esb.expressions.escaping import placeholder_text, require_value
 from esb.expressions.evaluation_trace import LeafResult, Trace, deciding_leaves, trace_evaluation
 from esb.expressions.functions import Function
@@ -25,6 +25,7 @@ from esb.expressions.url_query import AS_PARAMETER, is_parameter, join_filled, p
 from esb.expressions.value_comparisons import truth_of
 from esb.expressions.values import describe_value
 from esb.message.element_text import element_text
+from esb.message.masking import Mask
 from esb.message.path_choice import PathChoice
 
 _NO_MESSAGE = frozenset(("now", "today", "status", "reply", "i", "result", "state", "period", "Link"))
@@ -182,6 +183,7 @@ class Program:
         "_for_items",
         "_functions",
         "_is_condition",
+        "_mask",
         "_parts",
         "_run",
         "offset",
@@ -193,7 +195,7 @@ class Program:
 
     def __init__(
         self, text: str, tree: Any, functions: Mapping[str, Function], budget: int, offset: int = 0, *,
-        first_bit: int | None = None, is_condition: bool = False,
+        first_bit: int | None = None, is_condition: bool = False, mask: Callable[[], Mask] = Mask,
     ) -> None:  # fmt: skip
         self.text: Final = text
         self.tree: Final = tree
@@ -202,6 +204,7 @@ class Program:
         self.warnings: tuple[Finding, ...] = ()
         self._functions = functions
         self._budget = budget
+        self._mask = mask
         self._error_mapper: ErrorMapper | None = None
         self._fields: frozenset[str] | None = None
         self._first_bit = first_bit
@@ -228,7 +231,8 @@ class Program:
         return _reads(self.tree, variable)
 
     def evaluate(self, scope: Mapping[str, Any]) -> Any:
-        """Returns the value. Raises MissingField, BudgetExceeded or ExpressionError, with the text and the offset."""
+        """Returns the value. Raises MissingField, BudgetExceeded or ExpressionError, with the text and the offset,
+        and without hidden values."""
         try:
             return (self._run or self.prepare())(scope)
         except Exception as error:
@@ -255,7 +259,12 @@ class Program:
             return error
         if self._error_mapper is None:
             return ExpressionError(f"it cannot be compiled: {type(error).__name__}: {error}", text=self.text)
-        return self._error_mapper.map_error(error, scope).with_traceback(None)
+        return self._hidden(self._error_mapper.map_error(error, scope), scope).with_traceback(None)
+
+    def _hidden(self, error: ExpressionError, scope: Mapping[str, Any]) -> ExpressionError:
+        """Each error passes here before it leaves the expression."""
+        hide_values(error, self._mask(), self.text, scope)
+        return error
 
     def not_bool(self, value: Any) -> ExpressionError:
         """The error for a value that should have been true or false."""
@@ -270,15 +279,18 @@ class Program:
             return value
         if not isinstance(value, str) and is_field(self.tree):
             check_digits(scope, self.tree, item_origin(self.tree, {}), value, place=template)
-        if quote == AS_PARAMETER:
-            return parameter_text(value, self.text, self.offset)
-        return placeholder_text(value, quote, self.text, self.offset)
+        try:
+            if quote == AS_PARAMETER:
+                return parameter_text(value, self.text, self.offset)
+            return placeholder_text(value, quote, self.text, self.offset)
+        except ExpressionError as error:
+            raise self._hidden(error, scope) from None
 
     def subprogram(self, node: Any) -> Program:
         """A part of this expression as its own program."""
         found = self._parts.get(id(node))
         if found is None:
-            found = Program(self.text, node, self._functions, self._budget, node.start)
+            found = Program(self.text, node, self._functions, self._budget, node.start, mask=self._mask)
             self._parts[id(node)] = found
         return found
 
@@ -287,7 +299,7 @@ class Program:
         MissingField then. With `first_bit` it evaluates to a pair: its value, and a bit for each leaf that was true,
         numbered from there. `deciding_leaves` reads the bits."""
         given = (self.text, self.tree, self._functions, self._budget, self.offset)
-        return Program(*given, first_bit=first_bit, is_condition=True)
+        return Program(*given, first_bit=first_bit, is_condition=True, mask=self._mask)
 
     def truth(self, scope: Mapping[str, Any]) -> Any:
         """The value of a condition. In format 2 a field may spell true or false, and is false without a value."""
@@ -303,7 +315,7 @@ class Program:
     def for_items(self) -> Program:
         """The same expression for the scopes of many items. Parts that do not use the item are computed once."""
         if self._for_items is None:
-            self._for_items = Program(self.text, self.tree, self._functions, self._budget, self.offset)
+            self._for_items = Program(self.text, self.tree, self._functions, self._budget, self.offset, mask=self._mask)
             self._for_items._changing = ITEM_VARIABLES
         return self._for_items
 
@@ -311,7 +323,9 @@ class Program:
         """The list of all matches, if the expression is a path with selectors; else this program."""
         if not is_selection(self.tree):
             return self
-        return Program(self.text, all_matches(self.tree, choice), self._functions, self._budget, self.offset)
+        return Program(
+            self.text, all_matches(self.tree, choice), self._functions, self._budget, self.offset, mask=self._mask
+        )
 
     @property
     def named_type(self) -> str:

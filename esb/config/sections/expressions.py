@@ -24,6 +24,7 @@ from esb.expressions.date_functions import DateFunctions
 from esb.expressions.secret_references import BRACED_REFERENCE
 from esb.expressions.time_checks import review_written
 from esb.message.config_format import ConfigFormat
+from esb.message.masking import Mask
 from esb.plugin.option_types import QuotedText
 from esb.plugin.registry import Registry
 from esb.redaction import Secrets, is_secret
@@ -73,11 +74,14 @@ def environment_of(
     format: ConfigFormat,
     variables: frozenset[str] | None = None,
     secrets: Secrets | None = None,
+    mask: Callable[[], Mask] = Mask,
 ) -> Environment:
     """An environment with the budget, the time zone, the holidays and the secrets of a configuration."""
     zone, holidays = bus_time_zone(config), holidays_in(config.holiday_files)
     secrets = secrets or Secrets(config.secrets, config.folder)
-    return Environment(functions, config.bus.budget, zone, variables, format=format, secrets=secrets, holidays=holidays)
+    return Environment(
+        functions, config.bus.budget, zone, variables, format=format, secrets=secrets, holidays=holidays, mask=mask
+    )
 
 
 def warnings_of_written(program: Program, config: Config, *, as_text: bool) -> list[Finding]:

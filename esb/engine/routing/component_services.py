@@ -261,7 +261,7 @@ class BusServices(Services):
             msgspec.structs.replace(config, lookups=self._lookups), registry
         )
         self.secrets = Secrets(config.secrets, config.folder)
-        self.environment = environment_of(config, functions, self.format, secrets=self.secrets)
+        self.environment = environment_of(config, functions, self.format, secrets=self.secrets, mask=self._error_mask)
         rules = environment_of(config, registry.bound_functions(), self.format, RULE_VARIABLES, self.secrets)
         self.contracts = ContractFolder(config.contracts_folder, rules, config.compiled_schemas)
         self.healths: dict[str, Health] = {}
@@ -308,6 +308,9 @@ class BusServices(Services):
     def mask(self) -> Mask | None:
         """Hides the configuration's hidden fields; None when it has none."""
         return build_mask(self.config, secrets=self.secrets) if self.config.hidden_fields else None
+
+    def _error_mask(self) -> Mask:
+        return self.mask or Mask(secrets=self.secrets)
 
     def open_auths(self) -> None:
         """Opens the configured logins that are not open yet."""
