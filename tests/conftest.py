@@ -23,6 +23,7 @@ from support.servers.hapi import FhirServer, running_hapi
 from support.servers.kafka import Kafka, running_kafka
 from support.servers.mosquitto import Mosquitto, running_mosquitto
 from support.servers.moto import AwsServer, Moto, running_moto
+from support.servers.nginx import Nginx, running_nginx
 from support.servers.rabbit import Rabbit
 from support.servers.seaweedfs import running_seaweedfs
 from support.servers.tls_rabbit import Guarded, guard
@@ -182,6 +183,13 @@ def kafka(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Kafka]:
 def mosquitto(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Mosquitto]:
     """An MQTT broker of this test alone."""
     with running_mosquitto(tmp_path_factory.mktemp("mosquitto")) as server:
+        yield server
+
+
+@pytest.fixture
+def nginx(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Nginx]:
+    """A web server of this test alone."""
+    with running_nginx(tmp_path_factory.mktemp("nginx")) as server:
         yield server
 
 

@@ -124,6 +124,9 @@ PROBE_HEADER = "esb-probe"
 PAGE_HEADER = "esb-page"
 """Names the page that a step asks a target for."""
 
+REQUEST_HEADER = "esb-request"
+"""Has `source.passed_request` for the target. Only a source can set it, never its sender."""
+
 
 def hops_of(headers: Mapping[str, str]) -> int:
     """The number of routes and buses in the headers of a stored message."""
@@ -440,6 +443,11 @@ class Delivery(Struct, frozen=True, kw_only=True):
     def page(self) -> str:
         """The page that a step asks for (`Question.page`); "" for any other delivery."""
         return self.headers.get(PAGE_HEADER, "")
+
+    @property
+    def passed_request(self) -> str:
+        """The request to pass on, as its source has written it in `about["passed_request"]`; else ""."""
+        return self.headers.get(REQUEST_HEADER, "")
 
     async def body(self) -> bytes:
         """The whole body."""

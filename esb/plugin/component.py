@@ -61,7 +61,7 @@ Trait = Literal[
     "subscription", "files", "http", "ordered", "line", "texts", "rows", "lists", "elements", "inferred columns",
     "null cells", "own days", "own numbers", "no days",
     "own names", "packed", "internal", "login", "appends", "confirms", "delimited", "record", "waits", "callers",
-    "guarded", "repeats", "reply headers", "pages", "reads", "writes", "transactions",
+    "guarded", "repeats", "reply headers", "pages", "reads", "writes", "transactions", "passes requests",
 ]  # fmt: skip
 """A property of a source, target or codec that the bus acts on. `TRAITS` has the meanings."""
 TRAITS: Final[Mapping[Trait, str]] = {
@@ -77,6 +77,8 @@ TRAITS: Final[Mapping[Trait, str]] = {
     "repeats": "sources: takes webhooks whose retries it cannot recognise, so `esb check` asks for `once`",
     "reply headers": "sources: sends `Context.reply_headers` with its response to an accepted message",
     "pages": "targets: requests the page that `Delivery.page` names, so `enrich` can have `next` and `page`",
+    "passes requests": "sources: a message has the method, path and query of its request. Targets: sends them on, so "
+    "`esb check` asks for such a source",
     "reads": "targets: a request changes nothing, so a released message sends it again",
     "writes": "targets: the options show that a request changes data, so `esb check` does not ask for `only_reads`",
     "ordered": "targets: the receiver relies on the order, so `esb check` asks for `order_by`. "

@@ -12,13 +12,14 @@ from esb.message.message import Delivery
 
 class Reply(Struct, frozen=True, kw_only=True):
     """A reply to the sender with an HTTP status. Sources of other protocols translate the status. `further` names the
-    sign by which the body is only one page of a list."""
+    sign by which the body is only one page of a list. `cookies` are the values of Set-Cookie, which are not stored."""
 
     status: int = 200
     body: bytes = b""
     headers: Mapping[str, str] = {}
     media_type: str = "application/json"
     further: str = ""
+    cookies: tuple[str, ...] = ()
 
 
 class Receipt(Struct, frozen=True, kw_only=True):

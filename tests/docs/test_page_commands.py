@@ -22,6 +22,7 @@ from support.ports import free_port
 from support.servers.gnupg import PASSPHRASE, gnupg
 from support.servers.hapi import FhirServer
 from support.servers.kafka import Kafka
+from support.servers.nginx import Nginx
 from support.waiting import block_until
 
 pytestmark = pytest.mark.slow
@@ -280,6 +281,12 @@ def test_the_job_http_request_reply(reader: Reader) -> None:
         stock.answer = lambda path, body: (200, b'{"article": "A1", "left": 7}')
         job(reader, "http-request-reply")
         posted(stock, 2)
+
+
+@pytest.mark.curl
+def test_the_job_pass_a_request_on(reader: Reader, nginx: Nginx) -> None:
+    reader.ports["9003"] = nginx.port
+    job(reader, "pass-a-request-on")
 
 
 def test_the_job_soap_call_a_service(reader: Reader) -> None:

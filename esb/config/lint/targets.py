@@ -113,6 +113,7 @@ def check_responses(config: Config, diagnostics: Diagnostics) -> None:
         _check_route(f'target "{name}"', taking, (*target.place, "dead_letters"), diagnostics)
     for route in config.routes.values():
         for to in route.recipients:
+            _check_passed_request(config, route, to, diagnostics)
             if to.response is not None:
                 place = (*to.place, "response")
                 _check_target(config, route, to.name, place, diagnostics, is_needed=True)
@@ -121,6 +122,16 @@ def check_responses(config: Config, diagnostics: Diagnostics) -> None:
             for name in step.callees if step.effect.responses else ():
                 is_needed = step.effect.responses == "needed"
                 _check_target(config, route, name, option_place(step, name), diagnostics, is_needed=is_needed)
+
+
+def _check_passed_request(config: Config, route: RouteSpec, to: RecipientSpec, diagnostics: Diagnostics) -> None:
+    """Any other source has no request, or lets its sender write one."""
+    target = config.targets.get(to.target or "")
+    if target is None or "passes requests" not in target.traits:
+        return
+    if route.from_route or not all("passes requests" in source.traits for source in route.sources):
+        message = f'target "{target.name}" passes a request on, and route "{route.name}" has no source with a prefix'
+        diagnostics.add(to.place, "E120", message, 'write from = { http = "* /PREFIX/{rest...}" }')
 
 
 def _check_route(sender: str, taking: RouteSpec | None, place: Place, diagnostics: Diagnostics) -> None:

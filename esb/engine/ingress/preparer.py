@@ -23,7 +23,7 @@ from esb.engine.store.sqlite.body_files import MAX_INLINE_BYTES
 from esb.engine.store.sqlite.inflight_journal import MAX_CRASHES, encode_entry
 from esb.errors import Closing, EsbError, Invalid, NotReady, Refusal, StoreError
 from esb.message.ids import new_uid, uid_of_source_id
-from esb.message.message import HOPS_HEADER, TOMBSTONE_TYPE, Headers, Message
+from esb.message.message import HOPS_HEADER, REQUEST_HEADER, TOMBSTONE_TYPE, Headers, Message
 from esb.message.passed_headers import header_forms
 from esb.message.source_names import SOURCE_KEY, source_number
 from esb.plugin.loop_affinity import AFFINITY, GivenUp, run_moved
@@ -377,6 +377,8 @@ class Preparer:
         if self._last_planner is not None and self._last_planner.route.passes_headers:
             properties = {name: incoming.about.get(field) for name, field in incoming.properties.items()}
             headers.update(header_forms(incoming.headers, incoming.header_types, properties))
+        if "passed_request" in incoming.about:
+            headers[REQUEST_HEADER] = str(incoming.about["passed_request"])
         if hops:
             headers[HOPS_HEADER] = str(hops)
         if self._context.mark is not None:

@@ -21,10 +21,12 @@ MIN_BYTES_PER_S: Final = 10_000
 
 
 class BodyLimits(Struct, frozen=True):
-    """`size` is the maximum in bytes, decompressed. `seconds` is the time limit, which MIN_BYTES_PER_S extends."""
+    """`size` is the maximum in bytes, decompressed. `seconds` is the time limit, which MIN_BYTES_PER_S extends.
+    Without `unpacks` a compressed body stays as it is."""
 
     size: int
     seconds: float
+    unpacks: bool = True
 
 
 def make_decompressor(request: web.BaseRequest) -> Decompressor | None:
@@ -43,7 +45,7 @@ async def read_body(request: web.BaseRequest, limits: BodyLimits) -> bytes | Asy
     """Returns the whole body, or a stream if it is larger than MAX_INLINE_BYTES. Raises RequestRefused; the stream
     raises BodyBroken."""
     length = request.content_length
-    decompressor = make_decompressor(request)
+    decompressor = make_decompressor(request) if limits.unpacks else None
     if length is not None and length > limits.size:
         raise RequestRefused("A313", f"at most {limits.size} bytes are taken")
     if decompressor is None and request.content.is_eof():

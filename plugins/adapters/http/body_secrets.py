@@ -122,7 +122,9 @@ def _write_xml(body: bytes, values: Mapping[str, str]) -> bytes:
 def without_echo(response: Response, sent: SentSecrets) -> Response:
     """The response with `***` where it repeats a secret of its request, as in the address of a result."""
     headers = {name: sent.hide_in_content(text.encode()).decode() for name, text in response.headers.items()}
-    return replace(response, headers=headers, body=sent.hide_in_content(response.body, is_data=response.status < 300))
+    cookies = tuple(sent.hide_in_content(text.encode()).decode() for text in response.cookies)
+    body = sent.hide_in_content(response.body, is_data=response.status < 300)
+    return replace(response, headers=headers, body=body, cookies=cookies)
 
 
 class EchoNotice:

@@ -40,12 +40,13 @@ _PROXY_REFUSALS: Final = (403, 407, 502, 503)
 _KEEP_ALIVE_TIMEOUT: Final = re.compile(r"timeout=(\d+)")
 
 
-def unpack(response: Response, limit: int, method: str = "") -> Response:
+def unpack(response: Response, limit: int, method: str = "", *, keeps_content: bool = False) -> Response:
     """Returns the response with its body unpacked, if it is gzip or deflate. Some servers and caches pack for every
     client, whatever it accepts. The response is incomplete when its packed body is, or when the unpacked one is longer
-    than `limit`. A body that is not packed stays as it is. Only the 200 of a GET must have packed bytes."""
+    than `limit`. A body that is not packed stays as it is. Only the 200 of a GET must have packed bytes.
+    With `keeps_content` only a Transfer-Encoding is unpacked."""
     has_content = bool(response.body) or (method, response.status) == ("GET", 200)
-    for header in ("transfer-encoding", "content-encoding"):
+    for header in ("transfer-encoding",) if keeps_content else ("transfer-encoding", "content-encoding"):
         if header in response.headers and has_content:
             coding = response.headers[header].lower().removesuffix("chunked").strip(", \t")
             if coding in Decompressor.CODINGS:
@@ -53,7 +54,8 @@ def unpack(response: Response, limit: int, method: str = "") -> Response:
                 headers = {
                     name: text for name, text in response.headers.items() if name not in (header, "content-length")
                 }
-                response = Response(response.status, headers, body, response.is_complete and is_complete)
+                is_complete = response.is_complete and is_complete
+                response = Response(response.status, headers, body, is_complete, cookies=response.cookies)
     return response
 
 
@@ -126,6 +128,8 @@ class ClientSettings(Struct, frozen=True):
     connect: float = 10.0
     trusts_system: bool = False
     close_notify: bool | None = None
+    keeps_content: bool = False
+    """Whether a response keeps its Content-Encoding."""
 
     def for_strangers(self) -> ClientSettings:
         """The settings for a server that a redirect names: it gets no client certificate."""
@@ -179,7 +183,7 @@ class Client:
         response = await connection.exchange(head, body, seconds=seconds, limit=limit, bodyless=method == "HEAD")
         connection.keep_alive_s = keep_alive_of(response)
         self.release(origin, connection)
-        return unpack(response, limit, method)
+        return unpack(response, limit, method, keeps_content=self._settings.keeps_content)
 
     async def check_connection(self, root: str, seconds: float) -> None:
         """Connects to `scheme://host:port`, with TLS and proxy, and sends no request. Raises Unavailable."""

@@ -84,6 +84,8 @@ class Response(Struct, frozen=True):
     url: str = ""
     redirects: tuple[str, ...] = ()
     is_result: bool = False
+    cookies: tuple[str, ...] = ()
+    """Each Set-Cookie. Unlike other headers, they cannot be told apart when they are joined (RFC 9110, 5.3)."""
 
 
 class ClientConnection(asyncio.Protocol):
@@ -113,6 +115,7 @@ class ClientConnection(asyncio.Protocol):
     def _reset(self, limit: int, bodyless: bool) -> None:
         self._status = 0
         self._headers: dict[str, str] = {}
+        self._cookies: tuple[str, ...] = ()
         self._body: list[bytes] = []
         self._size = 0
         self._head_size = 0
@@ -256,7 +259,7 @@ class ClientConnection(asyncio.Protocol):
                     raise
                 self._is_irregular = True
         if (normal := normalize_response(self._received)) is not None:
-            self._headers, self._head_size = {}, 0
+            self._headers, self._cookies, self._head_size = {}, (), 0
             self._parser = httptools.HttpResponseParser(self)
             self._parser.feed_data(normal)
 
@@ -280,7 +283,10 @@ class ClientConnection(asyncio.Protocol):
             body = b"".join(self._body)
             is_sure = (is_orderly and not self._lacks_close_notify()) or shows_its_end(body)
             is_unconfirmed = not is_sure and is_orderly and not self._needs_close_notify and not self._has_end_mark()
-            future.set_result(Response(self._status, self._headers, body, is_sure or is_unconfirmed, is_unconfirmed))
+            is_complete = is_sure or is_unconfirmed
+            future.set_result(
+                Response(self._status, self._headers, body, is_complete, is_unconfirmed, cookies=self._cookies)
+            )
             self.close()  # a TLS transport is not closing yet, and would get the next request
         else:
             self._fail(f"{self.name} closed the connection without an answer", "D453")
@@ -335,13 +341,15 @@ class ClientConnection(asyncio.Protocol):
         key = name.decode("latin-1").lower()
         text = value.decode("latin-1")
         self._headers[key] = f"{self._headers[key]}, {text}" if key in self._headers else text
+        if key == "set-cookie":
+            self._cookies += (text,)
 
     def on_headers_complete(self) -> None:
         status = self._parser.get_status_code()
         if status == 101:
             raise ValueError("another protocol")
         if status < 200:
-            self._headers, self._head_size = {}, 0
+            self._headers, self._cookies, self._head_size = {}, (), 0
             return
         self._status = status
         if self._is_bodyless:
@@ -366,6 +374,6 @@ class ClientConnection(asyncio.Protocol):
         future = self._response
         if future is None or future.done():
             return
-        future.set_result(Response(self._status, self._headers, b"".join(self._body)))
+        future.set_result(Response(self._status, self._headers, b"".join(self._body), cookies=self._cookies))
         if not reusable or self._is_irregular or self._status == 408:
             self.close()

@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from esb_plugins.adapters.http.login import Login
 from esb_plugins.adapters.http.options import HttpSource
-from esb_plugins.adapters.http.router import Pattern
+from esb_plugins.adapters.http.router import Pattern, Shape
 from esb_plugins.formats.form.writer import MULTIPART, URLENCODED
 
 from esb import AcceptedFormat, ContentType, Context, Version
@@ -174,13 +174,13 @@ class RouteDescription:
 def build_document(descriptions: Iterable[RouteDescription]) -> dict[str, Any]:
     """Returns the document (OpenAPI 3.1). Paths that differ only in parameter names are merged under the first
     names."""
-    paths: dict[tuple[str | None, ...], tuple[str, dict[str, Any]]] = {}
+    paths: dict[Shape, tuple[str, dict[str, Any]]] = {}
     schemas: dict[str, Any] = {}
     schemes: dict[str, Any] = {}
     for description in descriptions:
-        named = "/" + "/".join(
-            part if isinstance(part, str) else f"{{{part[0]}}}" for part in description.pattern.segments
-        )
+        pattern = description.pattern
+        parts = [*pattern.segments, (pattern.rest,)] if pattern.rest else pattern.segments
+        named = "/" + "/".join(part if isinstance(part, str) else f"{{{part[0]}}}" for part in parts)
         path, methods = paths.setdefault(description.pattern.shape, (named, {}))
         names = [part[1:-1] for part in path.split("/") if part.startswith("{")]
         parameters = [_parameter(name) for name in names]

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import re
+from collections.abc import Mapping, Sequence
 from typing import Final
 
 from esb_plugins.adapters.http.options import CONTROL_CHARACTER, FRAMING_HEADERS, HEADER_NAME
@@ -19,6 +20,21 @@ _BEGINS: Final = {
     "zstd": (b"\x28\xb5\x2f\xfd",),
 }
 _ABOUT_REQUEST: Final = frozenset({"range", "if-range", "if-none-match", "if-modified-since"})
+_OF_CALLER: Final = re.compile(
+    r"accept(-charset|-encoding|-language)?|access-control-request-(headers|method)|cache-control|origin|prefer|range"
+    r"|content-(disposition|encoding|language|range)|if-(match|none-match|range|(un)?modified-since)|soapaction"
+    r"|user-agent"
+)
+"""The headers that always go on with a caller's request. Any other header may be a login, or may be one that the
+backend believes because it comes from esb."""
+_OVERRIDING: Final = re.compile(r"forwarded|x-(forwarded|original|rewrite|real|http-method|method-override|host).*")
+"""Headers that give a request another path, method, host or sender."""
+
+
+def headers_of_caller(headers: Mapping[str, str]) -> dict[str, str]:
+    """The headers for a request that is passed on. A gateway names itself in Via (RFC 9110, 7.6.3)."""
+    via = ", ".join(filter(None, [headers.get("via"), "1.1 esb"]))
+    return {name: value for name, value in headers.items() if _OF_CALLER.fullmatch(name)} | {"via": via}
 
 
 def coding_of(declared: str, begin: bytes) -> str:
@@ -26,7 +42,7 @@ def coding_of(declared: str, begin: bytes) -> str:
     return declared.strip() if begin.startswith(_BEGINS.get(declared.strip().lower(), ())) else ""
 
 
-def header_filter(patterns: Sequence[str], context: Context) -> HeaderFilter:
+def header_filter(patterns: Sequence[str], context: Context, *, passes_requests: bool = False) -> HeaderFilter:
     """Some headers pass only where the option has their whole name."""
     named = {pattern.lower() for pattern in patterns}
 
@@ -38,6 +54,8 @@ def header_filter(patterns: Sequence[str], context: Context) -> HeaderFilter:
             return ""
         if is_login_header(name):
             return "a login passes only by its name"
+        if passes_requests and _OVERRIDING.fullmatch(name.replace("_", "-")):
+            return "it could change the path, the method or the sender; it passes only by its name"
         if name in _ABOUT_BYTES:
             return "a step may have changed the body; it passes only by its name"
         return "the response would lack content; it passes only by its name" if name in _ABOUT_REQUEST else ""

@@ -89,6 +89,8 @@ class BodyBroken(Invalid):
 def build_response(status: int, body: bytes, media: str, headers: Mapping[str, str] | None = None) -> web.Response:
     """Returns a response whose Server header does not reveal the HTTP library."""
     own = {"Content-Type": media, "Server": "esb"} if media else {"Server": "esb"}
+    if headers and "server" in headers:  # the response of a backend
+        del own["Server"]
     return web.Response(status=status, body=body, headers={**own, **(headers or {})})
 
 

@@ -133,13 +133,13 @@ def _decode_header(value: str) -> str:
     return value
 
 
-def parse_query(text: str) -> dict[str, Any]:
+def parse_query(text: str, errors: str = "strict") -> dict[str, Any]:
     """Parses the query. A field that occurs several times becomes a list. Raises RequestRefused."""
     if not text:
         return {}
     fields: dict[str, Any] = {}
     try:
-        for name, value in parse_qsl(text, keep_blank_values=True, errors="strict", max_num_fields=1000):
+        for name, value in parse_qsl(text, keep_blank_values=True, errors=errors, max_num_fields=1000):
             earlier = fields.get(name)
             fields[name] = value if earlier is None else [*(earlier if isinstance(earlier, list) else [earlier]), value]
     except ValueError as error:

@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import AsyncGenerator, Mapping
 from contextlib import aclosing, suppress
 from functools import lru_cache
+from hashlib import sha256
 from typing import Any, Final, cast
 
 import msgspec
@@ -16,6 +17,7 @@ from esb_plugins.adapters.http.event_ids import EventIds
 from esb_plugins.adapters.http.listener import Listener
 from esb_plugins.adapters.http.login import Login, credentials_of
 from esb_plugins.adapters.http.options import HttpSource, Verify
+from esb_plugins.adapters.http.passed_request import hop_by_hop, write_request
 from esb_plugins.adapters.http.problems import RequestRefused, build_response, error_response
 from esb_plugins.adapters.http.request import (
     check_charset,
@@ -26,6 +28,7 @@ from esb_plugins.adapters.http.request import (
     parse_query,
     verify_signature,
 )
+from esb_plugins.adapters.http.router import parse_pattern
 from esb_plugins.adapters.http.server import ServerConnection
 from esb_plugins.formats.form.reader import read_fields, read_file
 from esb_plugins.formats.form.writer import MULTIPART, URLENCODED
@@ -108,6 +111,7 @@ class RouteHandler:
     def __init__(self, options: HttpSource, context: Context, listener: Listener) -> None:
         self._options = options
         self._context = context
+        self._pattern = parse_pattern(options.http)
         self._own_headers = OwnHeaders(context) or None
         self._event_ids = None if options.verify is None else EventIds(options.verify, context)
         self._form_turn = asyncio.Lock()
@@ -181,6 +185,7 @@ class RouteHandler:
             if is_writable(reply):
                 response = build_response(reply.status, reply.body, reply.media_type, reply.headers)
                 response.headers.update(more)
+                response.headers.extend([("Set-Cookie", cookie) for cookie in reply.cookies])
                 return response
             self._context.logger("http").error(
                 "the reply of %s cannot be written over HTTP", accepted.id, extra={"message_id": accepted.id}
@@ -194,33 +199,43 @@ class RouteHandler:
         caller = await self.login.caller(credentials_of(request, headers)) if self._is_guarded else _ANONYMOUS
         key = idempotency_key(request, headers)
         media = headers.get("content-type", "")
-        if (declared := ContentType.parse(media)).charset:
+        is_untouched = bool(self._pattern.rest) and not self._reads_body()
+        limits = replace(self._limits, unpacks=False) if is_untouched else self._limits
+        forwarded = stored_headers(headers, self._context)
+        if is_untouched and "content-encoding" in headers:
+            forwarded["content-encoding"] = headers["content-encoding"]
+        if (declared := ContentType.parse(media)).charset and not is_untouched:
             is_converted = self._context.accepted_format().follows_charset and not declared.is_wide
             check_charset(declared, self._options.charset or (None if is_converted else self._context.encoding))
         check_transfer_coding(headers)
         url, connection = request.rel_url, connection_of(request)
         about = {
             "path": parameters,
-            "query": parse_query(url.raw_query_string),
+            "query": parse_query(url.raw_query_string, "backslashreplace" if self._pattern.rest else "strict"),
             "peer": connection.peer,
             "key": caller.id,
             "method": request.method,
             "url": url.raw_path_qs,
             **caller.about(),
         }
+        if self._pattern.rest:
+            about["passed_request"] = line = self._passed_request(request)
+            left_out = hop_by_hop(headers)
+            forwarded = {name: value for name, value in forwarded.items() if name not in left_out}
+            # The bus compares only the bodies of a key, and another path must not get the first response.
+            key = key and f"{key} {sha256(line.encode()).hexdigest()[:32]}"
         form = form_type(media)
         if form == MULTIPART and self._options.form is None:
             check_no_form(form, b"", self._context.accepted_format().media_type)
         send_continue(request, headers, self._limits.size)
         connection.current_request = request
         if (rule := self._options.verify) is None or self._event_ids is None:
-            body, may_differ = await read_body(request, self._limits), False
+            body, may_differ = await read_body(request, limits), False
         else:
             body = await read_whole_body(request, self._limits)
             signed = await self._verify(rule, headers, body, connection.peer)
             event = self._event_ids.find(headers, body)
             key, may_differ = event or key or signed, event is not None and self._event_ids.may_differ
-        forwarded = stored_headers(headers, self._context)
         if form and self._options.form is None:
             accepted = self._context.accepted_format().media_type
             body = await check_beginning(body, lambda begin: check_no_form(form, begin, accepted))
@@ -232,6 +247,17 @@ class RouteHandler:
             body=body, headers=forwarded, about=about, once=key, may_differ=may_differ, caller=caller.id,
             media_type=media, on_headers=more.update,
         )  # fmt: skip
+
+    def _reads_body(self) -> bool:
+        options, accepted = self._options, self._context.accepted_format()
+        return bool(accepted.media_type or accepted.has_own_reader or options.form or options.verify or options.charset)
+
+    def _passed_request(self, request: web.BaseRequest) -> str:
+        """The line from which a target can repeat a request below a prefix. Raises RequestRefused."""
+        try:
+            return write_request(request.method, request.rel_url.raw_path_qs, len(self._pattern.segments))
+        except ValueError as error:
+            raise RequestRefused("A316", str(error)) from error
 
     async def _convert_form(self, content_type: str, body: bytes) -> tuple[bytes, str, str]:
         """Reads large forms in a thread, and one at a time, so that other requests go on and memory is bounded."""

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Iterator
+from types import EllipsisType
 from typing import Final, Generic, TypeVar
 from urllib.parse import unquote_to_bytes
 
@@ -11,22 +13,30 @@ from msgspec import Struct
 from esb import OptionError
 
 T = TypeVar("T")
-Shape = tuple[str | None, ...]
-METHODS: Final = ("GET", "HEAD", "POST", "PUT", "PATCH", "DELETE")
-_METHODS_AND_PATH: Final = re.compile(r"([A-Z]+(?:\s*,\s*[A-Z]+)*)\s+(/\S*)")
+Shape = tuple[str | EllipsisType | None, ...]
+METHODS: Final = ("GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS")
+_METHODS_AND_PATH: Final = re.compile(r"(\*|[A-Z]+(?:\s*,\s*[A-Z]+)*)\s+(/\S*)")
 _PARAMETER: Final = re.compile(r"\{([a-zA-Z_][a-zA-Z0-9_]*)\}")
+_REST: Final = re.compile(r"/\{([a-zA-Z_][a-zA-Z0-9_]*)\.\.\.\}$")
 
 
 class Pattern(Struct, frozen=True):
-    """A parsed `GET,POST /orders/{plant}`. A segment is a literal text, or a tuple with the name of a parameter."""
+    """A parsed `GET,POST /orders/{plant}`. A segment is a literal text, or a tuple with the name of a parameter.
+    `rest` is the name in `/old/{rest...}`: the segments are a prefix then."""
 
     methods: tuple[str, ...]
     segments: tuple[str | tuple[str], ...]
+    rest: str = ""
+
+    @property
+    def parameters(self) -> list[str]:
+        return [part[0] for part in self.segments if isinstance(part, tuple)] + ([self.rest] if self.rest else [])
 
     @property
     def shape(self) -> Shape:
-        """The segments with None for parameters, whose names do not distinguish patterns."""
-        return tuple(part if isinstance(part, str) else None for part in self.segments)
+        """The segments with None for parameters, whose names do not distinguish patterns. A prefix ends with `...`."""
+        shape = tuple(part if isinstance(part, str) else None for part in self.segments)
+        return (*shape, ...) if self.rest else shape
 
     def clashes(self, other: Pattern) -> bool:
         """Whether a request could match both patterns."""
@@ -34,8 +44,8 @@ class Pattern(Struct, frozen=True):
 
     def match(self, segments: list[str]) -> dict[str, str] | None:
         """Returns the values of the parameters, or None if the path does not match."""
-        values: dict[str, str] = {}
-        for part, segment in zip(self.segments, segments, strict=True):
+        values: dict[str, str] = {self.rest: "/".join(segments[len(self.segments) :])} if self.rest else {}
+        for part, segment in zip(self.segments, segments, strict=not self.rest):
             if isinstance(part, str):
                 if part != segment:
                     return None
@@ -51,17 +61,17 @@ def parse_pattern(text: str) -> Pattern:
     match = _METHODS_AND_PATH.fullmatch(text.strip())
     if match is None:
         raise OptionError("http", f'"{text}" is not a method and a path', 'write "POST /orders"')
-    methods = tuple(method.strip() for method in match[1].split(","))
+    methods = METHODS if match[1] == "*" else tuple(method.strip() for method in match[1].split(","))
     for method in methods:
         if method not in METHODS:
             raise OptionError("http", f'"{method}" is not a method', f"methods are {', '.join(METHODS)}")
     if "?" in match[2] or "#" in match[2]:
         raise OptionError("http", "a path cannot contain a query", "read it in expressions as source.query.NAME")
-    segments = tuple(_parse_segment(part) for part in match[2][1:].split("/"))
-    names = [part[0] for part in segments if isinstance(part, tuple)]
-    if len(names) != len(set(names)):
+    path, *rest = _REST.split(match[2])
+    pattern = Pattern(methods, tuple(map(_parse_segment, path.split("/")[1:])), "".join(rest))
+    if len(pattern.parameters) != len(set(pattern.parameters)):
         raise OptionError("http", "the path names a parameter twice")
-    return Pattern(methods, segments)
+    return pattern
 
 
 def _parse_segment(part: str) -> str | tuple[str]:
@@ -69,7 +79,8 @@ def _parse_segment(part: str) -> str | tuple[str]:
     if match is not None:
         return (match[1],)
     if "{" in part or "}" in part:
-        raise OptionError("http", f'"{part}" mixes text and a parameter', 'a parameter is a whole segment: "/x/{id}"')
+        hint = 'a parameter is a whole segment, "/x/{id}", or the end of the path, "/x/{rest...}"'
+        raise OptionError("http", f'"{part}" mixes text and a parameter', hint)
     return decode_segment(part)
 
 
@@ -85,6 +96,8 @@ class Router(Generic[T]):
         self._routes: dict[Shape, list[tuple[Pattern, T]]] = {}
         self._masks: dict[int, list[tuple[bool, ...]]] = {}
         """For each number of segments: which of them are parameters, in the order of precedence."""
+        self._prefix_masks: list[tuple[bool, ...]] = []
+        """The same for all prefixes, the longest first."""
 
     def add(self, pattern: Pattern, handler: T) -> None:
         """Adds a pattern. Raises OptionError when a method of its path has a handler already."""
@@ -93,8 +106,11 @@ class Router(Generic[T]):
             if both := set(known.methods) & set(pattern.methods):
                 raise OptionError("http", f"{min(both)} of this path is served by another route on this listener")
         routes.append((pattern, handler))
-        mask = tuple(part is None for part in pattern.shape)
-        self._masks[len(mask)] = sorted({mask, *self._masks.get(len(mask), ())})
+        mask = tuple(isinstance(part, tuple) for part in pattern.segments)
+        if pattern.rest:
+            self._prefix_masks = sorted({mask, *self._prefix_masks}, key=lambda mask: (-len(mask), mask))
+        else:
+            self._masks[len(mask)] = sorted({mask, *self._masks.get(len(mask), ())})
 
     def remove(self, handler: T, pattern: Pattern) -> None:
         """Removes the patterns of a handler that clash with `pattern`."""
@@ -116,8 +132,7 @@ class Router(Generic[T]):
             if method in pattern.methods:
                 return handler, {}
         allowed: set[str] = set()
-        for mask in self._masks.get(len(segments), ()):
-            shape = tuple(None if is_parameter else part for is_parameter, part in zip(mask, segments, strict=True))
+        for shape in self._shapes(segments):
             for pattern, handler in self._routes.get(shape, ()):
                 if (values := pattern.match(segments)) is None:
                     continue
@@ -125,3 +140,10 @@ class Router(Generic[T]):
                     return handler, values
                 allowed.update(pattern.methods)
         return allowed
+
+    def _shapes(self, segments: list[str]) -> Iterator[Shape]:
+        """The shapes that a path can have, in the order of precedence: whole paths come before prefixes."""
+        for masks, end in (self._masks.get(len(segments), []), ()), (self._prefix_masks, (...,)):
+            for mask in masks:
+                if len(mask) <= len(segments):
+                    yield (*(None if is_parameter else segments[at] for at, is_parameter in enumerate(mask)), *end)

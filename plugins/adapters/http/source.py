@@ -25,14 +25,15 @@ def check_options(options: HttpSource) -> None:
 
 
 def traits_of(options: HttpSource) -> list[Trait]:
+    traits: list[Trait] = [*_TRAITS, "passes requests"] if options.http.rstrip().endswith("...}") else _TRAITS
     if options.verify is None:
-        return _TRAITS
-    return [*_TRAITS, "guarded"] if has_event_id(options.verify) else [*_TRAITS, "guarded", "repeats"]
+        return traits
+    return [*traits, "guarded"] if has_event_id(options.verify) else [*traits, "guarded", "repeats"]
 
 
 def source_fields(options: HttpSource) -> list[str]:
     """The fields of `source`, with each parameter of the path. Raises OptionError."""
-    parameters = [f"path.{part[0]}" for part in parse_pattern(options.http).segments if isinstance(part, tuple)]
+    parameters = [f"path.{name}" for name in parse_pattern(options.http).parameters]
     upload = [] if options.form is None else ["name"]
     return [*(parameters or ["path"]), *upload, "query", "peer", "key", "method", "url"]
 
@@ -41,7 +42,7 @@ def exclusive_names(options: HttpSource) -> list[str]:
     """Returns each method of the path on its listener, for the check that no other source claims the same. The names of
     parameters are ignored."""
     pattern = parse_pattern(options.http)
-    path = "/".join("{}" if part is None else part for part in pattern.shape)
+    path = "/".join("{}" if part is None else "{...}" if part is ... else part for part in pattern.shape)
     return [f"{method} /{path} on listener {options.listener}" for method in pattern.methods]
 
 

@@ -20,11 +20,13 @@ from esb_plugins.adapters.http.call_url import (
     split_call,
     with_secrets,
 )
-from esb_plugins.adapters.http.client import Client, ClientSettings, post_form
+from esb_plugins.adapters.http.client import Client, ClientSettings, post_form, unpack
 from esb_plugins.adapters.http.connection import Response
 from esb_plugins.adapters.http.outcome import OutcomeClassifier, classify_response, delivery_error, without_part
 from esb_plugins.adapters.http.page_requests import for_page, page_receipt
-from esb_plugins.adapters.http.passing import NEVER_PASSED, coding_of, header_filter
+from esb_plugins.adapters.http.passed_request import read_request
+from esb_plugins.adapters.http.passed_response import passed_receipt
+from esb_plugins.adapters.http.passing import NEVER_PASSED, coding_of, header_filter, headers_of_caller
 from esb_plugins.adapters.http.peers import target_peer
 from esb_plugins.adapters.http.redirects import (
     Body,
@@ -45,6 +47,7 @@ from esb_plugins.adapters.http.target_options import (
 )
 from esb_plugins.adapters.http.upload import as_form, type_of_body
 from esb_plugins.cloudevents.bindings import HTTP, to_binary
+from msgspec.structs import replace
 
 from esb import (
     Auth,
@@ -81,7 +84,7 @@ class HttpCaller:
         redirects: Redirects | None = None,
     ) -> None:
         self._redirects = redirects
-        self._passing = header_filter(options.pass_headers, context) or None
+        self._passing = header_filter(options.pass_headers, context, passes_requests=options.passes_requests) or None
         fields = () if options.upload is None else options.upload.fields.values()
         self.has_secret_body = bool(options.secrets) or any("secret:" in text for text in fields)
         """Whether a redirect must not take the body to another server."""
@@ -104,11 +107,27 @@ class HttpCaller:
 
     async def deliver(self, delivery: Delivery) -> Receipt:
         """Returns when the response means "delivered". Raises the DeliveryError of any other outcome."""
+        if self._options.passes_requests:
+            return await self._pass_request(delivery)
         delivery = for_page(delivery, self._options.http)
         response = await self.call(delivery)
         if delivery.wants_response:
             return page_receipt(delivery, response, partial(self._check, delivery), takes_part=self._options.partial)
         return self._check(delivery, response)
+
+    async def _pass_request(self, delivery: Delivery) -> Receipt:
+        """Sends the request of a caller. Any response is its result, unless nobody waits who could act on an error."""
+        method, prefix, rest, query = read_request(delivery.passed_request)
+        base = split_call(delivery.values.get("http", self._options.http))[1]
+        url = base.rstrip("/") + rest if rest else base
+        response = await self.call(replace(delivery, values={**delivery.values, "http": f"{method} {url}{query}"}))
+        if not delivery.wants_response:
+            return self._check(delivery, response)
+        if response.status in self._options.auth_status and self._auth is not None:
+            self._auth.invalidate_token()
+        if self._session is not None:  # the session is esb's, not the caller's
+            response = replace(response, cookies=())
+        return passed_receipt(response, method, base, prefix)
 
     def _check(self, delivery: Delivery, response: Response) -> Receipt:
         repeats_key = self._sends_key and delivery.maybe_sent and delivery.attempt <= MAX_IN_PROGRESS_ATTEMPTS
@@ -139,7 +158,7 @@ class HttpCaller:
         if self._auth is not None:
             logins, took = await self._log_in(self._auth, headers)
             seconds -= took
-        has_body = method not in BODILESS
+        has_body = method not in BODILESS or (self._options.passes_requests and delivery.size > 0)
         body, size = await self._body(delivery, headers) if has_body else (b"", 0)
         remark = None if self._passing is None else _pass_on(self._passing, delivery, headers)
         exchange.request(f"{method} {url}", headers | remark if remark else headers, logins=logins, has_body=has_body)
@@ -164,6 +183,8 @@ class HttpCaller:
             return form, size
         size = delivery.size
         body = delivery.chunks() if size > MAX_INLINE_BYTES and not options.secrets else await delivery.body()
+        if options.passes_requests:
+            return body, size
         if size and not delivery.media_type and "content-type" not in self._configured_names:
             begin, body = await peek(body)
             if media := type_of_body(begin):
@@ -193,8 +214,10 @@ class HttpCaller:
             cookies = {f"Cookie {number}": value for number, value in enumerate(self._session.cookie_values())}
             exchange.headers, exchange.logins = {**exchange.headers, **cookies}, (*exchange.logins, *cookies)
         if exchange.secrets is not None:
+            response = unpack(response, self._limit) if self._options.passes_requests else response
             response = self._echoes.compare(response, without_echo(response, exchange.secrets))
-        exchange.response(response.status, response.body)
+        is_packed = self._options.passes_requests and "content-encoding" in response.headers
+        exchange.response(response.status, b"" if is_packed else response.body)  # no mask works on packed bytes
         if response.is_unconfirmed and response.body and not self._has_warned:
             self._has_warned = True
             self._context.logger("http").warning(
@@ -206,7 +229,14 @@ class HttpCaller:
 
     def _headers(self, delivery: Delivery, method: str) -> dict[str, str]:
         headers: dict[str, str] = {}
-        if delivery.media_type and method not in BODILESS and "content-type" not in self._configured_names:
+        has_type = method not in BODILESS
+        if self._options.passes_requests:
+            has_type = "content-type" in delivery.headers or (delivery.size > 0 and bool(delivery.media_type))
+            of_caller = headers_of_caller(delivery.headers)
+            if delivery.exchange.secrets is not None:  # the response is searched for them
+                of_caller.pop("accept-encoding", None)
+            headers = {name: value for name, value in of_caller.items() if name not in self._configured_names}
+        if delivery.media_type and has_type and "content-type" not in self._configured_names:
             headers["Content-Type"] = delivery.media_type
         for name in self._configured_names.values():
             headers[name] = delivery.values.get(f"headers.{name}", self._options.headers[name])
@@ -294,6 +324,8 @@ def _only_reads(options: HttpTarget) -> bool:
 
 def _traits(options: HttpTarget) -> list[Trait]:
     """A POST may be a search or a write."""
+    if options.passes_requests:
+        return ["http", "passes requests"]
     if _only_reads(options):
         return ["http", "pages", "reads"]
     return ["http", "pages", "writes"] if options.http.startswith(_OVERWRITING) or options.upload else ["http", "pages"]
@@ -308,7 +340,7 @@ async def open_target(options: HttpTarget, context: Context) -> AsyncIterator[Ht
     login = None if options.proxy_login is None else partial(context.secret, options.proxy_login)
     settings = ClientSettings(
         ca=ca, cert=cert, key=key, proxy=options.proxy, proxy_login=login, connect=float(options.connect),
-        close_notify=options.close_notify,
+        close_notify=options.close_notify, keeps_content=options.passes_requests,
     )  # fmt: skip
     async with Client(settings) as client, Client(settings.for_strangers()) as plain:
         if context.auth is not None:

@@ -29,13 +29,13 @@ from esb import (
 BODILESS: Final = frozenset({"GET", "DELETE", "HEAD"})
 REPEATABLE: Final = BODILESS | {"PUT"}
 """Idempotent methods (RFC 9110, 9.2.2)."""
-_METHODS: Final = ("POST", "PUT", "PATCH", *sorted(BODILESS))
+_METHODS: Final = ("*", "POST", "PUT", "PATCH", *sorted(BODILESS))
 _RESERVED_HEADERS: Final = frozenset(
     {"host", "content-length", "transfer-encoding", "connection", "expect", "keep-alive", "te"}
 )
 
 
-_METHOD_AND_URL: Final = re.compile(r"([A-Z]+) +(\S.*)", re.DOTALL)
+_METHOD_AND_URL: Final = re.compile(r"(\*|[A-Z]+) +(\S.*)", re.DOTALL)
 
 
 class HttpTarget(Struct, frozen=True, forbid_unknown_fields=True):
@@ -68,6 +68,11 @@ class HttpTarget(Struct, frozen=True, forbid_unknown_fields=True):
     partial: bool = False
     reason: Expression | None = None
 
+    @property
+    def passes_requests(self) -> bool:
+        """Whether the method, the rest of the path and the query are those of the caller."""
+        return self.http.startswith("*")
+
 
 def calls(options: HttpTarget, context: Context) -> list[Remote]:
     return [Remote.of_url(options.http.partition(" ")[2]), *Remote.of_proxy(options.proxy)]
@@ -96,6 +101,8 @@ def check_options(options: HttpTarget) -> None:
         if name.lower() in _RESERVED_HEADERS or not HEADER_NAME.fullmatch(name):
             raise OptionError("headers", f'"{name}" is not a header that a target may set')
     _check_body(options, has_body=match[1] not in BODILESS)
+    if options.passes_requests:
+        _check_passing(options)
     for status in options.classes:
         if not re.fullmatch(r"[1-5][0-9][0-9]", status):
             raise OptionError("classes", f'"{status}" is not a status', 'write { 409 = "delivered" }')
@@ -114,6 +121,14 @@ def option_warnings(options: HttpTarget) -> Iterator[OptionError]:
         message = "after a 302 any document counts as the result of the POST, also if the server has not processed it"
         hint = 'write an ok that recognises the result, or classes = { 302 = "permanent" }'
         yield OptionError("redirects", message, hint, code="W314")
+
+
+def _check_passing(options: HttpTarget) -> None:
+    if "?" in options.http or "#" in options.http:
+        raise OptionError("http", "with the method * the query is that of the caller", "end the URL with its path")
+    for name in ("ok", "later", "classes", "reason", "redirects", "upload", "cloudevents", "secrets"):
+        if getattr(options, name):
+            raise OptionError(name, "with the method * messages are passed on as they are", f"remove {name}")
 
 
 def _check_body(options: HttpTarget, *, has_body: bool) -> None:

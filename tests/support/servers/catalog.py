@@ -60,6 +60,7 @@ SERVERS = {
     "mariadb": Server("mariadb-server", "usr/sbin/mariadbd", ("mariadb-install-db", "mariadbd"), ("mariadb",)),
     "mosquitto": Server("mosquitto", "usr/sbin/mosquitto", ("mosquitto",), ("mosquitto",)),
     "moto": Server("", "usr", ("moto_server",), ("moto",), "moto", is_shared=True),
+    "nginx": Server("nginx-light", "usr/sbin/nginx", ("nginx",), ("nginx",)),
     "odbc": Server("unixodbc libsqliteodbc", "usr/lib/*/odbc/libsqlite3odbc.so"),
     "pgbouncer": Server("pgbouncer", "usr/sbin/pgbouncer", ("pgbouncer",)),
     "postgres": Server("postgresql", "usr/lib/postgresql/*/bin/postgres", ("initdb", "psql"), ("postgresql",)),
