@@ -47,7 +47,32 @@ to = ["old"]
 """
 DEFAULTS = {"base": "/api", "source": "* /old/{rest...}", "reply": ', reply = "from:old"', "target": "", "route": ""}
 KEY = "k3y-of-the-bus-4711"
-WAYS_OUT = [r"../private", r"a/../../private", r"..", r"./x", r"%2e%2e/private", r".%2E/private", r"..%2fprivate", r"a%2F..%2F..%2Fprivate", r"%252e%252e%252fprivate", r"%252525252e%252525252e/private", r"..\private", r"..%5cprivate", r"a%255c..%255c..%255cprivate", r"..;/private", r"..%20/private", r"..%00/private", r"..%3f", r"%u002e%u002e/private", r"%c0%ae%c0%ae/private", r"%ef%bc%8e%ef%bc%8e/private", r"/127.0.0.1/private", r"\127.0.0.1/private", r"%2f127.0.0.1/private", r"a%0d%0aHost:x"]
+WAYS_OUT = [
+    r"../private",
+    r"a/../../private",
+    r"..",
+    r"./x",
+    r"%2e%2e/private",
+    r".%2E/private",
+    r"..%2fprivate",
+    r"a%2F..%2F..%2Fprivate",
+    r"%252e%252e%252fprivate",
+    r"%252525252e%252525252e/private",
+    r"..\private",
+    r"..%5cprivate",
+    r"a%255c..%255c..%255cprivate",
+    r"..;/private",
+    r"..%20/private",
+    r"..%00/private",
+    r"..%3f",
+    r"%u002e%u002e/private",
+    r"%c0%ae%c0%ae/private",
+    r"%ef%bc%8e%ef%bc%8e/private",
+    r"/127.0.0.1/private",
+    r"\127.0.0.1/private",
+    r"%2f127.0.0.1/private",
+    r"a%0d%0aHost:x",
+]
 
 
 @pytest.fixture(scope="module")
