@@ -85,6 +85,7 @@ def reset_source(
 ) -> None:  # fmt: skip
     """Let a source poll now, from its first page and with the values of `start`. If its `state` uses `item`, it
     recognizes the items that it has taken before. Otherwise they are delivered again, as are the rows of `sql`.
+    A RabbitMQ stream takes --set start=VALUE: an offset, a time, "earliest" or "latest".
 
     With --offset or --time, set the position of a source at its broker. Pause its route first, or stop the bus.
     Messages that are read again are delivered again, and messages that are skipped are never read."""

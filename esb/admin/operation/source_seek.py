@@ -52,7 +52,8 @@ async def seek_source(control: ControlBus, request: SeekSourceRequest) -> Source
     name = check_name("source", request["name"].removeprefix("route."), known)
     route, spec = known[name]
     if spec.component.seek is None:
-        raise BadRequest(f"source {name} ({spec.component.name}) cannot be set to an offset or a time")
+        hint = "; a position is set with --set NAME=VALUE" if spec.component.position else ""
+        raise BadRequest(f"source {name} ({spec.component.name}) cannot be set to an offset or a time{hint}")
     seek = _parse_seek(request)
     if reason := await _release_everywhere(control, name, ()):
         hint = f"esb pause route {route} --reason TEXT" if reason == _STILL_OPEN else "esb nodes"

@@ -79,11 +79,13 @@ async def reset_source(control: ControlBus, request: ResetSourceRequest) -> Sour
     if component is not None and name not in known:
         if component.seek:
             raise BadRequest(f"source {name} needs an offset or a time, such as --offset earliest")
-        raise UnknownName(f"source {name} ({component.name}) has no position that can be set")
+        raise _no_position(name, component.name)
     check_name("source", name, known)
     at, values = int(control.current_time * 1000), request.get("values") or {}
     reset = msgspec.json.encode({"id": request.get("id") or uuid4().hex, "at": at, "values": values})
     position = await _describe(control, name, known[name], reset)
+    if not position:
+        raise _no_position(name, known[name].component.name)
     action = parse_action(request, "reset")
 
     def save(transaction: Transaction) -> None:
@@ -95,6 +97,10 @@ async def reset_source(control: ControlBus, request: ResetSourceRequest) -> Sour
         if state.name == f"route.{name}":
             state.changed.set()
     return {"reset": name, "position": position, "next": "esb sources"}
+
+
+def _no_position(name: str, kind: str) -> UnknownName:
+    return UnknownName(f"source {name} ({kind}) has no position that can be set")
 
 
 def _with_position(config: Config) -> dict[str, SourceSpec]:
@@ -120,4 +126,5 @@ async def _describe(control: ControlBus, name: str, spec: SourceSpec, reset: byt
         raise BadRequest(str(error)) from error
     is_start = values == spec.component.position(spec.options, None, None)  # no value of a message
     shown = Redactor(control.config).redact_position(values, by_name=not is_start)
-    return ", ".join(f"{key} = {value}" for key, value in shown.items()) or "the first page"
+    without_values = "" if spec.has_lag else "the first page"  # a queue has no pages, and no position
+    return ", ".join(f"{key} = {value}" for key, value in shown.items()) or without_values

@@ -68,7 +68,7 @@ class Unroutable(Exception):
 
 
 class PublishRefused(Exception):
-    """The broker rejected the message (`basic.nack`): a queue is full."""
+    """The broker rejected the message (`basic.nack`): a queue is full or not available. Other queues may have it."""
 
 
 class Login(Struct, frozen=True):
@@ -412,6 +412,11 @@ class Client(asyncio.Protocol):
             self._last_address = (address, exchange, key)
         size = self._header_bytes + len(body)
         self.on_message(ReceivedMessage(tag, redelivered != 0, exchange, key, self._properties, body, size))
+
+    @property
+    def consumer_tag(self) -> str:
+        """The consumer of the message for which `on_message` is called."""
+        return parse_short_string(self._content_method, 4)[0]
 
     def _on_return(self) -> None:
         """Marks a published message as returned. The broker still confirms it afterwards; that confirm is no

@@ -45,7 +45,7 @@ async def _frames(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) ->
 
 @asynccontextmanager
 async def target_peer(script: Script) -> AsyncIterator[Mapping[str, Any]]:
-    """Confirms each message as the script says."""
+    """Confirms each message as the script says. It has the default exchange: only there a nack means "not taken"."""
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         tags = count(1)
@@ -66,7 +66,7 @@ async def target_peer(script: Script) -> AsyncIterator[Mapping[str, Any]]:
 
     async with serve_stand_in(serve) as server:
         script.server = server
-        yield {"amqp": f"amqp://{server.address}/", "password": "secret:broker"}
+        yield {"amqp": f"amqp://{server.address}/", "password": "secret:broker", "exchange": ""}
 
 
 @asynccontextmanager

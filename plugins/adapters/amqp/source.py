@@ -20,7 +20,7 @@ from esb_plugins.adapters.amqp.incoming import to_incoming
 from esb_plugins.adapters.amqp.methods import BindQueue, DeclareQueue
 from esb_plugins.adapters.amqp.peers import source_peer
 from esb_plugins.adapters.amqp.replies import ReplyingSource
-from esb_plugins.adapters.amqp.stream import Stream, StreamOptions, offset_of, parse_start
+from esb_plugins.adapters.amqp.stream import Stream, StreamOptions, describe_position, offset_of, parse_start
 from esb_plugins.adapters.amqp.window import MIN_PREFETCH, WINDOW_BYTES, NotAStream, RecentSizes, Window
 from esb_plugins.adapters.broker_replies import sends_replies
 from msgspec import Struct
@@ -43,7 +43,6 @@ from esb import (
     Sample,
     Secret,
     Source,
-    StoreError,
     Unavailable,
 )
 
@@ -289,12 +288,6 @@ class StreamSession(QueueSession):
         incoming = super().to_incoming(message)
         return self._stream.with_position(incoming, message) if self.in_order else incoming
 
-    async def acknowledge(self, messages: Sequence[ReceivedMessage], /) -> None:
-        await super().acknowledge(messages)
-        if self.in_order:
-            with suppress(StoreError):  # the witness before this one serves too
-                await self._stream.note_stored(messages[-1])
-
 
 async def read_lag(options: StreamOptions, context: Context) -> Lag:
     """Messages that a consumer has and has not acknowledged are not counted: AMQP does not report them."""
@@ -376,11 +369,7 @@ class Queue:
                 await self._declare(client, create=False)
                 await session.window.consume(offset)
             await self._stream.record_start()
-            try:
-                yield session
-            finally:
-                with suppress(StoreError):
-                    await self._stream.save_witness()
+            yield session
 
     @asynccontextmanager
     async def _open_queue(self, *, create: bool) -> AsyncIterator[QueueSession]:
@@ -478,6 +467,7 @@ SOURCE = Component(
     open=_open,
     trusted=True,
     check=check_options,
+    position=describe_position,
     lag=read_lag,
     answers=True,
     sample=Sample(

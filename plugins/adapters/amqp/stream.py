@@ -2,7 +2,8 @@
 
 The broker remembers no consumer of a stream, so the offset of each message is committed with it. A stream that is made
 again begins at offset 0, and a consumer that asks for an offset behind the end silently skips all messages before that
-offset. So each connection first checks that the stream still has what was read.
+offset. So each connection first checks that the stream still has what was read. AMQP gives a stream no id: the evidence
+is a sample of its messages, and the time of their arrival.
 """
 
 from __future__ import annotations
@@ -11,7 +12,7 @@ import asyncio
 import hashlib
 from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime
-from typing import Final, Protocol
+from typing import Final, Literal, Protocol
 
 import msgspec
 from esb_plugins.adapters.amqp.client import ReceivedMessage
@@ -29,6 +30,15 @@ EMPTY_AFTER_S: Final = 2.0
 """A stream that sends nothing for this long is shown as empty."""
 SMALL_JUMP, JUMP_CHECK_INTERVAL_S = 10, 60.0
 """The broker's own entries take offsets too. Jumps of their size are checked once an interval."""
+CLOCK_MARGIN_S: Final = 2
+"""The broker takes times in whole seconds, and its clock may be a little ahead."""
+DIGEST_LETTERS: Final = 16
+MAX_CHECKPOINTS: Final = 32
+"""The last fetches keep their checkpoints, because a message may be submitted later, or again."""
+_FIRST: Final[StreamOffset] = "first"
+
+Witnesses = Mapping[int, str]
+"""The digests of some messages by their offsets. A digest may be cut short."""
 
 
 class StreamOptions(ConnectionOptions, Protocol):
@@ -38,15 +48,38 @@ class StreamOptions(ConnectionOptions, Protocol):
     def start(self) -> str | None: ...
 
 
+class Doubt(Struct, frozen=True):
+    """A stream is not as it was left, and may or may not have been made again."""
+
+    reason: str
+
+
+Verdict = Literal["same", "made again"] | Doubt
+
+
 class Memory(Struct, frozen=True):
     """The checkpoint has one for each stream. `since` is the time of the first consumer, and `generation` counts how
-    often the stream was made again. `witness` has the offset and the digest of a message that is stored."""
+    often the reading has begun anew. The `witnesses` were in the stream at `read_at`; 0.5.0 saved one, as `witness`.
+    `doubt` is why the source waits for an operator. `reset` is the id of the last reset, and `start` its value."""
 
     since: float
     generation: int = 0
     witness: tuple[int, str] | None = None
     notice: str = ""
     notice_time: float = 0.0
+    witnesses: Witnesses = {}
+    read_at: float = 0.0
+    doubt: Doubt | None = None
+    reset: str = ""
+    start: str | None = None
+
+
+class Reset(Struct, frozen=True):
+    """The checkpoint that `esb sources reset` saves. `at` is in milliseconds."""
+
+    id: str = ""
+    at: int = 0
+    values: dict[str, str] = {}
 
 
 def parse_start(start: str | None) -> StreamOffset:
@@ -55,6 +88,44 @@ def parse_start(start: str | None) -> StreamOffset:
         return "first" if start == "earliest" else "next"
     moment = read_moment(start)
     return max(moment if moment.tzinfo else moment.replace(tzinfo=UTC), datetime.fromtimestamp(0, UTC))
+
+
+def _parse_reset(start: str) -> StreamOffset:
+    """A reset also takes an offset. Raises ValueError."""
+    return int(start) if start.isdecimal() and len(start) < 19 else parse_start(start)
+
+
+def _decode_memories(checkpoint: bytes | None) -> dict[str, Memory]:
+    try:
+        return msgspec.json.decode(checkpoint or b"{}", type=dict[str, Memory])
+    except msgspec.DecodeError:  # the route had another kind of source
+        return {}
+
+
+def _decode_reset(saved: bytes | None) -> Reset:
+    return msgspec.json.decode(saved, type=Reset) if saved else Reset()
+
+
+def _apply_reset(memory: Memory, reset: Reset) -> Memory:
+    """A reset begins a generation, because the offsets that were read may have other messages now. Raises
+    ValueError."""
+    if reset.id == memory.reset:
+        return memory
+    try:
+        _parse_reset(start := reset.values["start"] if len(reset.values) == 1 else "")
+    except (KeyError, ValueError):
+        raise ValueError('a stream needs --set start=VALUE, with "earliest", "latest", an offset or a time') from None
+    return Memory(reset.at / 1000, memory.generation + 1, reset=reset.id, start=start)
+
+
+def describe_position(options: StreamOptions, checkpoint: bytes | None, reset: bytes | None) -> dict[str, str]:
+    """Empty for a queue, and for a stream that was never read. Raises ValueError for a wrong reset."""
+    if (memory := _decode_memories(checkpoint).get(options.queue)) is None:
+        return {}
+    memory = _apply_reset(memory, _decode_reset(reset))
+    if memory.witnesses or memory.witness:
+        return {"stream": options.queue}
+    return {"start": memory.start or ("earliest" if memory.generation else options.start or "latest")}
 
 
 def offset_of(message: ReceivedMessage) -> int | None:
@@ -67,10 +138,31 @@ def digest_of(message: ReceivedMessage) -> str:
     return hashlib.sha256(message.properties.message_id.encode() + b"\0" + message.body).hexdigest()
 
 
-def is_same_stream(found: Mapping[int, str], position: int, witness: tuple[int, str] | None) -> bool:
-    """`found` has the digests of the messages that came for the offsets of the position and the witness."""
-    has_witness = witness is None or found.get(witness[0], witness[1]) == witness[1]
-    return has_witness and any(offset >= position for offset in found)
+def choose_witnesses(offsets: Sequence[int]) -> list[int]:
+    """Of ascending offsets the first, the last, and one for each doubling of the distance from the last."""
+    return sorted({(offsets[-1] - offset).bit_length(): offset for offset in reversed(offsets)}.values())
+
+
+def judge(found: Witnesses, late: int | None, position: int, witnesses: Witnesses) -> Verdict:
+    """Whether the stream is the one that was read up to `position`. `found` has its oldest message, and the first one
+    from the position and from each witness on. `late` is the first offset that has arrived since esb last read it.
+
+    It was made again if it has none of the messages that were read, so if its oldest one is new. The time alone does
+    not prove that, because the clock of the broker may be ahead."""
+    oldest = min(found)
+    changed = [at for at, digest in witnesses.items() if at >= oldest and not found.get(at, "").startswith(digest)]
+    is_short = max(found) < position
+    if oldest in changed or (late == oldest and (changed or is_short)):
+        return "made again"
+    if is_short:
+        return Doubt("it ends before that offset")
+    if changed:
+        return Doubt(f"it has another message at offset {min(changed)}")
+    last = max(witnesses, default=-1)
+    has_equals = list(witnesses.values()).count(witnesses.get(last, "")) > 1
+    if late is not None and late <= last and (late == oldest or has_equals):
+        return Doubt(f"by the clock of the broker, its messages from offset {late} on have arrived later")
+    return "same"
 
 
 class Stream:
@@ -82,7 +174,7 @@ class Stream:
         self._memories: dict[str, Memory] = {}
         self._memory = Memory(context.clock.now())
         self._next_offset: int | None = None
-        self._last_stored: ReceivedMessage | None = None
+        self._checkpoints: dict[int, bytes] = {}
         self._jump_checked_at = 0.0
         self._shown_notice = ""
         self._is_proven = options.start is not None
@@ -94,14 +186,13 @@ class Stream:
 
     async def _load(self) -> int | None:
         """Reads the memory, and returns the offset of the last stored message."""
-        try:
-            self._memories = msgspec.json.decode(await self._context.checkpoint() or b"{}", type=dict[str, Memory])
-        except msgspec.DecodeError:  # the route had another kind of source
-            self._memories = {}
-        if self._options.queue not in self._memories:
-            self._memory = Memory(self._context.clock.now())
+        self._memories = _decode_memories(await self._context.checkpoint())
+        reset = _decode_reset(await self._context.checkpoint("reset"))
+        if (memory := self._memories.get(self._options.queue)) is None:
+            self._memory = Memory(self._context.clock.now(), reset=reset.id)
             return None
-        self._memory = self._memories[self._options.queue]
+        witnesses = dict([memory.witness]) if memory.witness else memory.witnesses
+        self._memory = _apply_reset(replace(memory, witness=None, witnesses=witnesses), reset)
         return (await self._context.positions()).get(self._partition)
 
     async def _save(self, memory: Memory) -> None:
@@ -128,55 +219,79 @@ class Stream:
     async def find_start(self) -> StreamOffset:
         """The offset for a new consumer. Raises DeliveryError, and NotAStream."""
         self._check_placement()
-        self._next_offset, self._last_stored, self._shown_notice = None, None, ""
+        self._next_offset, self._checkpoints, self._shown_notice = None, {}, ""
         if self._context.is_spare_worker:
             return "next"
-        position, queue = await self._load(), self._options.queue
-        if position is not None:
-            if await self._is_unchanged(position):
-                self._next_offset = position + 1
-                return self._next_offset
-            notice = f"D552 the stream {queue} was made again: it is read from its first message"
-            await self._report(Memory(self._memory.since, self._memory.generation + 1), notice)
-        start = "first" if self._memory.generation else parse_start(self._options.start)
-        has_begun = start == "next" and queue in self._memories
-        return datetime.fromtimestamp(self._memory.since, UTC) if has_begun else start
+        position, memory = await self._load(), self._memory
+        start = parse_start(self._options.start) if not memory.generation else _parse_reset(memory.start or "earliest")
+        if position is None and isinstance(start, int) and start:
+            position = start - 1  # the stream must reach the offset of a reset too
+        if position is None:
+            has_begun = start == "next" and self._options.queue in self._memories
+            return datetime.fromtimestamp(memory.since, UTC) if has_begun else start
+        verdict = memory.doubt or await self._examine(position)
+        if verdict == "same":
+            self._next_offset = position + 1
+            return self._next_offset
+        if verdict == "made again":
+            notice = f"D552 the stream {self._options.queue} was made again: it is read from its first message"
+            await self._report(Memory(memory.since, memory.generation + 1, reset=memory.reset), notice)
+            return "first"
+        await self._save(replace(memory, doubt=verdict))  # a stream that grows again could hide the reason
+        raise Unavailable(self._describe_doubt(position, verdict), code="D552")
 
-    async def _is_unchanged(self, position: int) -> bool:
-        witness = self._memory.witness
-        offsets = [position] if witness is None else [position, witness[0]]
+    def _describe_doubt(self, position: int, doubt: Doubt) -> str:
+        memory, name = self._memory, self._context.name.removeprefix("route.")
+        when = f" at {datetime.fromtimestamp(memory.read_at, UTC):%Y-%m-%dT%H:%M:%SZ}" if memory.read_at else ""
+        return (
+            f"D552 the stream was left at offset {position}{when}, but {doubt.reason}. It has lost messages, or was "
+            f"made again. Nothing is read until you say where to go on: `esb sources reset {name} --set start=VALUE`, "
+            'with an offset, a time, "latest", or "earliest" for all messages'
+        )
+
+    async def _examine(self, position: int) -> Verdict:
+        """Asks the broker for evidence. The messages that it sends become the witnesses."""
+        memory, now = self._memory, self._context.clock.now()
+        witnesses = {offset: digest for offset, digest in memory.witnesses.items() if offset <= position}
+        after = datetime.fromtimestamp(int(memory.read_at or now) + CLOCK_MARGIN_S, UTC)
         empty = f"D552 the stream {self._options.queue} is empty: it was made again, or retention has deleted all"
         timer = asyncio.get_running_loop().call_later(EMPTY_AFTER_S, self._context.health, "degraded", empty)
         try:
-            return is_same_stream(await self._sample(*offsets), position, witness)
+            answers = await self._sample(*{position, *witnesses}, after)
         finally:
             timer.cancel()
+        found = dict(sorted(answers.values()))
+        late = answers[after][0] if memory.read_at and after in answers else None
+        read = {offset: digest[:DIGEST_LETTERS] for offset, digest in found.items() if offset <= position}
+        self._memory = replace(memory, witnesses=read, read_at=memory.read_at or now)
+        return judge(found, late, position, witnesses)
 
     async def record_start(self) -> None:
         """The broker has taken the offset. Messages from now on count, also if none arrives on this connection."""
         await self._save(self._memory)
 
-    async def _sample(self, *offsets: int) -> dict[int, str]:
-        """The digests of the first message of the stream, and of the first one from each offset on where there is any.
+    async def _sample(self, *starts: StreamOffset) -> dict[StreamOffset, tuple[int, str]]:
+        """The offset and the digest of the first message from each start on where there is any, also from "first".
         Waits while the stream is empty. The broker serves the consumers of a channel together, so all answers are there
-        one round trip after the first."""
-        queue, found, arrived = self._options.queue, dict[int, str](), asyncio.Event()
-
-        def receive(message: ReceivedMessage) -> None:
-            found[offset_of(message) or 0] = digest_of(message)
-            arrived.set()
-
+        one round trip after that of the last consumer."""
+        queue, found, arrived = self._options.queue, dict[str, tuple[int, str]](), asyncio.Event()
         async with open_client(self._options, self._context) as client:
+
+            def receive(message: ReceivedMessage) -> None:
+                if client.consumer_tag not in found:  # RabbitMQ 3.10 sends a whole chunk, whatever the prefetch
+                    found[client.consumer_tag] = (offset_of(message) or 0, digest_of(message))
+                arrived.set()
+
             client.on_message = receive
             client.ended.add_done_callback(lambda _: arrived.set())
             async with translate_setup_errors(self._options.url, self._context):
-                for offset in offsets:
-                    await start_consumer(client, queue, 1, offset)
-                await start_consumer(client, queue, 1, "first")
-            await arrived.wait()
+                tags = {start: await start_consumer(client, queue, 1, start) for start in (*starts, _FIRST)}
+            while not (tags["first"] in found or client.ended.done()):
+                arrived.clear()
+                await arrived.wait()
             async with translate_setup_errors(self._options.url, self._context):
                 await client.call(commands.Basic.Qos(0, 1, False), commands.Basic.QosOk)
-        return found
+        return {start: found[tag] for start, tag in tags.items() if tag in found}
 
     async def follow(self, messages: Sequence[ReceivedMessage]) -> None:
         """Reports the messages that retention has deleted before these. Raises DeliveryError."""
@@ -188,15 +303,28 @@ class Stream:
                 gap = f"the offsets {expected} to {offset - 1} were deleted before they were read"
                 await self._report(self._memory, f"D912 the stream {self._options.queue} has a gap: {gap}")
             self._next_offset = offset + 1
+        self._add_witnesses({offset_of(message) or 0: message for message in messages})
         self.show_notice()
+
+    def _add_witnesses(self, fetched: Mapping[int, ReceivedMessage]) -> None:
+        """Prepares the checkpoint that is committed with the last of these messages."""
+        known = self._memory.witnesses
+        witnesses = {
+            offset: digest_of(fetched[offset])[:DIGEST_LETTERS] if offset in fetched else known[offset]
+            for offset in choose_witnesses([*known, *fetched])
+        }
+        self._memory = replace(self._memory, witnesses=witnesses, read_at=self._context.clock.now())
+        self._checkpoints[max(fetched)] = msgspec.json.encode({**self._memories, self._options.queue: self._memory})
+        if len(self._checkpoints) > MAX_CHECKPOINTS:
+            del self._checkpoints[min(self._checkpoints)]
 
     async def _is_gap(self, expected: int, offset: int) -> bool:
         now = self._context.clock.now()
-        if offset - expected == 1 and self._last_stored is not None:
+        if offset - expected == 1 and self._checkpoints:
             return False  # a consumer reads its segment to the end, and the next may begin with an entry of the broker
         if offset - expected <= SMALL_JUMP and now - self._jump_checked_at < JUMP_CHECK_INTERVAL_S:
             return False
-        is_gap = min(await self._sample()) >= offset
+        is_gap = (await self._sample())["first"][0] >= offset
         self._jump_checked_at = 0.0 if is_gap else now
         return is_gap
 
@@ -204,19 +332,16 @@ class Stream:
         """A message that is only counted would not move the position, so all are stored."""
         position = Position(self._partition, offset_of(message) or 0)
         source_id = incoming.source_id or f"{position.partition}/{position.offset}/{digest_of(message)}"
-        return replace(incoming, position=position, source_id=source_id, keep="all", maybe_sent=False)
-
-    async def note_stored(self, message: ReceivedMessage) -> None:
-        is_first, self._last_stored = self._last_stored is None, message
-        if is_first:
-            await self.save_witness()
-
-    async def save_witness(self) -> None:
-        if (message := self._last_stored) is not None:
-            await self._save(replace(self._memory, witness=(offset_of(message) or 0, digest_of(message))))
+        checkpoint = self._checkpoints.get(position.offset)
+        return replace(
+            incoming, position=position, checkpoint=checkpoint, source_id=source_id, keep="all", maybe_sent=False
+        )
 
     async def count_unread(self, length: int) -> int:
-        """The broker reports the `length` of a stream, with the messages that were read. Raises NotAStream."""
-        if not length or (position := await self._load()) is None:
+        """The broker reports the `length` of a stream, with the messages that were read. That number is some seconds
+        old, and retention may have moved the first offset since, so it is only used if a message waits. Raises
+        NotAStream."""
+        if not length or (position := await self._load()) is None or self._memory.doubt:
             return length
-        return max(0, min(length, min(await self._sample()) + length - position - 1))
+        answers = await self._sample(position + 1)
+        return max(1, min(length, answers["first"][0] + length - position - 1)) if position + 1 in answers else 0

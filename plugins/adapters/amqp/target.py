@@ -107,6 +107,7 @@ class Envelope(Struct, frozen=True):
     where: str
     receipt: Receipt
     is_reply: bool
+    has_one_queue: bool
 
 
 class AmqpPublisher:
@@ -240,7 +241,10 @@ class AmqpPublisher:
         receipt = Receipt(note=f"confirmed by {where}")
         is_temporary = not self._options.exchange and key.startswith(_TEMPORARY_QUEUE_PREFIX)
         is_reply = is_temporary or self._options.is_for_replies
-        return Envelope(made_of, header, method, exchange.address, exchange.headers, where, receipt, is_reply)
+        has_one_queue = not (self._options.exchange or "CC" in shown or "BCC" in shown)
+        return Envelope(
+            made_of, header, method, exchange.address, exchange.headers, where, receipt, is_reply, has_one_queue
+        )
 
     def _own_headers(self, delivery: Delivery, attributes: Mapping[str, str]) -> dict[str, str]:
         options, values = self._options, delivery.values
@@ -309,7 +313,10 @@ def _publish_error(error: BaseException, envelope: Envelope) -> DeliveryError:
     if isinstance(error, Unroutable):
         return Unavailable(f"no queue takes what goes to {where}", code="D482")
     if isinstance(error, PublishRefused):
-        return Unavailable(f"a queue behind {where} refuses: it is full", code="D483")
+        refused = f"a queue behind {where} has not taken the message"
+        if envelope.has_one_queue:
+            return Unavailable(refused, code="D483")
+        return MaybeSent(f"{refused}; other queues may have it", code="D483")
     if isinstance(error, ConnectionEnded) and error.unconfirmed == 1 and error.code in MESSAGE_ERROR_CODES:
         return delivery_error(error, where)
     return MaybeSent(f"{where}: {error}, before the confirm", code="D484")

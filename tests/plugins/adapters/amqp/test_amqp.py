@@ -165,6 +165,24 @@ async def test_a_delivery_that_the_broker_refuses_waits_with_its_reason(
         assert await state(bus, sent.id) == "open"
 
 
+async def test_a_refusal_by_one_queue_of_an_exchange_is_an_unknown_outcome(
+    broker: Rabbit, queue: str, tmp_path: Path
+) -> None:
+    async with channel(broker) as made:
+        full = {"x-max-length": 1, "x-overflow": "reject-publish"}
+        for name, arguments in ((queue, None), (f"{queue}-full", full)):
+            await (await made.declare_queue(name, durable=True, arguments=arguments)).bind("amq.direct", queue)
+        await made.default_exchange.publish(aio_pika.Message(b"first"), routing_key=f"{queue}-full")
+        careful = '[retry.careful]\nunknown = { as = "park" }\n'
+        routes = target(broker, queue, 'exchange = "amq.direct"\nretry = "careful"') + careful
+        async with running(tmp_path, routes) as (bus, _):
+            sent = await bus.inbound.inject("go", Incoming(body=b"second"))
+            parked = "SELECT 1 FROM delivery WHERE state = 'parked'"
+            await until(lambda: bus.store.query(lambda db: db.execute(parked).fetchall()))
+            assert (await codes(bus, sent.id), await waiting(broker, queue)) == (["D483"], 1)
+        await made.queue_delete(f"{queue}-full")
+
+
 async def test_a_full_queue_is_tried_again_until_it_has_room(broker: Rabbit, queue: str, tmp_path: Path) -> None:
     async with channel(broker) as made:
         full = {"x-max-length": 1, "x-overflow": "reject-publish"}

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import json
+import time
 from contextlib import asynccontextmanager
 from datetime import UTC, datetime
 from uuid import uuid4
@@ -10,7 +12,9 @@ from uuid import uuid4
 import aio_pika
 import pytest
 from esb_plugins.adapters.amqp import source
-from esb_plugins.adapters.amqp.stream import is_same_stream, parse_start
+from esb_plugins.adapters.amqp.client import ReceivedMessage
+from esb_plugins.adapters.amqp.properties import Properties
+from esb_plugins.adapters.amqp.stream import Doubt, Stream, choose_witnesses, digest_of, judge, parse_start
 from support import amqp_bus
 from support.amqp_bus import channel, publish_without_ids, running, waiting
 from support.bus_process import ESB, BusProcess
@@ -54,6 +58,19 @@ class Publisher:
         async with self.bus(folder, more) as (bus, doubles):
             return await delivered(doubles, count), str(bus.services.healths["route.in"])
 
+    async def make_again(self, *bodies):
+        await self.made.queue_delete(self.name)
+        await self.declare()
+        await publish_without_ids(self.broker, self.name, [str(body).encode() for body in bodies])
+
+    async def change_memory(self, folder, change):
+        async with running(folder, amqp_bus.source(self.broker, self.name, "", 'off = "test"\n')) as (bus, _):
+            memory = json.loads(await bus.store.sources.checkpoint("route.in"))[self.name]
+            await bus.store.sources.save_checkpoint("route.in", json.dumps({self.name: change(memory)}).encode())
+
+    async def let_time_pass(self, folder):
+        await self.change_memory(folder, lambda memory: {**memory, "read_at": memory["read_at"] - 60})
+
 
 @asynccontextmanager
 async def stream_at(broker, kind="stream", **arguments):
@@ -73,18 +90,47 @@ async def has_begun(bus):
     await until(lambda: bus.store.sources.checkpoint("route.in"))
 
 
-@pytest.mark.parametrize(
-    ("found", "witness", "is_same"),
-    [
-        ({0: "a", 5: "f", 9: "j"}, (5, "f"), True),
-        ({0: "a", 9: "j"}, None, True),
-        ({20: "u"}, (5, "f"), True),
-        ({0: "a", 5: "x", 9: "j"}, (5, "f"), False),
-        ({0: "a", 5: "f"}, (5, "f"), False),
-    ],
-)
-def test_a_stream_is_the_same_while_it_reaches_the_position_and_has_no_other_witness(found, witness, is_same):
-    assert is_same_stream(found, 9, witness) == is_same
+async def question(bus):
+    await until(lambda: "esb sources reset in --set start=" in str(bus.services.healths.get("route.in")))
+    return str(bus.services.healths["route.in"])
+
+
+READ, EQUAL = {0: "a", 5: "f", 9: "j"}, {0: "a", 5: "a", 9: "a"}
+VERDICTS = {
+    "unchanged": (READ, None, READ, "same"),
+    "grown": ({**READ, 10: "k"}, 10, READ, "same"),
+    "equal messages, grown": ({**EQUAL, 10: "a"}, 10, EQUAL, "same"),
+    "no witness": ({0: "a", 9: "j"}, None, {}, "same"),
+    "retention took the first": ({3: "d", 5: "f", 9: "j"}, None, READ, "same"),
+    "retention took all": ({20: "u"}, 20, READ, "same"),
+    "the clock of the broker is ahead": (READ, 8, READ, "same"),
+    "another first message": ({**READ, 0: "x"}, None, READ, "made again"),
+    "refilled": ({**READ, 5: "x"}, 0, READ, "made again"),
+    "refilled, and retention took the first": ({3: "d", 5: "x", 9: "j"}, 3, READ, "made again"),
+    "fewer equal messages": ({0: "a", 5: "a"}, 0, EQUAL, "made again"),
+    "refilled with the same": (READ, 0, READ, "offset 0 on have arrived later"),
+    "tail lost": ({0: "a", 5: "f"}, None, READ, "ends before"),
+    "tail lost, and retention took the first": ({3: "d", 5: "f"}, None, READ, "ends before"),
+    "tail lost and written again": ({**READ, 9: "x"}, 7, READ, "another message at offset 9"),
+    "tail of equal messages written again": (EQUAL, 7, EQUAL, "offset 7 on have arrived later"),
+    "an entry of the broker in the place of a witness": ({0: "a", 6: "f", 9: "j"}, None, READ, "at offset 5"),
+}
+
+
+@pytest.mark.parametrize("case", VERDICTS)
+def test_a_stream_is_the_same_or_made_again_only_where_the_evidence_agrees(case):
+    found, late, witnesses, expected = VERDICTS[case]
+    verdict = judge(found, late, 9, witnesses)
+    assert expected in verdict.reason if isinstance(verdict, Doubt) else verdict == expected
+
+
+@pytest.mark.parametrize("batch", [1, 7, 1000])
+def test_few_witnesses_cover_the_whole_stream(batch):
+    offsets = []
+    for first in range(0, 1000, batch):
+        offsets = choose_witnesses([*offsets, *range(first, min(1000, first + batch))])
+    assert (offsets[0], offsets[-1]) == (0, 999)
+    assert 6 <= len(offsets) <= 11
 
 
 def test_start_has_the_words_of_kafka():
@@ -177,18 +223,81 @@ async def test_an_invalid_message_is_quarantined_because_a_stream_takes_no_rejec
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("bodies", [["1"], ["a", "b", "c", "d"], ["1", "2", "x"]])
+@pytest.mark.parametrize("bodies", [["1"], ["a", "b", "c", "d"], ["1", "2", "x"], ["1", "2x", "3"]])
 async def test_a_stream_that_was_made_again_is_read_from_its_first_message(broker, tmp_path, bodies):
     async with stream_at(broker) as stream:
         await stream.publish(1, 2, 3)
         await stream.read(tmp_path, 3)
-        await stream.made.queue_delete(stream.name)
-        await stream.declare()
-        await stream.publish(*bodies)
+        await stream.let_time_pass(tmp_path)
+        await stream.make_again(*bodies)
         found, health = await stream.read(tmp_path, len(bodies))
         assert (found, "D552" in health) == (bodies, True)
         await stream.publish("next")
         assert (await stream.read(tmp_path, 1))[0] == ["next"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("start", "expected"), [("2", "34"), ("earliest", "1234"), ("2020-01-01T00:00:00Z", "1234")])
+async def test_a_stream_without_its_tail_stops_until_an_operator_says_where_to_go_on(broker, tmp_path, start, expected):
+    async with stream_at(broker) as stream:
+        await stream.publish(1, 2, 3)
+        await stream.read(tmp_path, 3)
+        await stream.change_memory(tmp_path, lambda memory: {**memory, "read_at": time.time() + 60})
+        await stream.make_again(1, 2)  # these seem to have been there before esb read them
+        async with stream.bus(tmp_path) as (bus, _):
+            assert "ends before that offset" in await question(bus)
+        await stream.publish(3, 4)
+        async with stream.bus(tmp_path) as (bus, doubles), serve_api(bus, Metrics()):
+            await question(bus)
+            assert not doubles["erp"].bodies
+            answer = await Node(bus, doubles).ask("/sources/reset", name="in", values={"start": start})
+            assert answer["position"] == f"start = {start}"
+            assert await delivered(doubles, len(expected)) == list(expected)
+        await stream.publish(5)
+        assert (await stream.read(tmp_path, 1))[0] == ["5"]
+
+
+@pytest.mark.slow
+async def test_equal_messages_that_are_too_young_stop_the_source_as_does_an_offset_behind_the_end(broker, tmp_path):
+    async with stream_at(broker) as stream:
+        await stream.publish(1, 1)
+        await stream.read(tmp_path, 2)
+        await stream.let_time_pass(tmp_path)
+        await stream.make_again(1, 1, 1)
+        async with stream.bus(tmp_path) as (bus, doubles), serve_api(bus, Metrics()):
+            assert "have arrived later" in await question(bus)
+            await Node(bus, doubles).ask("/sources/reset", name="in", values={"start": "9"})
+            await until(lambda: "offset 8, but it ends before" in str(bus.services.healths["route.in"]))
+            assert not doubles["erp"].bodies
+
+
+@pytest.mark.parametrize("values", [{}, {"start": "first"}, {"start": "-1"}, {"from": "1"}, {"start": "1", "a": "b"}])
+def test_a_reset_needs_a_start_and_a_stream(values):
+    options = options_of(source.SOURCE, url="amqp://mq/", queue="q")
+    reset = json.dumps({"id": "r", "at": 1, "values": values}).encode()
+    assert source.SOURCE.position(options, None, reset) == {}
+    with pytest.raises(ValueError, match="needs --set start="):
+        source.SOURCE.position(options, b'{"q": {"since": 1}}', reset)
+
+
+@pytest.mark.slow
+async def test_a_queue_has_no_position_to_reset(broker, tmp_path):
+    async with stream_at(broker, "classic") as queue, queue.bus(tmp_path) as (bus, doubles), serve_api(bus, Metrics()):
+        result = await Node(bus, doubles).type("sources", "reset", "in", "--set", "start=earliest")
+        assert "has no position that can be set" in result.output
+
+
+@pytest.mark.slow
+async def test_the_checkpoint_of_version_0_5_goes_on_and_gets_more_witnesses(broker, tmp_path):
+    async with stream_at(broker) as stream:
+        await stream.publish(1, 2, 3)
+        await stream.read(tmp_path, 3)
+        witness = [1, digest_of(ReceivedMessage(0, False, "", "", Properties(), b"2"))]
+        await stream.change_memory(tmp_path, lambda _: {"since": 1.0, "generation": 0, "witness": witness})
+        await stream.publish(4)
+        assert (await stream.read(tmp_path, 1))[0] == ["4"]
+        await stream.make_again(0, 2, 3, 4)
+        assert (await stream.read(tmp_path, 4))[0] == ["0", "2", "3", "4"]
 
 
 @pytest.mark.slow
@@ -219,7 +328,8 @@ async def test_messages_that_retention_has_deleted_are_named_and_do_not_count_as
             await until(lambda: any(body.startswith(b"20 ") for body in doubles["erp"].bodies))
             assert f"D912 the stream {stream.name} has a gap: the offsets 1 to" in str(bus.services.healths["route.in"])
             context = bus.services.context(bus.config.routes["in"].sources[0], "route.in")
-            assert (await source.read_lag(stream.options(), context)).messages <= 1, "an entry of the broker"
+            assert (await source.read_lag(stream.options(), context)).messages == 0
+            assert await Stream(stream.options(), context).count_unread(21) == 0, "a length from before the retention"
 
 
 @pytest.mark.slow
