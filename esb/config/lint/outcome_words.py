@@ -23,6 +23,8 @@ _SPELLINGS: Final = {
     "reply": r"(reply|repy|replay|respond)[ :=_-]*\d+.*|reply",
 }
 """The texts that are taken for an attempt at each word. Similarity is no measure: "dark" and "deal" are values."""
+_OWN_REASON: Final = re.compile(r"^(quarantine|park|drop|dead):? .*")
+"""A word with a reason behind it, as only `reply` takes one. "Park Lane" is a value."""
 
 
 def step_outcomes(step: StepSpec, config: Config) -> dict[str, Any]:
@@ -37,13 +39,26 @@ def check_outcome_words(step: StepSpec, config: Config, diagnostics: Diagnostics
     outcomes, miss = step_outcomes(step, config), step.option("miss")
     for key, value in outcomes.items():
         if value not in (further := step.component.outcomes.get(key, ())):
-            parse_or_report(partial(parse_outcome, value, (*OUTCOME_WORDS, *further)), (*step.place, key), diagnostics)
+            parse = partial(parse_outcome, value, (*OUTCOME_WORDS, *further))
+            outcome = parse_or_report(parse, (*step.place, key), diagnostics)
+            if key == "miss" and outcome is not None and outcome.kind in ("drop", "reply"):
+                _check_not_found(step, config, diagnostics)
     if "miss" in outcomes or miss in ("error", "null") or (doubt := _find_doubt(miss, step, config)) is None:
         return
-    shown, outcome = doubt
+    shown, advice = doubt
     value = f", or default = {shown} for the value" if hasattr(step.options, "default") else ""
     message = f"{message_prefix(step.place)}{shown} is used as the value when nothing is found"
-    diagnostics.warn((*step.place, "miss"), "W367", message, f"write {outcome} for the outcome{value}")
+    diagnostics.warn((*step.place, "miss"), "W367", message, f"write {advice} for the outcome{value}")
+
+
+def _check_not_found(step: StepSpec, config: Config, diagnostics: Diagnostics) -> None:
+    """Without `ok` the status 404 is a failure, as for a wrong URL, and a failure neither drops nor refuses."""
+    for name in step.callees:
+        target = config.targets.get(name)
+        # A target with pages has resources at its URLs. For a service such as SOAP, 404 is always a wrong URL.
+        if target is not None and "pages" in target.traits and getattr(target.options, "ok", "") is None:
+            message = f"{message_prefix(step.place)}miss has no effect when {name} answers 404: that is a failure"
+            diagnostics.warn((*step.place, "miss"), "W309", message, f"write ok = 'status in [200, 404]' in {name}")
 
 
 def _is_row(miss: Any, step: StepSpec, config: Config) -> bool:
@@ -56,7 +71,8 @@ def _find_doubt(miss: Any, step: StepSpec, config: Config) -> tuple[str, str] | 
     text, reason = next(iter(miss.items())) if is_table else (miss, "")
     if not isinstance(text, str):
         return None
-    word = next((word for word, form in _SPELLINGS.items() if re.fullmatch(form, text.strip().lower())), None)
+    spelt = _OWN_REASON.sub(r"\1", text).strip().lower()
+    word = next((word for word, form in _SPELLINGS.items() if re.fullmatch(form, spelt)), None)
     if word is None or (is_table and not is_outcome({word: reason})):
         return None
     if is_table:

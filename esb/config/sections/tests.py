@@ -181,7 +181,8 @@ def _scripted_answers(scenario: ScenarioSpec) -> Mapping[str, Any]:
 
 def _is_reply(item: Mapping[str, Any]) -> bool:
     status = item.get("status", 200)
-    return set(item) <= {"status", "text"} and type(status) is int and 200 <= status < 300
+    is_response = type(status) is int and (200 <= status < 300 or status in (404, 410))  # these say "not found"
+    return set(item) <= {"status", "text"} and is_response
 
 
 def _check_expect(scenario: ScenarioSpec) -> Iterator[Fault]:

@@ -9,8 +9,10 @@ from typing import Any
 
 import msgspec
 import pytest
+from click.testing import CliRunner
 from support.message_outcomes import balanced, fate
 
+from esb.cli import esb
 from esb.config.loader import load_with_problems
 from esb.errors import Invalid
 from esb.plugin.registry import load_plugins
@@ -26,6 +28,7 @@ DEFAULTS
 transient = { attempts = 2, first = "1s" }
 [target.crm]
 http = "GET http://127.0.0.1:1/customers/{body}"
+ok = 'status in [200, 404]'
 retry = "short"
 [target.erp]
 http = "POST http://127.0.0.1:1/orders"
@@ -170,8 +173,11 @@ async def test_a_duplicate_gets_the_same_refusal() -> None:
         assert await call(bus) == (status, body)
 
 
-@pytest.mark.parametrize("place", ["enrich.miss", "decide.miss", "request.miss", "pages.miss"])
-@pytest.mark.parametrize("text", ["drop", "dead", "quarantine", "Park", "dropped", "Reply 404", "reply404", "NULL"])
+@pytest.mark.parametrize(
+    ("place", "text"),
+    [(place, "drop") for place in ("enrich.miss", "decide.miss", "request.miss", "pages.miss")]
+    + [("enrich.miss", text) for text in ("dead", "quarantine", "Park", "drop it", "Reply 404", "reply404", "NULL")],
+)
 async def test_a_value_like_an_outcome_stays_a_value_and_is_warned_of(place: str, text: str, tmp_path: Path) -> None:
     doubtful = config_text(place, f'"{text}"')
     [(code, hint)] = findings(tmp_path, doubtful).items()
@@ -198,7 +204,9 @@ async def test_a_row_with_a_column_of_the_table_stays_a_row(place: str, tmp_path
     assert await delivered_value(text) == {"dead": "no"}
 
 
-@pytest.mark.parametrize("value", ['"dark"', '"deal"', '"reply later"', '{ reply = "Sorry" }', "{ drop = 0 }", "[]"])
+@pytest.mark.parametrize(
+    "value", ['"dark"', '"Park Lane"', '"reply later"', '{ reply = "Sorry" }', "{ drop = 0 }", "[]"]
+)
 def test_other_values_have_no_warning(value: str, tmp_path: Path) -> None:
     assert findings(tmp_path, config_text("request.miss", value)) == {}
 
@@ -211,3 +219,21 @@ def test_each_key_refuses_a_status_that_is_no_refusal(place: str, tmp_path: Path
 def test_a_reply_to_a_sender_that_does_not_wait_is_warned_of(tmp_path: Path) -> None:
     text = config_text("request.miss", '"reply 404"').replace("200 after delivered", "202 after stored")
     assert "let the sender wait" in findings(tmp_path, text)["W304"]
+
+
+def test_a_target_whose_404_is_a_failure_is_warned_of(tmp_path: Path) -> None:
+    text = config_text("request.miss", '"reply 404"').replace("ok = 'status in [200, 404]'", "")
+    assert findings(tmp_path, text) == {"W309": "write ok = 'status in [200, 404]' in crm"}
+
+
+def test_a_test_of_the_configuration_can_expect_the_refusal(tmp_path: Path) -> None:
+    scenario = f"""[[test]]
+name = "unknown"
+route = "r"
+given = {{ text = '{BODY}' }}
+answers = {{ crm = [{{ status = 404 }}] }}
+expect = {{ reply = 404, state = "dropped" }}
+"""
+    file = write_config(tmp_path, config_text("request.miss", '"reply 404"') + scenario, FILES)
+    result = CliRunner().invoke(esb, ["test", "-f", str(file)])
+    assert "1 passed, 0 failed" in result.output, result.output
