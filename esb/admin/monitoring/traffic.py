@@ -27,6 +27,8 @@ from esb.message.masking import mask
 
 
 class RatesJson(TypedDict):
+    # `attempts` and `failures` cover the last five minutes. The keys of `minutes` count the minutes since 1970.
+    # `oldest` is the time of the oldest open message; `oldest_hour` replaces it where only its hour is known.
     last_minute: int
     attempts: int
     failures: int

@@ -24,7 +24,8 @@ def build_page() -> str:
     """The whole text of `docs/reference/format-2.md`."""
     head = (files("esb.config.tools") / "format_reference.md").read_text("utf-8")
     subjects = dict.fromkeys(item.subject for item in DIFFERENCES.values())
-    return "\n".join([head, *map(_format_subject, subjects)])
+    tables = map(_format_subject, subjects)
+    return "\n".join([head, "<!-- differences: begin -->\n", *tables, "<!-- differences: end -->\n"])
 
 
 if __name__ == "__main__":
