@@ -25,7 +25,7 @@ from esb_plugins.adapters.remote_files.session import Refused
 from esb_plugins.file_kit.file_names import matches
 from msgspec.structs import replace
 
-from esb import Accept, Context, DeliveryError, Problem, Refusal, StoreError, describe, one_line
+from esb import Accept, Context, DeliveryError, OverLimit, Problem, Refusal, StoreError, describe, one_line
 
 RETRY_DELAY_S: Final = 1.0
 RECONNECT_DELAY_S: Final = 5.0
@@ -117,23 +117,25 @@ class NotifiedSource:
                 await self._session.check_bucket()
                 async with self._connect() as leases:
                     while leases.lost is None:
-                        self._report()
-                        await self._read_next(leases, accept)
+                        self._report(lack := await leases.lack_of_room())
+                        if not lack:
+                            await self._read_next(leases, accept)
                     raise leases.lost
             except (DeliveryError, OSError) as error:
                 self._context.health("down", f"the notifications of {self._options.address}: {describe(error)}")
             await self._context.clock.sleep(RECONNECT_DELAY_S)
 
-    def _report(self) -> None:
+    def _report(self, wait: str) -> None:
         oldest = self._context.clock.now() - PROBLEM_LIFETIME_S
         self._problems = {name: problem for name, problem in self._problems.items() if problem[0] > oldest}
         first = next((text for _, text in self._problems.values()), "")
-        self._context.health("degraded" if first else "up", first)
+        reason = "; ".join(filter(None, (wait, first)))
+        self._context.health("degraded" if reason else "up", reason)
 
     async def _read_next(self, leases: Leases, accept: Accept) -> None:
-        finished = []
+        finished: list[SqsMessage] = []
         for message in await leases.receive(MAX_ENTRIES):
-            if problems := await self._store_when_there_is_room(leases.queue.name, message, accept):
+            if problems := await self._store_when_possible(leases, message, finished, accept):
                 self._problems[message["MessageId"]] = (self._context.clock.now(), problems[0])
                 leases.abandon(message)
             else:
@@ -141,14 +143,26 @@ class NotifiedSource:
                 finished.append(message)
         await leases.delete(finished)
 
-    async def _store_when_there_is_room(self, queue: str, message: SqsMessage, accept: Accept) -> list[str]:
+    async def _store_when_possible(
+        self, leases: Leases, message: SqsMessage, finished: list[SqsMessage], accept: Accept
+    ) -> list[str]:
+        """Keeps the notifications while the bus is full or the bucket fails, because the queue counts each return.
+        The `finished` ones are deleted before a wait. One that has returned before passes a full backlog, and at its
+        second return also the `limit` of the source."""
+        is_urgent = leases.returns_of(message) > bool(self._context.accepted_format().limit_policies)
         while True:
             try:
-                return await self._store(queue, message, accept)
+                return await self._store(leases.queue.name, message, accept, is_urgent)
+            except DeliveryError as error:
+                self._context.health("down", f"a notification waits for {self._options.address}: {error}")
+                pause_s = RECONNECT_DELAY_S
             except (Refusal, StoreError) as error:
-                await self._context.clock.sleep(max(RETRY_DELAY_S, getattr(error, "retry_after", 0)))
+                self._report("" if isinstance(error, OverLimit) else f"the source waits for room: {error}")
+                pause_s = max(RETRY_DELAY_S, getattr(error, "retry_after", 0))
+            await leases.delete(finished)
+            await self._context.clock.sleep(pause_s)
 
-    async def _store(self, queue: str, message: SqsMessage, accept: Accept) -> list[str]:
+    async def _store(self, queue: str, message: SqsMessage, accept: Accept, is_urgent: bool) -> list[str]:
         """Returns the problems. A message that is not understood is quarantined."""
         try:
             paths = announced_paths(message["Body"])
@@ -160,7 +174,7 @@ class NotifiedSource:
                 self._log.info("%s was announced, and is not for this source", one_line(path, len(path)))
                 continue
             try:
-                if not await self._store_object(path, problems, accept):
+                if not await self._store_object(path, problems, accept, is_urgent):
                     gone.append(path)
             except (Refused, OSError) as error:
                 problems.add(path, f"cannot be read: {describe(error)}")
@@ -200,7 +214,7 @@ class NotifiedSource:
             folder = dirname(folder)
         return matches(name, options.match)
 
-    async def _store_object(self, path: str, problems: Problems, accept: Accept) -> bool:
+    async def _store_object(self, path: str, problems: Problems, accept: Accept, is_urgent: bool) -> bool:
         """Returns whether the object is there. The id of its message recognises a second notification."""
         options, session = self._options, self._session
         session.forget()
@@ -213,6 +227,7 @@ class NotifiedSource:
         with ExitStack() as spools:
             download = Download(RemoteFile.of(dirname(path), entry), spools, self._context, options)
             fetched = await download.fetch(session, self._root, None)
+            fetched = replace(fetched, message=replace(fetched.message, urgent=is_urgent))
             await Handover(options, self._context, self._disposal, problems).store(session, [fetched], accept)
         self._stored.extend({path, unquote_plus(path)})
         return True

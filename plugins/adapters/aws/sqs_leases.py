@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
 from typing import Any, Final
@@ -21,6 +22,8 @@ DEFAULT_VISIBILITY_S: Final = 30
 """Replaces a visibility timeout of 0, with which every request would return the same messages."""
 PARALLEL_REQUESTS: Final = 4
 RELEASE_TIMEOUT_S: Final = 2.0
+RETRY_DELAY_S: Final = 1.0
+_ONE_RECEIVE: Final = re.compile(r'"maxReceiveCount"\s*:\s*"?1\b')
 _EXPIRED: Final = ("ReceiptHandleIsInvalid", "InvalidParameterValue", "MessageNotInflight")
 
 SqsMessage = Mapping[str, Any]
@@ -34,11 +37,15 @@ class Lease(Struct):
 
 
 class Leases:
-    """`lost` is the error that has ended the extensions. Each method raises DeliveryError."""
+    """`lost` is the error that has ended the extensions. `unfetched` has the messages of a `receive` that has not
+    returned. `redrive` is the redrive policy of the queue. Each method raises DeliveryError."""
 
-    def __init__(self, queue: Queue, visibility_s: int, wait_s: int, context: Context) -> None:
+    def __init__(self, queue: Queue, visibility_s: int, wait_s: int, redrive: str, context: Context) -> None:
         self.queue = queue
         self.lost: DeliveryError | None = None
+        self.unfetched: list[SqsMessage] = []
+        self._least_returns = 1 if _ONE_RECEIVE.search(redrive) else 0
+        self._lack_of_room = context.lack_of_room
         self._visibility_s = visibility_s
         self._wait_s = wait_s
         self._clock = context.clock
@@ -48,6 +55,17 @@ class Leases:
         self._deleted_at = 0.0
         self._requests = asyncio.Semaphore(PARALLEL_REQUESTS)
 
+    async def lack_of_room(self) -> str:
+        """Waits a moment if the route has no room. Returns why nothing may be received, or an empty text."""
+        if self._lack_of_room():
+            await self._clock.sleep(RETRY_DELAY_S)
+        return (lack := self._lack_of_room()) and f"the source takes no messages until there is room: {lack}"
+
+    def returns_of(self, message: SqsMessage) -> int:
+        """A queue that allows only one receive gives up a message at its first return, so each counts as returned."""
+        count = message.get("Attributes", {}).get("ApproximateReceiveCount", "")
+        return max(int(count) - 1 if re.fullmatch(r"\d{1,9}", count) else 0, self._least_returns)
+
     async def receive(self, limit: int) -> list[SqsMessage]:
         """Waits for messages. While the answers are full, several requests are made at once. A message that is held
         already is not returned again."""
@@ -56,7 +74,8 @@ class Leases:
         else:
             answers = [await self._receive(min(limit, MAX_ENTRIES), self._next_wait_s())]
         self._is_busy = all(len(answer) == MAX_ENTRIES for answer in answers)
-        return [message for answer in answers for message in answer]
+        messages, self.unfetched = self.unfetched, []
+        return messages
 
     async def delete(self, messages: Iterable[SqsMessage]) -> None:
         """An entry that fails is tried once more. A message whose receipt handle has expired comes again."""
@@ -117,6 +136,7 @@ class Leases:
             if message["MessageId"] not in self._held:
                 fresh.append(message)
             self._held[message["MessageId"]] = Lease(message["ReceiptHandle"], now)
+        self.unfetched += fresh
         return fresh
 
     async def _change(self, operation: str, leases: Sequence[Lease], **fields: int) -> list[tuple[Lease, Exception]]:
@@ -149,11 +169,12 @@ async def _all(requests: Iterable[Any]) -> list[Any]:
 
 @asynccontextmanager
 async def open_leases(name: str, options: AwsOptions, context: Context) -> AsyncIterator[Leases]:
-    """Asks the queue for its visibility timeout. Raises DeliveryError."""
+    """Asks the queue for its visibility timeout and its redrive policy. Raises DeliveryError."""
     async with open_queue(name, options, context) as queue:
         [visibility_s] = await queue.numbers("VisibilityTimeout")
         wait_s = max(1, min(MAX_WAIT_S, int(options.answer_timeout / 2)))
-        leases = Leases(queue, visibility_s or DEFAULT_VISIBILITY_S, wait_s, context)
+        redrive = (await queue.attributes("RedrivePolicy")).get("RedrivePolicy", "")
+        leases = Leases(queue, visibility_s or DEFAULT_VISIBILITY_S, wait_s, redrive, context)
         extending = asyncio.create_task(leases.keep_invisible())
         context.count_connections(1)
         try:

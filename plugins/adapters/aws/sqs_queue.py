@@ -59,12 +59,17 @@ class Queue:
         if not self.url:
             raise ServiceError(f'{self.service.place} names no URL for "{self.name}"', "QueueDoesNotExist", 200)
 
-    async def numbers(self, *names: str) -> list[int]:
-        """The values of attributes that are numbers."""
+    async def attributes(self, *names: str) -> dict[str, str]:
+        """The values of those attributes that the queue has."""
         await self.find()
         response = await self.service.call("get_queue_attributes", QueueUrl=self.url, AttributeNames=list(names))
+        return dict(response.get("Attributes", {}))
+
+    async def numbers(self, *names: str) -> list[int]:
+        """The values of attributes that are numbers."""
+        found = await self.attributes(*names)
         try:
-            return [int(response["Attributes"][name]) for name in names]
+            return [int(found[name]) for name in names]
         except (KeyError, ValueError):
             raise Unavailable(f"{self.service.place} does not name the {names[0]} of the queue") from None
 

@@ -39,14 +39,31 @@ class SqsSourceOptions(QueueOptions, frozen=True, kw_only=True):
 
 class SqsSession(BrokerSession[SqsMessage]):
     expects_items = False  # the lag includes the messages that others hold; each request has a time limit
+    counts_returns = True
 
-    def __init__(self, leases: Leases, convert: Convert) -> None:
+    def __init__(self, leases: Leases, convert: Convert, context: Context) -> None:
         self.in_order = is_fifo(leases.queue.name)
         self._leases = leases
         self._convert = convert
+        self._context = context
+        self._wait = ""
 
     async def fetch(self, limit: int, /) -> Sequence[SqsMessage]:
-        return await self._leases.receive(limit)
+        self.report_wait(lack := await self._leases.lack_of_room())
+        return () if lack else await self._leases.receive(limit)
+
+    def take_unfetched(self) -> Sequence[SqsMessage]:
+        return self._leases.unfetched
+
+    def returns_of(self, item: SqsMessage, /) -> int:
+        return self._leases.returns_of(item)
+
+    def report_wait(self, reason: str, /) -> None:
+        if reason != self._wait:
+            self._wait = reason
+            self._context.health(
+                "degraded" if reason else "up", reason and f'queue "{self._leases.queue.name}": {reason}'
+            )
 
     def to_incoming(self, item: SqsMessage, /) -> Incoming:
         return self._convert(self._leases.queue.name, item)
@@ -126,7 +143,7 @@ async def open_queue_source(options: QueueOptions, context: Context, convert: Co
     @asynccontextmanager
     async def connect() -> AsyncIterator[SqsSession]:
         async with open_leases(options.queue, options, context) as leases:
-            yield SqsSession(leases, convert)
+            yield SqsSession(leases, convert, context)
 
     yield Consumer(context, connect, f'queue "{queue_name(options.queue)}"', BATCH)
 

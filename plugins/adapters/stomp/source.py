@@ -88,10 +88,9 @@ _CHANGING_PREFIXES: Final = ("_", "JMSX")
 """Headers that may differ between two deliveries by the broker."""
 
 
-async def _send_reply(
-    sender: SharedClient[Client], options: BrokerOptions, context: Context, request: Incoming, reply: Reply
-) -> None:
-    """Raises ReplyRefused, and a DeliveryError when the broker is not reached."""
+async def _send_reply(sender: SharedClient[Client], options: BrokerOptions, request: Incoming, reply: Reply) -> None:
+    """Raises ReplyRefused, and a DeliveryError when the broker is not reached. The wait for the receipt has no time
+    limit: a reply that the broker holds up arrives later, so a second attempt would double it."""
     client = await sender.get()
     headers = {
         **reply_headers(client, request.about["reply_to"]),
@@ -99,14 +98,13 @@ async def _send_reply(
         "persistent": "true",
         STATUS_HEADER: str(reply.status),
     }
-    async with setup_time_limit(options.url, context):
-        try:
-            typed = body_headers(options.message_type, reply.body, reply.media_type)
-            await client.send({**headers, **typed}, reply.body)
-        except MaybeSent:
-            raise
-        except DeliveryError as error:
-            raise ReplyRefused(str(error)) from error
+    try:
+        typed = body_headers(options.message_type, reply.body, reply.media_type)
+        await client.send({**headers, **typed}, reply.body)
+    except MaybeSent:
+        raise
+    except DeliveryError as error:
+        raise ReplyRefused(str(error)) from error
 
 
 async def count_messages(options: BrokerOptions, context: Context, queue: str) -> Lag:
@@ -169,8 +167,11 @@ class StompSession(BrokerSession[Frame]):
     """A subscription. It refuses nothing, because Artemis deletes a message at a NACK."""
 
     expects_items = False  # the lag includes scheduled messages and those of others; heartbeats show a silent broker
+    counts_returns = True
 
-    def __init__(self, client: Client, options: StompSource, context: Context, conversion: Conversion) -> None:
+    def __init__(
+        self, client: Client, options: StompSource, context: Context, conversion: Conversion, saved: Checkpoint
+    ) -> None:
         self._client = client
         self._options = options
         self._context = context
@@ -179,13 +180,15 @@ class StompSession(BrokerSession[Frame]):
         self._is_converted = is_classic(client.server) and conversion.is_wanted
         self._has_conversion_failed = False
         self._subscription = ""
-        self._saved = Checkpoint()
+        self._saved = saved
         self._held = HeldMessages({}, 0.0)
         self._wait = self._reported = ""
 
-    async def subscribe(self, saved: Checkpoint) -> None:
+    async def start(self) -> None:
+        if self._subscription:
+            return
         options, context = self._options, self._context
-        self._saved, self._held = saved, HeldMessages(saved.held, context.clock.now())
+        self._held = HeldMessages(self._saved.held, context.clock.now())
         self._conversion.is_wanted = False
         headers = _subscription_headers(self._client, options) | (CONVERSION if self._is_converted else {})
         async with setup_time_limit(options.url, context):
@@ -202,6 +205,13 @@ class StompSession(BrokerSession[Frame]):
             self._report()
             await self._save()
         return frames
+
+    def take_unfetched(self) -> Sequence[Frame]:
+        return self._readable(self._client.take(self._subscription, sys.maxsize)) if self._subscription else ()
+
+    def returns_of(self, item: Frame, /) -> int:
+        """The brokers tell only whether a message has returned, not how often."""
+        return int(item.headers.get("redelivered") == "true")
 
     def report_wait(self, reason: str, /) -> None:
         self._wait = reason
@@ -244,9 +254,8 @@ class StompSession(BrokerSession[Frame]):
     async def rescue(self, waiting: Sequence[Frame], store: Callable[[Incoming], Awaitable[bool]], /) -> None:
         """Artemis moves a message to its dead letter queue after ten deliveries, and each connection is one. So at the
         second loss the messages are stored before the next connection, where they are recognised."""
-        frames = [*waiting, *self._readable(self._client.take(self._subscription, sys.maxsize))]
-        if any(frame.headers.get("redelivered") == "true" for frame in frames):
-            for message in map(self.to_incoming, frames):
+        if any(map(self.returns_of, waiting)):
+            for message in map(self.to_incoming, waiting):
                 if message.source_id is not None:
                     await store(message)
 
@@ -358,12 +367,15 @@ def _refuse_changed_subscription(options: StompSource, saved: Checkpoint) -> Non
 
 @asynccontextmanager
 async def _open_session(options: StompSource, context: Context, conversion: Conversion) -> AsyncIterator[StompSession]:
-    """Never unsubscribes: that would end a durable subscription."""
+    """Never unsubscribes: that would end a durable subscription. A new one is made also without room, because the topic
+    drops its messages until then."""
     saved = Checkpoint.of(await context.checkpoint())
     _refuse_changed_subscription(options, saved)
     async with open_client(options, context, options.own_id) as client:
-        session = StompSession(client, options, context, conversion)
-        await session.subscribe(saved)
+        session = StompSession(client, options, context, conversion, saved)
+        is_new = options.subscription and saved.subscription != _definition(options)[0]
+        if is_new or not context.lack_of_room():
+            await session.start()
         yield session
 
 
@@ -380,7 +392,7 @@ class StompConsumer:
         async with aclosing(shared_client(options, context)) as sender:
             consumer = Consumer(context, partial(_open_session, options, context, Conversion()), options.label, batch)
             if sends_replies(context):
-                send = partial(_send_reply, sender, options, context)
+                send = partial(_send_reply, sender, options)
                 accept = ReplyingAccept(accept, send, context, "stomp", consumer.report_wait)
             await consumer.run(accept)
 

@@ -41,6 +41,7 @@ BROKER = """<configuration xmlns="urn:activemq"><core xmlns="urn:activemq:core">
   <address-setting match="small.#">
     <max-size-bytes>2000</max-size-bytes><address-full-policy>FAIL</address-full-policy>
   </address-setting>
+  <address-setting match="twice.#"><max-delivery-attempts>2</max-delivery-attempts></address-setting>
   <address-setting match="missing.#">
     <auto-create-queues>false</auto-create-queues><auto-create-addresses>false</auto-create-addresses>
   </address-setting>
@@ -64,7 +65,7 @@ FILES = {
 
 class Artemis:
     """Queues are made on first use. Those below `forbidden.` refuse the user, those below `small.` are full after
-    2 kB, and those below `missing.` are never made."""
+    2 kB, those below `twice.` give up a message after two deliveries, and those below `missing.` are never made."""
 
     def __init__(self, folder: Path) -> None:
         self.port = free_port()

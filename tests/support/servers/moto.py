@@ -4,6 +4,7 @@ an outage put a `FaultProxy` before it."""
 from __future__ import annotations
 
 import contextlib
+import json
 import os
 import signal
 import socket
@@ -66,10 +67,13 @@ class Moto(AwsServer, frozen=True):
     def url(self, queue: str) -> str:
         return f"{self.endpoint}/123456789012/{queue}"
 
-    async def new_queue(self, *, fifo: bool = False, visibility_s: int = 30) -> str:
-        """Returns the name."""
+    async def new_queue(self, *, fifo: bool = False, visibility_s: int = 30, max_receives: int = 0) -> str:
+        """Returns the name. After `max_receives` a message moves to a dead-letter queue."""
         name = f"q{uuid.uuid4().hex[:12]}" + ".fifo" * fifo
         attributes = {"VisibilityTimeout": str(visibility_s)} | ({"FifoQueue": "true"} if fifo else {})
+        if max_receives:
+            dead = f"arn:aws:sqs:{REGION}:123456789012:{await self.new_queue(fifo=fifo)}"
+            attributes["RedrivePolicy"] = json.dumps({"deadLetterTargetArn": dead, "maxReceiveCount": max_receives})
         async with self.client("sqs") as sqs:
             await sqs.create_queue(QueueName=name, Attributes=attributes)
         return name

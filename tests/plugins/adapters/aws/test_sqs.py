@@ -17,7 +17,8 @@ from esb_plugins.adapters.aws.peers import Answer
 from esb_plugins.adapters.aws.service import answered_error
 from esb_plugins.adapters.aws.sqs_queue import queue_place
 from esb_plugins.adapters.aws.sqs_source import to_incoming
-from support.aws_peers import KEYS, all_successful, delivery, error_answer, new_services, opened, scripted
+from msgspec.structs import replace
+from support.aws_peers import KEYS, all_successful, configured, delivery, error_answer, new_services, opened, scripted
 from support.certificates import Authority
 from support.plugin_context import FakeAccept, options_of, running
 from support.ports import free_port
@@ -312,6 +313,31 @@ async def test_a_message_that_waits_for_room_stays_invisible_and_is_released_at_
         *extended, last = (call["Entries"][0] for call in peer.calls("ChangeMessageVisibilityBatch"))
     assert ({entry["VisibilityTimeout"] for entry in extended}, last["VisibilityTimeout"]) == ({1}, 0)
     assert not peer.calls("DeleteMessageBatch")
+
+
+async def test_nothing_more_is_received_while_the_route_has_no_room(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("esb_plugins.adapters.aws.sqs_leases.RETRY_DELAY_S", 0.01)
+    services, accept, full_after = new_services(), FakeAccept(), [1]
+    async with scripted(ReceiveMessage=receiving([message(1)], [message(2)])) as peer:
+        options, context = configured(SQS_SOURCE, peer.endpoint, services, queue="orders")
+        context = replace(context, lack_of_room=lambda: "full" * (len(peer.calls("ReceiveMessage")) in full_after))
+        async with SQS_SOURCE.open(options, context) as source, running(source, accept):
+            await until(lambda: "until there is room: full" in services.healths[-1][2])
+            assert len(peer.calls("ReceiveMessage")) == 1
+            full_after.clear()
+            await until(lambda: len(accept.taken) == 2 and services.healths[-1][1] == "up")
+
+
+async def test_returned_messages_are_stored_although_a_request_beside_theirs_has_failed() -> None:
+    returned = message(10, Attributes={"ApproximateReceiveCount": "2"})
+    answers = [{"Messages": list(map(message, range(10)))}, {"Messages": [returned]}, *[error_answer("Down", 500)] * 3]
+    async with (
+        scripted(ReceiveMessage=lambda request: answers.pop(0) if answers else hang()) as peer,
+        opened(SQS_SOURCE, peer.endpoint, queue="orders") as source,
+        running(source, accept := FakeAccept()),
+    ):
+        await until(lambda: "h10" in handles(peer.calls("DeleteMessageBatch")))
+    assert [taken.incoming.urgent for taken in accept.taken] == [False] * 10 + [True]
 
 
 async def test_a_failed_entry_of_a_deletion_is_tried_again_and_then_reported(caplog: pytest.LogCaptureFixture) -> None:

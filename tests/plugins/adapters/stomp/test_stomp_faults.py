@@ -291,6 +291,15 @@ async def test_a_full_bus_does_not_connect_again_before_it_has_stored_a_redelive
         assert len(accept.taken) == 1
 
 
+async def test_a_stop_stores_the_redelivered_messages_that_wait_behind_others(broker, services):
+    accept = FakeAccept([Busy("full", retry_after=60)])
+    async with reading(broker, services, accept, prefetch=2):
+        for name in "1234":
+            await broker.deliver(name, redelivered=str(name > "1").lower())
+        await accept.arrived.wait()
+    assert broker.acknowledged() == ["2", "3", "4"]
+
+
 async def test_a_message_that_another_bus_has_sent_twice_has_one_source_id(broker, services):
     async with reading(broker, services, accept := FakeAccept()):
         for name, sent_as in (("1", "d1"), ("2", "d1"), ("3", "d2")):
@@ -369,11 +378,11 @@ async def test_a_request_is_acknowledged_only_after_the_broker_has_its_reply(bro
     accept = FakeAccept([Accepted(id="a", reply=Reply(body=b"42"))] * 2)
     async with reading(broker, services, accept, reply="from:erp"):
         await broker.deliver("1", reply_to="/temp-queue/r")
-        await until(lambda: len(broker.got("SUBSCRIBE")) == 2)
+        await until(lambda: "a reply waits" in services.healths[-1][2])
         assert broker.acknowledged() == []
         del broker.replies["SEND"]
-        await broker.deliver("1", reply_to="/temp-queue/r")
         await until(broker.acknowledged)
+    assert len(broker.got("SUBSCRIBE")) == 1
     reply = broker.got("SEND")[-1]
     assert (reply.headers["destination"], reply.headers["correlation-id"], reply.body) == ("/temp-queue/r", "1", b"42")
 
