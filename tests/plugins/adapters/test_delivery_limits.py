@@ -2,18 +2,23 @@
 
 from __future__ import annotations
 
+import importlib
 import json
+import pkgutil
 from uuid import uuid4
 
 import pytest
+from esb_plugins import adapters
 from esb_plugins.adapters.aws.s3_session import S3Session
 from support import amqp_bus
 from support.servers.artemis import PASSWORD, USER
 from support.stomp_peers import other_client
 from support.waiting import until
 
-from esb import Unavailable
+from esb import BrokerSession, Unavailable
 
+NOT_HERE = {"amqp", "kafka", "mqtt"}
+"""The tests of `amqp` are in its folder. Kafka and MQTT have no delivery limit."""
 pytestmark = pytest.mark.timeout(600)
 BODIES = [b'{"n":%d}' % number for number in range(6)]
 
@@ -109,6 +114,18 @@ async def fill(broker, source, folder):
 async def all_arrive(broker, source, folder):
     async with amqp_bus.running(folder, configuration(broker, source)) as (_, doubles):
         await until(lambda: sorted(doubles["erp"].bodies) == BODIES)
+
+
+@pytest.mark.slow
+def test_each_shipped_session_counts_returns_unless_its_broker_has_no_limit():
+    for module in pkgutil.walk_packages(adapters.__path__, "esb_plugins.adapters."):
+        if "source" in module.name.rpartition(".")[2]:
+            importlib.import_module(module.name)
+    shipped = [kind for kind in BrokerSession.__subclasses__() if kind.__module__.startswith("esb_plugins.")]
+    counting = [kind for kind in shipped if kind.__module__.split(".")[2] not in NOT_HERE]
+    assert len(counting) >= 2
+    for kind in counting:
+        assert {"counts_returns", "returns_of", "take_unfetched", "report_wait"} <= vars(kind).keys(), kind
 
 
 async def test_restarts_and_pauses_of_a_full_bus_do_not_use_up_the_deliveries(broker, tmp_path):
