@@ -107,6 +107,7 @@ bench: $(DEV)
 	$(PY) benchmarks/expressions.py
 	$(PY) benchmarks/onebox.py
 	$(PY) benchmarks/onebox.py --variants jwt,limits,encrypt
+	$(PY) benchmarks/lookup.py --seconds 5
 	$(PY) benchmarks/page.py
 	$(PY) benchmarks/search.py
 	$(PY) benchmarks/tested.py

@@ -299,6 +299,11 @@ class RouteSpec(Struct, frozen=True, kw_only=True):
     paused: str | None = None
 
     @property
+    def has_no_body(self) -> bool:
+        """Whether all its messages come from sources without a body."""
+        return bool(self.sources) and not self.from_route and all("no body" in item.traits for item in self.sources)
+
+    @property
     def recipients(self) -> tuple[RecipientSpec, ...]:
         """The items of every `to` of the route, including its cases."""
         return (*self.to, *(to for case in self.cases for to in case.to))

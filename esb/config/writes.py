@@ -8,7 +8,7 @@ from esb.config.model import Config, RouteSpec, StepSpec
 from esb.config.route_graph import RouteGraph
 from esb.plugin.remote_steps import requested_route
 
-_ONWARD: Final = ("handover", "response", "call")
+ONWARD_EDGES: Final = ("handover", "response", "call")
 
 
 def may_change(config: Config, step: StepSpec, callee: str) -> bool:
@@ -17,7 +17,7 @@ def may_change(config: Config, step: StepSpec, callee: str) -> bool:
     route = requested_route(callee)
     if route is None:
         return step.promises.get(callee) != "only_reads" and target_may_change(config, callee)
-    reached = RouteGraph(config.routes, _ONWARD).reached([route])
+    reached = RouteGraph(config.routes, ONWARD_EDGES).reached([route])
     return any(_route_may_change(config, spec) for spec in reached)
 
 
@@ -44,7 +44,7 @@ def _changed_by_route(config: Config, route: RouteSpec) -> list[str]:
 
 def _changed_through(config: Config, route: str) -> list[str]:
     """The targets and topics that a route and the routes behind it may change, each once."""
-    reached = RouteGraph(config.routes, _ONWARD).reached([route])
+    reached = RouteGraph(config.routes, ONWARD_EDGES).reached([route])
     return list(dict.fromkeys(name for spec in reached for name in _changed_by_route(config, spec)))
 
 

@@ -30,6 +30,7 @@ from esb.engine.delivery.lane_context import LaneContext, LocalOutcomes, keeps_s
 from esb.engine.delivery.outbox_relay import OutboxRelay
 from esb.engine.inbound import Inbound
 from esb.engine.ingress.ingress_context import IngressContext
+from esb.engine.ingress.reading_requests import ReadingRequests
 from esb.engine.ingress.source_runner import SourceState, source_id_lifetimes, stop_sources
 from esb.engine.lane_manager import LaneManager, limit_backlogs
 from esb.engine.maintenance import Job, Maintenance, check_clock
@@ -124,6 +125,9 @@ class Bus:
             store, relay, self._lane_context(relay), slots,
             lanes=lanes, cluster=self.cluster, manager=LaneManager(tasks, store), staged=staged,
         )  # fmt: skip
+        self.reading_requests = ReadingRequests(
+            store, self.outbound, self.planners, self.pending_replies, self.counters, services
+        )
         self.inbound = Inbound(
             self._ingress_context(), running, slots=slots,
             sources=sources, planners=self.planners, subscriptions=self.subscriptions, cluster=self.cluster,
@@ -188,6 +192,7 @@ class Bus:
             pending_replies=self.pending_replies,
             counters=self.counters,
             wait_planned=self.staged.wait_planned,
+            await_reply=self.reading_requests.answer,
             watchdog=self.watchdog,
             has_shared_keys=self.cluster.has_shared_keys,
             forwarding=self.cluster.forwarding,
@@ -263,6 +268,7 @@ class Bus:
         moved = await self.store.query(read_moved_targets)
         self.outbound.moved_targets = {old: new for old, new in moved.items() if old not in self.config.targets}
         await self.cluster.node.recover_sent(self.config.absent_targets)
+        await self.reading_requests.expire_interrupted(list(self.config.routes))
         await self.park_orphans()
         await self.outbound.order_waiting(self.services.environment)
         await self.cluster.node.start()

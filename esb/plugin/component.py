@@ -61,7 +61,7 @@ Trait = Literal[
     "subscription", "files", "http", "ordered", "line", "texts", "rows", "lists", "elements", "inferred columns",
     "null cells", "own days", "own numbers", "no days",
     "own names", "packed", "internal", "login", "appends", "confirms", "delimited", "record", "waits", "callers",
-    "guarded", "repeats", "reply headers", "pages", "reads", "writes", "transactions", "passes requests",
+    "guarded", "repeats", "reply headers", "pages", "reads", "writes", "transactions", "passes requests", "no body",
 ]  # fmt: skip
 """A property of a source, target or codec that the bus acts on. `TRAITS` has the meanings."""
 TRAITS: Final[Mapping[Trait, str]] = {
@@ -79,7 +79,9 @@ TRAITS: Final[Mapping[Trait, str]] = {
     "pages": "targets: requests the page that `Delivery.page` names, so `enrich` can have `next` and `page`",
     "passes requests": "sources: a message has the method, path and query of its request. Targets: sends them on, so "
     "`esb check` asks for such a source",
-    "reads": "targets: a request changes nothing, so a released message sends it again",
+    "reads": "targets: a request changes nothing, so a released message sends it again. "
+    "Sources: each request only asks for a result, as a GET does",
+    "no body": "sources: a message usually has no body, so its route begins with an empty tree",
     "writes": "targets: the options show that a request changes data, so `esb check` does not ask for `only_reads`",
     "ordered": "targets: the receiver relies on the order, so `esb check` asks for `order_by`. "
     "Sources: the options ask for an order, so `esb check` says where it ends",

@@ -119,6 +119,8 @@ class Incoming(Struct, frozen=True, kw_only=True):
     may_differ: bool = False
     """A repeat of `source_id` may have another body. Without this, a known id with another body is quarantined. For a
     message without a `source_id` it applies to `once`."""
+    is_abandoned: Callable[[], bool] | None = None
+    """Returns whether the sender has gone. A request that only reads is then not carried out."""
 
     claim: str | UnsetType | None = UNSET
     _claim: ClassVar[object]

@@ -141,6 +141,7 @@ TIMER = Component(
     source_fields=lambda options: ["name", "scheduled"],
     open=_open,
     warnings=_warnings,
+    traits=lambda options: [] if options.body else ["no body"],
     trusted=True,
     check=check_options,
     source_id_lifetime=lambda options: 86400.0,  # a tick comes again only when the clock is set back

@@ -26,8 +26,8 @@ from esb import (
 
 
 class ReplyOptions(Struct, frozen=True, forbid_unknown_fields=True):
-    """`value` is the reply: `{body}` is written in the format of the message, any other value as JSON. A `status` of
-    404 means "not found"."""
+    """`value` is the reply: `{body}` is written in the format of the message if it has one, any other value as JSON.
+    A `status` of 404 means "not found"."""
 
     value: Template
     status: Annotated[int, Meta(ge=200, le=599)] = 200
@@ -64,7 +64,8 @@ class Reply:
 
     def _build_reply(self, message: Message, media: ContentType | None) -> Message:
         value = self._value.fill(message)
-        if value is not None and (value is message.body or value is message.tree):
+        has_format = message.codec is not None or type(message.body) is bytes or not message.changed
+        if has_format and value is not None and (value is message.body or value is message.tree):
             body = message.written()
             if self._context.lacks_numbers(body, message.media_type):
                 text = "reply: the body has no control number; counters serve only targets, so give it a reference"

@@ -19,6 +19,7 @@ from support.list_apis import Crm, LogPlatform, serving
 from support.logins import SapGateway
 from support.paths import ROOT, e_invoice_standards
 from support.ports import free_port
+from support.servers.databases import sqlite_file
 from support.servers.gnupg import PASSPHRASE, gnupg
 from support.servers.hapi import FhirServer
 from support.servers.kafka import Kafka
@@ -287,6 +288,25 @@ def test_the_job_http_request_reply(reader: Reader) -> None:
 def test_the_job_pass_a_request_on(reader: Reader, nginx: Nginx) -> None:
     reader.ports["9003"] = nginx.port
     job(reader, "pass-a-request-on")
+
+
+@pytest.mark.curl
+def test_the_job_look_something_up(reader: Reader) -> None:
+    rows = "CREATE TABLE prices (sku, currency, price); INSERT INTO prices VALUES ('A1', 'EUR', 12.5)"
+    sqlite_file(reader.folder / "prices.db").run(rows)
+    job(reader, "look-something-up")
+
+
+@pytest.mark.curl
+def test_the_job_look_up_by_soap(reader: Reader) -> None:
+    envelope = b'<e:Envelope xmlns:e="http://schemas.xmlsoap.org/soap/envelope/"><e:Body>%b</e:Body></e:Envelope>'
+    stock = envelope % b'<Stock xmlns="urn:stock"><Left>7</Left></Stock>'
+    fault = envelope % b"<e:Fault><faultcode>e:Server</faultcode><detail><UnknownSku/></detail></e:Fault>"
+    with ExitStack() as stack:
+        erp = neighbour(reader, stack, "9001")
+        erp.answer = lambda path, body: (200, stock) if b"Sku>A1<" in body else (500, fault)
+        job(reader, "look-up-by-soap")
+        assert b"Plant>Linz<" in posted(erp, 1)[0][1]
 
 
 def test_the_job_soap_call_a_service(reader: Reader) -> None:

@@ -12,7 +12,9 @@ from esb.admin.monitoring.subscription_lag import overdue_problems
 from esb.admin.request_types import NoParameters
 from esb.admin.serializers import ProblemJson
 from esb.config.locations import rejection_reason
+from esb.engine.ingress.reading_requests import FAILURE_SHOWN_S
 from esb.engine.notices import notice_reason, notice_title
+from esb.errors import counted
 from esb.hooks import call_hook, esb_status
 
 MAX_NOTICE_PROBLEMS: Final = 10
@@ -68,6 +70,7 @@ async def list_problems(control: ControlBus) -> list[ProblemJson]:
         *await overdue_problems(control.config, control.query, control.current_time),
         *await _disk_config_problems(control),
         *_notice_problems(control),
+        *_reading_problems(control),
         *[problem for part in call_hook(esb_status) for problem in await part.problems(control)],
     ]
 
@@ -85,6 +88,22 @@ def _notice_problems(control: ControlBus) -> list[ProblemJson]:
             "command": f"esb explain {made.uid}" if made.uid else f"esb docs {problem.code}",
         }
         for made, problem in notices[:MAX_NOTICE_PROBLEMS]
+    ]
+
+
+def _reading_problems(control: ControlBus) -> list[ProblemJson]:
+    """The routes whose callers have lately got no result. The bus stays ready, so that it gets further requests."""
+    failures = {} if control.bus is None else control.bus.reading_requests.failures
+    return [
+        {
+            "component": f"requests.{route}",
+            "state": "degraded",
+            "title": f"{counted(last.count, 'request')} of route {route} got no result",
+            "reason": last.reason,
+            "command": f"esb trace {last.uid}",
+        }
+        for route, last in failures.items()
+        if last.at + FAILURE_SHOWN_S > control.current_time
     ]
 
 

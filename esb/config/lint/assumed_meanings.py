@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from esb.config.lint.body_state import option_place
+from esb.config.lint.reading_requests import check_reading_requests, is_unmarked
 from esb.config.lint.route_order import written_keys
 from esb.config.lint.targets import accepts_status
 from esb.config.model import Config, Place, StepSpec, TargetSpec
@@ -51,6 +52,7 @@ def check_assumed_meanings(config: Config, diagnostics: Diagnostics, expressions
             hint = f"name the statuses that it is for: status in [{text}] && (...)"
             diagnostics.warn(place, "W316", message, hint)
     _check_unmarked_requests(config, diagnostics)
+    check_reading_requests(config, diagnostics)
 
 
 def _conditions_for_refusals(
@@ -95,7 +97,7 @@ def _check_unmarked_requests(config: Config, diagnostics: Diagnostics) -> None:
     for route in config.routes.values():
         for step in steps_before_delivery(route, config.targets):
             for name in step.callees if _needs_mark(config, step) else ():
-                if name not in warned and _is_unmarked(config, name) and may_change(config, step, name):
+                if name not in warned and is_unmarked(config, name) and may_change(config, step, name):
                     warned.add(name)
                     message = (
                         f'route "{route.name}": esb assumes that a request to "{name}" changes data, '
@@ -110,14 +112,3 @@ def _needs_mark(config: Config, step: StepSpec) -> bool:
     if step.component.promises is None or step.effect.undoes or _MARKS & written_keys(config, step.place).keys():
         return False
     return bool(step.effect.responses) or step.effect is UNKNOWN_EFFECT
-
-
-def _is_unmarked(config: Config, name: str) -> bool:
-    """Whether nothing shows that a target reads or writes. Only a write needs a question or an idempotency key."""
-    target = config.targets.get(name)
-    if target is None or target.responds == "no" or "only_reads" in written_keys(config, target.place):
-        return False
-    if target.members:
-        return any(_is_unmarked(config, member) for member in target.members)
-    has_key = (target.id_header or "").lower().endswith("idempotency-key")
-    return not (has_key or target.ask_first or target.traits & {"reads", "writes", "internal"})

@@ -435,6 +435,9 @@ class BodyFlow:
         message, hint = "the body has not been read", 'add { read = "json" } (or xml, csv) before it'
         if written:
             message, hint = "a write before this step has already encoded it", "move it before that write"
+        elif self._route.has_no_body:
+            message = "a GET, DELETE or timer has no body"
+            hint = "use the fields of source, such as source.path.NAME or source.query.NAME"
         self._diagnostics.add(place, "E178", f"{self._prefix}{reason}, but {message}", hint, offset=offset)
 
     def _check_text(self, text: str, place: Place, body: BodyState, *, template: bool) -> None:

@@ -14,6 +14,7 @@ from esb.config.model import CaseSpec, OutcomeSpec, Place, ReplySpec, Retention,
 from esb.config.sections import short_forms as forms
 from esb.config.sections.callable_routes import can_end_route, has_reply_step
 from esb.config.sections.case_file import read_case_file
+from esb.config.sections.empty_tree import with_empty_tree
 from esb.config.sections.parse_context import ExpressionText, ParseContext
 from esb.config.sections.part_keys import find_split, move_keys_to_split
 from esb.config.sections.section_reader import SectionReader
@@ -131,7 +132,7 @@ def read_route(context: ParseContext, name: str, value: Mapping[str, Any]) -> Ro
         off=section.text("off", None),
         paused=section.text("paused", None),
     )
-    return _with_keys_of_parts(context, route)
+    return _with_keys_of_parts(context, with_empty_tree(context, route) if route.has_no_body else route)
 
 
 def _with_keys_of_parts(context: ParseContext, route: RouteSpec) -> RouteSpec:

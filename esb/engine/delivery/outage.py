@@ -56,6 +56,11 @@ class OutageMonitor:
         self._recovered_at: float | None = None
         self._changed = asyncio.Event()
 
+    @property
+    def has_failed(self) -> bool:
+        """Whether an attempt has failed since the target has last accepted or rejected a delivery."""
+        return self._failures > 0
+
     def record_answer(self, now: float) -> None:
         """The target has accepted or rejected a delivery. This ends an outage."""
         self._answered_at = now

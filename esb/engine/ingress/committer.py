@@ -86,7 +86,8 @@ class Committer:
             stored = await self._stages.stage("commit", message, self._store.accept(acceptance))
             _notify_stored(message)
             return self._result(message, acceptance, stored, started, None)
-        waiting = self._reply_waiter.commit(acceptance, partial(_notify_stored, message))
+        commit = self._reply_waiter.commit(acceptance, partial(_notify_stored, message))
+        waiting = self._context.await_reply(acceptance.message, commit, message.is_abandoned)
         stored, reply = await self._stages.stage("reply", message, waiting)
         return self._result(message, acceptance, stored, started, reply)
 

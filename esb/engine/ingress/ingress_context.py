@@ -12,14 +12,16 @@ from esb.engine.ingress.forwarding import Forwarding, NoForwarding
 from esb.engine.routing.planner import Planner
 from esb.engine.routing.probe_mark import ProbeMark
 from esb.engine.routing.reply_correlation import PendingReplies
-from esb.engine.store.records import Acceptance
+from esb.engine.store.records import Acceptance, NewMessage, Stored
 from esb.engine.store.store import Store
 from esb.engine.store.unsaved_messages import SendUnsaved
 from esb.message.message import Message
 from esb.plugin.sources import Incoming, PipelinedAccept, PlanResult
+from esb.plugin.targets import Reply
 from esb.plugin.watchdog import Watchdog
 
 T = TypeVar("T")
+Replied = Awaitable[tuple[Stored, Reply]]
 
 
 class ClosableAccept(PipelinedAccept, Protocol):
@@ -62,6 +64,8 @@ class IngressContext(Struct, frozen=True, kw_only=True):
     counters: IngressCounters
     wait_planned: Callable[[str], Awaitable[PlanResult]]
     """Waits until a message is planned completely."""
+    await_reply: Callable[[NewMessage, Replied, Callable[[], bool] | None], Replied]
+    """Stands around the wait for a reply: see `ReadingRequests.answer`."""
     watchdog: Watchdog
     """Limits the time of planning."""
     forwarding: Forwarding = NoForwarding()

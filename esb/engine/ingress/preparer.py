@@ -241,6 +241,8 @@ class Preparer:
             planner = context.choose_planner(planner, message, body.size)
         finally:
             journal.leave(slot)
+        if incoming.once is not None and planner.route.reading.applies_to(incoming.about):
+            incoming = replace(incoming, once=None)  # a repeat needs a new result, above all after a 503
         return Planning(incoming, message, body, payload, entry, planner, context.may_reject(incoming))
 
     async def _run_planner(self, item: Planning) -> Plan:

@@ -29,6 +29,7 @@ from esb.config.model import (
     TargetSpec,
     TopicSpec,
 )
+from esb.config.reading_routes import ReadingRoute, find_reading
 from esb.config.route_graph import DIRECT_EDGES, RouteGraph
 from esb.config.sections.part_keys import has_order, is_streamed, mentions_body, part_keys, part_once, part_order
 from esb.config.sections.topics import local_subscriptions
@@ -214,6 +215,8 @@ class CompiledRoute(Struct, frozen=True, kw_only=True, dict=True):
     """All targets that a message may reach."""
     is_ordered: bool = False
     """Whether one of them, the route or a route behind it keeps an order."""
+    reading: ReadingRoute = ReadingRoute()
+    """The requests that only read."""
     reads_cookie: bool = True
     passes_headers: bool = False
     """See `Config.passes_headers`."""
@@ -374,6 +377,7 @@ class RouteCompiler:
             format=self.environment.format,
             targets=targets,
             is_ordered=self._is_ordered(spec, targets),
+            reading=find_reading(self._config, spec),
             reads_cookie=spec.name not in self._config.routes_without_cookie,
             passes_headers=self._config.passes_headers,
             taps=await self._compile_taps(spec),

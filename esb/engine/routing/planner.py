@@ -433,6 +433,8 @@ class Planner:
         if delivery.target != question.target:  # the stand-in of a test message accepts deliveries, but does not reply
             delivery = replace(delivery, target=question.target, state="dropped", reason=NOT_SENT)
         limits = [time for time in (delivery.expires, until) if time is not None]
+        if not message.hops and self.route.reading.applies_to(message.source):  # also in the queue of a broker
+            limits.append(message.accepted_at + self.route.reading.timeout_s)
         delivery = replace(delivery, nr=number, expires=min(limits, default=None))
         if target.responds_once and not self.route.steps[stop].serial:
             asked = sum(question.target in step.request_targets for step in self.route.steps[: stop + 1])

@@ -64,6 +64,20 @@ def refusal_answer(refusal: Invalid) -> Answer:
     return Answer(status=status, body=body, media_type="application/problem+json", reason=title)
 
 
+def unanswered_reply(uid: str, status: int) -> Reply:
+    """The reply to a request that only reads and got no result: 503, or 504 when the time is over."""
+    code, title = ("D461", "not available") if status == 503 else ("D462", "no result in time")
+    body = _json({"type": f"urn:esb:{code}", "title": title, "status": status, "code": code, "id": uid})
+    return Reply(status=status, body=body, media_type="application/problem+json", headers={"retry-after": "5"})
+
+
+def as_expired(reply: Reply) -> Reply:
+    """A `failed_reply` with the state that its message has when nothing is held. Any other reply stays as it is."""
+    if not reply.body.startswith(b'{"type":"urn:esb:D460"'):
+        return reply
+    return replace(reply, body=_json({**msgspec.json.decode(reply.body), "state": "expired"}))
+
+
 def failed_reply_for(uid: str, why: str) -> Reply:
     """`failed_reply` for a text `STATE: reason`."""
     state, _, reason = why.partition(": ")

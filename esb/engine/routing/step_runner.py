@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from esb.config.contracts.waivers import Waiver, apply_waivers, waivers_of
 from esb.config.model import OutcomeSpec
+from esb.config.sections.empty_tree import is_without_body
 from esb.config.sections.part_keys import condition_reads_body, find_split, with_whole_read_cause
 from esb.config.sections.short_forms import parse_outcome
 from esb.engine.routing.absence_watch import AbsenceWatch
@@ -353,6 +354,11 @@ class StepRunner:
             self._notify_error(context, step, message, error)
             raise _stopped(message, f"step {step.name}: {error}", error) from error
         except MessageError as error:
+            if step.kind == "read" and self._lacks_body(step, message):
+                empty = (message.with_(body={}, format=step.step.format, codec=step.step.codec, changed=True),)
+                if context.listener is not None:
+                    context.listener.on_step(step, message, empty)
+                return empty
             waived, remaining = apply_waivers(error, waivers_of(message.source))
             context.decisions.notes = (*context.decisions.notes, *map(str, waived))
             if remaining is None:
@@ -385,6 +391,10 @@ class StepRunner:
                 self._check_body_unchanged(step, message, given)
                 break
         return [_with_lower_case_headers(after, message) for after in checked] if step.foreign else checked
+
+    def _lacks_body(self, read: CompiledStep, message: Message) -> bool:
+        """Whether a read gives an empty tree. One that has its own `bad` demands a document."""
+        return message.body == b"" and read.spec.bad is None and is_without_body(self._route.spec, message.source)
 
     def _run_inner(self, step: CompiledStep, context: PlanContext, number: int, message: Message) -> Sequence[Message]:
         """Runs one inner list of a step."""

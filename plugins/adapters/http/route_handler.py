@@ -245,7 +245,7 @@ class RouteHandler:
             about |= {"name": name}
         return Incoming(
             body=body, headers=forwarded, about=about, once=key, may_differ=may_differ, caller=caller.id,
-            media_type=media, on_headers=more.update,
+            media_type=media, on_headers=more.update, is_abandoned=lambda: connection.transport is None,
         )  # fmt: skip
 
     def _reads_body(self) -> bool:

@@ -15,6 +15,7 @@ from esb_plugins.adapters.http.router import parse_pattern
 from esb import Component, Context, OptionError, Sample, Source, Trait
 
 _TRAITS: Final[list[Trait]] = ["callers", "reply headers"]
+_METHODS_OF_TRAITS: Final[dict[Trait, set[str]]] = {"reads": {"GET", "HEAD"}, "no body": {"GET", "HEAD", "DELETE"}}
 
 
 def check_options(options: HttpSource) -> None:
@@ -27,7 +28,8 @@ def check_options(options: HttpSource) -> None:
 def traits_of(options: HttpSource) -> list[Trait]:
     traits: list[Trait] = [*_TRAITS, "passes requests"] if options.http.rstrip().endswith("...}") else _TRAITS
     if options.verify is None:
-        return traits
+        methods = set(options.http.partition("/")[0].replace(",", " ").split())
+        return [*traits, *(trait for trait, allowed in _METHODS_OF_TRAITS.items() if methods <= allowed)]
     return [*traits, "guarded"] if has_event_id(options.verify) else [*traits, "guarded", "repeats"]
 
 

@@ -37,6 +37,8 @@ _OWN_HEADERS: Final = ("content-type", "soapaction")
 _PLACEHOLDER: Final = re.compile(r"\{[^{}]*\}")
 _SECRET_NAME: Final = re.compile(r"(password|passwd|pwd|secret|api[_-]?key)$", re.IGNORECASE)
 
+FaultClass = Literal[OutcomeClass, "not found"]
+
 
 class Login(Struct, frozen=True, forbid_unknown_fields=True):
     """A UsernameToken. With `digest` a hash is sent in place of the password. `nonce` adds a Nonce and a time to a
@@ -85,7 +87,7 @@ class SoapTarget(SoapOptions, frozen=True, forbid_unknown_fields=True, kw_only=T
     operation: str
     addressing: bool | None = None
     login: Login | None = None
-    faults: dict[str, OutcomeClass] = {}
+    faults: dict[str, FaultClass] = {}
     headers: dict[str, HeaderTemplate] = {}
     tls: Tls | None = None
     proxy: str | None = None

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from typing import Final
 from urllib.parse import quote
 
@@ -29,7 +30,18 @@ from esb_plugins.adapters.soap.wire import Wire, parse_outgoing, parse_xml
 from esb_plugins.formats.xml.parser import Element
 from msgspec import Struct
 
-from esb import ContentType, Context, DecodeError, Delivery, EsbError, HeaderTemplate, Invalid, Rejected, Unauthorized
+from esb import (
+    ContentType,
+    Context,
+    DecodeError,
+    Delivery,
+    EsbError,
+    HeaderTemplate,
+    Invalid,
+    MessageError,
+    Rejected,
+    Unauthorized,
+)
 
 MESSAGE_ID: Final = "messageid"
 """The `id_header` that stands for the MessageID of WS-Addressing, and not for a header of HTTP."""
@@ -72,6 +84,8 @@ class RequestWriter:
         """`url` is the address with its secrets. Raises Rejected for a body that does not fit the WSDL, and
         Unauthorized when a secret cannot be read."""
         operation, media_type = self._operation, delivery.media_type
+        if body.startswith(b"{") and "json" in media_type and self._bodies.can_check(operation.request):
+            body, media_type = self._element_of(body), "text/xml"
         if fields := self._options.body_secrets:
             values = read_secrets(fields, self._context, delivery.exchange.sent_secrets())
             charset = ContentType.parse(media_type).charset
@@ -93,6 +107,23 @@ class RequestWriter:
         except (DecodeError, Invalid, Fault) as error:
             raise Rejected(f"{operation.name} was not called: {error}", code="D447") from error
         return Request(*packed, [*left, *replaced])
+
+    def _element_of(self, json: bytes) -> bytes:
+        """The element of the request with these fields, as `with` of a step gives them. The schema decides whether they
+        are in its namespace. Raises Rejected."""
+        shape, name = self._operation.request, local_name(self._operation.request.tag)
+        try:
+            fields = self._context.codec("json").decode(json).tree
+            xml = self._context.codec("xml", {"nulls": "omit"})
+            root = parse_outgoing(xml.encode(fields if list(fields) == [name] else {name: fields}, None), "")
+            root.tag = shape.tag
+            with suppress(Invalid):
+                return self._bodies.checked_in_order(detach(root), shape).xml
+            for element in root.iterdescendants():
+                element.tag = shape.tag.removesuffix(name) + local_name(element.tag)
+            return detach(root).xml
+        except MessageError as error:
+            raise Rejected(f"{self._operation.name} was not called: {error}", code="D447") from error
 
     def _read_body(self, body: bytes, media_type: str) -> tuple[Payload, Sequence[Element]]:
         """The body is the element of the request, or an envelope that adds header blocks to it."""

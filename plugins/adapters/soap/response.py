@@ -32,7 +32,7 @@ from esb_plugins.adapters.soap.envelope import (
     reparse,
     write_envelope,
 )
-from esb_plugins.adapters.soap.options import SoapTarget, secret_blocks
+from esb_plugins.adapters.soap.options import FaultClass, SoapTarget, secret_blocks
 from esb_plugins.adapters.soap.request import RequestWriter, message_id
 from esb_plugins.adapters.soap.service import Service
 from esb_plugins.adapters.soap.wire import unpack
@@ -108,7 +108,7 @@ def _protocol_names(fault: Fault) -> list[str]:
     return [local_name(tag) for tag in reversed(fault.subcodes) if _PROTOCOL_NAMESPACE.match(namespace_of(tag))]
 
 
-def classify_fault(fault: Fault, response: Response, declared: Collection[str], options: SoapTarget) -> OutcomeClass:
+def classify_fault(fault: Fault, response: Response, declared: Collection[str], options: SoapTarget) -> FaultClass:
     """Classifies a fault by the option `faults`, then by a specific HTTP status, then by the fault itself. `declared`
     are the details that the WSDL has for the operation: they are answers of the application, and final."""
     tags, types = _tags(fault), [kind for kind, _ in reversed(_exceptions(fault))]
@@ -225,10 +225,10 @@ class ResponseReader:
 
     def _of_fault(self, fault: Fault, envelope: Envelope, response: Response) -> Receipt:
         outcome = classify_fault(fault, response, self._operation.faults, self._options)
-        if outcome != "delivered":
+        if outcome != "delivered" and outcome != "not found":
             raise fault_error(fault, outcome, response, self._context.clock.now()).without_words()
         self._verify(envelope, response)
-        return Receipt(note=describe_fault(fault))
+        return Receipt(note=describe_fault(fault), reply=Reply(status=404) if outcome == "not found" else None)
 
     def _of_success(self, envelope: Envelope, response: Response) -> Receipt:
         """A response that only breaks its schema counts: the service has done the work."""

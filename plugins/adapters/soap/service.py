@@ -29,11 +29,17 @@ class Bodies:
         """The reason why a body cannot be checked although it should be, or ""."""
         return "" if self._schemas is None else self._schemas.obstacle(shape)
 
+    def can_check(self, shape: Shape) -> bool:
+        """Whether the schema of this request or response is known."""
+        return self._schemas is not None and bool(shape.tag) and not self.obstacle(shape)
+
     def check(self, payload: Payload, shape: Shape) -> None:
         """Raises Invalid unless the payload is the element of this request or response, and fits its schema."""
         if payload.tag != shape.tag:
             found, wanted = one_line(payload.tag, 200) or "empty", shape.tag or "empty"
-            raise Invalid(f"the body is {found}, and must be {wanted}", code="M232")
+            namespace, _, name = wanted[1:].partition("}")
+            hint = f'; add namespaces = {{ default = "{namespace}" }} to the write' if found == name else ""
+            raise Invalid(f"the body is {found}, and must be {wanted}{hint}", code="M232")
         if self._schemas is None or not shape.tag or self.obstacle(shape):
             return
         if not shape.encoding:

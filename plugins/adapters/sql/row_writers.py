@@ -53,6 +53,10 @@ def rows_of(bodies: Sequence[bytes], json: Codec) -> list[Sequence[Fields] | Rej
 
 def parameters_of(body: bytes, json: Codec, names: Sequence[str]) -> Sequence[Fields] | Rejected:
     """The rows of a request. A single value is enough for a statement that has at most one of these parameters."""
+    if not body and names:
+        return Rejected(f'the message has no body; add {{ set = {{ "body.{names[0]}" = ... }} }} for each parameter')
+    if not body:
+        return [{}]
     with suppress(DecodeError):
         if body.lstrip()[:1] not in (b"{", b"["):
             value = json.decode(body).tree

@@ -182,6 +182,14 @@ async def test_a_post_whose_response_is_lost_is_parked(gateway: Gateway) -> None
     assert len(backend.seen) == 1
 
 
+async def test_a_get_is_answered_with_503_while_the_backend_is_down_or_loses_its_response(gateway: Gateway) -> None:
+    async with peer(Close()) as backend, gateway.open(backend.port) as port:
+        assert (await ask(port, "GET /old/x"))[0] == 503
+    async with gateway.open(free_port()) as port:
+        assert (await ask(port, "GET /old/x"))[0] == 503
+    assert set(gateway.states()) == {"expired"}
+
+
 async def test_a_post_expires_while_the_backend_is_down(gateway: Gateway) -> None:
     async with gateway.open(free_port(), reply=', reply = { from = "old", timeout = "200ms" }') as port:
         status, headers, _ = await ask(port, "POST /old/x")

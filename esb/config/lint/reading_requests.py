@@ -1,0 +1,58 @@
+"""Warns of routes that take a GET, and whose callers may get something else than the result that they ask for."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from esb.config.lint.route_order import written_keys
+from esb.config.model import Config, RouteSpec, SourceSpec
+from esb.config.reading_routes import find_reading
+from esb.config.toml.diagnostics import Diagnostics
+from esb.config.writes import target_may_change
+
+_OUTCOME_KEYS: Final = frozenset({"miss", "missing", "default", "bad"})
+
+
+def check_reading_requests(config: Config, diagnostics: Diagnostics) -> None:
+    """Runs the checks of this module."""
+    for route in config.routes.values():
+        for source in (source for source in route.sources if "reads" in source.traits):
+            _check_reply(config, route, source, diagnostics)
+            _check_unknown_keys(config, route, diagnostics)
+
+
+def _check_reply(config: Config, route: RouteSpec, source: SourceSpec, diagnostics: Diagnostics) -> None:
+    """A GET that only goes to a query is hardly a webhook."""
+    names = [to.name for to in route.recipients if to.response is None]
+    if names and "reply" not in written_keys(config, source.place) and not target_may_change(config, names[0]):
+        message = f'route "{route.name}": the caller gets 202, and not the response of "{names[0]}"'
+        hint = f'write reply = "from:{names[0]}" in from, or reply = "202 after stored" for a webhook'
+        diagnostics.warn(source.place, "W786", message, hint)
+    awaited = [to.name for to in route.recipients if to.name == source.reply.target or to.response]
+    for name in awaited if source.reply.kind == "from" and source.reply.late == "expire" else ():
+        if is_unmarked(config, name) and target_may_change(config, name):
+            message = f'route "{route.name}": esb assumes that "{name}" changes data, so the caller may get 202'
+            hint = f"write only_reads = true in [target.{name}] for a search, or only_reads = false for a write"
+            diagnostics.warn(source.place, "W786", message, hint)
+
+
+def _check_unknown_keys(config: Config, route: RouteSpec, diagnostics: Diagnostics) -> None:
+    """Only the first request has the caller's key."""
+    step = next((step for step in route.do if step.callees), None)
+    if step is None or step.effect.responses != "needed" or route.bad.kind == "reply":
+        return
+    if _OUTCOME_KEYS.isdisjoint(written_keys(config, step.place)) and find_reading(config, route).methods:
+        key = "miss" if hasattr(step.options, "miss") else "missing"
+        message = f'route "{route.name}": a key that "{step.callees[0]}" does not know is answered with 502'
+        diagnostics.warn(step.place, "W786", message, f'write {key} = "reply 404", or {key} = "error" to keep it')
+
+
+def is_unmarked(config: Config, name: str) -> bool:
+    """Whether nothing shows that a target reads or writes. Only a write needs a question or an idempotency key."""
+    target = config.targets.get(name)
+    if target is None or target.responds == "no" or "only_reads" in written_keys(config, target.place):
+        return False
+    if target.members:
+        return any(is_unmarked(config, member) for member in target.members)
+    has_key = (target.id_header or "").lower().endswith("idempotency-key")
+    return not (has_key or target.ask_first or target.traits & {"reads", "writes", "internal", "passes requests"})

@@ -1,0 +1,60 @@
+"""Finds the routes whose requests only read. Such a request is worth nothing once its caller has gone."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, Final
+
+from msgspec import Struct
+
+from esb.config.model import Config, RouteSpec
+from esb.config.route_graph import RouteGraph
+from esb.config.writes import ONWARD_EDGES, may_change, target_may_change
+from esb.plugin.remote_steps import requested_route
+
+READING_METHODS: Final = ("GET", "HEAD", "OPTIONS")
+
+
+class ReadingRoute(Struct, frozen=True):
+    """The `methods` of a route's requests that only read; "" stands for a message without a method. Their callers wait
+    for `timeout_s`. `routes` are the route and the routes behind it. The default has no such requests."""
+
+    methods: tuple[str, ...] = ()
+    timeout_s: float = 0.0
+    routes: tuple[str, ...] = ()
+
+    def applies_to(self, source: Mapping[str, Any]) -> bool:
+        """Whether the request with these fields of `source` only reads."""
+        return source.get("method", "") in self.methods
+
+
+def find_reading(config: Config, route: RouteSpec) -> ReadingRoute:
+    """A request only reads if its method says so, its caller waits for a result, and all its work serves that
+    result."""
+    replies = [source.reply for source in route.sources if source.component.answers]
+    if not replies or any(reply.kind != "from" or reply.late == "deliver" for reply in replies):
+        return ReadingRoute()
+    reached = RouteGraph(config.routes, ONWARD_EDGES).reached([route.name])
+    awaited = {replies[0].target, *(other.call_reply.target for other in reached)}
+    if not all(_only_reads(config, other, awaited) for other in reached):
+        return ReadingRoute()
+    is_declared = all("reads" in source.traits for source in route.sources)
+    methods = (*READING_METHODS, "") if is_declared else READING_METHODS
+    return ReadingRoute(methods, replies[0].timeout, tuple(other.name for other in reached))
+
+
+def _only_reads(config: Config, route: RouteSpec, awaited: set[str | None]) -> bool:
+    """A request whose response nobody uses is sent for its effect, also if it is a GET."""
+    if route.once is not None or any(step.component.stateful for step in route.do):
+        return False
+    asked = [(step, name) for step in route.do for name in step.callees if requested_route(name) is None]
+    if any(may_change(config, step, name) or not step.effect.responses for step, name in asked):
+        return False
+    sent = [to for to in route.recipients if to.route is None]
+    return all((to.name in awaited or to.response) and _target_reads(config, to.name) for to in sent)
+
+
+def _target_reads(config: Config, name: str) -> bool:
+    """A target that passes a request on does what the caller's method says."""
+    passes_on = name in config.targets and "passes requests" in config.targets[name].traits
+    return passes_on or not target_may_change(config, name)

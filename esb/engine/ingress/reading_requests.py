@@ -1,0 +1,214 @@
+"""Requests that only read: their callers get 503 or 504 in place of a promise, and their work ends with their wait."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
+from functools import partial
+from typing import Any, Final
+
+from msgspec import Struct
+
+from esb.config.reading_routes import ReadingRoute
+from esb.engine.delivery.outage import NOT_CONNECTED
+from esb.engine.ingress.ingress_context import IngressCounters
+from esb.engine.outbound import Outbound
+from esb.engine.routing.component_services import BusServices
+from esb.engine.routing.log_extras import about_message
+from esb.engine.routing.plan_registry import PlanRegistry
+from esb.engine.routing.reply_correlation import PendingReplies, as_expired, open_reply, unanswered_reply
+from esb.engine.staged.store import unfinished_work
+from esb.engine.staged.store.open_messages import stored_messages
+from esb.engine.staged.store.stages import OpenMessage
+from esb.engine.store.outbox.accounting import WAITING_STATES
+from esb.engine.store.outbox.rows import HELD_STATES
+from esb.engine.store.records import FIRST_REQUEST_NR, NewMessage, Stored
+from esb.engine.store.store import Store
+from esb.errors import StoreError
+from esb.plugin.targets import Reply
+
+log = logging.getLogger("esb.delivery")
+
+CHECK_INTERVAL_S: Final = 0.05
+"""Interval in which a waiting request looks at its caller and its targets."""
+PROBE_WAIT_S: Final = 1.0
+"""Time for a request that tests whether a target which is down works again."""
+CRASH_MARGIN_S: Final = 60.0
+"""Added to the timeout in the search for the requests that the end of a run has interrupted."""
+FAILURE_SHOWN_S: Final = 900.0
+"""Time for which the status shows the last failure of a route."""
+GONE: Final = "its caller has gone"
+
+
+class FailedRead(Struct, frozen=True):
+    """The last request of a route that got no result, and the number of such requests in this series."""
+
+    at: float
+    uid: str
+    reason: str
+    count: int
+
+
+class ReadingRequests:
+    """Accompanies the requests that only read. `failures` are for the status, by route."""
+
+    def __init__(
+        self,
+        store: Store,
+        outbound: Outbound,
+        planners: PlanRegistry,
+        pending_replies: PendingReplies,
+        counters: IngressCounters,
+        services: BusServices,
+    ) -> None:
+        self.failures: dict[str, FailedRead] = {}
+        self._store = store
+        self._clock = store.clock
+        self._outbound = outbound
+        self._planners = planners
+        self._pending_replies = pending_replies
+        self._counters = counters
+        self._healths = services.healths
+        self._withdrawn: set[int] = set()
+
+    async def answer(
+        self, message: NewMessage, commit: Awaitable[tuple[Stored, Reply]], is_abandoned: Callable[[], bool] | None
+    ) -> tuple[Stored, Reply]:
+        """Awaits the commit and the reply of any message. Of a request that only reads nothing is left afterwards."""
+        reading = await self._find_reading(message.route, message.config_hash)
+        if not reading.applies_to(message.source):
+            return await commit
+        watcher = asyncio.ensure_future(self._watch(message, reading, is_abandoned))
+        try:
+            stored, reply = await commit
+        except asyncio.CancelledError:
+            await self._fail(message, reading, 503, GONE)
+            raise
+        finally:
+            watcher.cancel()
+        if watcher.done():
+            return stored, await self._fail(message, reading, 503, watcher.result())
+        return stored, await self._conclude(message, reading, reply)
+
+    async def _find_reading(self, route: str, config_hash: str) -> ReadingRoute:
+        planner = await self._planners.planner(route, config_hash)
+        return ReadingRoute() if planner is None else planner.route.reading
+
+    async def _watch(self, message: NewMessage, reading: ReadingRoute, is_abandoned: Callable[[], bool] | None) -> str:
+        """Ends the wait when it has no purpose any more, and returns the reason. A delivery must be stuck at two checks
+        in a row, since it may just be on its way to its lane or back."""
+        reason, stuck = "", dict[int, str]()
+        while not reason:
+            await self._clock.sleep(CHECK_INTERVAL_S)
+            before, stuck = stuck, await self._read_stuck(message, reading)
+            if is_abandoned is not None and is_abandoned():
+                reason = GONE
+            elif stuck and stuck == before:
+                reason = f"{', '.join(sorted(set(stuck.values())))} is not available"
+        self._pending_replies.resolve(message.uid, open_reply(message.uid))
+        return reason
+
+    async def _read_stuck(self, message: NewMessage, reading: ReadingRoute) -> dict[int, str]:
+        """The targets of the waiting deliveries by row, if all of them are stuck: one that is not may be enough."""
+        lanes = self._outbound.lanes
+        if not any(lane.outcomes.outage.has_failed or self._is_down(name) for name, lane in lanes.items()):
+            return {}  # a bus that is only slow needs no further reads
+        with suppress(StoreError):  # the timeout still ends the wait
+            rows = await self._store.read(unfinished_work.read_undelivered, message.uid, reading.routes)
+            waiting = [row for row in rows if row.state in WAITING_STATES and row.target in self._outbound.lanes]
+            if all(self._is_stuck(row, message, reading) for row in waiting):
+                return {row.id: row.target for row in waiting}
+        return {}
+
+    def _is_stuck(self, row: Any, message: NewMessage, reading: ReadingRoute) -> bool:
+        """A request to a target that is down is sent all the same where the lane allows it: else nobody would notice
+        that the target works again."""
+        if row.expires is not None and row.expires < message.accepted_at + reading.timeout_s and self._may_miss(row):
+            return False
+        if row.id in self._outbound.lanes[row.target].outcomes.under_way:
+            return self._is_down(row.target) and self._clock.now() >= message.accepted_at + PROBE_WAIT_S
+        is_hopeless = row.code in NOT_CONNECTED or row.kind == "throttled" or row.state == "parked"
+        return is_hopeless or self._is_down(row.target)
+
+    def _may_miss(self, row: Any) -> bool:
+        """Whether the step that has sent this request can go on without the response."""
+        planner, at = self._planners.current(row.route), row.nr // FIRST_REQUEST_NR - 1
+        steps = () if planner is None else planner.spec.do[at : at + 1]
+        return any(step.effect.responses == "used" for step in steps)
+
+    def _is_down(self, target: str) -> bool:
+        lane, health = self._outbound.lanes.get(target), self._healths.get(f"target.{target}")
+        if lane is None or self._store.is_draining or lane.flow.pause is not None:
+            return True
+        if lane.spec.members:
+            return all(map(self._is_down, lane.spec.members))
+        return bool(lane.flow.failure_summary) or (not lane.is_connected and getattr(health, "state", "") == "down")
+
+    async def _conclude(self, message: NewMessage, reading: ReadingRoute, reply: Reply) -> Reply:
+        """The reply for the caller. One that comes after the timeout may be made of an expired request."""
+        uid, routes = message.uid, reading.routes
+        if self._clock.now() >= message.accepted_at + reading.timeout_s or reply == open_reply(uid):
+            return await self._fail(message, reading, 504, f"no result within {reading.timeout_s:g} s")
+        with suppress(StoreError):  # the caller gets the result all the same
+            rows = await self._store.read(unfinished_work.read_undelivered, uid, routes) if reply.status == 502 else []
+            for row in rows:
+                if row.target in self._outbound.lanes and row.state != "dropped" and row.kind != "permanent":
+                    status = 504 if row.kind is None else 503
+                    return await self._fail(message, reading, status, f"{row.target} has not responded")
+            if left := await self._store.read(unfinished_work.read_unfinished, uid, routes):
+                await self._expire(uid, reading, "its caller has its reply")
+            if held := [item for item in left if item.state in HELD_STATES]:
+                self._report(message, "D460", held[0].reason[:300] or "its target has refused it")
+                return as_expired(reply)
+        return reply
+
+    async def _fail(self, message: NewMessage | OpenMessage, reading: ReadingRoute, status: int, reason: str) -> Reply:
+        await self._expire(message.uid, reading, reason)
+        self._report(message, "D461" if status == 503 else "D462", reason)
+        return unanswered_reply(message.uid, status)
+
+    def _report(self, message: NewMessage | OpenMessage, code: str, reason: str) -> None:
+        route, before = message.route, self.failures.get(message.route)
+        count = 1 if before is None or before.at + FAILURE_SHOWN_S <= self._clock.now() else before.count + 1
+        self.failures[route] = FailedRead(self._clock.now(), message.uid, f"{code} {reason}", count)
+        self._counters.refused(route, code)
+        extra = about_message(message, "request.unanswered", code)
+        log.warning("request %s of route %s got no result: %s", message.uid, route, reason, extra=extra)
+
+    async def _expire(self, uid: str, reading: ReadingRoute, reason: str) -> None:
+        """Ends the work in the store and in the lanes."""
+        expire = partial(unfinished_work.expire_unfinished, uid=uid, routes=reading.routes, reason=reason)
+        try:
+            ended, promoted = await self._store.write(expire)
+        except StoreError as error:
+            log.warning("request %s cannot be ended now, and expires with its timeout: %s", uid, error)
+            return
+        self._outbound.relay.enqueue(promoted)
+        for row, target in ended.items():  # in a paused lane each of them would use up a probe
+            window = self._outbound.relay.windows.get(target)
+            if window is not None and row in window.rows and window.withdraw(row):
+                window.put_back(row)
+        self._forget_withdrawn(list(ended))
+
+    def _forget_withdrawn(self, new: Sequence[int]) -> None:
+        """Removes the marks that keep ended deliveries from being sent, as soon as no lane has these."""
+        windows = self._outbound.relay.windows.values()
+        if not any(window.reading for window in windows):
+            gone = {row for row in self._withdrawn if not any(row in window.rows for window in windows)}
+            self._withdrawn -= gone
+            self._store.erased_deliveries -= gone
+        self._withdrawn.update(new)
+
+    async def expire_interrupted(self, routes: Sequence[str]) -> None:
+        """Ends the requests whose callers were waiting when the last run ended. Call it before the lanes start."""
+        for route in routes:
+            if not (current := await self._find_reading(route, "")).methods:
+                continue
+            rows = await self._store.read(unfinished_work.read_last_requests, route, current.timeout_s + CRASH_MARGIN_S)
+            for row in await self._store.read(stored_messages, rows, self._store.bodies.file):
+                reading = await self._find_reading(route, row.config_hash)
+                left = await self._store.read(unfinished_work.read_unfinished, row.uid, reading.routes)
+                if left and reading.applies_to(row.source):
+                    await self._fail(row, reading, 503, "the bus was stopped while its caller waited")

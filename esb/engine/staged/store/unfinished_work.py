@@ -1,0 +1,68 @@
+"""Reads and ends the work that is left of a request, and of the messages that were made of it in these routes."""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Sequence
+from typing import Any, Final
+
+import msgspec
+
+from esb.engine.staged.store.superseded import supersede_delivery
+from esb.engine.store.outbox.accounting import WAITING_STATES
+from esb.engine.store.outbox.rows import END_SEVERITY, HELD_STATES
+from esb.engine.store.outbox.transaction import Transaction
+from esb.engine.store.records import AWAITED_ORIGINS, StoredDelivery
+from esb.engine.store.sqlite.selects import Columns
+from esb.engine.store.sqlite.uid_index import ROW_OF_UID
+
+_UNFINISHED_STATES: Final = ("open", *HELD_STATES)
+_FAMILY: Final = f"""WITH RECURSIVE family (id) AS (SELECT {ROW_OF_UID} UNION ALL
+SELECT m.id FROM family CROSS JOIN message m ON m.parent = family.id
+WHERE m.made IN {AWAITED_ORIGINS} AND m.route IN (SELECT value FROM json_each(?)))"""
+_MESSAGE: Final = Columns("m.id, m.route, m.accepted_at, m.state, m.reason")
+_UNFINISHED: Final = f"""{_FAMILY} SELECT {_MESSAGE} FROM family CROSS JOIN message m ON m.id = family.id
+WHERE m.state IN {_UNFINISHED_STATES}"""
+_DELIVERY: Final = Columns("d.id, d.target, d.nr, d.state, d.expires, m.route, a.class AS kind, a.code")
+_UNDELIVERED: Final = f"""{_FAMILY} SELECT {_DELIVERY} FROM family CROSS JOIN message m ON m.id = family.id
+CROSS JOIN delivery d ON d.message = m.id
+LEFT JOIN attempt a ON a.delivery = d.id AND a.n = (SELECT max(n) FROM attempt WHERE delivery = d.id)
+WHERE d.state <> 'delivered'"""
+_EXPIRE: Final = f"""UPDATE message SET state = 'expired', stage = '', open = 0, worst = {END_SEVERITY["expired"]},
+fingerprint = NULL, cause = '', reason = ?, closed_at = ? WHERE id = ?"""
+_LAST: Final = f"""SELECT id FROM message m INDEXED BY message_time WHERE route = ? AND made = 'source'
+AND accepted_at >= (SELECT accepted_at FROM message ORDER BY id DESC LIMIT 1) - ?
+AND (state IN {_UNFINISHED_STATES} OR EXISTS (SELECT 1 FROM message WHERE parent = m.id))"""
+
+
+def read_last_requests(db: sqlite3.Connection, route: str, seconds: float) -> list[int]:
+    """The rows of a route's requests that may have work left, among those of the last seconds with any message."""
+    return [row for (row,) in db.execute(_LAST, (route, seconds))]
+
+
+def read_unfinished(db: sqlite3.Connection, uid: str, routes: Sequence[str]) -> list[Any]:
+    """The messages that are open, or that wait for an operator."""
+    return list(map(_MESSAGE.read, db.execute(_UNFINISHED, (uid, msgspec.json.encode(routes)))))
+
+
+def read_undelivered(db: sqlite3.Connection, uid: str, routes: Sequence[str]) -> list[Any]:
+    """The deliveries that have not succeeded, each with the `kind` and `code` of its last failure, or None."""
+    return list(map(_DELIVERY.read, db.execute(_UNDELIVERED, (uid, msgspec.json.encode(routes)))))
+
+
+def expire_unfinished(
+    transaction: Transaction, uid: str, routes: Sequence[str], reason: str
+) -> tuple[dict[int, str], list[StoredDelivery]]:
+    """Lets it all expire. Returns the targets of the ended deliveries by row, and the deliveries that they had
+    blocked."""
+    db = transaction.db
+    ended = {row.id: row.target for row in read_undelivered(db, uid, routes) if row.state in (*WAITING_STATES, "dead")}
+    promoted = [due for row in ended for due in supersede_delivery(transaction, row, "expired")]
+    transaction.erased_deliveries = ended.keys()
+    for message in read_unfinished(db, uid, routes):
+        db.execute(_EXPIRE, (message.reason or reason, transaction.now, message.id))
+        if message.state != "open":
+            transaction.entries.add_message(message.route, message.accepted_at, message.state, -1)
+        transaction.entries.add_message(message.route, message.accepted_at, "expired")
+        transaction.advanced.append(message.id)
+    return ended, [row for row in promoted if row.row not in ended]
