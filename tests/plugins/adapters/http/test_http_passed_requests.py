@@ -198,6 +198,14 @@ async def test_a_post_expires_while_the_backend_is_down(gateway: Gateway) -> Non
         assert json.loads((await ask(port, f"GET {headers['location']}"))[2])["state"] == "expired"
 
 
+@pytest.mark.parametrize("is_down", [True, False])
+async def test_a_get_without_a_response_fails_and_leaves_nothing(gateway: Gateway, is_down: bool) -> None:
+    reply = ', reply = { from = "old", timeout = "500ms" }'
+    async with peer(Close()) as backend, gateway.open(free_port() if is_down else backend.port, reply=reply) as port:
+        assert (await ask(port, "GET /old/x"))[0] in (503, 504)
+        await until(lambda: gateway.states() == ["expired"])
+
+
 async def test_a_response_that_cannot_go_back_whole_is_a_502(gateway: Gateway) -> None:
     cut = answer(200, "12345", Connection="close")[:-1]
     script = [answer(200, "x" * 2000), cut, answer(999), answer(200, X_Name="a\x85")]
