@@ -419,7 +419,8 @@ class _Flow(Generic[Item]):
                 await self._refuse(item, outcome)
             elif isinstance(outcome, Exception):
                 self._waiting.append((item, False))
-                self._wait_s = max(self._wait_s, getattr(outcome, "retry_after", RETRY_DELAY_S))
+                if isinstance(outcome, OverLimit) or not self._session.counts_returns:  # else a wait risks a return
+                    self._wait_s = max(self._wait_s, getattr(outcome, "retry_after", RETRY_DELAY_S))
                 if not isinstance(outcome, Refusal | StoreError):
                     faults.append(outcome)
                 elif not isinstance(outcome, OverLimit):

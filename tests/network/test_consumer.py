@@ -9,7 +9,7 @@ import pytest
 from support.plugin_context import FakeAccept, FakeServices, make_context, running
 from support.waiting import hang, until
 
-from esb import BrokerSession, Busy, Consumer, Incoming, Invalid, Lag, Position, StoreError, Unavailable
+from esb import AcceptedFormat, BrokerSession, Busy, Consumer, Incoming, Invalid, Lag, Position, StoreError, Unavailable
 from esb.clock import VirtualClock
 from esb.network import consumer, consumer_health
 
@@ -202,6 +202,78 @@ async def test_an_item_that_cannot_even_be_quarantined_ends_the_source_unacknowl
     with pytest.raises(Invalid):
         await broker.source.run(FakeAccept([None, Invalid("bad"), None]))
     assert broker.acknowledged == [1]
+
+
+class Counting(Broker):
+    """A broker that counts returns. An item has returned as often as it has hundreds."""
+
+    counts_returns = True
+
+    async def start(self):
+        self.events.append("start")
+
+    def returns_of(self, item):
+        return item // 100
+
+    def take_unfetched(self):
+        return self.items
+
+    def report_wait(self, reason):
+        self.events.append(reason)
+
+
+class FullBacklog(FakeAccept):
+    async def __call__(self, message):
+        if not message.urgent:
+            raise busy()
+        return await super().__call__(message)
+
+
+async def test_a_broker_that_counts_returns_sends_nothing_until_there_is_room():
+    lacks = ["", "full", "full"]
+    broker = Counting(1, lack_of_room=lacks.pop)
+    async with running(broker.source, FakeAccept()):
+        await until(lambda: broker.acknowledged)
+    assert broker.events[:4] == ["open", "the source takes no messages until there is room: full", "", "start"]
+
+
+async def test_a_broker_that_does_not_count_is_read_without_room_because_it_may_keep_nothing():
+    broker = Broker(1, lack_of_room=lambda: "full")
+    async with running(broker.source, FakeAccept()):
+        await until(lambda: broker.acknowledged)
+
+
+@pytest.mark.parametrize(("limits", "urgent"), [((), [101, 202]), (("10;w=1",), [202])])
+async def test_an_item_that_has_returned_does_not_wait_for_room(limits, urgent, caplog):
+    broker, accept = Counting(101, 202, 3, accepted_format=lambda: AcceptedFormat(limit_policies=limits)), FullBacklog()
+    async with running(broker.source, accept):
+        await until(lambda: "pause" in broker.events)
+    assert stored(accept) == broker.acknowledged == urgent
+    assert caplog.text.count("D554") == caplog.text.count("D554 messages have returned to queue q 2 times") == 1
+
+
+@pytest.mark.parametrize(("in_order", "expected"), [(False, [110, 111]), (True, [])])
+async def test_a_stop_stores_the_items_that_have_returned_before_unless_they_would_overtake(in_order, expected):
+    broker, accept = Counting(*range(10), 110, 111, in_order=in_order), FullBacklog()
+    async with running(broker.source, accept):
+        await until(lambda: "pause" in broker.events)
+        assert not accept.taken
+    assert stored(accept) == broker.acknowledged == expected
+
+
+async def test_a_return_that_cannot_be_avoided_is_logged(caplog):
+    broker = Counting(101, 102, 3)
+    async with running(broker.source, Full()):
+        await until(lambda: "pause" in broker.events)
+    assert "D554 2 messages return to queue q once more" in caplog.text
+
+
+async def test_a_fault_of_the_bus_does_not_end_the_session_of_a_broker_that_counts():
+    broker = Counting(1)
+    async with running(broker.source, FakeAccept([RuntimeError("fault")] * 3)):
+        await until(lambda: broker.acknowledged)
+    assert broker.events.count("open") == 1
+    assert any("a message cannot be stored" in event for event in broker.events)
 
 
 async def test_a_stop_does_not_wait_for_a_library_that_swallows_the_cancellation():

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncIterator
-from contextlib import aclosing, asynccontextmanager
+from contextlib import aclosing, asynccontextmanager, suppress
+from typing import Final
 
 from esb_plugins.adapters.amqp.client import Client, ConnectionEnded, ReceivedMessage, Unroutable, publish_frame
 from esb_plugins.adapters.amqp.connection import (
@@ -15,10 +17,13 @@ from esb_plugins.adapters.amqp.connection import (
     translate_setup_errors,
 )
 from esb_plugins.adapters.amqp.properties import Properties, TooLong, encode_content_header, encode_short_string
-from esb_plugins.adapters.broker_replies import STATUS_HEADER, ReplyingAccept, ReplyRefused
+from esb_plugins.adapters.broker_replies import RETRY_DELAY_S, STATUS_HEADER, ReplyingAccept, ReplyRefused
 from pamqp import commands
 
-from esb import Accept, Consumer, Context, Incoming, Reply
+from esb import Accept, Consumer, Context, DeliveryError, Incoming, Reply
+
+_PROBE: Final = Incoming(body=b"", about={"reply_to": "", "correlation_id": "", "message_id": ""})
+"""A request whose reply reaches no queue."""
 
 
 class ReplyingSource:
@@ -32,9 +37,21 @@ class ReplyingSource:
 
     async def run(self, accept: Accept, /) -> None:
         async with aclosing(self._connection):
+            await self._wait_out_alarm()
             await self._consumer.run(
                 ReplyingAccept(accept, self._send, self._context, "amqp", self._consumer.report_wait)
             )
+
+    async def _wait_out_alarm(self) -> None:
+        """Requests that are taken during an alarm would return at each restart. The broker shows an alarm only by
+        holding up a message with a body. The consumer reports any other failure."""
+        reason = "the source takes no requests, because the broker takes no replies: an alarm for memory or disk"
+        report = asyncio.get_running_loop().call_later(RETRY_DELAY_S, self._context.health, "degraded", reason)
+        try:
+            with suppress(DeliveryError, ReplyRefused):
+                await self._send(_PROBE, Reply(body=b"probe"))
+        finally:
+            report.cancel()
 
     @asynccontextmanager
     async def _open_client(self) -> AsyncIterator[Client]:

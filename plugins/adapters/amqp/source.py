@@ -60,12 +60,14 @@ QUEUE_ARGUMENTS: Final[dict[str, Any]] = {
 }
 
 
+def count_returns(message: ReceivedMessage) -> int:
+    """The returns that the queue has counted. A classic queue counts none."""
+    count = message.properties.headers.get(_COUNT_HEADERS[0]) if message.redelivered else None
+    return count if isinstance(count, int) else 0
+
+
 def is_at_risk(message: ReceivedMessage) -> bool:
-    """Whether the queue counts the returns of this message, and has counted MAX_RETURNS."""
-    if not message.redelivered:
-        return False
-    count = message.properties.headers.get(_COUNT_HEADERS[0])
-    return isinstance(count, int) and count >= MAX_RETURNS
+    return count_returns(message) >= MAX_RETURNS
 
 
 class UnacknowledgedMessages:
@@ -110,6 +112,8 @@ def _without_delivery(message: ReceivedMessage) -> ReceivedMessage:
 
 class QueueOptions(Protocol):
     @property
+    def url(self) -> str: ...
+    @property
     def queue(self) -> str: ...
     @property
     def prefetch(self) -> int | None: ...
@@ -125,6 +129,7 @@ class QueueSession(BrokerSession[ReceivedMessage]):
     """The broker sends unacknowledged messages again when the connection has ended."""
 
     can_refuse = True
+    counts_returns = True  # AMQP does not tell whether it is a quorum queue
     expects_items = False  # another consumer may be the single active one; heartbeats show a silent broker
 
     def __init__(
@@ -145,9 +150,22 @@ class QueueSession(BrokerSession[ReceivedMessage]):
         self._received_bytes = 0
         self._changed = asyncio.Event()
         self._refused = 0
+        self._refusal = self._wait = ""
         self._submitted_tag = 0
         client.on_message = self._receive
         client.ended.add_done_callback(lambda _: self._changed.set())
+
+    async def start(self) -> None:
+        async with translate_setup_errors(self._options.url, self._context):
+            await self.window.consume()
+
+    def returns_of(self, message: ReceivedMessage, /) -> int:
+        return count_returns(message)
+
+    def take_unfetched(self) -> Sequence[ReceivedMessage]:
+        messages = list(self._received)
+        self._received.clear()
+        return self._open(messages)
 
     def _receive(self, message: ReceivedMessage) -> None:
         self._received.append(message)
@@ -185,6 +203,10 @@ class QueueSession(BrokerSession[ReceivedMessage]):
         self._received_bytes -= size
         self._limit_reading()
         self._protect_order(messages)
+        return self._open(messages)
+
+    def _open(self, messages: list[ReceivedMessage]) -> list[ReceivedMessage]:
+        """Returns the messages that must be stored. No acknowledgement of later ones includes them."""
         messages = self._skip_stored(messages)
         self.window.open_tags.update([message.tag for message in messages])
         return messages
@@ -240,18 +262,27 @@ class QueueSession(BrokerSession[ReceivedMessage]):
             return
         self._refused += 1
         self.window.is_fixed = True  # it cannot be filled with stored messages any more
-        problem = f"{queue}: {self._refused} refused and not acknowledged, the last one: {reason}"
+        self._refusal = f"{self._refused} refused and not acknowledged, the last one: {reason}"
+        self._report()
+
+    def report_wait(self, reason: str, /) -> None:
+        if reason != self._wait:
+            self._wait = reason
+            self._report()
+
+    def _report(self) -> None:
+        problems = "; ".join(filter(None, (self._wait, self._refusal)))
+        problem = problems and f"queue {self._options.queue}: {problems}"
         if self._refused < self.window.prefetch:
-            self._context.health("degraded", problem)
+            self._context.health("degraded" if problem else "up", problem)
         else:
             self._context.health("down", f"{problem}; no others come while these are here (prefetch)")
 
     async def rescue(self, waiting: Sequence[ReceivedMessage], store: Callable[[Incoming], Awaitable[bool]], /) -> None:
         """Stores the messages that their queue may soon delete. Nothing is consumed meanwhile: the queue would count
         each further delivery towards its limit."""
-        messages = [*waiting, *self._skip_stored(list(self._received))]
         self._unacknowledged.clear()
-        for message in filter(is_at_risk, messages):
+        for message in filter(is_at_risk, waiting):
             if await store(self.to_incoming(message)):
                 self._unacknowledged.add(message)
 
@@ -271,6 +302,14 @@ class StreamSession(QueueSession):
     ) -> None:
         super().__init__(client, options, context, unacknowledged, sizes)
         self._stream = stream
+        self.counts_returns = False
+
+    async def start(self) -> None:
+        """The consumer has begun with the connection, to learn that this is a stream."""
+
+    def report_wait(self, reason: str, /) -> None:
+        super().report_wait(reason)
+        self._stream.show_notice(is_replaced=not reason)
 
     async def fetch(self, limit: int, /) -> Sequence[ReceivedMessage]:
         self._stream.show_notice()
@@ -379,7 +418,6 @@ class Queue:
             session = QueueSession(client, self._options, self._context, self._unacknowledged, self._sizes)
             async with translate_setup_errors(self._place, self._context):
                 await self._declare(client, create=create)
-                await session.window.consume()
             yield session
 
     async def _is_queue_missing(self) -> bool:

@@ -205,9 +205,10 @@ class Stream:
         self._context.logger("amqp").warning("%s", notice)
         await self._save(replace(memory, notice=notice, notice_time=self._context.clock.now()))
 
-    def show_notice(self) -> None:
+    def show_notice(self, *, is_replaced: bool = False) -> None:
+        """`is_replaced`: another report has taken the place of the notice in the health."""
         is_current = self._context.clock.now() - self._memory.notice_time < NOTICE_LIFETIME_S
-        if (notice := self._memory.notice if is_current else "") != self._shown_notice:
+        if (notice := self._memory.notice if is_current else "") != self._shown_notice or is_replaced:
             self._shown_notice = notice
             self._context.health("degraded" if notice else "up", notice)
 

@@ -183,6 +183,17 @@ class Rabbit:
         finally:
             self.evaluate(f"{{ok, Size}} = persistent_term:get(usual_message_size), {change}")
 
+    @contextmanager
+    def alarm(self, resource: str) -> Iterator[None]:
+        """Raises the alarm for `memory` or `disk` as its monitor does: connections that publish are blocked."""
+        self.evaluate(
+            f"rabbit_alarm:set_alarm({{{{resource_limit, {resource}, node()}}, []}}), rabbit_alarm:get_alarms()"
+        )
+        try:
+            yield
+        finally:
+            self.evaluate(f"rabbit_alarm:clear_alarm({{resource_limit, {resource}, node()}})")
+
     def stop(self) -> None:
         """A stop as an operator does it."""
         self._end(signal.SIGTERM)

@@ -24,6 +24,9 @@ class Client:
         self.acknowledged: list[tuple[int, bool]] = []
         self.ended: asyncio.Future[None] = asyncio.Future()
 
+    async def call(self, method: object, reply_type: type) -> object:
+        return reply_type()
+
     def set_reading(self, is_wanted: bool) -> None:
         assert is_wanted
 
@@ -66,9 +69,7 @@ async def test_a_message_that_is_not_stored_is_never_acknowledged_with_its_neigh
     source = Consumer(context, lambda: nullcontext(session), "queue q")
     task = asyncio.ensure_future(source.run(FakeAccept([None, FATES[case], None])))
     await until(lambda: client.acknowledged)
-    if case == "a fault of the bus's own":
-        await asyncio.wait([task])
     task.cancel()
     [end] = await asyncio.gather(task, return_exceptions=True)
-    assert isinstance(end, RuntimeError) == (case == "a fault of the bus's own")
+    assert isinstance(end, asyncio.CancelledError), "an end of the session would return the window"
     assert client.acknowledged == [(1, True), (3, False)]

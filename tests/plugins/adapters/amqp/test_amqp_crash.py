@@ -1,82 +1,130 @@
-"""From queue to queue of another system, while the bus is killed again and again (R2, R13)."""
+"""From a quorum queue with a delivery limit of 2 to another queue, through kills, alarms and restarts (R2, R9, R13)."""
 
 from __future__ import annotations
 
 import asyncio
 import random
 from collections import defaultdict
+from contextlib import nullcontext
 from pathlib import Path
+from uuid import uuid4
 
 import aio_pika
 import pytest
 from support.amqp_bus import channel, waiting
-from support.bus_process import BusProcess, typed
+from support.bus_process import BusProcess, release_until, typed
 from support.servers.rabbit import Rabbit
 from support.waiting import delay_fault, until
 
-COUNT = 3000
 CONFIG = """
 esb = 1
 [defaults]
 owner = "tests@example.org"
 [target.out]
 amqp = "amqp://127.0.0.1:{port}/"
-routing_key = "crash.out"
+routing_key = "{queue}.out"
 concurrency = 50
+timeout = "2s"
+backlog = {{ rows = 500 }}
 [route.orders]
-from = {{ amqp = "amqp://127.0.0.1:{port}/", queue = "crash.in" }}
+from = {{ amqp = "amqp://127.0.0.1:{port}/", queue = "{queue}" }}
 to = ["out"]
+[retry.patient]
+transient = {{ first = "50ms", cap = "100ms" }}
 """
+FITS, OVERFLOWS = 400, 900
+"""Numbers of messages, for the backlog of the target."""
 
 
-@pytest.mark.timeout(600)
-async def test_ten_kills_between_two_queues_lose_nothing_and_keep_the_ids(broker: Rabbit, tmp_path: Path) -> None:
-    await fill(broker)
-    (tmp_path / "routes.toml").write_text(CONFIG.format(port=broker.port))
-    running_bus = BusProcess(tmp_path)
-    found: dict[bytes, set[str]] = defaultdict(set)
-    try:
-        await through_kills(broker, running_bus, found)
-    finally:
-        running_bus.kill()
-    await collect(broker, found)
-    assert set(found) == {b"%d" % number for number in range(COUNT)}
-    assert {body for body, ids in found.items() if len(ids) > 1} == set(), "a repeat has the id of the first"
+class Run:
+    """A bus between two queues. `found` has the delivery ids of what has come out, by body."""
+
+    def __init__(self, broker: Rabbit, folder: Path) -> None:
+        self.broker, self.queue, self.bus = broker, f"crash{uuid4().hex[:10]}", BusProcess(folder)
+        self.bus.table.write_text(CONFIG.format(port=broker.port, queue=self.queue))
+        self.dice = random.Random(5)
+        self.sent = 0
+        self.found: dict[bytes, set[str]] = defaultdict(set)
+
+    async def fill(self, count: int) -> None:
+        async with channel(self.broker) as made:
+            limited = {"x-queue-type": "quorum", "x-delivery-limit": 2}
+            await made.declare_queue(self.queue, durable=True, arguments=limited)
+            await made.declare_queue(f"{self.queue}.out", durable=True)
+            messages = [
+                aio_pika.Message(b"%d" % n, message_id=f"order-{n}") for n in range(self.sent, self.sent + count)
+            ]
+            await asyncio.gather(*(made.default_exchange.publish(item, self.queue) for item in messages))
+        self.sent += count
+
+    async def command(self, *words: str) -> None:
+        code, output = await typed(self.bus.folder, *words)
+        assert code == 0, output
+
+    async def start(self) -> None:
+        self.bus.start()
+        await self.bus.ready()
+
+    async def kill_under_way(self) -> None:
+        await delay_fault(self.dice.uniform(0.02, 0.3))
+        self.bus.kill()
+        await self.start()
+
+    async def lacks_room(self) -> bool:
+        return "room: the backlog of target out is full" in str(await self.bus.ask("/status"))
+
+    async def restart_while_full(self) -> None:
+        """Four ends of the connection, of which three would delete a window."""
+        for end in self.dice.sample(["stop", "stop", "kill", "pause"], 4):
+            await until(self.lacks_room, seconds=60, pause=0.2)
+            if end == "pause":
+                await self.command("pause", "route", "orders", "--reason", "test")
+                await self.command("resume", "route", "orders")
+                continue
+            if end == "stop":
+                assert await asyncio.to_thread(self.bus.stop) == 0
+            else:
+                self.bus.kill()
+            await self.start()
+
+    async def has_all(self) -> bool:
+        async with channel(self.broker) as made:
+            queue, ready = await made.get_queue(f"{self.queue}.out"), await waiting(self.broker, f"{self.queue}.out")
+            async with queue.iterator(no_ack=False) as messages:
+                for _ in range(ready):
+                    message = await anext(messages)
+                    self.found[message.body].add(message.message_id)
+                    await message.ack()
+        return len(self.found) == self.sent and not await waiting(self.broker, self.queue)
 
 
-async def through_kills(broker: Rabbit, running_bus: BusProcess, found: dict[bytes, set[str]]) -> None:
-    """Ten deaths at random instants, then as long as it takes."""
-    dice = random.Random(5)
-    for _ in range(10):
-        running_bus.start()
-        await running_bus.ready()
-        await delay_fault(dice.uniform(0.05, 0.4))
-        running_bus.kill()
-    running_bus.start()
-    await running_bus.ready()
-    # What was tried by itself at a third death is set aside by name (R15), and waits for a person.
-    assert (await typed(running_bus.folder, "parked", "release", "--all"))[0] == 0
-
-    async def all_there() -> bool:
-        await collect(broker, found)
-        return len(found) == COUNT and not await waiting(broker, "crash.in")
-
-    await until(all_there, seconds=300)
-    assert await running_bus.balanced()
-    assert running_bus.stop() == 0
-
-
-async def fill(broker: Rabbit) -> None:
-    async with channel(broker) as made:
-        for name in ("crash.in", "crash.out"):
-            await made.declare_queue(name, durable=True)
-        messages = [aio_pika.Message(b"%d" % number, message_id=f"order-{number}") for number in range(COUNT)]
-        await asyncio.gather(*(made.default_exchange.publish(item, routing_key="crash.in") for item in messages))
-
-
-async def collect(broker: Rabbit, found: dict[bytes, set[str]]) -> None:
-    """Takes what has come out: the delivery ids by body."""
-    async with channel(broker) as made:
-        queue = await made.get_queue("crash.out")
-        while (message := await queue.get(fail=False, no_ack=True)) is not None:
-            found[message.body].add(message.message_id)
+@pytest.mark.timeout(1800)
+@pytest.mark.parametrize("rounds", [1, pytest.param(8, marks=pytest.mark.soak)])
+async def test_kills_alarms_and_restarts_of_a_full_bus_lose_nothing_and_keep_the_ids(
+    broker: Rabbit, tmp_path: Path, rounds: int
+) -> None:
+    """No message meets more than two kills under way: a third one would reach the limit, whatever esb does."""
+    run = Run(broker, tmp_path)
+    await run.fill(0)
+    async with run.bus.running():
+        for alarm in ["memory", "disk", ""] * rounds:
+            await run.command("pause", "target", "out", "--reason", "test")
+            await run.fill(OVERFLOWS)
+            with broker.alarm(alarm) if alarm else nullcontext():
+                if alarm:
+                    await run.command("resume", "target", "out")
+                await run.restart_while_full()
+            if not alarm:
+                await run.command("resume", "target", "out")
+            await run.kill_under_way()
+            await release_until(run.bus, run.has_all, pause=0.2)
+            assert run.bus.stop() == 0
+            await run.fill(FITS)
+            await run.start()
+            await run.kill_under_way()
+            await run.kill_under_way()
+            await release_until(run.bus, run.has_all, pause=0.2)
+        assert await run.bus.balanced()
+        assert run.bus.stop() == 0
+    assert set(run.found) == {b"%d" % number for number in range(run.sent)}
+    assert {body for body, ids in run.found.items() if len(ids) > 1} == set(), "a repeat has the id of the first"

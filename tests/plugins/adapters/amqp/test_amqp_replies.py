@@ -7,6 +7,7 @@ import json
 from contextlib import asynccontextmanager
 from uuid import uuid4
 
+import aio_pika
 import pytest
 from esb_plugins.adapters import broker_replies
 from esb_plugins.adapters.amqp.client import Client, Login, publish_frame
@@ -14,10 +15,10 @@ from esb_plugins.adapters.amqp.methods import Consume, DeclareQueue
 from esb_plugins.adapters.amqp.properties import Properties, encode_content_header
 from esb_plugins.adapters.broker_replies import ReplyingAccept
 from pamqp import commands
-from support.amqp_bus import channel, running, short, source, state
+from support.amqp_bus import channel, running, short, source, state, waiting
 from support.plugin_context import FakeServices, make_context
 from support.small_configs import HEAD, lint_messages
-from support.waiting import until
+from support.waiting import delay_fault, until
 
 from esb import Accepted, Closing, Incoming, Reply, Unavailable
 
@@ -104,6 +105,52 @@ async def test_a_reply_that_the_broker_refuses_is_logged_and_holds_up_no_other(b
         ask(b'{"n":3}')
         await until(lambda: replies)
     assert caplog.text.count("caller is gone") == caplog.text.count("caller is full") == 1
+
+
+@pytest.mark.parametrize("alarm", ["memory", "disk"])
+async def test_during_an_alarm_replies_wait_on_one_connection_and_a_start_takes_no_request(
+    broker, queue, tmp_path, monkeypatch, alarm
+):
+    """At a limit of 0 the first return deletes a request."""
+    monkeypatch.setattr(broker_replies, "RETRY_DELAY_S", 0.05)
+    monkeypatch.setattr("esb_plugins.adapters.amqp.connection.CONNECT_TIMEOUT_S", 2.0)
+    monkeypatch.setattr("esb_plugins.adapters.amqp.client.CLOSE_TIMEOUT_S", 0.5)
+    answers, text = f"{queue}.answers", source(broker, f"{queue}.in", REPLY, STEPS)
+    text = text.replace('memory = "erp"\n', 'memory = "erp"\nbacklog = { rows = 1 }\npaused = "test"\n')
+
+    def reports(bus, words):
+        return until(lambda: words in str(bus.services.healths.get("route.in")))
+
+    async def ask(*numbers):
+        for n in numbers:
+            request = aio_pika.Message(b'{"n":%d}' % n, message_id=f"m{n}", reply_to=answers)
+            await made.default_exchange.publish(request, f"{queue}.in")
+
+    async def has_answers(count):
+        return await waiting(broker, answers) == count
+
+    async with channel(broker) as made:
+        await made.declare_queue(
+            f"{queue}.in", durable=True, arguments={"x-queue-type": "quorum", "x-delivery-limit": 0}
+        )
+        await made.declare_queue(answers, durable=True)
+        await ask(0)
+        with broker.alarm(alarm):
+            async with running(tmp_path, text) as (bus, _):
+                await reports(bus, "takes no requests")
+        async with running(tmp_path, text) as (bus, _):
+            await until(lambda: has_answers(1))
+        await ask(1, 2, 3)
+        async with running(tmp_path, text) as (bus, doubles):
+            await reports(bus, "takes no messages until there is room")
+            with broker.alarm(alarm):
+                await bus.pauses.resume("target", "erp")
+                await reports(bus, "a reply waits")
+                await delay_fault(2.5)
+            await until(lambda: len(doubles["erp"].taken) == 4)
+            await until(lambda: has_answers(4))
+            await reports(bus, "'up'")
+    assert await has_answers(4)
 
 
 async def test_a_reply_waits_for_its_broker_and_at_a_stop_only_a_request_with_an_id_returns(caplog, monkeypatch):
