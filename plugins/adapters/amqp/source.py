@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from itertools import islice
 from typing import Any, Final, Literal, Protocol
 
 from esb_plugins.adapters.amqp.client import Client, ConnectionEnded, ReceivedMessage
@@ -197,12 +198,12 @@ class QueueSession(BrokerSession[ReceivedMessage]):
             await self._changed.wait()
         if (lost := self.lost) is not None:
             raise lost
+        self._protect_order(islice(self._received, limit))
         messages = [self._received.popleft() for _ in range(min(limit, len(self._received)))]
         size = sum([message.size for message in messages])
         self._sizes.add(len(messages), size)
         self._received_bytes -= size
         self._limit_reading()
-        self._protect_order(messages)
         return self._open(messages)
 
     def _open(self, messages: list[ReceivedMessage]) -> list[ReceivedMessage]:
@@ -211,7 +212,7 @@ class QueueSession(BrokerSession[ReceivedMessage]):
         self.window.open_tags.update([message.tag for message in messages])
         return messages
 
-    def _protect_order(self, messages: Sequence[ReceivedMessage]) -> None:
+    def _protect_order(self, messages: Iterable[ReceivedMessage]) -> None:
         """After a crash a window of messages without ids is accepted again, behind newer ones. A wide window ends with
         its connection: a change of the consumer would first store all its messages."""
         if self._options.prefetch is not None or not self._context.accepted_format().is_ordered:

@@ -113,6 +113,13 @@ async def filled(broker, bodies, kind="classic", *, is_ordered=False, **options)
         await made.queue_delete(name)
 
 
+@asynccontextmanager
+async def started(queue):
+    async with queue.connect() as session:
+        await session.start()
+        yield session
+
+
 async def take(session, count):
     """The bodies of so many messages, and each prefetch that the session had."""
     bodies, prefetches = [], []
@@ -131,7 +138,7 @@ async def test_small_messages_widen_the_window_and_come_once_in_their_order(brok
     monkeypatch.setattr(window, "FIRST_PREFETCH", 10)
     monkeypatch.setattr(window, "MAX_PREFETCH", 50)
     bodies = [b"%d" % number for number in range(200)]
-    async with filled(broker, bodies, kind) as (name, queue), queue.connect() as session:
+    async with filled(broker, bodies, kind) as (name, queue), started(queue) as session:
         assert await take(session, 140) == (bodies[:140], [10, 50])
 
         async def has_one_window():
@@ -151,7 +158,7 @@ async def test_messages_without_ids_keep_the_first_window_in_an_ordered_route(
     bodies = [b"%d" % number for number in range(200)]
     async with filled(broker, [], is_ordered=is_ordered) as (name, queue):
         await publish_without_ids(broker, name, bodies)
-        async with queue.connect() as session:
+        async with started(queue) as session:
             assert await take(session, 200) == (bodies, prefetches)
 
 
@@ -164,7 +171,7 @@ async def test_a_wide_window_ends_before_a_message_without_an_id_is_stored_in_an
     monkeypatch.setattr(window, "MAX_PREFETCH", 50)
     bodies = [b"%d" % number for number in range(200)]
     async with filled(broker, bodies, kind, is_ordered=True) as (name, queue):
-        async with queue.connect() as session:
+        async with started(queue) as session:
             assert await take(session, 200) == (bodies, [10, 50])
             await publish_without_ids(broker, name, bodies)
             with pytest.raises(Unavailable, match="smaller window"):
@@ -174,7 +181,7 @@ async def test_a_wide_window_ends_before_a_message_without_an_id_is_stored_in_an
             return await waiting(broker, name) == 200
 
         await until(are_all_back)
-        async with queue.connect() as session:
+        async with started(queue) as session:
             assert (session.window.prefetch, (await session.fetch(1))[0].body) == (10, b"0")
 
 
@@ -192,7 +199,7 @@ async def test_a_source_knows_whether_its_route_keeps_an_order(broker, tmp_path,
 @pytest.mark.slow
 async def test_a_given_prefetch_stays(broker):
     bodies = [b"%d" % number for number in range(200)]
-    async with filled(broker, bodies, prefetch=10) as (_, queue), queue.connect() as session:
+    async with filled(broker, bodies, prefetch=10) as (_, queue), started(queue) as session:
         assert await take(session, 200) == (bodies, [10])
 
 
@@ -203,7 +210,7 @@ async def test_large_messages_stay_in_the_socket_and_narrow_the_window(broker, m
     monkeypatch.setattr(source, "WINDOW_BYTES", 300_000)
     bodies = [b"%d" % number + bytes(200_000) for number in range(80)]
     async with filled(broker, bodies, "quorum") as (name, queue):
-        async with queue.connect() as session:
+        async with started(queue) as session:
 
             async def has_sent_the_window():
                 return await waiting(broker, name) == 60
@@ -213,7 +220,7 @@ async def test_large_messages_stay_in_the_socket_and_narrow_the_window(broker, m
             assert len(first) < 20
             await session.acknowledge(first)
             assert await take(session, 80 - len(first)) == (bodies[len(first) :], [20, 2])
-        async with queue.connect() as session:
+        async with started(queue) as session:
             assert session.window.prefetch == 2
         assert await waiting(broker, name) == 0
 
@@ -223,6 +230,6 @@ async def test_held_acknowledgements_are_sent_when_the_window_does_not_fill(brok
     monkeypatch.setattr(window, "FIRST_PREFETCH", 10)
     monkeypatch.setattr(window, "HOLD_TIMEOUT_S", 0.05)
     bodies = [b"%d" % number for number in range(100)]
-    async with filled(broker, bodies) as (_, queue), queue.connect() as session:
+    async with filled(broker, bodies) as (_, queue), started(queue) as session:
         await session.fetch(1)  # it is never stored
         assert await take(session, 99) == (bodies[1:], [10])
