@@ -199,6 +199,7 @@ async def test_the_question_for_a_stream_takes_no_message_of_a_queue(broker, kin
     async with stream_at(broker, kind, **{"x-single-active-consumer": True}) as queue:
         await queue.publish(1)
         async with source.Queue(queue.options(), make_context(FakeServices())).connect() as session:
+            await session.start()
             (message,) = await session.fetch(1)
         assert (message.redelivered, message.properties.headers.get("x-delivery-count", 0)) == (False, 0)
 
