@@ -27,7 +27,8 @@ from esb.engine.routing.step_runner import DecisionLog, PlanListener
 from esb.engine.staged.aggregation_state import Arrival, aggregate_alone, find_arrival
 from esb.engine.staged.part_reader import PartReader
 from esb.engine.staged.resume import plan_unsplit, read_body, replan, stored_message
-from esb.engine.staged.store.stages import OpenMessage, Stage
+from esb.engine.staged.store.stages import OpenMessage
+from esb.engine.store.outbox.facts import Stage
 from esb.engine.store.records import NewBody, NewDelivery, NewMessage
 from esb.errors import ConfigError, Invalid, MessageError, describe
 from esb.message.guesses import WORK, Guess, call_with, noting_guesses
@@ -201,7 +202,8 @@ class _Continuation(Struct, frozen=True):
         result = self._continue(new, key, data, row)
         if not self.to_compare:
             return result
-        stops = Stage.parse(new.stage).kind == "remote" or (new.stage.startswith("fold") and new.made != "part")
+        kind = Stage.parse(new.stage).kind
+        stops = kind == "remote" or (kind in ("fold", "fold-here") and new.made != "part")
         keys = new.once, new.part_key and new.part_key.key
         made_before = self._made_results(new.made_messages) if stops else ()
         return replace(
@@ -211,7 +213,7 @@ class _Continuation(Struct, frozen=True):
 
     def _group_of(self, new: NewMessage, row: OpenMessage | None) -> str | None:
         """A message is aggregated alone here, so only its key shows that it would join other messages."""
-        if not new.stage.startswith("fold"):
+        if Stage.parse(new.stage).kind not in ("fold", "fold-here"):
             return None
         planner = self.planners[new.route]
         found = find_arrival(planner, _as_stored(new, row), self.json)

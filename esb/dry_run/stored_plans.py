@@ -23,8 +23,9 @@ from esb.engine.staged.store.open_messages import messages_with_answers, stored_
 from esb.engine.staged.store.stages import OpenMessage
 from esb.engine.staged.store.step_requests import read_sender_answer
 from esb.engine.store.journeys import DELIVERY_CAUSE, MESSAGE_CAUSE
+from esb.engine.store.outbox.facts import is_request
 from esb.engine.store.outbox.rows import ENDED_IN_PLANNING, read_params
-from esb.engine.store.records import FIRST_REQUEST_NR, NewBody, NewDelivery
+from esb.engine.store.records import NewBody, NewDelivery
 from esb.engine.store.sqlite import body_table
 from esb.engine.store.sqlite.selects import Columns
 from esb.message.delivery_marks import planned_values
@@ -99,7 +100,7 @@ class StoredPlans:
     def _read_deliveries(self, sent: Sequence[Any], plans: Sequence[ReplanResult | None]) -> list[list[NewDelivery]]:
         """The stored deliveries for each of the plans. A large body that passes unread is not read here either."""
         found: list[list[NewDelivery]] = [[] for _ in plans]
-        for item in (item for item in sent if item.nr < FIRST_REQUEST_NR):
+        for item in (item for item in sent if not is_request(item.nr)):
             is_unread = item.is_shared and plans[0] is not None and plans[0].unread is not None
             delivery, data = _delivery_of(item), b"" if is_unread else self._read_content(item)
             rows = DeliveryRows.of(delivery.values)
@@ -202,7 +203,7 @@ class StoredPlans:
         if row.made == "event":
             event = NewDelivery(target=row.route, order_key=row.source.get("key"), headers=row.headers)
             return (Output("event", event, b""),), outputs
-        requests = [item for item in sent if item.nr >= FIRST_REQUEST_NR]
+        requests = [item for item in sent if is_request(item.nr)]
         old = [self._request_of(item) for item in requests if item.state != "superseded"]
         made = {(item.kind, item.delivery.target) for item in old}
         known = {name for step in row.answers.values() for name in step} | {item.target for item in requests}

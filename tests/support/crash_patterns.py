@@ -17,7 +17,7 @@ from support.bus_process import Peer
 from support.crash_flows import FILES, FLOWS, HELD, PARTS, peers_of, table
 from support.waiting import pace
 
-from esb.engine.store.records import FIRST_REQUEST_NR
+from esb.engine.store.outbox.facts import is_request
 
 UID = 36
 """Characters of a message's id, which that of its deliveries begins with."""
@@ -64,7 +64,7 @@ class Office(Watch):
 
 def is_request_of(delivery: str, messages: Collection[str]) -> bool:
     message, *_, number = delivery.split(".")
-    return message in messages and number.isdecimal() and int(number) >= FIRST_REQUEST_NR
+    return message in messages and number.isdecimal() and is_request(int(number))
 
 
 def _canonical(value: Any) -> str:

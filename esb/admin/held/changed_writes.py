@@ -7,13 +7,14 @@ from collections.abc import Iterable
 from typing import Final
 
 from esb.engine.staged.repeated_requests import WriteChanged
+from esb.engine.store.outbox.facts import IS_REQUEST
 from esb.engine.store.outbox.transaction import read_deliveries
-from esb.engine.store.records import FIRST_REQUEST_NR, StoredDelivery
+from esb.engine.store.records import StoredDelivery
 from esb.message.delivery_marks import planned_values
 from esb.message.diff import TreeReader, describe_changes
 from esb.message.masking import Mask
 
-_REQUESTS: Final = f"SELECT id FROM delivery WHERE message = ? AND nr >= {FIRST_REQUEST_NR}"
+_REQUESTS: Final = f"SELECT id FROM delivery WHERE message = ? AND {IS_REQUEST}"
 
 
 def read_sent_requests(db: sqlite3.Connection, message: int) -> list[StoredDelivery]:

@@ -32,9 +32,10 @@ from esb.engine.staged.sequential_requests import SequentialRequests
 from esb.engine.staged.store.final_answers import READ_LABEL, Choice, EarlierRequest, read_earlier_requests
 from esb.engine.staged.store.open_messages import messages_with_answers
 from esb.engine.staged.store.sequential_requests import SequenceState
-from esb.engine.staged.store.stages import OpenMessage, Stage
+from esb.engine.staged.store.stages import OpenMessage
 from esb.engine.staged.store.step_requests import ReleaseState, RequestState, RequestTurn
-from esb.engine.store.records import PLAN_IN_TURN, TURN_PREFIX, StoredDelivery
+from esb.engine.store.outbox.facts import PLAN_IN_TURN, TURN_PREFIX, Stage
+from esb.engine.store.records import StoredDelivery
 from esb.engine.store.sqlite import body_table
 from esb.engine.store.sqlite.body_file import BodyFile
 from esb.engine.store.sqlite.selects import select_value

@@ -31,8 +31,9 @@ from esb.engine.bus import Bus
 from esb.engine.delivery.flow_control import BY_OPENING_HOURS
 from esb.engine.staged.store.aggregates import read_open_groups
 from esb.engine.store.journeys import DeliveryRow, MessageRow
+from esb.engine.store.outbox.facts import TURN_PREFIX, is_slip
 from esb.engine.store.pause_table import read_pauses
-from esb.engine.store.records import TURN_PREFIX, StoredPause, is_slip
+from esb.engine.store.records import StoredPause
 
 
 class WaitingDelivery(DeliveryJson):

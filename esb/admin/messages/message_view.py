@@ -30,7 +30,8 @@ from esb.config.model import Config
 from esb.config.writes import request_may_change
 from esb.engine.delivery.sent_record import MAX_ANSWER_BYTES
 from esb.engine.store.journeys import DeliveryRow, Journey, MessageRow
-from esb.engine.store.records import FIRST_REQUEST_NR, MessageState, SentRecord
+from esb.engine.store.outbox.facts import step_of_request
+from esb.engine.store.records import MessageState, SentRecord
 from esb.engine.store.sqlite import body_table
 
 
@@ -217,7 +218,7 @@ async def describe_message(
 
 def _is_writing_request(config: Config, row: DeliveryRow) -> bool:
     """Whether it is the request of a step, and may change its target."""
-    step = row.nr // FIRST_REQUEST_NR - 1
+    step = step_of_request(row.nr)
     return step >= 0 and request_may_change(config, row.route, step, row.target)
 
 

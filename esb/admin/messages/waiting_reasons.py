@@ -11,10 +11,10 @@ from esb.admin.messages.next_steps import delivery_next_step
 from esb.admin.serializers import format_time, to_text
 from esb.config.model import TargetSpec
 from esb.config.tools.error_pages import read_error_page
-from esb.engine.staged.store.stages import Stage
 from esb.engine.store.journeys import AttemptRow, DeliveryRow, MessageRow
+from esb.engine.store.outbox.facts import Stage, is_slip
 from esb.engine.store.outbox.handed_over import MAX_FRAME_BYTES
-from esb.engine.store.records import QUESTION_WAIT_CODE, is_slip
+from esb.engine.store.records import QUESTION_WAIT_CODE
 from esb.message.causes import Cause
 from esb.message.masking import mask
 from esb.plugin.remote_steps import requested_route

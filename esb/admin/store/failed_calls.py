@@ -6,8 +6,8 @@ import sqlite3
 from typing import TypedDict
 
 from esb.engine.store.journeys import delivery_id
+from esb.engine.store.outbox.facts import IS_REQUEST
 from esb.engine.store.outbox.rows import unpack_values
-from esb.engine.store.records import FIRST_REQUEST_NR
 from esb.engine.store.sqlite.selects import Columns
 from esb.plugin.remote_steps import ROUTE_PREFIX
 
@@ -15,7 +15,7 @@ _FAILED = Columns("d.id, m.uid, m.route, m.trace, d.target, d.nr, d.round, d.err
 _OF_MESSAGE = f"""SELECT {_FAILED} FROM delivery d JOIN message m ON m.id = d.message LEFT JOIN message c
 ON c.parent = m.id AND c.made = 'call' AND c.part = d.nr AND '{ROUTE_PREFIX}' || c.route = d.target
 WHERE m.id = ? AND d.state IN ('superseded', 'dropped', 'dead') AND d.error <> ''
-AND (d.nr >= {FIRST_REQUEST_NR} OR m.made = 'call') ORDER BY d.id"""
+AND (d.{IS_REQUEST} OR m.made = 'call') ORDER BY d.id"""
 
 
 class FailedCall(TypedDict):

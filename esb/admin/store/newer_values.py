@@ -12,8 +12,8 @@ from esb.config.model import Config
 from esb.config.sections.overwrites import find_overwritten
 from esb.engine.store.encryption.sealing import cipher_of
 from esb.engine.store.journeys import delivery_id
+from esb.engine.store.outbox.facts import IS_NO_SLIP
 from esb.engine.store.outbox.rows import read_params
-from esb.engine.store.records import SLIP_PREFIX
 from esb.message.joined_rows import ANY_KEY, DeliveryRows
 
 MAX_NAMED: Final = 5
@@ -21,7 +21,7 @@ MAX_NAMED: Final = 5
 
 _ENDED: Final = f"""SELECT d.id, m.uid, d.target, d.nr, d.round, d.message, d.order_key, d.params
 FROM delivery d JOIN message m ON m.id = d.message WHERE d.id IN (SELECT value FROM json_each(?))
-AND d.target IN (SELECT value FROM json_each(?)) AND d.line IS NULL AND d.order_key NOT LIKE '{SLIP_PREFIX}%'"""
+AND d.target IN (SELECT value FROM json_each(?)) AND d.line IS NULL AND d.{IS_NO_SLIP}"""
 _NEWEST: Final = """SELECT d.target, d.order_key, max(d.message), m.uid, d.nr, d.round
 FROM delivery d JOIN message m ON m.id = d.message
 WHERE d.message > ? AND (d.state IN ('due', 'forwarded', 'delivered') OR d.maybe_sent)

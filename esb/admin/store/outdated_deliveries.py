@@ -15,10 +15,9 @@ from esb.engine.staged.store import inherited
 from esb.engine.store.encryption.sealing import cipher_of
 from esb.engine.store.journal_chain import OperatorAction, log_action
 from esb.engine.store.journeys import delivery_id
-from esb.engine.store.outbox import ordering
-from esb.engine.store.outbox.rows import fingerprint
+from esb.engine.store.outbox import ordering, transitions
+from esb.engine.store.outbox.facts import IS_TO_RECIPIENT, is_slip
 from esb.engine.store.outbox.transaction import Transaction
-from esb.engine.store.records import FIRST_REQUEST_NR, is_slip
 
 SCANNED_ROWS: Final = 20_000
 """Waiting deliveries that one query reads."""
@@ -40,16 +39,15 @@ _CANDIDATES = f"""SELECT d.id, m.uid, d.nr, d.round, d.state, {UNSENT}, d.edited
 {inherited.CONFIG_HASH} AS table_hash, m.made,
 coalesce(p.made, 'source'), d.order_key FROM delivery d JOIN message m ON m.id = d.message
 LEFT JOIN message p ON p.id = m.parent LEFT JOIN body b ON b.id = m.body
-WHERE d.id IN (SELECT value FROM json_each(:rows)) AND d.nr < {FIRST_REQUEST_NR} AND (d.edited IS NOT NULL
+WHERE d.id IN (SELECT value FROM json_each(:rows)) AND d.{IS_TO_RECIPIENT} AND (d.edited IS NOT NULL
 OR m.accepted_at < :started OR {inherited.CONFIG_HASH} NOT IN (SELECT value FROM json_each(:current))
 OR EXISTS (SELECT 1 FROM delivery s WHERE s.message = d.message AND s.state = 'superseded'))
 ORDER BY d.id LIMIT :limit"""
-_SIBLINGS = f"""SELECT DISTINCT target, nr FROM delivery WHERE message = ? AND nr < {FIRST_REQUEST_NR}
+_SIBLINGS = f"""SELECT DISTINCT target, nr FROM delivery WHERE message = ? AND {IS_TO_RECIPIENT}
 AND state <> 'superseded'"""
 _LATEST = """SELECT target, order_key, max(message) FROM delivery WHERE message > ? AND state <> 'superseded'
 AND order_key IN (SELECT value FROM json_each(?)) GROUP BY 1, 2"""
-_PARK = f"""UPDATE delivery SET state = 'parked', due = NULL, error = ?, cause = '', fingerprint = ?
-WHERE id = ? AND state = 'due' AND {UNSENT} RETURNING id, message, target, order_key"""
+_UNSENT_ROW = f"SELECT id FROM delivery WHERE id = ? AND {UNSENT}"
 _UNFINISHED = f"""SELECT uid, count(*) OVER () FROM (
 SELECT uid, route, {inherited.CONFIG_HASH} AS config_hash FROM message m INDEXED BY message_staged
 WHERE stage <> '' AND state = 'open'
@@ -148,11 +146,8 @@ def park_unsent(transaction: Transaction, reasons: Mapping[str, str], act: Opera
     With `skips` later deliveries of their order keys go on."""
     parked = []
     for name, reason in reasons.items():
-        given = (reason, fingerprint(reason), find_delivery(transaction.db, name))
-        for row, message, target, key in transaction.db.execute(_PARK, given).fetchall():
-            transaction.advanced.append(message)
-            if skips and key is not None and not is_slip(key):
-                ordering.leave_line(transaction, row, target, key)
+        rows = [row for (row,) in transaction.db.execute(_UNSENT_ROW, (find_delivery(transaction.db, name),))]
+        if transitions.park_deliveries(transaction, rows, reason, skips=skips):
             log_action(transaction, act, f"delivery {name}")
             parked.append(name)
     return parked

@@ -23,8 +23,9 @@ from esb.engine.staged.store import unfinished_work
 from esb.engine.staged.store.open_messages import stored_messages
 from esb.engine.staged.store.stages import OpenMessage
 from esb.engine.store.outbox.accounting import WAITING_STATES
+from esb.engine.store.outbox.facts import step_of_request
 from esb.engine.store.outbox.rows import HELD_STATES
-from esb.engine.store.records import FIRST_REQUEST_NR, NewMessage, Stored
+from esb.engine.store.records import NewMessage, Stored
 from esb.engine.store.store import Store
 from esb.errors import StoreError
 from esb.plugin.targets import Reply
@@ -134,7 +135,7 @@ class ReadingRequests:
 
     def _may_miss(self, row: Any) -> bool:
         """Whether the step that has sent this request can go on without the response."""
-        planner, at = self._planners.current(row.route), row.nr // FIRST_REQUEST_NR - 1
+        planner, at = self._planners.current(row.route), step_of_request(row.nr)
         steps = () if planner is None else planner.spec.do[at : at + 1]
         return any(step.effect.responses == "used" for step in steps)
 

@@ -27,7 +27,8 @@ from esb.engine.routing.step_runner import (
 )
 from esb.engine.staged.stored_variables import encode_variables
 from esb.engine.staged.topic_publisher import CompiledTopic, build_event
-from esb.engine.store.records import NewBody, NewDelivery, NewMessage, slip_key
+from esb.engine.store.outbox.facts import slip_key
+from esb.engine.store.records import NewBody, NewDelivery, NewMessage
 from esb.errors import Invalid, MessageError, NotReady, describe
 from esb.expressions.key_template import FilledKey
 from esb.message.delivery_marks import RESPONSE_ROUTE_KEY, VARIABLES_KEY, with_pair, without_variables

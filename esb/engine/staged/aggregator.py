@@ -39,8 +39,9 @@ from esb.engine.staged.stage_loop import StageLoop, process_isolated
 from esb.engine.staged.store import aggregates, step_requests
 from esb.engine.staged.store.aggregates import AggregationGroup, GroupKey, LostPart
 from esb.engine.staged.store.open_messages import stored_messages
-from esb.engine.staged.store.stages import OpenMessage, Progress, Stage, stages_of
+from esb.engine.staged.store.stages import OpenMessage, Progress, stages_of
 from esb.engine.store.outbox.engine_queries import message_state
+from esb.engine.store.outbox.facts import Stage
 from esb.engine.store.records import MessageState, NewDelivery
 from esb.errors import BodyDamaged, MessageError, NotReady
 from esb.message.causes import Cause

@@ -15,7 +15,8 @@ from esb.engine.staged.resume import continue_after, decisions_of, end_at_stage
 from esb.engine.staged.store.resumed_calls import ResumedCall
 from esb.engine.staged.store.stages import Progress
 from esb.engine.staged.store.step_requests import RequestState, RequestTurn
-from esb.engine.store.records import FIRST_REQUEST_NR, NewDelivery, NewMessage
+from esb.engine.store.outbox.facts import request_numbers
+from esb.engine.store.records import NewDelivery, NewMessage
 from esb.errors import MessageError
 from esb.plugin.remote_steps import Answer, Question, requested_route
 
@@ -117,7 +118,7 @@ class ParallelRequests:
             elif deadline is not None and deadline <= now and self._can_expire():
                 replies[name] = Answer(reason="no answer in time", about=state.marks.get(name, b""))
             elif name not in state.waiting:
-                number = state.numbers.get(name, FIRST_REQUEST_NR * (stop + 1))
+                number = state.numbers.get(name, request_numbers(stop).start)
                 planned = planner.plan_request(stop, request, number, reply_deadline(planner, stop, name, now))
                 fingerprint = request_fingerprint(request, planned.delivery)
                 label = request_label(planner.route.steps, stop, name)
@@ -141,7 +142,7 @@ class ParallelRequests:
             return None
         replies: dict[str, Answer] = {}
         for request in requests:
-            reply = reply_to(request, planner.plan_request(stop, request, FIRST_REQUEST_NR * (stop + 1), None))
+            reply = reply_to(request, planner.plan_request(stop, request, request_numbers(stop).start, None))
             if reply is not None:
                 replies[request.target] = reply
         unknown = tuple(request.target for request in requests if request.target not in replies)

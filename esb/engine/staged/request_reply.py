@@ -26,10 +26,11 @@ from esb.engine.staged.stage_loop import StageLoop, process_isolated
 from esb.engine.staged.store import step_requests
 from esb.engine.staged.store.open_messages import asking_messages
 from esb.engine.staged.store.sequential_requests import SequenceState
-from esb.engine.staged.store.stages import OpenMessage, Progress, Stage, stages_of
+from esb.engine.staged.store.stages import OpenMessage, Progress, stages_of
 from esb.engine.staged.store.step_requests import RequestTurn, StepPlace, StepState
 from esb.engine.store.outbox.accounting import ENDED_STATES
-from esb.engine.store.records import PLAN_IN_TURN, StoredDelivery, has_unplanned
+from esb.engine.store.outbox.facts import PLAN_AGAIN, PLAN_IN_TURN, Stage
+from esb.engine.store.records import StoredDelivery, has_unplanned
 from esb.errors import MessageError, StoreError
 from esb.message.causes import Cause
 from esb.message.guesses import WORK
@@ -223,7 +224,7 @@ class RequestReply:
         for turn in turns:
             self._notify(turn.progress)
             if turn.calls:
-                self._context.wake_for(["release"])
+                self._context.wake_for([PLAN_AGAIN])
 
     def _hold_unawaited_refusal(self, turn: RequestTurn) -> RequestTurn:
         """Quarantines a refused message whose sender has gone or has its 202: nobody would learn of the refusal."""

@@ -16,7 +16,7 @@ from esb.engine.staged.store.sequential_requests import SequenceState
 from esb.engine.staged.store.stages import Progress
 from esb.engine.staged.store.step_requests import RequestTurn
 from esb.engine.store.journeys import delivery_id
-from esb.engine.store.records import FIRST_REQUEST_NR
+from esb.engine.store.outbox.facts import REQUESTS_PER_STEP, request_numbers
 from esb.errors import MessageError, describe
 from esb.message.message import PAGE_HEADER, Message
 from esb.plugin.remote_steps import Answer, Question, requested_route
@@ -73,7 +73,7 @@ class SequentialRequests:
             request, skipped = _next_request(waiting, replies)
             if request is None:
                 return replies if skipped is None else None
-            name, number = request.called, FIRST_REQUEST_NR * (waiting.stop + 1) + len(replies)
+            name, number = request.called, request_numbers(waiting.stop).start + len(replies)
             if request.fault:
                 replies[name] = unsent_reply(request.fault)
                 continue
@@ -116,9 +116,9 @@ def _plan_request(
     """Plans a request, and returns it as it is sent. One that undoes another names that delivery in a header, and does
     not expire."""
     planner, stop = waiting.planner, waiting.stop
-    number = max(number, FIRST_REQUEST_NR * (stop + 1))
-    if number >= FIRST_REQUEST_NR * (stop + 2):
-        raise MessageError(f"the step has sent {FIRST_REQUEST_NR} requests for this message; replay it", code="M354")
+    number = max(number, request_numbers(stop).start)
+    if number not in request_numbers(stop):
+        raise MessageError(f"the step has sent {REQUESTS_PER_STEP} requests for this message; replay it", code="M354")
     undone_delivery = sent.get(request.undoes)
     if undone_delivery is not None:
         message = request.message.with_header(UNDOES_HEADER, undone_delivery)

@@ -33,8 +33,9 @@ from esb.engine.staged.stage_context import (
 )
 from esb.engine.staged.stage_loop import RETRY_DELAY_S, StageLoop
 from esb.engine.staged.store import faulty_files
-from esb.engine.staged.store.stages import OpenMessage, Progress, SplitFile, Stage, stages_of
+from esb.engine.staged.store.stages import OpenMessage, Progress, SplitFile, stages_of
 from esb.engine.store.outbox.engine_queries import message_state
+from esb.engine.store.outbox.facts import Stage
 from esb.engine.store.outbox.rows import pack, unpack_values
 from esb.engine.store.records import NewMessage, file_name
 from esb.errors import BodyDamaged, MessageError, NotReady, StoreError, counted, describe

@@ -8,6 +8,7 @@ from typing import Any, Literal
 from msgspec import Struct
 from msgspec.structs import replace
 
+from esb.engine.store.outbox.facts import PLAN_IN_TURN, TURN_PREFIX, is_request
 from esb.message.causes import Cause
 from esb.message.exchange import Exchange
 from esb.plugin.remote_steps import Answer
@@ -25,30 +26,11 @@ DeliveryState = Literal["due", "forwarded", "parked", "delivered", "dead", "expi
 
 NO_CASE = "no case is true"
 """The reason of a message for which its route has no case, unless the configuration gives one."""
-SLIP_PREFIX = "slip:"
-"""The prefix of the order key of a routing slip's stops. The uid of the message follows."""
-TURN_PREFIX = "turn:"
-"""The prefix of the stage of a message that waits for the earlier ones of its key. Its next stage follows."""
-PLAN_IN_TURN = "remote:-1"
-"""The stage of a message without staged steps whose turn has come. The task of requests plans it from its bytes."""
-FIRST_REQUEST_NR = 1000
-"""Deliveries with numbers from here on are requests of a message: 3000 is the request of the route's third step, 3001
-its repeat."""
 WAITS_TO_ASK, MAY_REPEAT = QUESTION_NOTES = "waits for its question", "may be sent again"
 """The notes of a delivery with `ask_first`: the question is asked when it is due; the question is answered. An attempt,
 a crash and a restore remove the note."""
 QUESTION_CLASS, QUESTION_WAIT_CODE = "question", "D560"
 """The class of the records about a question, among the attempts of a delivery, and the code of its wait."""
-
-
-def slip_key(uid: str, number: int) -> str:
-    """The order key of the stops of a message's n-th routing slip: a line that goes from target to target."""
-    return f"{SLIP_PREFIX}{uid}:{number}"
-
-
-def is_slip(key: str | None) -> bool:
-    """Whether a delivery with this order key is a stop of a routing slip."""
-    return key is not None and key.startswith(SLIP_PREFIX)
 
 
 DuplicatePolicy = Literal["answer", "drop", "park"]
@@ -274,7 +256,7 @@ class StoredDelivery(Struct):
     @property
     def is_request(self) -> bool:
         """Whether the message waits for the target's answer."""
-        return self.nr >= FIRST_REQUEST_NR
+        return is_request(self.nr)
 
     @property
     def id(self) -> str:

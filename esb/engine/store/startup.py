@@ -15,8 +15,8 @@ from esb.clock import Clock, SystemClock
 from esb.engine.store import restored_copy
 from esb.engine.store.encryption import resealing
 from esb.engine.store.encryption.key_records import StoreKeys, read_keys
-from esb.engine.store.outbox import engine_queries
-from esb.engine.store.outbox.rows import RowNumbers, fingerprint
+from esb.engine.store.outbox import engine_queries, transitions
+from esb.engine.store.outbox.rows import RowNumbers
 from esb.engine.store.outbox.transaction import RunTransaction, Transaction
 from esb.engine.store.sqlite import open_checks
 from esb.engine.store.sqlite.inflight_journal import InflightJournal, decode_row, encode_key, is_deadly
@@ -37,10 +37,8 @@ _BOOT_ID_FILE = Path("/proc/sys/kernel/random/boot_id")
 _POISONED = "poison: the process died {n} times during the delivery"
 _COUNT_CRASH = """UPDATE delivery SET crashes = crashes + 1, maybe_sent = 1, note = '' WHERE id = ? AND state = 'due'
 RETURNING id, crashes, batch, target"""
-_PARK = """UPDATE delivery SET state = 'parked', due = NULL, error = ?, cause = 'poison', fingerprint = ?
-WHERE +state = 'due' AND id IN (
-SELECT ? UNION SELECT id FROM delivery WHERE batch = ? AND batch <> ''
-AND state IN ('due', 'forwarded', 'parked', 'dead') AND target = ?)"""
+_WITH_BATCH = """SELECT ? UNION SELECT id FROM delivery WHERE batch = ? AND batch <> ''
+AND state IN ('due', 'forwarded', 'parked', 'dead') AND target = ?"""
 
 
 class StartReport(Struct, frozen=True, kw_only=True):
@@ -178,8 +176,8 @@ def count_crashes(transaction: Transaction, deliveries: Sequence[int], others: C
     parked = 0
     for number, crashes, batch, target in counted:
         if is_deadly(crashes, ("active", encode_key(number).hex()) in others):
-            reason = _POISONED.format(n=crashes)
-            parked += transaction.db.execute(_PARK, (reason, fingerprint(reason), number, batch, target)).rowcount
+            rows = [row for (row,) in transaction.db.execute(_WITH_BATCH, (number, batch, target))]
+            parked += transitions.park_deliveries(transaction, rows, _POISONED.format(n=crashes), "poison")
     transaction.db.executemany(
         "INSERT INTO crash (kind, key, n, at) VALUES (?, ?, 1, ?)"
         " ON CONFLICT (kind, key) DO UPDATE SET n = n + 1, at = excluded.at",

@@ -23,9 +23,9 @@ from esb.engine.delivery.lane_context import LaneContext
 from esb.engine.delivery.sent_record import SentRecorder
 from esb.engine.routing.compiled_route import fill_template, question_body
 from esb.engine.routing.component_services import BusServices
+from esb.engine.store.outbox.facts import request_numbers
 from esb.engine.store.outbox.rows import RELEASED_NOTE
 from esb.engine.store.records import (
-    FIRST_REQUEST_NR,
     MAY_REPEAT,
     QUESTION_CLASS,
     QUESTION_WAIT_CODE,
@@ -108,7 +108,8 @@ class TargetQuestion:
         """The question as a request of the message; None without its values. Each has an id of its own, because a
         target that recognises ids would repeat its earlier answer."""
         request = replace(
-            row, target=self._asked, nr=FIRST_REQUEST_NR + int(self._context.clock.now() * 1000), round=0, attempts=0,
+            row, target=self._asked, nr=request_numbers(0).start + int(self._context.clock.now() * 1000),
+            round=0, attempts=0,
             maybe_sent=False, maybe_received=False, values=planned_values(row.values), exchange=None,
         )  # fmt: skip
         try:

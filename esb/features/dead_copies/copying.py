@@ -6,6 +6,7 @@ from msgspec.structs import replace
 
 from esb.engine.running_config import RunningConfig
 from esb.engine.staged.store.responses import add_successor
+from esb.engine.store.outbox.facts import PLAN_AGAIN
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import NewBody, NewMessage, Settlement, StoredDelivery
 from esb.engine.store.sqlite import body_table
@@ -29,7 +30,7 @@ def copy_dead_letter(running: RunningConfig, files: BodyFiles, transaction: Tran
         body=NewBody(data=b""),
         headers={**row.headers, HOPS_HEADER: str(hops_of(row.headers) + 1)},
         source={"target": row.target, "delivery": row.id, "route": row.route, "reason": item.reason},
-        stage="release",
+        stage=PLAN_AGAIN,
     )
     try:
         new = replace(new, body=replace(_copy_body(files, transaction, row), media=row.media))

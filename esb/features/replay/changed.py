@@ -27,7 +27,7 @@ from esb.dry_run.replan import Replanner
 from esb.engine.routing.previews import previewing
 from esb.engine.staged.store import inherited
 from esb.engine.store.journeys import list_routes
-from esb.engine.store.records import FIRST_REQUEST_NR
+from esb.engine.store.outbox.facts import IS_TO_RECIPIENT
 from esb.features.replay.handlers import ReplayStarted, describe_trial, start_replay
 from esb.features.replay.job import BATCH_ITEMS
 from esb.features.replay.requests import ChangedRequest, ListingChanged, ResendChanged, ResendChangedRequest
@@ -39,7 +39,7 @@ _TIME_STEP_S: Final = 0.001
 """The times of a response are cut to this."""
 _CANDIDATES: Final = f"""SELECT d.id FROM message m CROSS JOIN delivery d ON d.message = m.id
 WHERE m.id > (SELECT iif(:recent, max(id) - :recent, 0) FROM message)
-AND d.state = 'delivered' AND d.nr < {FIRST_REQUEST_NR} AND (:target IS NULL OR d.target = :target)
+AND d.state = 'delivered' AND d.{IS_TO_RECIPIENT} AND (:target IS NULL OR d.target = :target)
 AND ({inherited.CONFIG_HASH} <> :running OR m.made <> 'source' OR d.edited IS NOT NULL)
 AND (:route IS NULL OR m.route = :route) AND (:routes IS NULL OR m.route IN (SELECT value FROM json_each(:routes)))
 AND (:since IS NULL OR m.accepted_at >= :since) AND (:until IS NULL OR m.accepted_at < :until)

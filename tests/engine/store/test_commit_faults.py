@@ -309,6 +309,7 @@ async def test_a_query_that_takes_too_long_is_interrupted(tmp_path: Path) -> Non
         assert (await store.query(check_accounting_now)).balanced
 
 
+@pytest.mark.damages_store
 async def test_unbalanced_accounts_are_named(tmp_path: Path) -> None:
     async with opened(tmp_path) as store:
         await accept(store, "erp")

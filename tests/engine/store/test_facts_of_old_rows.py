@@ -83,6 +83,7 @@ def test_commands_read_the_same_facts_before_the_migration(tmp_path: Path, ciphe
     assert rows_of(tmp_path, "PRAGMA user_version") == [(19,)]
 
 
+@pytest.mark.damages_store
 async def test_a_damaged_reason_does_not_stop_the_migration(tmp_path: Path) -> None:
     write_old_store(tmp_path, cipher_of(OLD_KEY)).close()
     with closing(sqlite3.connect(tmp_path / "esb.db")) as db, db:

@@ -30,6 +30,7 @@ from esb.clock import VirtualClock
 from esb.engine.staged.store.stages import Progress
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.outbox.engine_queries import read_due
+from esb.engine.store.outbox.rules import find_broken_rules
 from esb.engine.store.records import Acceptance, Settlement, Stored, StoredDelivery
 from esb.engine.store.store import Store
 from esb.errors import Conflict
@@ -256,25 +257,11 @@ class Outbox(RuleBasedStateMachine):
             self.do(check_books(self.store))
 
     @invariant()
-    def nothing_is_open_that_waits_for_nothing(self) -> None:
+    def no_rule_of_the_outbox_is_broken(self) -> None:
         if self.context is not None:
-            wrong = "SELECT uid FROM message WHERE state = 'open' AND open = 0 OR state <> 'open' AND open <> 0"
-            assert self.do(self.store.query(lambda db: db.execute(wrong).fetchall())) == []
-            counted = """SELECT m.uid FROM message m WHERE m.open <> (m.stage <> '') + (SELECT count(*) FROM delivery d
-            WHERE d.message = m.id AND d.state IN ('due', 'parked', 'forwarded'))"""
-            assert self.do(self.store.query(lambda db: db.execute(counted).fetchall())) == []
-
-    @invariant()
-    def one_of_a_key_is_due_and_it_is_the_first_of_its_line(self) -> None:
-        if self.context is not None:
-            wrong = """SELECT d.id FROM delivery d WHERE d.line IS NOT NULL AND d.state = 'due' AND d.due IS NOT NULL
-            AND EXISTS (SELECT 1 FROM delivery e WHERE e.target = d.target AND e.order_key = d.order_key
-            AND e.line IS NOT NULL AND e.seq < d.seq)"""
-            assert self.do(self.store.query(lambda db: db.execute(wrong).fetchall())) == []
-            asleep = """SELECT d.id FROM delivery d WHERE d.state = 'due' AND d.due IS NULL AND NOT EXISTS
-            (SELECT 1 FROM delivery e WHERE e.target = d.target AND e.order_key = d.order_key AND e.line IS NOT NULL
-            AND e.seq < d.seq)"""
-            assert self.do(self.store.query(lambda db: db.execute(asleep).fetchall())) == []
+            assert self.do(self.store.query(find_broken_rules)) == []
+            ended_early = "SELECT uid FROM message WHERE state <> 'open' AND open <> 0"
+            assert self.do(self.store.query(lambda db: db.execute(ended_early).fetchall())) == []
 
     @invariant()
     def what_was_acknowledged_is_there_or_was_pruned_after_its_end(self) -> None:

@@ -12,9 +12,10 @@ from msgspec import Struct
 
 from esb.engine.staged.store.continuation import commit_progress, draft_parts
 from esb.engine.staged.store.open_messages import read_staged
-from esb.engine.staged.store.stages import OpenMessage, Progress, is_at_step
+from esb.engine.staged.store.stages import OpenMessage, Progress
 from esb.engine.store.encryption.sealing import index_of
 from esb.engine.store.outbox import idempotency, ordering
+from esb.engine.store.outbox.facts import is_at_step
 from esb.engine.store.outbox.rows import part_line
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import NewMessage, StoredDelivery

@@ -16,8 +16,8 @@ from msgspec.structs import replace
 
 from esb.engine.staged.store.sequential_requests import REQUEST_COLUMNS, AnswerRow, RequestRow, may_have_acted
 from esb.engine.store.journeys import delivery_id
+from esb.engine.store.outbox.facts import IS_REQUEST, step_of_request
 from esb.engine.store.outbox.rows import pack, read_params
-from esb.engine.store.records import FIRST_REQUEST_NR
 from esb.message.delivery_marks import REQUEST_ID_KEY, RepeatChoice
 from esb.plugin.remote_steps import UNDO_PREFIX, Answer, Question, requested_route
 
@@ -27,7 +27,7 @@ SENDER_STEP: Final = -1
 """The step number under which the answer for the message's own sender is stored."""
 _ANSWERS: Final = """SELECT message, step, target, about, data, nr, kept FROM answer WHERE message = ?
 ORDER BY step, nr, rowid"""
-_REQUESTS: Final = f"SELECT {REQUEST_COLUMNS} FROM delivery WHERE message = ? AND nr >= {FIRST_REQUEST_NR} ORDER BY nr"
+_REQUESTS: Final = f"SELECT {REQUEST_COLUMNS} FROM delivery WHERE message = ? AND {IS_REQUEST} ORDER BY nr"
 _SENT: Final = """SELECT m.uid, d.params, d.crashes OR NOT EXISTS (SELECT 1 FROM attempt WHERE delivery = d.id)
 FROM delivery d JOIN message m ON m.id = d.message WHERE d.id = ?"""
 _CALLED: Final = f"""SELECT m.id, m.state, a.data FROM message m
@@ -97,7 +97,7 @@ def read_earlier_requests(db: sqlite3.Connection, message: int) -> list[EarlierR
     """The requests of all runs of a message that has ended, except those that are known only to read."""
     rows = [*map(AnswerRow._make, db.execute(_ANSWERS, (message,)))]
     deliveries = [*map(RequestRow._make, db.execute(_REQUESTS, (message,)))] if rows else []
-    newest = {(item.nr // FIRST_REQUEST_NR - 1, item.target): item for item in deliveries}
+    newest = {(step_of_request(item.nr), item.target): item for item in deliveries}
     by_number = {item.nr: item for item in deliveries}
     sent = {(row.step, row.target): by_number.get(row.nr) for row in rows if row.nr is not None}
     sent = {**newest, **sent}  # only a request in a sequence has the number of its delivery

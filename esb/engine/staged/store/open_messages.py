@@ -10,9 +10,10 @@ import msgspec
 from msgspec.structs import replace
 
 from esb.engine.staged.store import inherited
-from esb.engine.staged.store.stages import OpenMessage, Stage, StageKind, is_at_step
+from esb.engine.staged.store.stages import OpenMessage
 from esb.engine.staged.store.step_requests import read_answers, read_recorded_answers
 from esb.engine.store.outbox.accounting import IS_PROBE
+from esb.engine.store.outbox.facts import IS_NOT_IN_TURN, PLAN_AGAIN, Stage, StageKind, is_at_step
 from esb.engine.store.outbox.rows import HAS_RECIPIENTS, Row, part_line, unpack_texts, unpack_values
 from esb.engine.store.sqlite import body_table
 from esb.engine.store.sqlite.body_file import BodyFile
@@ -22,13 +23,13 @@ from esb.plugin.remote_steps import Answer
 
 _TO_PLAN = Columns(f"""m.id, m.uid, m.made, m.route, m.caller, m.accepted_at, m.stage,
 {inherited.HEADERS} AS headers, {inherited.SOURCE} AS source,
-CASE m.stage WHEN 'release' THEN '' ELSE {inherited.CONFIG_HASH} END AS config_hash,
+CASE m.stage WHEN '{PLAN_AGAIN}' THEN '' ELSE {inherited.CONFIG_HASH} END AS config_hash,
 {body_table.content()}, b.media, b.size,
 m.parts, p.uid AS parent_uid, m.part, m.last, m.trace, b.sha256""")
 _JOINS = "LEFT JOIN body b ON b.id = coalesce(m.edited, m.body) LEFT JOIN message p ON p.id = m.parent"
 _PLANNED = f"SELECT {_TO_PLAN} FROM message m {_JOINS}"
 _ACTIVE = f"""SELECT {_TO_PLAN} FROM message m INDEXED BY message_active {_JOINS}
-WHERE m.stage <> '' AND m.stage NOT GLOB 'turn:*'"""
+WHERE m.stage <> '' AND m.{IS_NOT_IN_TURN}"""
 """The index lacks the messages that wait for their turn: they may be very many."""
 _OPEN = f"""{_ACTIVE} AND m.stage <> 'key'
 AND NOT {is_at_step("m.stage", "fold", "fold-here", "parts", "remote")} AND m.id > ? ORDER BY m.id LIMIT ?"""

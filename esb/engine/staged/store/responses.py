@@ -8,6 +8,7 @@ from typing import Any
 import msgspec
 
 from esb.engine.staged.store import inherited
+from esb.engine.store.outbox.facts import PLAN_AGAIN
 from esb.engine.store.outbox.rows import Draft, add_messages
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import NewBody, NewMessage, Settlement, StoredDelivery
@@ -60,7 +61,7 @@ def _message_of(row: StoredDelivery, reply: Reply | None, now: float) -> NewMess
         body=NewBody(data=response.body, size=len(response.body), media=response.media_type),
         headers={**row.headers, HOPS_HEADER: str(hops_of(row.headers) + 1)},
         source=source,
-        stage="release",
+        stage=PLAN_AGAIN,
     )
     if reply is None:
         return new.ended("quarantined", f"{row.target} has the delivery, but there is no response for this route")

@@ -1,12 +1,9 @@
-"""A message whose planning is not finished, with its progress and its stage.
-
-The stage is stored as the text `kind` or `kind:detail`."""
+"""A message whose planning is not finished, with its progress."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from functools import lru_cache
-from typing import Any, Literal, NamedTuple, cast
+from typing import Any
 
 from msgspec import Struct
 
@@ -14,35 +11,6 @@ from esb.engine.store.records import BusinessKeys, MessageOrigin, MessageState, 
 from esb.engine.store.sqlite.body_file import BodyFile
 from esb.message.causes import Cause
 from esb.plugin.remote_steps import Answer
-
-StageKind = Literal[
-    "", "release", "key", "plan", "taken", "conflict", "split", "parts", "fold", "fold-here", "remote", "turn"
-]  # fmt: skip
-"""Empty: planning is finished. `release`: an operator has released the message. `key`: other nodes are asked for
-its idempotency key; `plan`: this node has the key; `taken`, `conflict`: another node has it, with the same body or
-another. `split`, `fold`, `remote`: before such a step. `fold-here`: before an aggregation, at the node that owns the
-key. `parts`: split, and waiting for the aggregation of its parts. `turn`: behind an earlier message of its key."""
-
-
-class Stage(NamedTuple):
-    """`detail` is the index of a step, or the name of a node."""
-
-    kind: StageKind
-    detail: str = ""
-
-    def __str__(self) -> str:
-        return f"{self.kind}:{self.detail}" if self.detail else self.kind
-
-    @classmethod
-    @lru_cache(maxsize=256)
-    def parse(cls, text: str) -> Stage:
-        kind, _, detail = text.partition(":")
-        return cls(cast(StageKind, kind), detail)
-
-
-def is_at_step(column: str, *kinds: StageKind) -> str:
-    """SQL that is true for a stage of one of these kinds, whichever step it names."""
-    return "(" + " OR ".join(f"{column} GLOB '{kind}:*'" for kind in kinds) + ")"
 
 
 def stages_of(messages: Iterable[NewMessage]) -> set[str]:

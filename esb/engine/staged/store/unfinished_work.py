@@ -8,9 +8,9 @@ from typing import Any, Final
 
 import msgspec
 
-from esb.engine.staged.store.superseded import supersede_delivery
+from esb.engine.store.outbox import transitions
 from esb.engine.store.outbox.accounting import WAITING_STATES
-from esb.engine.store.outbox.rows import END_SEVERITY, HELD_STATES
+from esb.engine.store.outbox.rows import HELD_STATES
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import AWAITED_ORIGINS, StoredDelivery
 from esb.engine.store.sqlite.selects import Columns
@@ -20,7 +20,7 @@ _UNFINISHED_STATES: Final = ("open", *HELD_STATES)
 _FAMILY: Final = f"""WITH RECURSIVE family (id) AS (SELECT {ROW_OF_UID} UNION ALL
 SELECT m.id FROM family CROSS JOIN message m ON m.parent = family.id
 WHERE m.made IN {AWAITED_ORIGINS} AND m.route IN (SELECT value FROM json_each(?)))"""
-_MESSAGE: Final = Columns("m.id, m.route, m.accepted_at, m.state, m.reason")
+_MESSAGE: Final = Columns("m.id, m.state, m.reason")
 _UNFINISHED: Final = f"""{_FAMILY} SELECT {_MESSAGE} FROM family CROSS JOIN message m ON m.id = family.id
 WHERE m.state IN {_UNFINISHED_STATES}"""
 _DELIVERY: Final = Columns("d.id, d.target, d.nr, d.state, d.expires, m.route, a.class AS kind, a.code")
@@ -28,8 +28,6 @@ _UNDELIVERED: Final = f"""{_FAMILY} SELECT {_DELIVERY} FROM family CROSS JOIN me
 CROSS JOIN delivery d ON d.message = m.id
 LEFT JOIN attempt a ON a.delivery = d.id AND a.n = (SELECT max(n) FROM attempt WHERE delivery = d.id)
 WHERE d.state <> 'delivered'"""
-_EXPIRE: Final = f"""UPDATE message SET state = 'expired', stage = '', open = 0, worst = {END_SEVERITY["expired"]},
-fingerprint = NULL, cause = '', reason = ?, closed_at = ? WHERE id = ?"""
 _LAST: Final = f"""SELECT id FROM message m INDEXED BY message_time WHERE route = ? AND made = 'source'
 AND accepted_at >= (SELECT accepted_at FROM message ORDER BY id DESC LIMIT 1) - ?
 AND (state IN {_UNFINISHED_STATES} OR EXISTS (SELECT 1 FROM message WHERE parent = m.id))"""
@@ -57,12 +55,8 @@ def expire_unfinished(
     blocked."""
     db = transaction.db
     ended = {row.id: row.target for row in read_undelivered(db, uid, routes) if row.state in (*WAITING_STATES, "dead")}
-    promoted = [due for row in ended for due in supersede_delivery(transaction, row, "expired")]
+    promoted = [due for row in ended for due in transitions.end_delivery(transaction, row, "expired", recounts=False)]
     transaction.erased_deliveries = ended.keys()
     for message in read_unfinished(db, uid, routes):
-        db.execute(_EXPIRE, (message.reason or reason, transaction.now, message.id))
-        if message.state != "open":
-            transaction.entries.add_message(message.route, message.accepted_at, message.state, -1)
-        transaction.entries.add_message(message.route, message.accepted_at, "expired")
-        transaction.advanced.append(message.id)
+        transitions.expire_message(transaction, message.id, message.reason or reason)
     return ended, [row for row in promoted if row.row not in ended]

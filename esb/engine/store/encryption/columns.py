@@ -7,7 +7,7 @@ import unicodedata
 from collections.abc import Callable, Mapping
 from typing import Any, Final
 
-from esb.engine.store.records import is_slip
+from esb.engine.store.outbox.facts import is_slip
 from esb.message.cipher import Cipher
 
 Sealer = Callable[[Cipher, Any], Any]

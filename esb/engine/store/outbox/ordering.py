@@ -13,9 +13,10 @@ import msgspec
 from msgspec import Struct
 
 from esb.engine.store.encryption.sealing import index_of
+from esb.engine.store.outbox.facts import IS_NO_SLIP, IS_NOT_IN_TURN, is_slip, uid_of_slip
 from esb.engine.store.outbox.rows import DELIVERY_CELLS, Draft, Row, fingerprint
 from esb.engine.store.outbox.transaction import Transaction
-from esb.engine.store.records import SLIP_PREFIX, TURN_PREFIX, Stored, StoredDelivery, is_slip
+from esb.engine.store.records import Stored, StoredDelivery
 from esb.engine.store.sqlite.bulk_insert import MAX_STATEMENT_ROWS, padded_values, values_clause
 from esb.engine.store.sqlite.selects import select_rows
 from esb.engine.store.sqlite.uid_index import ROW_OF_UID
@@ -45,12 +46,12 @@ _PARK = """UPDATE delivery SET state = 'parked', error = ?, cause = '', fingerpr
 WHERE target = ? AND order_key = ?
 AND line IS NOT NULL AND state = 'due' AND due IS NULL"""
 _STUCK = f"""SELECT id, order_key FROM delivery WHERE target = ? AND line = {IN_LINE} AND state IN ('dead', 'parked')
-AND order_key NOT LIKE '{SLIP_PREFIX}%' AND seq = (SELECT min(seq) FROM delivery h WHERE h.target = delivery.target
+AND {IS_NO_SLIP} AND seq = (SELECT min(seq) FROM delivery h WHERE h.target = delivery.target
 AND h.order_key = delivery.order_key AND h.line IS NOT NULL)"""
 _OPEN_HEAD = """SELECT 1 FROM delivery INDEXED BY delivery_line WHERE target = ? AND line IS NOT NULL AND id <= ?
 AND (state = 'forwarded' OR (state = 'due' AND due IS NOT NULL)) LIMIT 1"""
 _STAGED = f"""FROM message INDEXED BY message_staged WHERE stage <> '' AND route = :route AND state = 'open'
-AND stage NOT GLOB '{TURN_PREFIX}*'"""
+AND {IS_NOT_IN_TURN}"""
 _UNPLANNED = f"SELECT 1 {_STAGED} AND id <= :last LIMIT 1"
 _UNPLANNED_PART = f"""WITH RECURSIVE up (id) AS (SELECT parent {_STAGED} AND id > :last AND parent IS NOT NULL
 UNION SELECT m.parent FROM message m JOIN up ON m.id = up.id) SELECT 1 FROM up WHERE id <= :last LIMIT 1"""
@@ -61,7 +62,7 @@ SELECT id FROM delivery INDEXED BY delivery_held WHERE state IN ('dead', 'parked
 _ADD_PLACE = f"UPDATE delivery SET seq = id, line = {IN_LINE} WHERE id = ? AND state = 'due'"
 _END_LINES = f"""UPDATE delivery INDEXED BY delivery_line
 SET line = NULL, order_key = NULL, due = CASE state WHEN 'due' THEN coalesce(due, ?) ELSE due END
-WHERE target = ? AND line IS NOT NULL AND order_key NOT LIKE '{SLIP_PREFIX}%'"""
+WHERE target = ? AND line IS NOT NULL AND {IS_NO_SLIP}"""
 STUCK_REASON = "key-stuck: an earlier delivery of this key is stuck"
 
 Line = tuple[str, str]
@@ -80,14 +81,9 @@ class Head(Struct, frozen=True):
     due: float | None
 
 
-def _uid(key: str) -> str:
-    """The uid of the message whose routing slip has this order key."""
-    return key.removeprefix(SLIP_PREFIX).rpartition(":")[0]
-
-
 def read_head(db: sqlite3.Connection, target: str, key: str) -> Head | None:
     """The first row of a line. The stops of a slip are one line, whatever their targets."""
-    query = (_NEXT_ON_SLIP, (_uid(key), key)) if is_slip(key) else (_NEXT, (target, index_of(db, key)))
+    query = (_NEXT_ON_SLIP, (uid_of_slip(key), key)) if is_slip(key) else (_NEXT, (target, index_of(db, key)))
     found = db.execute(*query).fetchone()
     return None if found is None else Head(*found)
 
@@ -111,7 +107,7 @@ def has_unplanned_up_to(db: sqlite3.Connection, route: str, last: int) -> bool:
 def _line_end(db: sqlite3.Connection, target: str, key: str | None) -> tuple[int, int]:
     """The state and the last place of a line; 0 for an empty one."""
     if key is not None and is_slip(key):
-        state, last = db.execute(_BEFORE_ON_SLIP, (_uid(key), key)).fetchone()
+        state, last = db.execute(_BEFORE_ON_SLIP, (uid_of_slip(key), key)).fetchone()
     else:
         state, last = db.execute(_BEFORE, (target, key and index_of(db, key))).fetchone()
     return state or 0, last or 0

@@ -12,6 +12,7 @@ from typing import Any, NamedTuple, TypeVar
 import msgspec
 from msgspec import Struct
 
+from esb.engine.store.outbox.facts import IS_TO_RECIPIENT, is_slip
 from esb.engine.store.outbox.file_names import fold_text, received_name
 from esb.engine.store.records import (
     Acceptance,
@@ -23,7 +24,6 @@ from esb.engine.store.records import (
     Stored,
     StoredDelivery,
     Turn,
-    is_slip,
 )
 from esb.engine.store.sqlite.selects import Columns
 from esb.message.refusal_words import cause_mark, without_words
@@ -60,7 +60,7 @@ RELEASED_NOTE = "released"
 """The note of a delivery that a person has released, until it is tried."""
 MAYBE_SENT_NOTE = "may have been sent"
 """The note of a delivery that its target may have: the last attempt got no response, or its node was lost."""
-HAS_RECIPIENTS = """(EXISTS (SELECT 1 FROM delivery d WHERE d.message = m.id AND d.nr < 1000)
+HAS_RECIPIENTS = f"""(EXISTS (SELECT 1 FROM delivery d WHERE d.message = m.id AND d.{IS_TO_RECIPIENT})
 OR EXISTS (SELECT 1 FROM message h WHERE h.parent = m.id AND h.made IN ('route', 'event')))"""
 """At least one recipient has the message or will get it: sending it anew would send it twice."""
 ENDED_IN_PLANNING = "fingerprint IS NOT NULL"

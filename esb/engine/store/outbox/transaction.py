@@ -15,6 +15,7 @@ from esb.engine.staged.store import inherited
 from esb.engine.store.encryption.sealing import key_forms
 from esb.engine.store.outbox import repairs
 from esb.engine.store.outbox.accounting import HOUR_S, ORIGIN_ENTRIES, WAITING_STATES, AccountingEntries, hour_of
+from esb.engine.store.outbox.facts import is_slip
 from esb.engine.store.outbox.rows import (
     DELIVERY_CELLS,
     MAYBE_SENT_NOTE,
@@ -27,7 +28,7 @@ from esb.engine.store.outbox.rows import (
     read_params,
     unpack_texts,
 )
-from esb.engine.store.records import QUESTION_NOTES, StoredDelivery, Turn, is_slip
+from esb.engine.store.records import QUESTION_NOTES, StoredDelivery, Turn
 from esb.engine.store.sqlite import body_table, uid_index
 from esb.engine.store.sqlite.bulk_insert import BulkInsert
 from esb.engine.store.sqlite.selects import Columns

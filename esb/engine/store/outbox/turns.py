@@ -10,9 +10,10 @@ from collections.abc import Iterable, Sequence
 import msgspec
 
 from esb.engine.store.encryption.sealing import index_of
+from esb.engine.store.outbox.facts import TURN_PREFIX
 from esb.engine.store.outbox.rows import HELD_STATES
 from esb.engine.store.outbox.transaction import Transaction
-from esb.engine.store.records import TURN_PREFIX, Turn
+from esb.engine.store.records import Turn
 from esb.engine.store.sqlite.selects import select_value
 
 SWEPT_LINES = 200

@@ -18,7 +18,7 @@ from esb.engine.delivery.delivery_builder import NeedsAttention
 from esb.engine.routing.planner import Planner
 from esb.engine.staged.aggregation_state import Arrival
 from esb.engine.staged.store.key_owners import KEY_OWNER_PREFIX, forwarded_id
-from esb.engine.staged.store.stages import Stage
+from esb.engine.store.outbox.facts import Stage
 from esb.engine.store.outbox.rows import MESSAGE_CELLS, Draft, add_messages, pack
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import MessageOrigin, NewDelivery, NewMessage, StoredDelivery

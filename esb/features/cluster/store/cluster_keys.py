@@ -8,9 +8,9 @@ from collections.abc import Callable, Collection, Sequence
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb.engine.staged.store.stages import Stage
 from esb.engine.store.encryption.key_names import open_tail, stored_name
 from esb.engine.store.encryption.sealing import cipher_of
+from esb.engine.store.outbox.facts import Stage
 from esb.engine.store.outbox.handed_over import KEY_OWNED, KEY_PENDING, KEY_TAKEN_OVER
 from esb.engine.store.outbox.idempotency import IS_KEY
 from esb.engine.store.outbox.transaction import Transaction

@@ -18,14 +18,13 @@ from msgspec.structs import replace
 
 from esb.admin.store import message_queries
 from esb.engine.staged.store import inherited
-from esb.engine.staged.store.stages import is_at_step
 from esb.engine.store import retention
 from esb.engine.store.journal_chain import OperatorAction, log_action
 from esb.engine.store.outbox import ordering
 from esb.engine.store.outbox.accounting import IS_PROBE, WAITING_STATES
+from esb.engine.store.outbox.facts import IS_REQUEST, is_at_step
 from esb.engine.store.outbox.rows import HELD_STATES, MAYBE_SENT_NOTE, pack, unpack_keys, unpack_values
 from esb.engine.store.outbox.transaction import Transaction
-from esb.engine.store.records import FIRST_REQUEST_NR
 from esb.errors import EsbError
 from esb.features.erasure.store import batch_responses, holds, mentions, traces
 from esb.features.erasure.store.family import Family, FamilySearch, Member, Sources
@@ -62,7 +61,7 @@ AND d.state IN {_UNENDED} AND o.batch <> '' AND o.state IN ('due', 'forwarded', 
 """The members of the open batches of a message, each with whether the target may have it. A batch is saved when its
 first attempt begins."""
 _ASKING = f"""SELECT id FROM message m WHERE id IN {_IN} AND ({is_at_step("stage", "remote")}
-OR EXISTS (SELECT 1 FROM delivery WHERE message = m.id AND nr >= {FIRST_REQUEST_NR} AND state IN {_UNENDED}))"""
+OR EXISTS (SELECT 1 FROM delivery WHERE message = m.id AND {IS_REQUEST} AND state IN {_UNENDED}))"""
 
 
 def read_members(db: sqlite3.Connection) -> set[int]:

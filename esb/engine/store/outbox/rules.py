@@ -1,0 +1,36 @@
+"""The invariants of the outbox: what holds after every transaction, whatever has happened in it."""
+
+from __future__ import annotations
+
+import sqlite3
+from typing import Final
+
+from esb.engine.store.outbox.accounting import WAITING_STATES, check_accounting, totals_balance
+from esb.engine.store.outbox.facts import IS_NO_SLIP
+
+_IS_BEHIND: Final = """EXISTS (SELECT 1 FROM delivery e WHERE e.target = d.target AND e.order_key = d.order_key
+AND e.line IS NOT NULL AND e.seq < d.seq)"""
+_WAITING: Final = f"SELECT target, count(*), sum(size) FROM delivery WHERE state IN {WAITING_STATES} GROUP BY 1"
+_KEPT_WAITING: Final = "SELECT target, rows, bytes FROM waiting WHERE rows OR bytes"
+
+RULES: Final = {
+    "an open message waits for something": "SELECT uid FROM message WHERE state = 'open' AND open = 0",
+    "a message counts its stage, its waiting deliveries, and the group that holds it back": f"""SELECT uid
+    FROM message m WHERE open <> (stage <> '' OR (state = 'open' AND id IN (SELECT message FROM item)))
+    + (SELECT count(*) FROM delivery WHERE message = m.id AND state IN {WAITING_STATES})""",
+    "only the first delivery of a line has a due time": f"""SELECT id FROM delivery d
+    WHERE line IS NOT NULL AND state = 'due' AND due IS NOT NULL AND {_IS_BEHIND}""",
+    "a delivery without a due time is behind another": f"""SELECT id FROM delivery d
+    WHERE state = 'due' AND due IS NULL AND (order_key IS NULL OR {IS_NO_SLIP}) AND NOT {_IS_BEHIND}""",
+    "the backlog counts the waiting deliveries": f"""SELECT * FROM ({_WAITING} EXCEPT {_KEPT_WAITING})
+    UNION ALL SELECT * FROM ({_KEPT_WAITING} EXCEPT {_WAITING})""",
+}
+"""Each rule, with the query for the rows that break it."""
+
+
+def find_broken_rules(db: sqlite3.Connection) -> list[str]:
+    """A line for each rule that the store breaks, with an example. It reads every row, so it is not for a busy bus.
+    Call it inside one transaction."""
+    found = [(rule, db.execute(f"{query} LIMIT 1").fetchone()) for rule, query in RULES.items()]
+    totals = [] if totals_balance(db) else ["the running totals do not balance"]
+    return [*(f"not true for {row}: {rule}" for rule, row in found if row), *check_accounting(db).differences, *totals]
