@@ -27,9 +27,9 @@ from esb.engine.routing.compiled_route import RouteCompiler
 from esb.engine.routing.component_services import BusServices
 from esb.engine.routing.plan_registry import compile_planners
 from esb.engine.staged.part_reader import stored_message
-from esb.engine.staged.store.open_messages import read_newest, stored_messages
 from esb.engine.store.reader import open_reader
 from esb.engine.store.records import NewBody
+from esb.engine.store.staged.open_messages import read_newest, stored_messages
 from esb.plugin.registry import load_plugins
 from esb.plugin.sources import Incoming
 

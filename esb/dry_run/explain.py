@@ -24,8 +24,8 @@ from esb.engine.routing.masked_text import with_message
 from esb.engine.routing.previews import previewing
 from esb.engine.routing.route_reads import CASES, PointKey
 from esb.engine.routing.step_runner import PlanListener
-from esb.engine.staged.store.stages import OpenMessage
 from esb.engine.store.records import NewDelivery
+from esb.engine.store.staged.stages import OpenMessage
 from esb.errors import Closing, counted
 from esb.message.config_format import describe_difference
 from esb.message.ids import new_uid

@@ -25,11 +25,11 @@ from esb.dry_run.seen_messages import SeenMessages
 from esb.dry_run.successors import is_successor, read_successors, routes_with_successors
 from esb.dry_run.touched_parts import TouchedParts, marks_of
 from esb.engine.routing.previews import PASSED_STEPS, previewing
-from esb.engine.staged.store.open_messages import messages_with_answers, read_newest
-from esb.engine.staged.store.stages import OpenMessage
 from esb.engine.store.journeys import MESSAGE_CAUSE
 from esb.engine.store.reader import open_reader
 from esb.engine.store.sqlite.body_file import body_file_of
+from esb.engine.store.staged.open_messages import messages_with_answers, read_newest
+from esb.engine.store.staged.stages import OpenMessage
 from esb.errors import BodyDamaged, NotReady
 from esb.message.message import Message
 from esb.plugin.registry import Registry

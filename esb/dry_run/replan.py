@@ -27,9 +27,9 @@ from esb.engine.routing.step_runner import DecisionLog, PlanListener
 from esb.engine.staged.aggregation_state import Arrival, aggregate_alone, find_arrival
 from esb.engine.staged.part_reader import PartReader
 from esb.engine.staged.resume import plan_unsplit, read_body, replan, stored_message
-from esb.engine.staged.store.stages import OpenMessage
 from esb.engine.store.outbox.facts import Stage
 from esb.engine.store.records import NewBody, NewDelivery, NewMessage
+from esb.engine.store.staged.stages import OpenMessage
 from esb.errors import ConfigError, Invalid, MessageError, describe
 from esb.message.guesses import WORK, Guess, call_with, noting_guesses
 from esb.plugin.codecs import Codec

@@ -16,8 +16,8 @@ from esb.engine.staged.parallel_requests import ParallelRequests
 from esb.engine.staged.request_protocol import StepRequests, UnknownReplies, WaitingMessage, request_fingerprint
 from esb.engine.staged.resume import decisions_of, message_at_stage, read_body, step_index, stored_message
 from esb.engine.staged.sequential_requests import UNDOES_HEADER, SequentialRequests
-from esb.engine.staged.store.stages import OpenMessage
 from esb.engine.store.records import NewBody, NewDelivery, NewMessage, has_unplanned
+from esb.engine.store.staged.stages import OpenMessage
 from esb.errors import MessageError
 from esb.message.delivery_marks import planned_values
 from esb.plugin.codecs import Codec

@@ -18,16 +18,16 @@ from esb.dry_run.successors import is_successor
 from esb.engine.staged.chunk_limit import MAX_CHUNK_PARTS
 from esb.engine.staged.resume import decisions_of, read_body
 from esb.engine.staged.sequential_requests import UNDOES_HEADER
-from esb.engine.staged.store.final_answers import SENDER_STEP
-from esb.engine.staged.store.open_messages import messages_with_answers, stored_messages
-from esb.engine.staged.store.stages import OpenMessage
-from esb.engine.staged.store.step_requests import read_sender_answer
 from esb.engine.store.journeys import DELIVERY_CAUSE, MESSAGE_CAUSE
 from esb.engine.store.outbox.facts import is_request
 from esb.engine.store.outbox.rows import ENDED_IN_PLANNING, read_params
 from esb.engine.store.records import NewBody, NewDelivery
 from esb.engine.store.sqlite import body_table
 from esb.engine.store.sqlite.selects import Columns
+from esb.engine.store.staged.final_answers import SENDER_STEP
+from esb.engine.store.staged.open_messages import messages_with_answers, stored_messages
+from esb.engine.store.staged.stages import OpenMessage
+from esb.engine.store.staged.step_requests import read_sender_answer
 from esb.message.delivery_marks import planned_values
 from esb.message.joined_rows import ANY_KEY, DeliveryRows
 

@@ -9,8 +9,8 @@ from collections.abc import Collection, Mapping
 from typing import Final
 
 from esb.engine.routing.planner import Planner
-from esb.engine.staged.store.stages import OpenMessage
 from esb.engine.store.outbox.accounting import IS_PROBE
+from esb.engine.store.staged.stages import OpenMessage
 
 _NEWEST: Final = f"""SELECT id FROM message WHERE id > ? AND made IN ('route', 'gathered') AND NOT ({IS_PROBE})
 AND route IN (SELECT value FROM json_each(?)) ORDER BY id DESC LIMIT ?"""

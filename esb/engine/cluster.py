@@ -24,9 +24,9 @@ from esb.engine.ingress.source_runner import SourceState
 from esb.engine.peers import Notice, Peers
 from esb.engine.routing.reply_correlation import PendingReplies
 from esb.engine.staged.aggregation_state import Arrival
-from esb.engine.staged.store.aggregates import GroupKey
 from esb.engine.staged.topic_subscriptions import RemoteTopics
 from esb.engine.store.records import NewDelivery, StoredDelivery
+from esb.engine.store.staged.aggregates import GroupKey
 from esb.plugin.sources import Share
 
 

@@ -20,9 +20,9 @@ from esb.engine.routing.plan_registry import PlanRegistry
 from esb.engine.routing.probe_mark import ProbeMark
 from esb.engine.running_config import RunningConfig
 from esb.engine.slots import Slots
-from esb.engine.staged.store import step_requests
 from esb.engine.staged.topic_subscriptions import Subscriptions
 from esb.engine.store.outbox import ordering, turns
+from esb.engine.store.staged import step_requests
 from esb.engine.tasks import Tasks
 from esb.errors import Closing
 from esb.message.source_names import source_name, source_number

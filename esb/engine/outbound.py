@@ -21,9 +21,9 @@ from esb.engine.lane_manager import LaneManager
 from esb.engine.routing.component_services import BusServices
 from esb.engine.routing.overwrite_key import compile_overwrite_key
 from esb.engine.slots import Slots
-from esb.engine.staged.store.key_owners import KEY_OWNER_PREFIX, replan_waiting
 from esb.engine.store.outbox import ordering, retarget
 from esb.engine.store.records import StoredDelivery
+from esb.engine.store.staged.key_owners import KEY_OWNER_PREFIX, replan_waiting
 from esb.engine.store.store import Store
 from esb.expressions import Environment
 from esb.plugin.remote_steps import requested_route

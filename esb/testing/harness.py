@@ -23,9 +23,9 @@ from esb.engine.bus import Bus, open_bus
 from esb.engine.delivery.lane import Lane
 from esb.engine.maintenance import MAINTENANCE_INTERVAL_S
 from esb.engine.reload import switch_config
-from esb.engine.staged.store.aggregates import read_open_groups
-from esb.engine.staged.store.step_requests import next_overdue
 from esb.engine.store.journeys import list_deliveries
+from esb.engine.store.staged.aggregates import read_open_groups
+from esb.engine.store.staged.step_requests import next_overdue
 from esb.errors import DeliveryError, MaybeSent, Rejected, Throttled, Unauthorized, Unavailable
 from esb.message.message import Delivery
 from esb.plugin.component import Component, Trait

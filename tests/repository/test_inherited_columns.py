@@ -1,4 +1,4 @@
-"""SQL uses `esb/engine/staged/store/inherited.py` for the columns that a part shares with its parent."""
+"""SQL uses `esb/engine/store/staged/inherited.py` for the columns that a part shares with its parent."""
 
 from __future__ import annotations
 

@@ -28,12 +28,12 @@ from esb.config.tools.diff import compare_configs, compare_files
 from esb.config.tools.leftovers import describe_leftovers
 from esb.dry_run.differences import DifferenceKind
 from esb.dry_run.impact import Impact, impact_on
-from esb.engine.staged.store import topic_events
 from esb.engine.staged.topic_subscriptions import subscription_specs
 from esb.engine.store.outbox.engine_queries import waiting_by_target
 from esb.engine.store.outbox.retarget import count_duplicates
 from esb.engine.store.reader import open_reader
 from esb.engine.store.sqlite.locations import find_stores
+from esb.engine.store.staged import topic_events
 from esb.errors import EsbError, counted
 from esb.plugin.registry import Registry
 

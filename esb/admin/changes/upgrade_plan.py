@@ -29,13 +29,13 @@ from esb.engine.notices import notice_reason, notice_title
 from esb.engine.routing.guess_places import MadeGuess, list_lines, locate_guess
 from esb.engine.routing.previews import previewing
 from esb.engine.staged.chunk_limit import MAX_CHUNK_PARTS
-from esb.engine.staged.store.open_messages import messages_with_answers
-from esb.engine.staged.store.stages import OpenMessage
 from esb.engine.store.config_changes import read_history
 from esb.engine.store.reader import open_reader
 from esb.engine.store.sqlite.body_file import body_file_of
 from esb.engine.store.sqlite.locations import find_stores
 from esb.engine.store.sqlite.open_checks import DATABASE_NAME, is_closed
+from esb.engine.store.staged.open_messages import messages_with_answers
+from esb.engine.store.staged.stages import OpenMessage
 from esb.errors import BodyDamaged, NotReady, StoreError, counted
 from esb.plugin.registry import Registry
 

@@ -62,10 +62,10 @@ from esb.admin.store.replay import EncodedOutput, Output
 from esb.config.model import Config
 from esb.config.pseudonyms import contains_pseudonym
 from esb.config.tools.body_encoding import named_encoding
-from esb.engine.staged.store.final_answers import Choice
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.journeys import DeliveryRow, list_deliveries
 from esb.engine.store.outbox.transaction import Transaction
+from esb.engine.store.staged.final_answers import Choice
 
 BATCH_ROWS = 200
 """Rows of one transaction, so that a hundred thousand dead letters do not delay live messages."""

@@ -29,14 +29,14 @@ from esb.dry_run.differences import FAILED_STATES
 from esb.dry_run.replan import Replanner, ReplanResult
 from esb.dry_run.seen_messages import SeenMessages
 from esb.engine.staged.repeated_requests import has_succeeded
-from esb.engine.staged.store.open_messages import messages_with_answers
-from esb.engine.staged.store.stages import OpenMessage
 from esb.engine.store.outbox.engine_queries import body_sha256
 from esb.engine.store.outbox.rows import DeliveryParams
 from esb.engine.store.outbox.transaction import read_deliveries
 from esb.engine.store.records import NewDelivery, StoredDelivery
 from esb.engine.store.sqlite.body_file import body_file_of
 from esb.engine.store.sqlite.selects import select_value
+from esb.engine.store.staged.open_messages import messages_with_answers
+from esb.engine.store.staged.stages import OpenMessage
 from esb.errors import BodyDamaged, NotReady
 from esb.message.delivery_marks import RESPONSE_ROUTE_KEY, VARIABLES_KEY, planned_values
 from esb.message.diff import describe_changes

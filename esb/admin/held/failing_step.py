@@ -12,10 +12,10 @@ from esb.engine.routing.compiled_route import CompiledStep
 from esb.engine.routing.planner import Planner
 from esb.engine.routing.step_runner import PlanListener
 from esb.engine.staged.resume import replan
-from esb.engine.staged.store.open_messages import message_with_answers
-from esb.engine.staged.store.stages import OpenMessage
 from esb.engine.staged.stored_variables import stored_variables
 from esb.engine.store.records import NewBody
+from esb.engine.store.staged.open_messages import message_with_answers
+from esb.engine.store.staged.stages import OpenMessage
 from esb.errors import MessageError, NotReady
 from esb.message.message import Headers, Message, hops_of
 from esb.message.typed_values import tree_for

@@ -29,16 +29,16 @@ from esb.engine.staged.repeated_requests import WriteChanged, describe_choices, 
 from esb.engine.staged.request_protocol import WaitingMessage
 from esb.engine.staged.resume import message_at_stage, plan_released, read_body, step_index, to_progress
 from esb.engine.staged.sequential_requests import SequentialRequests
-from esb.engine.staged.store.final_answers import READ_LABEL, Choice, EarlierRequest, read_earlier_requests
-from esb.engine.staged.store.open_messages import messages_with_answers
-from esb.engine.staged.store.sequential_requests import SequenceState
-from esb.engine.staged.store.stages import OpenMessage
-from esb.engine.staged.store.step_requests import ReleaseState, RequestState, RequestTurn
 from esb.engine.store.outbox.facts import PLAN_IN_TURN, TURN_PREFIX, Stage
 from esb.engine.store.records import StoredDelivery
 from esb.engine.store.sqlite import body_table
 from esb.engine.store.sqlite.body_file import BodyFile
 from esb.engine.store.sqlite.selects import select_value
+from esb.engine.store.staged.final_answers import READ_LABEL, Choice, EarlierRequest, read_earlier_requests
+from esb.engine.store.staged.open_messages import messages_with_answers
+from esb.engine.store.staged.sequential_requests import SequenceState
+from esb.engine.store.staged.stages import OpenMessage
+from esb.engine.store.staged.step_requests import ReleaseState, RequestState, RequestTurn
 from esb.errors import BodyDamaged, MessageError, NotReady
 from esb.message.masking import Mask
 from esb.plugin.remote_steps import Answer, requested_route

@@ -29,11 +29,11 @@ from esb.config.head import bus_time_zone
 from esb.config.model import Config
 from esb.engine.bus import Bus
 from esb.engine.delivery.flow_control import BY_OPENING_HOURS
-from esb.engine.staged.store.aggregates import read_open_groups
 from esb.engine.store.journeys import DeliveryRow, MessageRow
 from esb.engine.store.outbox.facts import TURN_PREFIX, is_slip
 from esb.engine.store.pause_table import read_pauses
 from esb.engine.store.records import StoredPause
+from esb.engine.store.staged.aggregates import read_open_groups
 
 
 class WaitingDelivery(DeliveryJson):

@@ -19,11 +19,11 @@ from esb.config.sections.topics import local_subscriptions
 from esb.dry_run.explain import Explanation, explain
 from esb.dry_run.explain_lines import ExplainLine
 from esb.engine.routing.content_router import CaseDecision
-from esb.engine.staged.store import topic_events
-from esb.engine.staged.store.key_owners import forwarded_ids
-from esb.engine.staged.store.open_messages import messages_with_answers
 from esb.engine.staged.topic_subscriptions import event_source_id
 from esb.engine.store.journeys import Journey, read_journey
+from esb.engine.store.staged import topic_events
+from esb.engine.store.staged.key_owners import forwarded_ids
+from esb.engine.store.staged.open_messages import messages_with_answers
 from esb.message.ids import uid_of_source_id
 from esb.plugin.registry import Registry
 

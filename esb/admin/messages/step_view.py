@@ -17,8 +17,8 @@ from esb.dry_run.explain import explain
 from esb.dry_run.replan import Replanner
 from esb.engine.routing.compiled_route import CompiledStep
 from esb.engine.routing.step_runner import PlanListener
-from esb.engine.staged.store.stages import OpenMessage
 from esb.engine.store.records import NewDelivery
+from esb.engine.store.staged.stages import OpenMessage
 from esb.message.diff import mark_lines
 from esb.message.encoding import cut_bytes
 from esb.message.message import Message

@@ -10,7 +10,7 @@ from esb.admin.store_access import Query
 from esb.config.model import Config, TopicSpec
 from esb.config.sections.topics import local_subscriptions, remote_subscriptions
 from esb.engine.bus import Bus
-from esb.engine.staged.store import topic_events
+from esb.engine.store.staged import topic_events
 from esb.message.topic_names import topic_matches
 
 

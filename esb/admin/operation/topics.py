@@ -12,9 +12,9 @@ from esb.admin.request_types import NoParameters, ReplayEventsRequest
 from esb.admin.serializers import WithNext, format_time
 from esb.config.model import TopicSpec
 from esb.config.sections.topics import local_subscriptions, publications
-from esb.engine.staged.store import topic_events
 from esb.engine.store.journal_chain import log_action
 from esb.engine.store.outbox.transaction import Transaction
+from esb.engine.store.staged import topic_events
 
 
 class TopicJson(TypedDict):

@@ -11,7 +11,6 @@ from typing import Literal
 import msgspec
 from msgspec import Struct
 
-from esb.engine.staged.store import inherited
 from esb.engine.store.encryption.statements import any_form, opened
 from esb.engine.store.journeys import MESSAGE, MessageRow, delivery_id, list_routes, message_row
 from esb.engine.store.outbox.accounting import IS_PROBE, PROBED_DELIVERIES, PROBED_MESSAGES
@@ -21,6 +20,7 @@ from esb.engine.store.outbox.rows import HELD_STATES, IS_HELD
 from esb.engine.store.records import SentRecord
 from esb.engine.store.sqlite.selects import select_rows
 from esb.engine.store.sqlite.uid_index import ROW_OF_UID, row_of
+from esb.engine.store.staged import inherited
 from esb.message.value_rules import usual_spellings
 
 HeldQueue = Literal["dead", "parked", "quarantine"]

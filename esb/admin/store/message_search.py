@@ -15,7 +15,6 @@ from typing import Any, Final
 from msgspec import Struct
 
 from esb.admin.store.message_queries import IN_ROUTES
-from esb.engine.staged.store import inherited
 from esb.engine.store.encryption.sealing import cipher_of
 from esb.engine.store.encryption.statements import any_form, folded_if_sealed, opened
 from esb.engine.store.journeys import MESSAGE, MessageRow, list_routes, message_row
@@ -25,6 +24,7 @@ from esb.engine.store.sqlite import body_table
 from esb.engine.store.sqlite.open_checks import primary_code
 from esb.engine.store.sqlite.selects import select_rows
 from esb.engine.store.sqlite.uid_index import rows_beginning_with
+from esb.engine.store.staged import inherited
 from esb.plugin.remote_steps import requested_route
 
 NEWEST_ROWS = 2000

@@ -19,13 +19,13 @@ from esb.engine.routing.component_services import BusServices
 from esb.engine.routing.log_extras import about_message
 from esb.engine.routing.plan_registry import PlanRegistry
 from esb.engine.routing.reply_correlation import PendingReplies, as_expired, open_reply, unanswered_reply
-from esb.engine.staged.store import unfinished_work
-from esb.engine.staged.store.open_messages import stored_messages
-from esb.engine.staged.store.stages import OpenMessage
 from esb.engine.store.outbox.accounting import WAITING_STATES
 from esb.engine.store.outbox.facts import step_of_request
 from esb.engine.store.outbox.rows import HELD_STATES
 from esb.engine.store.records import NewMessage, Stored
+from esb.engine.store.staged import unfinished_work
+from esb.engine.store.staged.open_messages import stored_messages
+from esb.engine.store.staged.stages import OpenMessage
 from esb.engine.store.store import Store
 from esb.errors import StoreError
 from esb.plugin.targets import Reply

@@ -20,9 +20,9 @@ from esb.engine.routing.reply_correlation import (
     limit_deliveries,
     limit_made_messages,
 )
-from esb.engine.staged.store.replies import no_reply_reason
 from esb.engine.store.outbox.engine_queries import message_state
 from esb.engine.store.records import Acceptance, NewMessage, Stored
+from esb.engine.store.staged.replies import no_reply_reason
 from esb.engine.store.store import Store
 from esb.plugin.remote_steps import requested_route
 from esb.plugin.targets import Reply

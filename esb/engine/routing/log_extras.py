@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from esb.engine.staged.store.stages import OpenMessage
 from esb.engine.store.records import NewMessage, StoredDelivery
+from esb.engine.store.staged.stages import OpenMessage
 from esb.message.message import Message
 
 

@@ -13,9 +13,9 @@ from msgspec.structs import replace
 
 from esb.clock import Clock
 from esb.config.model import ReplySpec
-from esb.engine.staged.store.stages import Progress
 from esb.engine.store.outbox.rows import HELD_STATES
 from esb.engine.store.records import AWAITED_ORIGINS, MessageOrigin, NewDelivery, NewMessage
+from esb.engine.store.staged.stages import Progress
 from esb.errors import Invalid
 from esb.message.delivery_marks import RESPONSE_ROUTE_KEY
 from esb.message.refusal_words import without_words

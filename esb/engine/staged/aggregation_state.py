@@ -26,13 +26,13 @@ from esb.engine.staged.resume import (
     step_index,
     stored_message,
 )
-from esb.engine.staged.store.aggregates import AggregationCommit, AggregationGroup, GroupItem, GroupKey
-from esb.engine.staged.store.stages import OpenMessage, Progress
 from esb.engine.staged.stored_types import TYPES_MARK, ItemArray, encode_types, restore_types
 from esb.engine.staged.stored_variables import source_with_variables, stored_variables
 from esb.engine.store.outbox.facts import Stage
 from esb.engine.store.outbox.rows import pack
 from esb.engine.store.records import MessageState, NewBody, NewMessage
+from esb.engine.store.staged.aggregates import AggregationCommit, AggregationGroup, GroupItem, GroupKey
+from esb.engine.store.staged.stages import OpenMessage, Progress
 from esb.errors import MessageError
 from esb.expressions.key_template import former_text
 from esb.message.causes import Cause

@@ -36,13 +36,13 @@ from esb.engine.staged.resume import (
 )
 from esb.engine.staged.stage_context import StageContext, config_lost, failure_reason, is_poison, is_temporary
 from esb.engine.staged.stage_loop import StageLoop, process_isolated
-from esb.engine.staged.store import aggregates, step_requests
-from esb.engine.staged.store.aggregates import AggregationGroup, GroupKey, LostPart
-from esb.engine.staged.store.open_messages import stored_messages
-from esb.engine.staged.store.stages import OpenMessage, Progress, stages_of
 from esb.engine.store.outbox.engine_queries import message_state
 from esb.engine.store.outbox.facts import Stage
 from esb.engine.store.records import MessageState, NewDelivery
+from esb.engine.store.staged import aggregates, step_requests
+from esb.engine.store.staged.aggregates import AggregationGroup, GroupKey, LostPart
+from esb.engine.store.staged.open_messages import stored_messages
+from esb.engine.store.staged.stages import OpenMessage, Progress, stages_of
 from esb.errors import BodyDamaged, MessageError, NotReady
 from esb.message.causes import Cause
 from esb.message.guesses import WORK, call_with

@@ -14,7 +14,7 @@ from esb.engine.staged.stage_context import (
     StageContext,
     work_id,
 )
-from esb.engine.staged.store.stages import Progress
+from esb.engine.store.staged.stages import Progress
 from esb.message.message import PROBE_HEADER
 
 

@@ -16,10 +16,10 @@ from msgspec.structs import replace
 from esb.engine.staged.part_reader import MOVED_PARTS, PartReader
 from esb.engine.staged.reader_thread import ReaderThread
 from esb.engine.staged.row_likeness import Rows, as_numbers, is_reformatted, mark_repeats
-from esb.engine.staged.store import faulty_files
-from esb.engine.staged.store.faulty_files import UNREAD_ROW, FaultyFile, split_digests
-from esb.engine.staged.store.stages import OpenMessage
 from esb.engine.store.records import DuplicatePolicy, NewMessage, file_name
+from esb.engine.store.staged import faulty_files
+from esb.engine.store.staged.faulty_files import UNREAD_ROW, FaultyFile, split_digests
+from esb.engine.store.staged.stages import OpenMessage
 from esb.engine.store.store import Store
 from esb.errors import MessageError
 from esb.message.causes import Cause

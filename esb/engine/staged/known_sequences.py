@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from esb.engine.staged.store.sequential_requests import KnownSequence, SequenceState
-from esb.engine.staged.store.step_requests import NOT_RELEASED, RequestTurn, StepPlace, StepState
+from esb.engine.store.staged.sequential_requests import KnownSequence, SequenceState
+from esb.engine.store.staged.step_requests import NOT_RELEASED, RequestTurn, StepPlace, StepState
 
 MIN_ANSWERS: Final = 4
 MAX_BYTES: Final = 64_000_000

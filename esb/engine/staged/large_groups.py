@@ -9,8 +9,8 @@ from contextlib import ExitStack
 from esb.engine.staged.aggregation_state import AggregationBatch, FinishedGroup
 from esb.engine.staged.resume import group_size_error
 from esb.engine.staged.stage_context import StageContext
-from esb.engine.staged.store import aggregates
 from esb.engine.staged.stored_types import ItemArray
+from esb.engine.store.staged import aggregates
 from esb.errors import MessageError
 
 LARGE_BYTES = 1_000_000

@@ -12,11 +12,11 @@ from esb.engine.routing.step_runner import PlanEnded
 from esb.engine.staged.repeated_requests import decide_repeat, request_label
 from esb.engine.staged.request_protocol import ReplySource, UnknownReplies, WaitingMessage, request_fingerprint
 from esb.engine.staged.resume import continue_after, decisions_of, end_at_stage
-from esb.engine.staged.store.resumed_calls import ResumedCall
-from esb.engine.staged.store.stages import Progress
-from esb.engine.staged.store.step_requests import RequestState, RequestTurn
 from esb.engine.store.outbox.facts import request_numbers
 from esb.engine.store.records import NewDelivery, NewMessage
+from esb.engine.store.staged.resumed_calls import ResumedCall
+from esb.engine.store.staged.stages import Progress
+from esb.engine.store.staged.step_requests import RequestState, RequestTurn
 from esb.errors import MessageError
 from esb.plugin.remote_steps import Answer, Question, requested_route
 

@@ -22,13 +22,13 @@ from esb.engine.staged.chunk_limit import MAX_CHUNK_PARTS as MAX_CHUNK_PARTS
 from esb.engine.staged.decimal_marks import marks_of
 from esb.engine.staged.resume import message_at_stage, part_variables, read_step, stored_message
 from esb.engine.staged.row_likeness import DESCRIBED_ROWS, LikenessDigests, Rows, describe_cells
-from esb.engine.staged.store.faulty_files import DIGEST_BYTES, Cell
-from esb.engine.staged.store.stages import OpenMessage
 from esb.engine.staged.stored_types import encode_types
 from esb.engine.staged.stored_variables import source_with_variables
 from esb.engine.staged.typed_parts import typed_parts, types_of_parts
 from esb.engine.store.outbox.rows import unpack_values
 from esb.engine.store.records import NewBody, NewMessage, file_name
+from esb.engine.store.staged.faulty_files import DIGEST_BYTES, Cell
+from esb.engine.store.staged.stages import OpenMessage
 from esb.errors import DecodeError, MessageError, Problem
 from esb.message.absent_list import check_absent_list
 from esb.message.content_type import ContentType

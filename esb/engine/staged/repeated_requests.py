@@ -9,9 +9,9 @@ from msgspec.structs import replace
 
 from esb.engine.routing.compiled_route import CompiledStep, CompiledTarget
 from esb.engine.staged.request_protocol import WaitingMessage
-from esb.engine.staged.store.final_answers import READ_LABEL, EarlierRequest
-from esb.engine.staged.store.resumed_calls import ResumedCall
 from esb.engine.store.records import NewDelivery
+from esb.engine.store.staged.final_answers import READ_LABEL, EarlierRequest
+from esb.engine.store.staged.resumed_calls import ResumedCall
 from esb.errors import MessageError
 from esb.message.delivery_marks import REQUEST_ID_KEY
 from esb.plugin.remote_steps import Answer, requested_route

@@ -11,9 +11,9 @@ import msgspec
 from msgspec import Struct
 
 from esb.engine.routing.planner import PlannedRequest, Planner
-from esb.engine.staged.store.stages import OpenMessage
-from esb.engine.staged.store.step_requests import NOT_RELEASED, ReleaseState, RequestTurn
 from esb.engine.store.records import NewDelivery
+from esb.engine.store.staged.stages import OpenMessage
+from esb.engine.store.staged.step_requests import NOT_RELEASED, ReleaseState, RequestTurn
 from esb.message.delivery_marks import planned_values
 from esb.message.message import Message
 from esb.plugin.remote_steps import Answer, Question

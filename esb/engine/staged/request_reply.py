@@ -23,14 +23,14 @@ from esb.engine.staged.resume import end_at_stage, message_at_stage, plan_in_tur
 from esb.engine.staged.sequential_requests import SequentialRequests
 from esb.engine.staged.stage_context import StageContext, failure_reason, is_poison, is_temporary
 from esb.engine.staged.stage_loop import StageLoop, process_isolated
-from esb.engine.staged.store import step_requests
-from esb.engine.staged.store.open_messages import asking_messages
-from esb.engine.staged.store.sequential_requests import SequenceState
-from esb.engine.staged.store.stages import OpenMessage, Progress, stages_of
-from esb.engine.staged.store.step_requests import RequestTurn, StepPlace, StepState
 from esb.engine.store.outbox.accounting import ENDED_STATES
 from esb.engine.store.outbox.facts import PLAN_AGAIN, PLAN_IN_TURN, Stage
 from esb.engine.store.records import StoredDelivery, has_unplanned
+from esb.engine.store.staged import step_requests
+from esb.engine.store.staged.open_messages import asking_messages
+from esb.engine.store.staged.sequential_requests import SequenceState
+from esb.engine.store.staged.stages import OpenMessage, Progress, stages_of
+from esb.engine.store.staged.step_requests import RequestTurn, StepPlace, StepState
 from esb.errors import MessageError, StoreError
 from esb.message.causes import Cause
 from esb.message.guesses import WORK

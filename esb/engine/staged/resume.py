@@ -22,12 +22,12 @@ from esb.engine.routing.planner import Planner, Unplanned
 from esb.engine.routing.step_runner import DecisionLog, PlanEnded, PlanListener
 from esb.engine.staged.decimal_marks import marks_of, with_marks
 from esb.engine.staged.row_parts import divide_part, join_again, with_any_key
-from esb.engine.staged.store.stages import OpenMessage, Progress
 from esb.engine.staged.stored_types import restore_types
 from esb.engine.staged.stored_variables import stored_variables
 from esb.engine.staged.typed_parts import types_of_parts
 from esb.engine.store.outbox.facts import Stage
 from esb.engine.store.records import NewBody, NewMessage
+from esb.engine.store.staged.stages import OpenMessage, Progress
 from esb.errors import DecodeError, MessageError
 from esb.message.config_format import ConfigFormat
 from esb.message.delivery_marks import FURTHER_KEY

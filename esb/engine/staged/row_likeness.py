@@ -14,7 +14,7 @@ from functools import lru_cache
 from itertools import islice
 from typing import Any, NamedTuple
 
-from esb.engine.staged.store.faulty_files import DIGEST_BYTES, Cell
+from esb.engine.store.staged.faulty_files import DIGEST_BYTES, Cell
 
 DESCRIBED_ROWS = 20
 """The first rows of a file, which are compared cell by cell."""

@@ -14,9 +14,9 @@ from msgspec.structs import astuple, replace
 from esb.config.sections.part_keys import part_size
 from esb.engine.routing.compiled_route import CompiledRoute, CompiledTarget
 from esb.engine.routing.step_runner import DecisionLog
-from esb.engine.staged.store.stages import OpenMessage
 from esb.engine.store.outbox.rows import HELD_STATES, pack
 from esb.engine.store.records import BusinessKeys, NewBody, NewDelivery, NewMessage
+from esb.engine.store.staged.stages import OpenMessage
 from esb.message.ids import NumberedUids
 from esb.message.joined_rows import ANY_KEY, DeliveryRows, PartRows, join_bodies, name_row, to_steps
 from esb.message.message import PROBE_HEADER

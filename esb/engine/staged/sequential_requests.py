@@ -11,12 +11,12 @@ from esb.engine.routing.step_runner import DecisionLog, PlanEnded
 from esb.engine.staged.repeated_requests import decide_repeat, request_label
 from esb.engine.staged.request_protocol import ReplySource, UnknownReplies, WaitingMessage, request_fingerprint
 from esb.engine.staged.resume import continue_after, decisions_of, end_at_stage
-from esb.engine.staged.store.final_answers import READ_LABEL
-from esb.engine.staged.store.sequential_requests import SequenceState
-from esb.engine.staged.store.stages import Progress
-from esb.engine.staged.store.step_requests import RequestTurn
 from esb.engine.store.journeys import delivery_id
 from esb.engine.store.outbox.facts import REQUESTS_PER_STEP, request_numbers
+from esb.engine.store.staged.final_answers import READ_LABEL
+from esb.engine.store.staged.sequential_requests import SequenceState
+from esb.engine.store.staged.stages import Progress
+from esb.engine.store.staged.step_requests import RequestTurn
 from esb.errors import MessageError, describe
 from esb.message.message import PAGE_HEADER, Message
 from esb.plugin.remote_steps import Answer, Question, requested_route

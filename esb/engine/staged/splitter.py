@@ -32,12 +32,12 @@ from esb.engine.staged.stage_context import (
     work_id,
 )
 from esb.engine.staged.stage_loop import RETRY_DELAY_S, StageLoop
-from esb.engine.staged.store import faulty_files
-from esb.engine.staged.store.stages import OpenMessage, Progress, SplitFile, stages_of
 from esb.engine.store.outbox.engine_queries import message_state
 from esb.engine.store.outbox.facts import Stage
 from esb.engine.store.outbox.rows import pack, unpack_values
 from esb.engine.store.records import NewMessage, file_name
+from esb.engine.store.staged import faulty_files
+from esb.engine.store.staged.stages import OpenMessage, Progress, SplitFile, stages_of
 from esb.errors import BodyDamaged, MessageError, NotReady, StoreError, counted, describe
 from esb.message.causes import Cause
 from esb.message.guesses import WORK

@@ -12,11 +12,11 @@ from msgspec import Struct
 from esb.clock import Clock
 from esb.engine.routing.planner import Planner
 from esb.engine.staged.part_reader import MAX_CHUNK_PARTS
-from esb.engine.staged.store.open_messages import read_staged
-from esb.engine.staged.store.stages import OpenMessage, Progress
 from esb.engine.store.outbox.facts import Stage, StageKind
 from esb.engine.store.records import StoredDelivery
 from esb.engine.store.sqlite.inflight_journal import MAX_CRASHES, MAX_UNEXPLAINED_CRASHES
+from esb.engine.store.staged.open_messages import read_staged
+from esb.engine.store.staged.stages import OpenMessage, Progress
 from esb.engine.store.store import Store
 from esb.engine.store.unsaved_messages import SendUnsaved
 from esb.errors import BodyDamaged, NotReady, StoreError, describe

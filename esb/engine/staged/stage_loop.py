@@ -10,7 +10,7 @@ from typing import TypeVar
 
 from esb.clock import Clock, sleep_or_event
 from esb.engine.routing.log_extras import about_message
-from esb.engine.staged.store.stages import OpenMessage
+from esb.engine.store.staged.stages import OpenMessage
 from esb.errors import NotReady, StoreError, describe
 
 log = logging.getLogger("esb.routing")

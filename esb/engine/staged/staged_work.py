@@ -13,8 +13,8 @@ from esb.engine.staged.aggregator import Aggregator
 from esb.engine.staged.request_reply import RequestReply
 from esb.engine.staged.splitter import Splitter
 from esb.engine.staged.stage_context import StageContext
-from esb.engine.staged.store.stages import stages_of
 from esb.engine.store.records import NewMessage
+from esb.engine.store.staged.stages import stages_of
 from esb.engine.tasks import Tasks
 from esb.plugin.sources import PlanResult
 from esb.plugin.thread_shares import threads_of

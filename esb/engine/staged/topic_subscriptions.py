@@ -13,11 +13,11 @@ from typing import Protocol
 from esb.config.model import Config
 from esb.config.sections.topics import local_subscriptions, remote_subscriptions
 from esb.engine.ingress.source_runner import sources_of
-from esb.engine.staged.store import topic_events
-from esb.engine.staged.store.topic_events import Event, SubscriptionSpec, SubscriptionState
 from esb.engine.store.outbox.idempotency import delete_source_ids
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.sqlite.body_file import BodyFile, StoredBody
+from esb.engine.store.staged import topic_events
+from esb.engine.store.staged.topic_events import Event, SubscriptionSpec, SubscriptionState
 from esb.engine.store.store import Store
 from esb.engine.tasks import Tasks
 from esb.errors import EsbError, StoreError, describe

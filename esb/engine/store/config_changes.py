@@ -15,10 +15,10 @@ from typing import Final
 import msgspec
 from msgspec import Struct
 
-from esb.engine.staged.store import inherited
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.sqlite import cursor_table
 from esb.engine.store.sqlite.selects import select_value
+from esb.engine.store.staged import inherited
 
 MAX_CHANGES: Final = 200_000
 """The newest changes that are read."""

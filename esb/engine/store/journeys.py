@@ -9,12 +9,12 @@ from typing import Any
 
 from msgspec import Struct
 
-from esb.engine.staged.store import inherited
 from esb.engine.store.outbox.handed_over import is_queue_name
 from esb.engine.store.outbox.rows import Row, unpack_keys, unpack_texts, unpack_values
 from esb.engine.store.sqlite import body_table
 from esb.engine.store.sqlite.selects import Columns
 from esb.engine.store.sqlite.uid_index import ROW_OF_UID
+from esb.engine.store.staged import inherited
 from esb.message.causes import Cause
 
 

@@ -11,7 +11,6 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb.engine.staged.store import part_keys, topic_events
 from esb.engine.store.hold_terms import not_on_hold
 from esb.engine.store.outbox import handed_over, idempotency, ordering
 from esb.engine.store.outbox.accounting import (
@@ -26,6 +25,7 @@ from esb.engine.store.outbox.rows import IS_HELD, keyed_rows, pack, read_params,
 from esb.engine.store.outbox.transaction import Transaction, delete_keyed
 from esb.engine.store.sqlite import cursor_table, uid_index
 from esb.engine.store.sqlite.selects import select_containing, select_rows
+from esb.engine.store.staged import part_keys, topic_events
 from esb.message.delivery_marks import VARIABLES_KEY, without_variables
 from esb.message.topic_names import TOPIC_PREFIX
 

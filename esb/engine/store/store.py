@@ -13,8 +13,6 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.clock import Clock
-from esb.engine.staged.store.replies import Senders
-from esb.engine.staged.store.staged_messages import StagedMessages
 from esb.engine.store.backlog import Backlog
 from esb.engine.store.body_rows import BodyRows, has_large_bodies
 from esb.engine.store.maintenance import StoreMaintenance
@@ -31,6 +29,8 @@ from esb.engine.store.sqlite import cursor_table
 from esb.engine.store.sqlite.body_files import BodyFiles
 from esb.engine.store.sqlite.disk_reserve import DiskReserve
 from esb.engine.store.sqlite.inflight_journal import InflightJournal
+from esb.engine.store.staged.replies import Senders
+from esb.engine.store.staged.staged_messages import StagedMessages
 from esb.engine.store.startup import Crashes, StartReport
 from esb.engine.store.unsaved_messages import UnsavedMessages
 from esb.engine.store.writer import Writer, unstorable_error

@@ -14,7 +14,6 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any, TypeVar
 
 from esb.clock import Clock
-from esb.engine.staged.store import replies
 from esb.engine.store.outbox import engine_queries, idempotency, lifecycle, positions, turns
 from esb.engine.store.outbox.lifecycle import ConcurrentChange
 from esb.engine.store.outbox.rows import Draft, draft_acceptance
@@ -25,6 +24,7 @@ from esb.engine.store.sqlite.disk_reserve import DiskReserve
 from esb.engine.store.sqlite.open_checks import as_store_error, primary_code
 from esb.engine.store.sqlite.uid_filter import UidFilter
 from esb.engine.store.sqlite.uid_index import find_row
+from esb.engine.store.staged import replies
 from esb.engine.store.write_queue import Batch, Job, Outcomes, WriteQueue
 from esb.errors import Busy, EsbError, MessageError, OutcomeUnknown, StoreCorrupt, StoreError, StoreFull
 

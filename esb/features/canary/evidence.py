@@ -13,7 +13,7 @@ from esb.config.policies.canary_limits import MIN_MESSAGES, DeliveryCounts, Evid
 from esb.dry_run.differences import DifferenceKind
 from esb.dry_run.impact import ComparedMessage, Impact, ImpactComparison
 from esb.dry_run.replan import Replanner
-from esb.engine.staged.store.stages import OpenMessage
+from esb.engine.store.staged.stages import OpenMessage
 
 MAX_COMPARISONS: Final = 1000
 """Newest comparisons that count. Older good results must not hide new errors."""

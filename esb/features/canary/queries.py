@@ -10,9 +10,9 @@ import msgspec
 from msgspec import Struct
 
 from esb.config.policies.canary_limits import DeliveryCounts
-from esb.engine.staged.store import inherited
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.sqlite import cursor_table
+from esb.engine.store.staged import inherited
 from esb.message.joined_rows import read_part_rows
 
 MAX_MESSAGES: Final = 10_000

@@ -22,11 +22,11 @@ from esb.dry_run.successors import is_successor, read_successors
 from esb.engine.routing.planner import Planner
 from esb.engine.routing.previews import IS_COMPARING
 from esb.engine.routing.step_runner import PLUGIN_ERRORS, PlanEnded
-from esb.engine.staged.store.open_messages import message_with_answers, messages_with_answers
-from esb.engine.staged.store.stages import OpenMessage
 from esb.engine.store.config_changes import Plan
 from esb.engine.store.journal_chain import OperatorAction, log_action
 from esb.engine.store.outbox.transaction import Transaction
+from esb.engine.store.staged.open_messages import message_with_answers, messages_with_answers
+from esb.engine.store.staged.stages import OpenMessage
 from esb.engine.store.store import Store
 from esb.errors import EsbError, describe
 from esb.expressions.key_template import KeyTemplate

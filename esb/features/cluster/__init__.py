@@ -74,7 +74,7 @@ def esb_cli() -> CliPart:
 
 def _add_owner_sender(setup: Setup, cluster: Cluster, context: ClusterContext) -> Cluster:
     """The cluster with a sender for the targets that lead to the owners of keys."""
-    from esb.engine.staged.store.key_owners import is_owner_target
+    from esb.engine.store.staged.key_owners import is_owner_target
 
     def make_sender(spec: TargetSpec, source: LaneSource) -> Sender | None:
         if not is_owner_target(spec.name):

@@ -10,8 +10,8 @@ from msgspec.structs import replace
 
 from esb.config.model import Config, RouteSpec, TargetSpec
 from esb.config.sections.stateful import is_stateful
-from esb.engine.staged.store.aggregates import GroupKey
-from esb.engine.staged.store.key_owners import KEY_OWNER_PREFIX
+from esb.engine.store.staged.aggregates import GroupKey
+from esb.engine.store.staged.key_owners import KEY_OWNER_PREFIX
 from esb.plugin.component import Component
 from esb.plugin.context import Context
 

@@ -5,12 +5,12 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from esb.engine.running_config import RunningConfig
-from esb.engine.staged.store.responses import add_successor
 from esb.engine.store.outbox.facts import PLAN_AGAIN
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import NewBody, NewMessage, Settlement, StoredDelivery
 from esb.engine.store.sqlite import body_table
 from esb.engine.store.sqlite.body_files import BodyFiles
+from esb.engine.store.staged.responses import add_successor
 from esb.errors import StoreError, StoreFull
 from esb.message.ids import new_uid
 from esb.message.message import HOPS_HEADER, PROBE_HEADER, hops_of

@@ -23,11 +23,11 @@ from esb.engine.routing.planner import Planner
 from esb.engine.routing.step_runner import PLUGIN_ERRORS
 from esb.engine.staged.resume import message_at_start, read_body
 from esb.engine.staged.row_parts import divide_part, join_keys
-from esb.engine.staged.store.open_messages import stored_messages
-from esb.engine.staged.store.stages import OpenMessage
 from esb.engine.store.outbox.rows import HELD_STATES, keyed_rows, pack, unpack_keys
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import BusinessKeys
+from esb.engine.store.staged.open_messages import stored_messages
+from esb.engine.store.staged.stages import OpenMessage
 from esb.plugin.codecs import Codec
 
 ROWS_PER_STEP: Final = 200

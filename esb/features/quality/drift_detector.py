@@ -14,10 +14,10 @@ from esb.engine.routing.planner import Planner
 from esb.engine.staged.part_reader import PartReader
 from esb.engine.staged.resume import read_step
 from esb.engine.staged.stage_context import StageContext
-from esb.engine.staged.store import step_requests
-from esb.engine.staged.store.open_messages import read_newest, stored_messages
-from esb.engine.staged.store.stages import OpenMessage
 from esb.engine.store.outbox.accounting import hour_of
+from esb.engine.store.staged import step_requests
+from esb.engine.store.staged.open_messages import read_newest, stored_messages
+from esb.engine.store.staged.stages import OpenMessage
 from esb.features.quality import field_profile
 from esb.message.message import Headers, Message
 from esb.message.tree_rules import TreeRules

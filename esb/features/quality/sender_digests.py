@@ -14,10 +14,10 @@ from esb.clock import Clock
 from esb.config.contracts.waivers import broken_rules
 from esb.config.model import Config
 from esb.config.pseudonyms import build_mask
-from esb.engine.staged.store import inherited
 from esb.engine.store.encryption.sealing import index_of
 from esb.engine.store.encryption.statements import opened
 from esb.engine.store.outbox.rows import IS_HELD, unpack_values
+from esb.engine.store.staged import inherited
 from esb.engine.store.store import Store
 from esb.errors import EsbError, describe
 from esb.message.source_names import receiving_source, source_name

@@ -25,9 +25,9 @@ from esb.config.pseudonyms import build_mask
 from esb.dry_run.changed_fields import FieldNames
 from esb.dry_run.replan import Replanner
 from esb.engine.routing.previews import previewing
-from esb.engine.staged.store import inherited
 from esb.engine.store.journeys import list_routes
 from esb.engine.store.outbox.facts import IS_TO_RECIPIENT
+from esb.engine.store.staged import inherited
 from esb.features.replay.handlers import ReplayStarted, describe_trial, start_replay
 from esb.features.replay.job import BATCH_ITEMS
 from esb.features.replay.requests import ChangedRequest, ListingChanged, ResendChanged, ResendChangedRequest

@@ -13,8 +13,8 @@ from esb.admin.serializers import format_time
 from esb.config.contracts.versions import version_sunsets
 from esb.config.hidden_rows import hide_rows
 from esb.engine.ingress.source_runner import sources_of
-from esb.engine.staged.store.key_owners import is_owner_target
 from esb.engine.store.outbox.accounting import CLOSED_STATES, ENDED_STATES, ORIGIN_ENTRIES, PLANNED_ENTRIES
+from esb.engine.store.staged.key_owners import is_owner_target
 from esb.errors import StoreError
 from esb.features.alerts.records import MAX_RESOLVED, AlertIncident, read_incidents
 from esb.features.caller_limits.counts import CallerCounts, Calls, read_calls

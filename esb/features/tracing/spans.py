@@ -16,10 +16,10 @@ from esb.engine.delivery.delivery_builder import NeedsAttention
 from esb.engine.delivery.grouping import Batch, Grouping
 from esb.engine.delivery.sender import Result
 from esb.engine.ingress.ingress_context import AcceptStages, ClosableAccept
-from esb.engine.staged.store.stages import OpenMessage
 from esb.engine.store.outbox.facts import Stage
 from esb.engine.store.outbox.rows import HELD_STATES
 from esb.engine.store.records import Acceptance, StoredDelivery
+from esb.engine.store.staged.stages import OpenMessage
 from esb.errors import EsbError
 from esb.features.tracing.otlp_tracer import TRACE_HEADERS, Span, Tracer
 from esb.plugin.sources import Accepted, Incoming

@@ -20,8 +20,8 @@ from esb.config.route_graph import ALL_EDGES, RouteGraph
 from esb.config.sections.unavailable import steps_before_delivery
 from esb.dry_run.explain import Explanation, example_message, explain
 from esb.dry_run.replan import open_watched_replanner
-from esb.engine.staged.store import aggregates
 from esb.engine.store.journeys import MESSAGE, MessageRow, message_row
+from esb.engine.store.staged import aggregates
 from esb.errors import ConfigError, EsbError
 from esb.plugin.registry import Registry
 from esb.testing.config_tests.coverage import Coverage

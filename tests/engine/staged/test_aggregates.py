@@ -7,10 +7,10 @@ from pathlib import Path
 import pytest
 from support.store_builders import accept, check_books, message, opened, rows_of, state_of
 
-from esb.engine.staged.store import aggregates
-from esb.engine.staged.store.aggregates import AggregationCommit, AggregationGroup, GroupItem, GroupKey
-from esb.engine.staged.store.open_messages import read_staged
-from esb.engine.staged.store.stages import OpenMessage, Progress
+from esb.engine.store.staged import aggregates
+from esb.engine.store.staged.aggregates import AggregationCommit, AggregationGroup, GroupItem, GroupKey
+from esb.engine.store.staged.open_messages import read_staged
+from esb.engine.store.staged.stages import OpenMessage, Progress
 from esb.engine.store.store import Store
 from esb.errors import StoreError
 

@@ -10,11 +10,11 @@ from support import held_items
 from support.store_builders import NOW, accept, check_books, delivery, message, opened, rows_of, settle, state_of
 
 from esb.admin.store.dead_letter_queries import Selection
-from esb.engine.staged.store.stages import OpenMessage, Progress
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.journeys import read_journey
 from esb.engine.store.outbox.engine_queries import message_state, read_due
 from esb.engine.store.records import NewMessage
+from esb.engine.store.staged.stages import OpenMessage, Progress
 from esb.engine.store.store import Store
 from esb.errors import StoreError
 from esb.message.ids import derived_uid
@@ -121,7 +121,7 @@ async def test_rejected_rows_come_back_with_line_bytes_and_reason(tmp_path: Path
 
 
 async def test_rejected_rows_beyond_the_limit_are_counted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("esb.engine.staged.store.open_messages.MAX_REJECTED_PARTS", 2)
+    monkeypatch.setattr("esb.engine.store.staged.open_messages.MAX_REJECTED_PARTS", 2)
     async with opened(tmp_path) as store:
         row = await staged(store)
         bad = {"state": "quarantined", "reason": "qty is not a number", "trace": TRACE}

@@ -7,8 +7,8 @@ import pytest
 from support.encryption import encrypting
 
 from esb.engine.staged.row_likeness import mark_repeats
-from esb.engine.staged.store import faulty_files
 from esb.engine.store.sqlite.selects import select_value
+from esb.engine.store.staged import faulty_files
 from esb.testing.harness import open_harness
 
 pytestmark = pytest.mark.slow

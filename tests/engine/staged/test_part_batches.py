@@ -17,8 +17,8 @@ from esb import Component, Message, hook
 from esb.engine.routing.planner import Planner
 from esb.engine.staged import part_reader
 from esb.engine.staged.part_reader import PartReader
-from esb.engine.staged.store.stages import OpenMessage
 from esb.engine.store.records import NewMessage
+from esb.engine.store.staged.stages import OpenMessage
 from esb.plugin.watchdog import Watchdog, allow_waiting
 from esb.testing.harness import open_harness
 

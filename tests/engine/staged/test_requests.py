@@ -19,9 +19,9 @@ from esb.config.loader import load
 from esb.dry_run.explain import example_message, explain
 from esb.dry_run.replan import open_replanner
 from esb.engine.routing.probe_mark import ProbeMark
-from esb.engine.staged.store.open_messages import stored_messages
-from esb.engine.staged.store.step_requests import RequestTurn
 from esb.engine.store.journal_chain import OperatorAction
+from esb.engine.store.staged.open_messages import stored_messages
+from esb.engine.store.staged.step_requests import RequestTurn
 from esb.errors import Rejected, StoreError
 from esb.message.message import Delivery
 from esb.plugin.registry import load_plugins

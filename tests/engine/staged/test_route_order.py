@@ -21,9 +21,9 @@ from support.small_configs import registry, written
 from esb import Reply
 from esb.clock import VirtualClock
 from esb.config.loader import load
-from esb.engine.staged.store.open_messages import open_messages, read_staged
 from esb.engine.store.outbox import turns
 from esb.engine.store.sqlite.body_file import BodyFile
+from esb.engine.store.staged.open_messages import open_messages, read_staged
 from esb.testing.harness import Harness, open_config_harness, open_harness
 
 pytestmark = pytest.mark.slow

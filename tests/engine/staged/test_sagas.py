@@ -16,8 +16,8 @@ from esb.clock import VirtualClock
 from esb.config.loader import load
 from esb.dry_run.explain import example_message, explain
 from esb.dry_run.replan import open_replanner
-from esb.engine.staged.store.open_messages import stored_messages
 from esb.engine.store.journal_chain import OperatorAction
+from esb.engine.store.staged.open_messages import stored_messages
 from esb.plugin.registry import load_plugins
 from esb.plugin.targets import Reply
 from esb.testing.harness import Harness, open_config_harness, open_harness, write_config

@@ -11,7 +11,7 @@ from support.waiting import be_slow, until
 
 from esb.engine.staged import splitter
 from esb.engine.staged.splitter import Splitter
-from esb.engine.staged.store.staged_messages import StagedMessages
+from esb.engine.store.staged.staged_messages import StagedMessages
 from esb.errors import StoreError
 from esb.testing.harness import open_harness
 

@@ -12,13 +12,13 @@ from support.store_builders import opened
 from esb.admin.messages import live_tests
 from esb.admin.store import dead_letter_queries, message_queries
 from esb.admin.store.message_queries import _OLDEST
-from esb.engine.staged.store import aggregates, continuation, faulty_files, part_keys, replies, step_requests
-from esb.engine.staged.store.open_messages import _OPEN, _REJECTED, _STAGED
 from esb.engine.store import retention
 from esb.engine.store.journeys import MESSAGE
 from esb.engine.store.outbox import engine_queries, idempotency, lifecycle, ordering, transaction
 from esb.engine.store.sqlite import uid_index
 from esb.engine.store.sqlite.selects import among
+from esb.engine.store.staged import aggregates, continuation, faulty_files, part_keys, replies, step_requests
+from esb.engine.store.staged.open_messages import _OPEN, _REJECTED, _STAGED
 from esb.engine.store.store import Store
 
 QUERIES: dict[str, str] = {

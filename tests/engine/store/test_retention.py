@@ -13,7 +13,6 @@ from esb.admin.store import config_history, dead_letters, message_queries
 from esb.clock import VirtualClock
 from esb.engine.outbound import park_unknown_targets
 from esb.engine.routing.reply_correlation import encode_reply
-from esb.engine.staged.store.stages import OpenMessage, Progress
 from esb.engine.store import maintenance, retention
 from esb.engine.store.config_changes import Plan, save_definition
 from esb.engine.store.journal_chain import OperatorAction
@@ -21,6 +20,7 @@ from esb.engine.store.journeys import read_journey
 from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.engine.store.outbox.engine_queries import message_state, read_due
 from esb.engine.store.retention import RetentionTimes
+from esb.engine.store.staged.stages import OpenMessage, Progress
 from esb.engine.store.store import Store
 from esb.plugin.targets import Reply
 

@@ -28,11 +28,11 @@ from support.waiting import until, until_tasks_wait
 from esb.admin.store.dead_letter_queries import Selection
 from esb.clock import VirtualClock
 from esb.engine.delivery.outbox_relay import PrefetchWindow
-from esb.engine.staged.store.stages import Progress
 from esb.engine.store import retention
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.outbox.engine_queries import read_due
 from esb.engine.store.records import Stored, StoredDelivery
+from esb.engine.store.staged.stages import Progress
 from esb.errors import StoreError
 
 ACT = OperatorAction(what="x", why="y")

@@ -19,8 +19,6 @@ from support.waiting import until
 
 from esb.admin.store import dead_letter_queries, message_keys, message_queries, message_search
 from esb.admin.store.message_search import KeyMatch, KeyStart, Search
-from esb.engine.staged.store import aggregates
-from esb.engine.staged.store.aggregates import AggregationCommit, AggregationGroup, GroupKey
 from esb.engine.store.config_changes import save_definition
 from esb.engine.store.encryption import key_names, resealing
 from esb.engine.store.encryption.columns import KEY_TABLES
@@ -28,6 +26,8 @@ from esb.engine.store.encryption.sealing import cipher_of as cipher_of_connectio
 from esb.engine.store.journeys import read_journey
 from esb.engine.store.reader import open_reader
 from esb.engine.store.sqlite import migrations, open_checks
+from esb.engine.store.staged import aggregates
+from esb.engine.store.staged.aggregates import AggregationCommit, AggregationGroup, GroupKey
 from esb.engine.store.store import Store
 from esb.errors import Conflict, StoreError, StoreKeyMissing
 from esb.features.cluster.store import cluster_keys

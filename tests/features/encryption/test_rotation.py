@@ -14,11 +14,11 @@ from support.store_builders import accept, check_books, delivery, opened, rows_o
 from support.waiting import until
 
 from esb.config.loader import load
-from esb.engine.staged.store import aggregates
-from esb.engine.staged.store.aggregates import AggregationCommit, AggregationGroup, GroupKey
 from esb.engine.store.encryption import resealing
 from esb.engine.store.journeys import read_journey
 from esb.engine.store.reader import open_reader
+from esb.engine.store.staged import aggregates
+from esb.engine.store.staged.aggregates import AggregationCommit, AggregationGroup, GroupKey
 from esb.engine.store.store import Store
 from esb.engine.store.writer import CommitUnknown
 from esb.errors import OutcomeUnknown, StoreError, StoreKeyMissing

@@ -18,9 +18,9 @@ from esb import Answer
 from esb.admin.store.dead_letter_queries import Selection
 from esb.config.loader import load
 from esb.dry_run.replan import open_replanner
-from esb.engine.staged.store import sequential_requests
-from esb.engine.staged.store.open_messages import stored_messages
 from esb.engine.store.journal_chain import OperatorAction
+from esb.engine.store.staged import sequential_requests
+from esb.engine.store.staged.open_messages import stored_messages
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import open_config_harness, open_harness, write_config
 

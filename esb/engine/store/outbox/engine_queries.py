@@ -7,12 +7,12 @@ from collections.abc import Container, Sized
 from contextlib import closing
 from typing import Protocol, cast
 
-from esb.engine.staged.store.step_requests import read_sender_answer
 from esb.engine.store.outbox.rows import HAS_RECIPIENTS
 from esb.engine.store.outbox.transaction import iter_deliveries
 from esb.engine.store.records import MessageStatus, SenderStatus, StoredDelivery
 from esb.engine.store.sqlite.selects import select_rows, select_value
 from esb.engine.store.sqlite.uid_index import ROW_OF_UID
+from esb.engine.store.staged.step_requests import read_sender_answer
 
 _DUE = """SELECT row_number() OVER (ORDER BY due, id) AS place, id FROM (SELECT id, due FROM delivery WHERE target = ?
 AND state = 'due' AND due IS NOT NULL AND due <= ? ORDER BY due, id LIMIT ?)"""

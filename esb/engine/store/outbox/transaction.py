@@ -11,7 +11,6 @@ from typing import Any
 
 import msgspec
 
-from esb.engine.staged.store import inherited
 from esb.engine.store.encryption.sealing import key_forms
 from esb.engine.store.outbox import repairs
 from esb.engine.store.outbox.accounting import HOUR_S, ORIGIN_ENTRIES, WAITING_STATES, AccountingEntries, hour_of
@@ -33,6 +32,7 @@ from esb.engine.store.sqlite import body_table, uid_index
 from esb.engine.store.sqlite.bulk_insert import BulkInsert
 from esb.engine.store.sqlite.selects import Columns
 from esb.engine.store.sqlite.uid_filter import UidFilter
+from esb.engine.store.staged import inherited
 from esb.message.topic_names import TOPIC_PREFIX
 
 _MESSAGE = BulkInsert(f"message ({MESSAGE_CELLS})")

@@ -24,9 +24,9 @@ from esb.engine.delivery.lane_context import LaneSource
 from esb.engine.delivery.outbox_relay import PrefetchWindow
 from esb.engine.routing.reply_correlation import PendingReplies
 from esb.engine.slots import Setup
-from esb.engine.staged.store.key_owners import is_owner_target
 from esb.engine.standalone import reclaim_all
 from esb.engine.store.outbox.handed_over import MAX_FRAME_BYTES, list_queues
+from esb.engine.store.staged.key_owners import is_owner_target
 from esb.errors import DecodeError, StoreError, describe
 from esb.features.cluster.nodes.consumer import MAX_HOLD_S, DeliveryConsumer
 from esb.features.cluster.nodes.idempotency_keys import IdempotencyKeys

@@ -14,8 +14,8 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Protocol
 from weakref import WeakSet
 
-from esb.engine.staged.store import aggregates
-from esb.engine.staged.store.aggregates import GroupKey
+from esb.engine.store.staged import aggregates
+from esb.engine.store.staged.aggregates import GroupKey
 from esb.engine.store.store import Store
 from esb.errors import StoreError, describe
 from esb.features.cluster.nodes.member_list import Member

@@ -17,12 +17,12 @@ from msgspec.structs import replace
 from esb.engine.delivery.delivery_builder import NeedsAttention
 from esb.engine.routing.planner import Planner
 from esb.engine.staged.aggregation_state import Arrival
-from esb.engine.staged.store.key_owners import KEY_OWNER_PREFIX, forwarded_id
 from esb.engine.store.outbox.facts import Stage
 from esb.engine.store.outbox.rows import MESSAGE_CELLS, Draft, add_messages, pack
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import MessageOrigin, NewDelivery, NewMessage, StoredDelivery
 from esb.engine.store.sqlite.uid_index import ROW_OF_UID
+from esb.engine.store.staged.key_owners import KEY_OWNER_PREFIX, forwarded_id
 from esb.engine.store.store import Store
 from esb.errors import Unavailable
 from esb.features.cluster.nodes.consumer import DeliveryConsumer

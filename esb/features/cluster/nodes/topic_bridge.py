@@ -15,9 +15,9 @@ from msgspec import Struct, field
 
 from esb.config.sections.topics import is_shared, is_shared_unasked
 from esb.engine.running_config import RunningConfig
-from esb.engine.staged.store.topic_events import Event, SubscriptionSpec, read_event
 from esb.engine.staged.topic_subscriptions import SubscriptionReader, Subscriptions
 from esb.engine.store.sqlite.body_file import BodyFile
+from esb.engine.store.staged.topic_events import Event, SubscriptionSpec, read_event
 from esb.engine.store.store import Store
 from esb.engine.tasks import Tasks
 from esb.errors import EsbError, StoreError, describe

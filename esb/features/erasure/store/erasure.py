@@ -17,7 +17,6 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.admin.store import message_queries
-from esb.engine.staged.store import inherited
 from esb.engine.store import retention
 from esb.engine.store.journal_chain import OperatorAction, log_action
 from esb.engine.store.outbox import ordering
@@ -25,6 +24,7 @@ from esb.engine.store.outbox.accounting import IS_PROBE, WAITING_STATES
 from esb.engine.store.outbox.facts import IS_REQUEST, is_at_step
 from esb.engine.store.outbox.rows import HELD_STATES, MAYBE_SENT_NOTE, pack, unpack_keys, unpack_values
 from esb.engine.store.outbox.transaction import Transaction
+from esb.engine.store.staged import inherited
 from esb.errors import EsbError
 from esb.features.erasure.store import batch_responses, holds, mentions, traces
 from esb.features.erasure.store.family import Family, FamilySearch, Member, Sources

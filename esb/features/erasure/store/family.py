@@ -15,8 +15,6 @@ from typing import Any, Final, NamedTuple
 from msgspec import Struct
 
 from esb.admin.store import message_queries
-from esb.engine.staged.store import inherited
-from esb.engine.staged.store.key_owners import KEY_OWNER_PREFIX, forwarded_id
 from esb.engine.store.journeys import delivery_id
 from esb.engine.store.outbox.rows import HELD_STATES, unpack_keys, unpack_values
 from esb.engine.store.records import BusinessKeys
@@ -24,6 +22,8 @@ from esb.engine.store.sqlite import body_table
 from esb.engine.store.sqlite.body_files import BodyFiles
 from esb.engine.store.sqlite.selects import select_value
 from esb.engine.store.sqlite.uid_index import ROW_OF_UID
+from esb.engine.store.staged import inherited
+from esb.engine.store.staged.key_owners import KEY_OWNER_PREFIX, forwarded_id
 from esb.errors import StoreError
 from esb.features.erasure.store.subject import Subject
 from esb.features.erasure.store.tokens import Tokens

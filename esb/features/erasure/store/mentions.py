@@ -9,8 +9,8 @@ from typing import Any, Final
 
 import msgspec
 
-from esb.engine.staged.store import inherited
 from esb.engine.store.outbox.rows import HELD_STATES, pack, unpack_values
+from esb.engine.store.staged import inherited
 from esb.features.erasure.store.batch_responses import without_response
 from esb.features.erasure.store.subject import ERASED, Subject
 from esb.message.delivery_marks import VARIABLES_KEY

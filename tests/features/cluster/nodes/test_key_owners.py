@@ -14,8 +14,8 @@ from support.nodes import BEGIN, Node, controlled, group, node
 from support.servers.rabbit import Rabbit
 from support.waiting import until
 
-from esb.engine.staged.store import aggregates
-from esb.engine.staged.store.aggregates import GroupKey
+from esb.engine.store.staged import aggregates
+from esb.engine.store.staged.aggregates import GroupKey
 from esb.features.cluster.rabbitmq.topology import partition_of
 
 Together = Callable[..., Awaitable[None]]

@@ -19,10 +19,10 @@ from support.servers.databases import sqlite_file
 from support.waiting import until
 
 from esb.admin.store.dead_letter_queries import Selection
-from esb.engine.staged.store import topic_events
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.records import Settlement, SettlementResult
 from esb.engine.store.restored_copy import save_file_numbers
+from esb.engine.store.staged import topic_events
 from esb.engine.store.store import Store
 from esb.errors import Rejected, StoreError, StoreFull
 from esb.features.cluster.rabbitmq.interfaces import ReceivedFrame, Unconfirmed

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from esb.engine.staged.store.continuation import plan_again
 from esb.engine.store.outbox import transitions
 from esb.engine.store.outbox.transaction import Transaction
+from esb.engine.store.staged.continuation import plan_again
 from esb.message.ids import derived_uid
 
 KEY_OWNER_PREFIX = "keys:"

@@ -11,18 +11,6 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb.engine.staged.store import final_answers, sequential_requests
-from esb.engine.staged.store.continuation import commit_progress
-from esb.engine.staged.store.final_answers import SENDER_STEP, EarlierRequest
-from esb.engine.staged.store.resumed_calls import ResumedCall, resume_call
-from esb.engine.staged.store.sequential_requests import (
-    REQUEST_COLUMNS,
-    AnswerRow,
-    KnownSequence,
-    RequestRow,
-    SequenceState,
-)
-from esb.engine.staged.store.stages import Progress
 from esb.engine.store.outbox import transitions
 from esb.engine.store.outbox.accounting import WAITING_STATES
 from esb.engine.store.outbox.facts import ASKING_STEP, IS_ASKING, IS_REQUEST, Stage, step_of_request
@@ -30,6 +18,18 @@ from esb.engine.store.outbox.rows import pack
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import StoredDelivery
 from esb.engine.store.sqlite.selects import select_value
+from esb.engine.store.staged import final_answers, sequential_requests
+from esb.engine.store.staged.continuation import commit_progress
+from esb.engine.store.staged.final_answers import SENDER_STEP, EarlierRequest
+from esb.engine.store.staged.resumed_calls import ResumedCall, resume_call
+from esb.engine.store.staged.sequential_requests import (
+    REQUEST_COLUMNS,
+    AnswerRow,
+    KnownSequence,
+    RequestRow,
+    SequenceState,
+)
+from esb.engine.store.staged.stages import Progress
 from esb.plugin.remote_steps import UNDO_PREFIX, Answer
 
 _answer = msgspec.msgpack.Decoder(Answer).decode

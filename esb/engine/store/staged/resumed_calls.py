@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from typing import Final, NamedTuple
 
-from esb.engine.staged.store.continuation import plan_again
-from esb.engine.staged.store.edited_bodies import correct_message
-from esb.engine.staged.store.final_answers import SENDER_STEP, Choice
 from esb.engine.store.outbox import transitions
 from esb.engine.store.outbox.facts import IS_TO_RECIPIENT
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import NewMessage, StoredDelivery
+from esb.engine.store.staged.continuation import plan_again
+from esb.engine.store.staged.edited_bodies import correct_message
+from esb.engine.store.staged.final_answers import SENDER_STEP, Choice
 
 _CALLED: Final = f"""SELECT state, EXISTS (SELECT 1 FROM answer WHERE message = m.id AND step = {SENDER_STEP})
 FROM message m WHERE id = ? AND part = ? AND body IS NOT NULL"""

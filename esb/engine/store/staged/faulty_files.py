@@ -12,8 +12,6 @@ from pathlib import Path
 import msgspec
 from msgspec import Struct
 
-from esb.engine.staged.store.part_keys import change_held
-from esb.engine.staged.store.stages import OpenMessage, Progress, SplitFile
 from esb.engine.store.encryption.key_names import scope_forms, stored_name
 from esb.engine.store.encryption.sealing import cipher_of
 from esb.engine.store.encryption.statements import opened
@@ -22,6 +20,8 @@ from esb.engine.store.outbox.rows import HAS_RECIPIENTS, pack, part_line
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.sqlite.selects import select_value
 from esb.engine.store.sqlite.uid_index import ROW_OF_UID
+from esb.engine.store.staged.part_keys import change_held
+from esb.engine.store.staged.stages import OpenMessage, Progress, SplitFile
 
 DIGEST_BYTES = 8
 """Length of the digest of one row."""

@@ -7,18 +7,18 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from esb.clock import Clock
-from esb.engine.staged.store import aggregates, step_requests
-from esb.engine.staged.store.aggregates import AggregationCommit
-from esb.engine.staged.store.continuation import commit_progress, draft_ahead
-from esb.engine.staged.store.failed_calls import supersede_failures
-from esb.engine.staged.store.open_messages import open_messages, rejected_parts
-from esb.engine.staged.store.stages import OpenMessage, Progress
 from esb.engine.store.body_rows import BodyRows, has_large_bodies
 from esb.engine.store.outbox.rows import RowNumbers
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.reader import Readers
 from esb.engine.store.records import StoredDelivery
 from esb.engine.store.sqlite.body_files import MAX_INLINE_BYTES, BodyFiles
+from esb.engine.store.staged import aggregates, step_requests
+from esb.engine.store.staged.aggregates import AggregationCommit
+from esb.engine.store.staged.continuation import commit_progress, draft_ahead
+from esb.engine.store.staged.failed_calls import supersede_failures
+from esb.engine.store.staged.open_messages import open_messages, rejected_parts
+from esb.engine.store.staged.stages import OpenMessage, Progress
 from esb.engine.store.writer import Writer
 
 

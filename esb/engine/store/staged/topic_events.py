@@ -14,13 +14,13 @@ from typing import Any
 
 from msgspec import Struct
 
-from esb.engine.staged.store import inherited
 from esb.engine.store.hold_terms import not_on_hold
 from esb.engine.store.outbox.rows import unpack_texts, unpack_values
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.sqlite import body_table
 from esb.engine.store.sqlite.body_file import BodyFile
 from esb.engine.store.sqlite.selects import Columns
+from esb.engine.store.staged import inherited
 from esb.errors import BodyDamaged
 from esb.message.topic_names import TOPIC_PREFIX, topic_matches
 

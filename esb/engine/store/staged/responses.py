@@ -7,11 +7,11 @@ from typing import Any
 
 import msgspec
 
-from esb.engine.staged.store import inherited
 from esb.engine.store.outbox.facts import PLAN_AGAIN
 from esb.engine.store.outbox.rows import Draft, add_messages
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import NewBody, NewMessage, Settlement, StoredDelivery
+from esb.engine.store.staged import inherited
 from esb.message.delivery_marks import FURTHER_KEY, RESPONSE_ROUTE_KEY, VARIABLES_KEY
 from esb.message.ids import derived_uid
 from esb.message.message import HOPS_HEADER, hops_of

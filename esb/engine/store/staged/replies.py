@@ -10,7 +10,6 @@ import msgspec
 from msgspec import Struct
 
 from esb.config.model import ReplySpec
-from esb.engine.staged.store import step_requests
 from esb.engine.store.encryption.statements import any_form, opened
 from esb.engine.store.outbox import idempotency, transitions
 from esb.engine.store.outbox.accounting import WAITING_STATES
@@ -19,6 +18,7 @@ from esb.engine.store.outbox.rows import HELD_STATES, NO_REPLY
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import SUCCESSOR_ORIGINS
 from esb.engine.store.sqlite.uid_index import ROW_OF_UID, find_row
+from esb.engine.store.staged import step_requests
 from esb.plugin.remote_steps import ROUTE_PREFIX, Answer, requested_route
 from esb.plugin.targets import Reply
 

@@ -14,10 +14,10 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb.engine.staged.store.sequential_requests import REQUEST_COLUMNS, AnswerRow, RequestRow, may_have_acted
 from esb.engine.store.journeys import delivery_id
 from esb.engine.store.outbox.facts import IS_REQUEST, step_of_request
 from esb.engine.store.outbox.rows import pack, read_params
+from esb.engine.store.staged.sequential_requests import REQUEST_COLUMNS, AnswerRow, RequestRow, may_have_acted
 from esb.message.delivery_marks import REQUEST_ID_KEY, RepeatChoice
 from esb.plugin.remote_steps import UNDO_PREFIX, Answer, Question, requested_route
 

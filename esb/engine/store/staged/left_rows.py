@@ -10,7 +10,6 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from esb.engine.staged.store.open_messages import stored_messages
 from esb.engine.store.outbox.accounting import hour_of
 from esb.engine.store.outbox.rows import (
     MAYBE_SENT_NOTE,
@@ -25,6 +24,7 @@ from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import BusinessKeys, NewBody, NewDelivery, NewMessage, Settlement, StoredDelivery
 from esb.engine.store.sqlite.body_table import file_of
 from esb.engine.store.sqlite.selects import Columns
+from esb.engine.store.staged.open_messages import stored_messages
 from esb.errors import StoreError, describe
 from esb.message.delivery_marks import AMONG_GOOD_KEY
 from esb.message.ids import NumberedUids

@@ -9,9 +9,6 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from esb.engine.staged.store import inherited
-from esb.engine.staged.store.stages import OpenMessage
-from esb.engine.staged.store.step_requests import read_answers, read_recorded_answers
 from esb.engine.store.outbox.accounting import IS_PROBE
 from esb.engine.store.outbox.facts import IS_NOT_IN_TURN, PLAN_AGAIN, Stage, StageKind, is_at_step
 from esb.engine.store.outbox.rows import HAS_RECIPIENTS, Row, part_line, unpack_texts, unpack_values
@@ -19,6 +16,9 @@ from esb.engine.store.sqlite import body_table
 from esb.engine.store.sqlite.body_file import BodyFile
 from esb.engine.store.sqlite.selects import Columns
 from esb.engine.store.sqlite.uid_index import ROW_OF_UID, find_row
+from esb.engine.store.staged import inherited
+from esb.engine.store.staged.stages import OpenMessage
+from esb.engine.store.staged.step_requests import read_answers, read_recorded_answers
 from esb.plugin.remote_steps import Answer
 
 _TO_PLAN = Columns(f"""m.id, m.uid, m.made, m.route, m.caller, m.accepted_at, m.stage,

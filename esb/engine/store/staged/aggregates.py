@@ -10,9 +10,6 @@ from typing import NamedTuple
 
 from msgspec import Struct
 
-from esb.engine.staged.store.continuation import commit_progress, draft_parts
-from esb.engine.staged.store.open_messages import read_staged
-from esb.engine.staged.store.stages import OpenMessage, Progress
 from esb.engine.store.encryption.sealing import index_of
 from esb.engine.store.outbox import idempotency, ordering
 from esb.engine.store.outbox.facts import is_at_step
@@ -22,6 +19,9 @@ from esb.engine.store.records import NewMessage, StoredDelivery
 from esb.engine.store.sqlite.body_file import BodyFile
 from esb.engine.store.sqlite.selects import select_value
 from esb.engine.store.sqlite.uid_index import ROW_OF_UID
+from esb.engine.store.staged.continuation import commit_progress, draft_parts
+from esb.engine.store.staged.open_messages import read_staged
+from esb.engine.store.staged.stages import OpenMessage, Progress
 from esb.message.causes import Cause
 
 MAX_LOST_PARTS = 1000

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from typing import Final
 
-from esb.engine.staged.store.part_keys import change_held
-from esb.engine.staged.store.stages import Progress
 from esb.engine.store.outbox import transitions
 from esb.engine.store.outbox.facts import IS_TO_RECIPIENT, STEP_OF_REQUEST, Stage
 from esb.engine.store.outbox.rows import HELD_STATES
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import StoredDelivery
+from esb.engine.store.staged.part_keys import change_held
+from esb.engine.store.staged.stages import Progress
 from esb.plugin.remote_steps import ROUTE_PREFIX, UNDO_PREFIX
 
 _FAILED: Final = f"""SELECT c.id, c.reason, d.error FROM message c JOIN delivery d

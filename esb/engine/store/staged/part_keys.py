@@ -10,7 +10,6 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from esb.engine.staged.store.stages import Progress
 from esb.engine.store.encryption.key_names import stored_name
 from esb.engine.store.outbox import transitions
 from esb.engine.store.outbox.facts import Stage
@@ -29,6 +28,7 @@ from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import MessageState, NewMessage, PartKey, file_name
 from esb.engine.store.sqlite.selects import Columns
 from esb.engine.store.sqlite.uid_index import ROW_OF_UID, row_of
+from esb.engine.store.staged.stages import Progress
 from esb.message.causes import Cause
 from esb.message.value_rules import SharedKey
 

@@ -9,8 +9,6 @@ from typing import Any, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from esb.engine.staged.store import faulty_files, final_answers, inherited, part_keys
-from esb.engine.staged.store.stages import Progress
 from esb.engine.store.outbox import handed_over, idempotency, ordering, repairs, transitions, unsaved_counts
 from esb.engine.store.outbox.accounting import WAITING_STATES, hour_of
 from esb.engine.store.outbox.facts import PLAN_IN_TURN, Stage, is_request
@@ -32,6 +30,8 @@ from esb.engine.store.outbox.transaction import Transaction, delete_keyed
 from esb.engine.store.records import NewBody, NewDelivery, NewMessage, StoredDelivery
 from esb.engine.store.sqlite import body_table
 from esb.engine.store.sqlite.uid_index import ROWS_OF_UIDS
+from esb.engine.store.staged import faulty_files, final_answers, inherited, part_keys
+from esb.engine.store.staged.stages import Progress
 from esb.errors import StoreError, counted
 from esb.message.joined_rows import JOINED_ENTRY, ROWS_BOOK
 
