@@ -165,40 +165,69 @@ class DeliveryJson(TypedDict):
 
 def group_json(item: dead_letter_queries.DeadLetterGroup, redactor: TextRedactor) -> GroupJson:
     return {
-        "count": item.count, "group": item.fingerprint, "route": item.route, "target": item.target,
-        "reason": redactor.redact_text(item.reason), "first": format_time(item.first), "last": format_time(item.last),
-        "example": item.example, "rule": item.rule,
-    }  # fmt: skip
+        "count": item.count,
+        "group": item.fingerprint,
+        "route": item.route,
+        "target": item.target,
+        "reason": redactor.redact_text(item.reason),
+        "first": format_time(item.first),
+        "last": format_time(item.last),
+        "example": item.example,
+        "rule": item.rule,
+    }
 
 
 def dead_letter_json(item: dead_letter_queries.DeadLetter, redactor: TextRedactor) -> DeadLetterJson:
     return {
-        "id": item.id, "message": item.uid, "route": item.route, "target": item.target, "state": item.state,
-        "reason": redactor.redact_text(item.reason), "attempts": item.attempts,
+        "id": item.id,
+        "message": item.uid,
+        "route": item.route,
+        "target": item.target,
+        "state": item.state,
+        "reason": redactor.redact_text(item.reason),
+        "attempts": item.attempts,
         "accepted": format_time(item.accepted_at),
-        "ended": None if item.ended_at is None else format_time(item.ended_at), "size": item.size,
-        "edited": item.edited, "group": item.fingerprint,
-    }  # fmt: skip
+        "ended": None if item.ended_at is None else format_time(item.ended_at),
+        "size": item.size,
+        "edited": item.edited,
+        "group": item.fingerprint,
+    }
 
 
 def message_json(row: MessageRow, redactor: TextRedactor) -> MessageJson:
     return {
-        "id": row.uid, "route": row.route, "state": row.state, "reason": redactor.redact_text(row.reason),
-        "made": row.made, "accepted": format_time(row.accepted_at),
-        "closed": None if row.closed_at is None else format_time(row.closed_at), "size": row.size,
-        "keys": redactor.redact_keys(row.route, row.keys), "part": row.part, "stage": row.stage, "cause": row.cause,
-    }  # fmt: skip
+        "id": row.uid,
+        "route": row.route,
+        "state": row.state,
+        "reason": redactor.redact_text(row.reason),
+        "made": row.made,
+        "accepted": format_time(row.accepted_at),
+        "closed": None if row.closed_at is None else format_time(row.closed_at),
+        "size": row.size,
+        "keys": redactor.redact_keys(row.route, row.keys),
+        "part": row.part,
+        "stage": row.stage,
+        "cause": row.cause,
+    }
 
 
 def delivery_json(row: DeliveryRow, redactor: TextRedactor) -> DeliveryJson:
     return {
-        "id": row.id, "message": row.uid, "route": row.route, "target": row.target, "state": row.state,
-        "reason": redactor.redact_text(row.reason), "attempts": _count_attempts(row),
-        "due": None if row.due is None else format_time(row.due), "accepted": format_time(row.accepted_at),
-        "ended": None if row.ended_at is None else format_time(row.ended_at), "group": row.fingerprint,
-        "node": row.node, "note": redactor.redact_note(row.note) if row.state == "delivered" else row.note,
+        "id": row.id,
+        "message": row.uid,
+        "route": row.route,
+        "target": row.target,
+        "state": row.state,
+        "reason": redactor.redact_text(row.reason),
+        "attempts": _count_attempts(row),
+        "due": None if row.due is None else format_time(row.due),
+        "accepted": format_time(row.accepted_at),
+        "ended": None if row.ended_at is None else format_time(row.ended_at),
+        "group": row.fingerprint,
+        "node": row.node,
+        "note": redactor.redact_note(row.note) if row.state == "delivered" else row.note,
         "history": [attempt_json(item, redactor) for item in row.attempt_rows],
-    }  # fmt: skip
+    }
 
 
 def _count_attempts(row: DeliveryRow) -> int:
@@ -211,13 +240,18 @@ def _count_attempts(row: DeliveryRow) -> int:
 
 def attempt_json(item: AttemptRow, redactor: TextRedactor) -> AttemptJson:
     return {
-        "n": item.n, "at": format_time(item.at), "class": item.kind, "code": item.code, "place": item.place,
-        "ms": round(item.ms, 1), "node": item.node,
+        "n": item.n,
+        "at": format_time(item.at),
+        "class": item.kind,
+        "code": item.code,
+        "place": item.place,
+        "ms": round(item.ms, 1),
+        "node": item.node,
         "said": {
             key: (redactor.redact_answer if key == "evidence" else redactor.redact_text)(to_text(value))
             for key, value in item.params.items()
         },
-    }  # fmt: skip
+    }
 
 
 def decode_decision(trace: bytes) -> dict[str, object]:

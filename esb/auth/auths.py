@@ -416,19 +416,38 @@ def open_auth(
 def _directory_settings(spec: AuthSpec, format: ConfigFormat) -> DirectorySettings:
     check = spec.check
     return DirectorySettings(
-        name=spec.name, urls=check.servers, base=check.base, user=spec.user, password=spec.password,
-        domain=check.domain, filter=check.filter, caller_claim=check.caller_claim, ca=check.ca, scopes=check.scopes,
-        distribution_groups=check.distribution_groups, format=format,
-    )  # fmt: skip
+        name=spec.name,
+        urls=check.servers,
+        base=check.base,
+        user=spec.user,
+        password=spec.password,
+        domain=check.domain,
+        filter=check.filter,
+        caller_claim=check.caller_claim,
+        ca=check.ca,
+        scopes=check.scopes,
+        distribution_groups=check.distribution_groups,
+        format=format,
+    )
 
 
 def _openid_settings(spec: AuthSpec, format: ConfigFormat) -> OpenIdSettings:
     check = spec.check
     return OpenIdSettings(
-        name=spec.name, issuer=spec.value, id=spec.id, secret=spec.secret, scope=spec.scope, audience=check.audience,
-        algorithms=check.algorithms, caller_claim=check.caller_claim, scope_claim=check.scope_claim,
-        groups_claim=check.groups_claim, ca=check.ca, access_token_issuer=check.access_token_issuer, format=format,
-    )  # fmt: skip
+        name=spec.name,
+        issuer=spec.value,
+        id=spec.id,
+        secret=spec.secret,
+        scope=spec.scope,
+        audience=check.audience,
+        algorithms=check.algorithms,
+        caller_claim=check.caller_claim,
+        scope_claim=check.scope_claim,
+        groups_claim=check.groups_claim,
+        ca=check.ca,
+        access_token_issuer=check.access_token_issuer,
+        format=format,
+    )
 
 
 def _open_token_check(
@@ -436,9 +455,12 @@ def _open_token_check(
 ) -> JwtVerifier | Introspection:
     check = spec.check
     rules = ClaimRules(
-        issuer=check.issuer, audience=check.audience, caller_claim=check.caller_claim, scope_claim=check.scope_claim,
+        issuer=check.issuer,
+        audience=check.audience,
+        caller_claim=check.caller_claim,
+        scope_claim=check.scope_claim,
         id_tokens=check.id_tokens,
-    )  # fmt: skip
+    )
     if spec.kind == "jwks":
         return JwtVerifier(endpoint, rules, clock, check.algorithms or DEFAULT_ALGORITHMS)
 

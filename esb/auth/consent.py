@@ -38,9 +38,13 @@ class Consent:
             fields["scope"] = self._spec.scope
         fields |= dict(parse_qsl(query))
         fields |= {
-            "response_type": "code", "client_id": client_id, "redirect_uri": self._redirect, "state": self._state,
-            "code_challenge": challenge, "code_challenge_method": "S256",
-        }  # fmt: skip
+            "response_type": "code",
+            "client_id": client_id,
+            "redirect_uri": self._redirect,
+            "state": self._state,
+            "code_challenge": challenge,
+            "code_challenge_method": "S256",
+        }
         return f"{page}?{urlencode(fields, quote_via=quote)}"
 
     def take(self, address: str) -> bool:

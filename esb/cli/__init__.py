@@ -189,9 +189,13 @@ def _print_version(context: click.Context, option: click.Parameter, is_given: bo
 
 @click.command(cls=LazyGroup, context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 110})
 @click.option(
-    "--version", is_flag=True, expose_value=False, is_eager=True, callback=_print_version,
+    "--version",
+    is_flag=True,
+    expose_value=False,
+    is_eager=True,
+    callback=_print_version,
     help="Show the version and the format of the store, and exit.",
-)  # fmt: skip
+)
 def esb() -> None:
     """A lightweight service bus with one configuration file. Begin with: esb init shop"""
 

@@ -25,9 +25,15 @@ if TYPE_CHECKING:
 @config_option
 @table_options
 def actions(
-    limit: int, who: str | None, what: str | None, text: str | None, since: str | None, until: str | None,
-    file: Path | None, as_json: bool,
-) -> None:  # fmt: skip
+    limit: int,
+    who: str | None,
+    what: str | None,
+    text: str | None,
+    since: str | None,
+    until: str | None,
+    file: Path | None,
+    as_json: bool,
+) -> None:
     """List the journal of actions: who paused, released, discarded, edited or applied what, when and why."""
     request = {"limit": limit, "who": who, "what": what, "q": text, "since": since, "until": until}
     response: Journal = call_api(file, "GET", "/actions", request)

@@ -39,9 +39,16 @@ if TYPE_CHECKING:
 @config_option
 @json_option
 def apply(
-    plan: str, moves: tuple[str, ...], why: str | None, probe: bool, break_glass: str | None, file: Path | None,
-    as_json: bool, yes: bool, update: bool | None,
-) -> None:  # fmt: skip
+    plan: str,
+    moves: tuple[str, ...],
+    why: str | None,
+    probe: bool,
+    break_glass: str | None,
+    file: Path | None,
+    as_json: bool,
+    yes: bool,
+    update: bool | None,
+) -> None:
     """Show the plan of the configuration on disk, ask, and apply it to the running bus. With the hash from `esb plan`,
     apply that plan at once. Nothing is applied when the running configuration or the files have changed after the
     plan. Unchanged sources and targets continue without interruption."""
@@ -53,9 +60,12 @@ def apply(
         _confirm(shown, yes)
         plan = shown["hash"]
     request = {
-        "plan": plan, "moved": _parse_moves(moves), "reason": break_glass or why,
-        "break_glass": break_glass is not None, "probe": probe,
-    }  # fmt: skip
+        "plan": plan,
+        "moved": _parse_moves(moves),
+        "reason": break_glass or why,
+        "break_glass": break_glass is not None,
+        "probe": probe,
+    }
     response: Applied = call_api(file, "POST", "/apply", request, local=False)
     _finish_change(file, response, as_json, bool(update) if yes else update, break_glass or why)
 

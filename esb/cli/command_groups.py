@@ -7,8 +7,19 @@ from collections.abc import Collection, Sequence
 from typing import Final
 
 EVERYDAY: Final = (
-    "init", "check", "test", "run", "page", "send", "status", "messages", "trace", "dead", "tables", "apply",
-)  # fmt: skip
+    "init",
+    "check",
+    "test",
+    "run",
+    "page",
+    "send",
+    "status",
+    "messages",
+    "trace",
+    "dead",
+    "tables",
+    "apply",
+)
 """The commands in `esb --help`, in the order in which a new user needs them."""
 COMMAND_HINTS: Final = {
     **dict.fromkeys(("ui", "web", "gui", "open", "dashboard", "console", "login"), "esb page"),

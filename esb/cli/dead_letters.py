@@ -102,9 +102,15 @@ def show_command(kind: str) -> click.Command:
     @json_option
     @click.pass_context
     def shown(
-        context: click.Context, /, file: Path | None, as_json: bool, limit: int, body: bool, unmask: str | None,
+        context: click.Context,
+        /,
+        file: Path | None,
+        as_json: bool,
+        limit: int,
+        body: bool,
+        unmask: str | None,
         **selection: Any,
-    ) -> None:  # fmt: skip
+    ) -> None:
         """Show the original bytes, the bytes at the failing step, the error, the configuration, every attempt and what
         to do next."""
         require_selection(selection)

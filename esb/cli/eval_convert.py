@@ -200,8 +200,12 @@ _WRONG_SHAPE: Final = ("M220", "M223", "M227")
 """Error codes for a tree of the wrong shape, as opposed to a wrong value in it."""
 
 _ROW_FORMATS: Final = (
-    "text/csv", "text/plain", "application/avro", "application/octet-stream", "application/vnd.openxmlformats"
-)  # fmt: skip
+    "text/csv",
+    "text/plain",
+    "application/avro",
+    "application/octet-stream",
+    "application/vnd.openxmlformats",
+)
 """Media types of formats whose trees are `{"rows": [...]}`."""
 
 

@@ -50,9 +50,19 @@ if TYPE_CHECKING:
 @config_option
 @json_option
 def explain(
-    name: str, sent: Any, body: Any, headers: tuple[str, ...], at: str | None, disk: bool, steps: bool,
-    output: str | None, watch: bool, unmask: str | None, file: Path | None, as_json: bool,
-) -> None:  # fmt: skip
+    name: str,
+    sent: Any,
+    body: Any,
+    headers: tuple[str, ...],
+    at: str | None,
+    disk: bool,
+    steps: bool,
+    output: str | None,
+    watch: bool,
+    unmask: str | None,
+    file: Path | None,
+    as_json: bool,
+) -> None:
     """Explain the route of a message: steps, cases with the value of every condition, maps, contracts and deliveries.
     The message is a file for a route, or a stored message with its ID. Nothing is stored or sent."""
     body = sent or body
@@ -143,9 +153,15 @@ def _run_explanation(work: Coroutine[Any, Any, object]) -> ExplanationJson:
 
 
 async def _explain_body(
-    today: Config, registry: Registry, route: str, body: bytes, name: str, headers: dict[str, str], at: str | None,
+    today: Config,
+    registry: Registry,
+    route: str,
+    body: bytes,
+    name: str,
+    headers: dict[str, str],
+    at: str | None,
     steps: bool,
-) -> object:  # fmt: skip
+) -> object:
     from esb.admin.access.redactor import Redactor
     from esb.admin.messages.step_view import explain_steps
     from esb.clock import SystemClock

@@ -56,9 +56,15 @@ def export_command(kind: str) -> click.Command:
     )
     @click.pass_context
     def exported(
-        context: click.Context, /, file: Path | None, as_json: bool, output: str, form: Form,
-        unmask: str | None, **selection: Any,
-    ) -> None:  # fmt: skip
+        context: click.Context,
+        /,
+        file: Path | None,
+        as_json: bool,
+        output: str,
+        form: Form,
+        unmask: str | None,
+        **selection: Any,
+    ) -> None:
         """Export the body of one item to standard output or a file, or of several items into a folder. Items with
         hidden values need --unmask, because the body would be incomplete without them."""
         require_selection(selection)

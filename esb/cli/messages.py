@@ -133,11 +133,16 @@ def search_messages(context: click.Context, /, file: Path | None, as_json: bool,
 def _print_hits(response: SearchResult) -> None:
     rows = [
         [
-            item["accepted"], item["id"], item["route"], item["state"], _format_keys(item["keys"]), item["file"],
+            item["accepted"],
+            item["id"],
+            item["route"],
+            item["state"],
+            _format_keys(item["keys"]),
+            item["file"],
             item["match"]["text"] if item["match"] and item["match"]["in"] != "file" else item["reason"],
         ]
         for item in response["found"]
-    ]  # fmt: skip
+    ]
     print_table(rows, ["accepted", "id", "route", "state", "keys", "file", "reason"])
 
 

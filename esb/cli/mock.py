@@ -45,9 +45,14 @@ SILENCE_S = 3600.0
 @click.option("--count", type=click.IntRange(min=1), help="Exit after this number of requests.")
 @config_option
 def mock(
-    target: str, more: tuple[str, ...], port: int | None, script: tuple[str, ...], reply: str, count: int | None,
+    target: str,
+    more: tuple[str, ...],
+    port: int | None,
+    script: tuple[str, ...],
+    reply: str,
+    count: int | None,
     file: Path | None,
-) -> None:  # fmt: skip
+) -> None:
     """Simulate a target on this machine and show every request. Ctrl-C ends it. An HTTP target sends the given
     responses; a folder of `esb record` has the responses of its target.
 

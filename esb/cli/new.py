@@ -70,9 +70,15 @@ class NewCommand(click.Command):
 @config_option
 @table_options
 def new(
-    template: str | None, target: str | None, name: str | None, given: Sequence[str], openapi: Path | None,
-    operation: str | None, file: Path | None, as_json: bool,
-) -> None:  # fmt: skip
+    template: str | None,
+    target: str | None,
+    name: str | None,
+    given: Sequence[str],
+    openapi: Path | None,
+    operation: str | None,
+    file: Path | None,
+    as_json: bool,
+) -> None:
     """Add a route from a template to the configuration, with a test. Without TEMPLATE: list the templates.
 
     A template is in the configuration, or is shipped with esb. A shipped template is copied into the configuration.

@@ -60,12 +60,19 @@ def _load_without_config(file: Path | None) -> Registry:
 def _print_plugins(response: Mapping[str, list[PluginJson]]) -> None:
     rows = [
         [
-            item["name"], item["version"], item["api"], item["state"], ", ".join(item["components"]),
-            " ".join(item["routes"]), " ".join(item["targets"]), item["distribution"] or item["file"], item["hash"],
+            item["name"],
+            item["version"],
+            item["api"],
+            item["state"],
+            ", ".join(item["components"]),
+            " ".join(item["routes"]),
+            " ".join(item["targets"]),
+            item["distribution"] or item["file"],
+            item["hash"],
             item["refused"],
         ]
         for item in response["plugins"]
-    ]  # fmt: skip
+    ]
     heads = [
         "plugin",
         "version",

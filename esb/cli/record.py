@@ -40,9 +40,15 @@ POLL_INTERVAL_S = 0.5
 @click.option("--as-text", is_flag=True, help="Also record bodies in which no field can be found. Check them yourself.")
 @config_option
 def record(
-    name: str, output: Path | None, count: int, wait: bool, replaced: tuple[str, ...], exempt: tuple[str, ...],
-    as_text: bool, file: Path | None,
-) -> None:  # fmt: skip
+    name: str,
+    output: Path | None,
+    count: int,
+    wait: bool,
+    replaced: tuple[str, ...],
+    exempt: tuple[str, ...],
+    as_text: bool,
+    file: Path | None,
+) -> None:
     """Save what the sources of a route received, or what a target got and answered, as files for `esb mock`. Personal
     data is replaced. If a route and a target have the same name, write route:NAME for the route."""
     config, registry = load_config(file)
@@ -102,9 +108,13 @@ def _steps(config: Config, kind: str, name: str) -> list[StepSpec]:
 
 
 async def _anonymize(
-    config: Config, registry: Registry, steps: list[StepSpec], traffic: list[Recorded], anonymizer: Anonymizer,
+    config: Config,
+    registry: Registry,
+    steps: list[StepSpec],
+    traffic: list[Recorded],
+    anonymizer: Anonymizer,
     as_text: bool,
-) -> list[Recorded]:  # fmt: skip
+) -> list[Recorded]:
     """The messages whose personal data could be replaced. The others are counted with their reasons."""
     messages: list[Recorded] = []
     left_out: Counter[str] = Counter()

@@ -164,9 +164,12 @@ def _close_or_exit(runner: asyncio.Runner, code: int) -> None:
 def _worker_arguments(file: Path, use_last_good: bool, broker: str | None, as_json: bool) -> list[str]:
     """The arguments of this command for a worker."""
     return [
-        "-f", str(file), *(["--last-good"] if use_last_good else []), *(["--broker", broker] if broker else []),
+        "-f",
+        str(file),
+        *(["--last-good"] if use_last_good else []),
+        *(["--broker", broker] if broker else []),
         *(["--json"] if as_json else []),
-    ]  # fmt: skip
+    ]
 
 
 def _with_broker(broker: str, config: Config) -> Config:
@@ -302,8 +305,11 @@ async def _run_bus(
         label = f"{config.file} for {config.environment}" if config.environment else config.file
         log.info(
             "bus %s is running with %s (configuration %s), admin API at %s",
-            config.bus.name, label, config.hash[:12], address,
-        )  # fmt: skip
+            config.bus.name,
+            label,
+            config.hash[:12],
+            address,
+        )
         if group is None:
             log.info("sources: %s", describe_inputs(config))
         for part in call_hook(esb_cli):

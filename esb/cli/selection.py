@@ -44,9 +44,14 @@ def selection_options(command: Any) -> Any:
 
 
 def selection_fields(
-    names: Sequence[str], group: str | None, everything: bool, since: str | None, until: str | None, route: str | None,
+    names: Sequence[str],
+    group: str | None,
+    everything: bool,
+    since: str | None,
+    until: str | None,
+    route: str | None,
     target: str | None,
-) -> dict[str, Any]:  # fmt: skip
+) -> dict[str, Any]:
     """The selection as fields of a request. The name of a group may be given in the place of an id."""
     ids = list(names)
     if len(ids) == 1 and "/" in ids[0] and not group:

@@ -80,9 +80,15 @@ def _list_partitions(source: SourcePosition, lag: SourceLag | None) -> list[list
 @json_option
 @click.pass_context
 def reset_source(
-    context: click.Context, /, name: str, pairs: tuple[str, ...], reason: str | None, file: Path | None, as_json: bool,
+    context: click.Context,
+    /,
+    name: str,
+    pairs: tuple[str, ...],
+    reason: str | None,
+    file: Path | None,
+    as_json: bool,
     **seek: str | None,
-) -> None:  # fmt: skip
+) -> None:
     """Let a source poll now, from its first page and with the values of `start`. If its `state` uses `item`, it
     recognizes the items that it has taken before. Otherwise they are delivered again, as are the rows of `sql`.
     A RabbitMQ stream takes --set start=VALUE: an offset, a time, "earliest" or "latest".

@@ -202,11 +202,15 @@ def account(file: Path | None, as_json: bool) -> None:
 def _print_accounting(response: Accounting) -> None:
     rows = [
         [
-            item["book"], item["name"], item["came"], item["closed"], item["left"],
+            item["book"],
+            item["name"],
+            item["came"],
+            item["closed"],
+            item["left"],
             " ".join(f"{name}={n}" for name, n in sorted(item["entries"].items())),
         ]
         for item in response["books"]
-    ]  # fmt: skip
+    ]
     print_table(rows, ["counter", "of", "accepted", "finished", "open", "entries"])
     for difference in response["differences"]:
         print_line(f"! {difference}")

@@ -26,9 +26,13 @@ update_option = click.option(
 
 
 def offer_update(
-    file: Path | BusConfig | None, targets: Iterable[str], update: bool | None, why: str | None = None, *,
+    file: Path | BusConfig | None,
+    targets: Iterable[str],
+    update: bool | None,
+    why: str | None = None,
+    *,
     resumes: bool = False,
-) -> list[UpdateReport]:  # fmt: skip
+) -> list[UpdateReport]:
     """Updates the waiting deliveries of each target, or says how many are outdated. With None a person at a terminal
     is asked; a mere warning does not wait for the comparison of a whole backlog. Prints to standard error only."""
     reports, asks = [], update is None and can_ask()

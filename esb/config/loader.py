@@ -166,9 +166,15 @@ def _warn_about_escapes(files: ConfigFiles, diagnostics: Diagnostics) -> None:
         for offset in syntax.find_escaped_paths(text):
             line = text.count("\n", 0, offset) + 1
             column = offset - (text.rfind("\n", 0, offset) + 1) + 1
-            problem = Problem("W303", "a backslash and a letter in double quotes are an escape (\\t is a tab)",
-                           r"write the path in single quotes: 'C:\temp'", file=str(files.path_of(name)), line=line,
-                           column=column, severity="warning")  # fmt: skip
+            problem = Problem(
+                "W303",
+                "a backslash and a letter in double quotes are an escape (\\t is a tab)",
+                r"write the path in single quotes: 'C:\temp'",
+                file=str(files.path_of(name)),
+                line=line,
+                column=column,
+                severity="warning",
+            )
             diagnostics.problems.append(problem)
 
 

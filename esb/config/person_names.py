@@ -33,9 +33,9 @@ def ignores_capitals(config: Config, provider: str) -> bool:
 
 def listed_names(config: Config, names: Iterable[str]) -> list[str]:
     """The names of `editors` or `approvers`, spelled as these people are called when they have signed in."""
-    return sorted({
-        comparable_person(name) if ignores_capitals(config, name.rpartition("@")[2]) else name for name in names
-    })  # fmt: skip
+    return sorted(
+        {comparable_person(name) if ignores_capitals(config, name.rpartition("@")[2]) else name for name in names}
+    )
 
 
 def without_provider(person: str, config: Config) -> str:

@@ -285,9 +285,12 @@ def _describe_failure(result: ReplanResult, mask: Mask) -> tuple[str, ...]:
 
 
 def _compare_targets(
-    before: ReplanResult, after: ReplanResult, targets: Mapping[str, TargetChange], known: set[DifferenceKind],
+    before: ReplanResult,
+    after: ReplanResult,
+    targets: Mapping[str, TargetChange],
+    known: set[DifferenceKind],
     ends: _Ends,
-) -> Iterator[Difference]:  # fmt: skip
+) -> Iterator[Difference]:
     """The targets that get more or fewer deliveries, apart from those that a `known` failure or its end explains."""
     more = [name for name, item in targets.items() if item.added and "passes" not in known]
     fewer = [name for name, item in targets.items() if item.removed and "fails" not in known]

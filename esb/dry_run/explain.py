@@ -63,10 +63,21 @@ class Explanation(Struct, frozen=True):
 def example_message(route: str, body: bytes, headers: dict[str, str], now: float, name: str = "") -> OpenMessage:
     """A message that was never received, as if a source had accepted it. `name` is the name of its file."""
     return OpenMessage(
-        row=0, uid=new_uid(now), made="source", route=route, caller="", accepted_at=now, stage="", headers=headers,
-        source={"name": name, "path": {}, "query": {}}, config_hash="", body=body, body_file=None, media="",
+        row=0,
+        uid=new_uid(now),
+        made="source",
+        route=route,
+        caller="",
+        accepted_at=now,
+        stage="",
+        headers=headers,
+        source={"name": name, "path": {}, "query": {}},
+        config_hash="",
+        body=body,
+        body_file=None,
+        media="",
         size=len(body),
-    )  # fmt: skip
+    )
 
 
 async def explain(

@@ -239,9 +239,13 @@ PlannedConfig = tuple[Config, Registry]
 
 
 async def impact_on(
-    stores: Sequence[Path], last: int, before: PlannedConfig, after: PlannedConfig, changed: frozenset[str],
+    stores: Sequence[Path],
+    last: int,
+    before: PlannedConfig,
+    after: PlannedConfig,
+    changed: frozenset[str],
     files: Collection[str] = (),
-) -> Impact:  # fmt: skip
+) -> Impact:
     """Compares the last messages of these stores, which are only read. Messages of unchanged routes count as the same.
     Raises ConfigError and StoreError."""
     chosen = newest_messages(stores, last)

@@ -133,9 +133,13 @@ class Replanner:
             return None
 
     def plan(
-        self, row: OpenMessage, listener: PlanListener | None = None,
-        each: Callable[[ReplanResult], bool] | None = None, *, to_compare: bool = False,
-    ) -> ReplanResult:  # fmt: skip
+        self,
+        row: OpenMessage,
+        listener: PlanListener | None = None,
+        each: Callable[[ReplanResult], bool] | None = None,
+        *,
+        to_compare: bool = False,
+    ) -> ReplanResult:
         """Plans a stored message. For a split message the result has the first chunk of parts; with `each` it has none,
         and `each` gets the parts one by one, as long as it returns True. A plan `to_compare` runs called routes again,
         where any other uses their recorded replies.
@@ -154,9 +158,12 @@ class Replanner:
         return replace(result, missed_rows=missed, guesses=tuple(guesses.values()))
 
     def _plan(
-        self, row: OpenMessage, listener: PlanListener | None, each: Callable[[ReplanResult], bool] | None,
+        self,
+        row: OpenMessage,
+        listener: PlanListener | None,
+        each: Callable[[ReplanResult], bool] | None,
         to_compare: bool,
-    ) -> ReplanResult:  # fmt: skip
+    ) -> ReplanResult:
         planner = self.planners[row.route]
         if row.made == "part" and planner.route.split_index is None:
             raise KeyError("split")
@@ -173,9 +180,14 @@ class Replanner:
                 key = None
             else:
                 plan = self.watchdog.guard_in_thread(
-                    f"route {row.route}", row.size, planner.plan, message, body, may_refuse=row.made == "source",
+                    f"route {row.route}",
+                    row.size,
+                    planner.plan,
+                    message,
+                    body,
+                    may_refuse=row.made == "source",
                     listener=listener,
-                )  # fmt: skip
+                )
                 new, key = plan.message, plan.key
         except Invalid as refusal:
             return ReplanResult(row.route, "refused", f"{refusal.status} {describe(refusal)}", refusal=refusal.code)
@@ -207,9 +219,14 @@ class _Continuation(Struct, frozen=True):
         keys = new.once, new.part_key and new.part_key.key
         made_before = self._made_results(new.made_messages) if stops else ()
         return replace(
-            result, inner=(*made_before, *result.inner), outputs=(*output_of(new), *result.outputs),
-            keys=keys if any(keys) else (), group=self._group_of(new, row), made=new.made, headers=new.headers,
-        )  # fmt: skip
+            result,
+            inner=(*made_before, *result.inner),
+            outputs=(*output_of(new), *result.outputs),
+            keys=keys if any(keys) else (),
+            group=self._group_of(new, row),
+            made=new.made,
+            headers=new.headers,
+        )
 
     def _group_of(self, new: NewMessage, row: OpenMessage | None) -> str | None:
         """A message is aggregated alone here, so only its key shows that it would join other messages."""
@@ -238,9 +255,18 @@ class _Continuation(Struct, frozen=True):
         elif new.stage:
             return self._aggregate_alone(new, key, data, row)
         return ReplanResult(
-            new.route, state, reason, key, data, tuple(new.deliveries), tuple(inner), new.trace, cut=more,
-            uid=new.uid, tapped=new.made == "tap",
-        )  # fmt: skip
+            new.route,
+            state,
+            reason,
+            key,
+            data,
+            tuple(new.deliveries),
+            tuple(inner),
+            new.trace,
+            cut=more,
+            uid=new.uid,
+            tapped=new.made == "tap",
+        )
 
     def _made_results(self, made: Iterable[NewMessage]) -> list[ReplanResult]:
         """The plans of messages that were made of this one, without a listener."""
@@ -277,9 +303,17 @@ class _Continuation(Struct, frozen=True):
         inner = self._made_results((*progress.made, *made))
         outputs = output_of(replace(new, answer=progress.answer)) if self.to_compare else ()
         return ReplanResult(
-            new.route, progress.state, "" if progress.state == "gathered" else progress.reason, key, data,
-            tuple(progress.deliveries), tuple(inner), progress.trace or new.trace, uid=new.uid, outputs=outputs,
-        )  # fmt: skip
+            new.route,
+            progress.state,
+            "" if progress.state == "gathered" else progress.reason,
+            key,
+            data,
+            tuple(progress.deliveries),
+            tuple(inner),
+            progress.trace or new.trace,
+            uid=new.uid,
+            outputs=outputs,
+        )
 
     def _aggregate_parts(self, parts: Sequence[NewMessage]) -> list[ReplanResult]:
         """The plans of messages that are aggregated from these parts."""
@@ -336,13 +370,26 @@ def with_successors(result: ReplanResult) -> Iterator[ReplanResult]:
 def _as_stored(new: NewMessage, row: OpenMessage | None) -> OpenMessage:
     """A planned message in the form in which it would be read from the store."""
     return OpenMessage(
-        row=0, uid=new.uid, made=new.made, route=new.route, caller=new.caller, accepted_at=new.accepted_at,
-        stage=new.stage, headers=new.headers, source=new.source, config_hash=new.config_hash,
+        row=0,
+        uid=new.uid,
+        made=new.made,
+        route=new.route,
+        caller=new.caller,
+        accepted_at=new.accepted_at,
+        stage=new.stage,
+        headers=new.headers,
+        source=new.source,
+        config_hash=new.config_hash,
         body=new.body.data if row is None or row.body_file is None else None,
-        body_file=None if row is None else row.body_file, media=new.body.media, size=new.body.size,
-        parent=new.parent, part=new.part, last=new.last, trace=new.trace,
+        body_file=None if row is None else row.body_file,
+        media=new.body.media,
+        size=new.body.size,
+        parent=new.parent,
+        part=new.part,
+        last=new.last,
+        trace=new.trace,
         answers={} if row is None else row.answers,
-    )  # fmt: skip
+    )
 
 
 @asynccontextmanager

@@ -35,9 +35,20 @@ _STATEFUL: Final = "its result depends on other messages"
 _UNNAMED: Final = "no step names it, so esb cannot tell which messages have used it"
 
 _NO_EFFECT: Final = frozenset(("place", "folder", "about", "note", "owner", "contact", "runbook", "why", "review_by"))
-_COMPARED: Final = frozenset((
-    "do", "cases", "to", "match", "once", "expires", "bad", "unmatched", "from_route", "accepts",
-))  # fmt: skip
+_COMPARED: Final = frozenset(
+    (
+        "do",
+        "cases",
+        "to",
+        "match",
+        "once",
+        "expires",
+        "bad",
+        "unmatched",
+        "from_route",
+        "accepts",
+    )
+)
 """The fields of routes and targets whose effect is in the plan of a message."""
 _ORDER: Final = frozenset(("order_by", "is_unordered", "has_default_order"))
 """The fields of a target that give the order key of a delivery."""
@@ -46,8 +57,12 @@ _KEYS: Final = {"sources": "from", "call_reply": "from"}
 _USES: Final = {"var": r"var\.{}|var(?!\.\w)", "lookups": r"{}|lookup(?=\(\s*[^\s\"'])"}
 """The uses of a name where they are more than the name: one that is computed may be any."""
 _SETTING_SECTIONS: Final = {
-    "auth": "auth", "retry": "retry", "secrets": "secret", "listeners": "listener", "topics": "topic",
-}  # fmt: skip
+    "auth": "auth",
+    "retry": "retry",
+    "secrets": "secret",
+    "listeners": "listener",
+    "topics": "topic",
+}
 
 
 class Part(Struct, frozen=True):

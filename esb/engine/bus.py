@@ -108,9 +108,12 @@ class Bus:
         )
 
         entries = ClusterContext(
-            pending_replies=self.pending_replies, replies=self.replies, enqueue=relay.enqueue,
-            on_notice=self.pauses.apply_notice, staged=staged,
-        )  # fmt: skip
+            pending_replies=self.pending_replies,
+            replies=self.replies,
+            enqueue=relay.enqueue,
+            on_notice=self.pauses.apply_notice,
+            staged=staged,
+        )
         self.cluster = make_cluster(setup, entries)
         membership = self.cluster.membership
         self.pauses.store, self.pauses.find_notice = membership, membership.active_notice
@@ -122,17 +125,29 @@ class Bus:
         )
         relay.on_staged = self.staged.on_staged
         self.outbound = Outbound(
-            store, relay, self._lane_context(relay), slots,
-            lanes=lanes, cluster=self.cluster, manager=LaneManager(tasks, store), staged=staged,
-        )  # fmt: skip
+            store,
+            relay,
+            self._lane_context(relay),
+            slots,
+            lanes=lanes,
+            cluster=self.cluster,
+            manager=LaneManager(tasks, store),
+            staged=staged,
+        )
         self.reading_requests = ReadingRequests(
             store, self.outbound, self.planners, self.pending_replies, self.counters, services
         )
         self.inbound = Inbound(
-            self._ingress_context(), running, slots=slots,
-            sources=sources, planners=self.planners, subscriptions=self.subscriptions, cluster=self.cluster,
-            tasks=tasks, end_pause=self.pauses.end_route_pause,
-        )  # fmt: skip
+            self._ingress_context(),
+            running,
+            slots=slots,
+            sources=sources,
+            planners=self.planners,
+            subscriptions=self.subscriptions,
+            cluster=self.cluster,
+            tasks=tasks,
+            end_pause=self.pauses.end_route_pause,
+        )
         self._turn_sweep = turns.Sweep()
         self.maintenance = self._make_maintenance()
 
@@ -351,10 +366,14 @@ async def open_bus(
         await fetch_secrets(config.secrets)
         store = await stack.enter_async_context(
             open_store(
-                config.data_folder, clock=clock, limits=config.bus.outbox, durable=durable, node=config.bus.name,
+                config.data_folder,
+                clock=clock,
+                limits=config.bus.outbox,
+                durable=durable,
+                node=config.bus.name,
                 cipher=store_cipher(config),
             )
-        )  # fmt: skip
+        )
         services = await stack.enter_async_context(
             BusServices(
                 config, registry, clock, checkpoint=store.sources.checkpoint, message_status=store.sources.sender_status

@@ -73,9 +73,16 @@ class Outbound:
         )
         key_owner = self._cluster.key_owner_sender(spec, source)
         return make_lane(
-            spec, config, services, source.queue, context,
-            slots=self._slots, lanes=self.lanes, has_journal=source.is_local, key_owner=key_owner,
-        )  # fmt: skip
+            spec,
+            config,
+            services,
+            source.queue,
+            context,
+            slots=self._slots,
+            lanes=self.lanes,
+            has_journal=source.is_local,
+            key_owner=key_owner,
+        )
 
     def add_lane(self, lane: Lane) -> None:
         """Deliveries of the target go to this lane from now on."""

@@ -79,9 +79,14 @@ class Leftovers(Struct, frozen=True):
 
 
 async def switch_config(
-    bus: Bus, config: Config, registry: Registry, moved: Mapping[str, str] = {}, *, is_from_files: bool = True,
+    bus: Bus,
+    config: Config,
+    registry: Registry,
+    moved: Mapping[str, str] = {},
+    *,
+    is_from_files: bool = True,
     commit: Callable[[], Awaitable[None]] | None = None,
-) -> asyncio.Task[None]:  # fmt: skip
+) -> asyncio.Task[None]:
     """Replaces the configuration. Raises ConfigError with all problems, or StoreError; then nothing has changed.
     `moved` says where the deliveries of removed targets go; without it they are parked. `Change` explains
     `is_from_files`. `commit` is awaited as the last step that can fail; it records that this configuration runs.

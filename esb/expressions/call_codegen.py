@@ -38,10 +38,28 @@ NAMESPACE: Final[Mapping[str, Any]] = {
     # Three decimal places can be thousands, and zero loses its sign.
     "is_plain_decimal": re.compile(r"(?:-(?=[0.]*+[1-9])|)[0-9]{1,40}+(?:\.[0-9][0-9]?+|)").fullmatch,
 }
-_CUTTING: Final = frozenset({
-    "trim", "squeeze", "substring", "split", "replace", "left", "right", "before", "after", "trimPrefix", "trimSuffix",
-    "padLeft", "padRight", "lower", "upper", "regex.replace", "regex.extract", "regex.extractAll",
-})  # fmt: skip
+_CUTTING: Final = frozenset(
+    {
+        "trim",
+        "squeeze",
+        "substring",
+        "split",
+        "replace",
+        "left",
+        "right",
+        "before",
+        "after",
+        "trimPrefix",
+        "trimSuffix",
+        "padLeft",
+        "padRight",
+        "lower",
+        "upper",
+        "regex.replace",
+        "regex.extract",
+        "regex.extractAll",
+    }
+)
 """The functions whose results keep the decimal mark of their first argument."""
 
 

@@ -53,9 +53,17 @@ _IBAN_COUNTRIES: Final = (
 )
 
 _INTERNATIONAL_PREFIXES: Final = {
-    "AU": "0011", "HK": "001", "ID": "", "JP": "010", "KE": "000", "KR": "", "NG": "009", "SG": "000", "TH": "001",
+    "AU": "0011",
+    "HK": "001",
+    "ID": "",
+    "JP": "010",
+    "KE": "000",
+    "KR": "",
+    "NG": "009",
+    "SG": "000",
+    "TH": "001",
     "TW": "002",
-}  # fmt: skip
+}
 
 DIALLING_RULES: Final = {
     **{

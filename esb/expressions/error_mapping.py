@@ -35,11 +35,16 @@ _END_CHARS = 200
 """A longer part of an expression loses its middle. Its end has the name that is missing."""
 _LOOP_OPERANDS = "lists and maps"
 _OPERAND_TYPES = {
-    "+": "numbers, texts, lists, timestamps and durations", "-": "numbers, timestamps and durations",
-    "*": "numbers", "/": "numbers", "%": "whole numbers and decimals",
-    "<": "two numbers or two texts", "<=": "two numbers or two texts",
-    ">": "two numbers or two texts", ">=": "two numbers or two texts",
-}  # fmt: skip
+    "+": "numbers, texts, lists, timestamps and durations",
+    "-": "numbers, timestamps and durations",
+    "*": "numbers",
+    "/": "numbers",
+    "%": "whole numbers and decimals",
+    "<": "two numbers or two texts",
+    "<=": "two numbers or two texts",
+    ">": "two numbers or two texts",
+    ">=": "two numbers or two texts",
+}
 
 
 class LazyMissingField(MissingField):

@@ -33,8 +33,11 @@ def require_value(value: Any, text: str, offset: int = 0) -> Any:
     if value is None:
         raise ExpressionError(
             f"{{{text:.60}}} is null, and a template needs a value; default(x, ...) gives one",
-            code="M261", text=text, offset=offset, place=text[:80],
-        )  # fmt: skip
+            code="M261",
+            text=text,
+            offset=offset,
+            place=text[:80],
+        )
     return value
 
 
@@ -44,8 +47,11 @@ def placeholder_text(value: Any, quote: str | None, text: str, offset: int = 0) 
     if not isinstance(value, (str, bool, int, float, Decimal, bytes, date, timedelta)):
         raise ExpressionError(
             f"{{{text:.60}}} is {describe_value(value)}: it cannot be used in a text",
-            code="M261", text=text, offset=offset, place=text[:80],
-        )  # fmt: skip
+            code="M261",
+            text=text,
+            offset=offset,
+            place=text[:80],
+        )
     if quote in _READ_BY_PROGRAMS:
         refuse_misread_numbers(value, f"{{{text:.60}}}")
     if isinstance(value, float) and "e" in (digits := repr(float(value))):
@@ -82,8 +88,11 @@ def escape(raw: str, quote: str | None, text: str, offset: int = 0) -> str:
             shown = f"holds {byte[0]}, which stands for a byte that is not UTF-8"
         raise ExpressionError(
             f"{{{text:.60}}} {shown if raw else 'is empty'}: it cannot be used in {_PLACES[quote]}",
-            code="M262", text=text, offset=offset, place=text[:80],
-        )  # fmt: skip
+            code="M262",
+            text=text,
+            offset=offset,
+            place=text[:80],
+        )
     return raw
 
 

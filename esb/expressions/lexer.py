@@ -14,14 +14,20 @@ from esb.message.path_choice import PathChoice
 _TOKEN: Final = re.compile(
     r"(?P<blank>(?:[ \t\r\n\f]+|//[^\n]*)+)"
     r"|(?P<raw>(?:[rR][bB]?|[bB][rR])(?:"
-    r'"""[\s\S]*?"""' r"|'''[\s\S]*?'''" r'|"[^"\n\r]*"' r"|'[^'\n\r]*'))"
+    r'"""[\s\S]*?"""'
+    r"|'''[\s\S]*?'''"
+    r'|"[^"\n\r]*"'
+    r"|'[^'\n\r]*'))"
     r"|(?P<text>[bB]?(?:"
-    r'"""(?:[^\\]|\\[\s\S])*?"""' r"|'''(?:[^\\]|\\[\s\S])*?'''" r'|"(?:[^"\\\n\r]|\\.)*"' r"|'(?:[^'\\\n\r]|\\.)*'))"
+    r'"""(?:[^\\]|\\[\s\S])*?"""'
+    r"|'''(?:[^\\]|\\[\s\S])*?'''"
+    r'|"(?:[^"\\\n\r]|\\.)*"'
+    r"|'(?:[^'\\\n\r]|\\.)*'))"
     r"|(?P<double>\d+\.\d+(?:[eE][+-]?\d+)?|\.\d+(?:[eE][+-]?\d+)?|\d+[eE][+-]?\d+)"
     r"|(?P<int>0[xX][0-9a-fA-F]+[uU]?|\d+[uU]?)"
     r"|(?P<name>[A-Za-z_][A-Za-z0-9_]*)|(?P<quoted>`[A-Za-z0-9_./ -]+`)"
     r"|(?P<operator>&&|\|\||[=!<>]=|[-+*/%<>!?:.,(){}\[\]])"
-)  # fmt: skip
+)
 _POSITION: Final = re.compile(r"\.(\?)?([0-9]+)")
 _FIELD: Final = r"[@#]?\w[\w:-]*+"
 _SELECTOR: Final = re.compile(rf"\[ *(?:\* *\]|(?P<field>{_FIELD}(?>\.{_FIELD})*+) *(?P<operator>!?=)(?!=) *)")

@@ -362,6 +362,17 @@ def greater_equal(left: Any, right: Any) -> bool:
 
 
 FUNCTIONS: Final = (
-    add, subtract, multiply, divide, modulo, negate, equal, is_in, less, less_equal, greater, greater_equal,
-)  # fmt: skip
+    add,
+    subtract,
+    multiply,
+    divide,
+    modulo,
+    negate,
+    equal,
+    is_in,
+    less,
+    less_equal,
+    greater,
+    greater_equal,
+)
 """Generated code calls these functions by name."""

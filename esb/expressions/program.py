@@ -190,13 +190,21 @@ class Program:
         "text",
         "tree",
         "type",
-        "warnings"
-    )  # fmt: skip
+        "warnings",
+    )
 
     def __init__(
-        self, text: str, tree: Any, functions: Mapping[str, Function], budget: int, offset: int = 0, *,
-        first_bit: int | None = None, is_condition: bool = False, mask: Callable[[], Mask] = Mask,
-    ) -> None:  # fmt: skip
+        self,
+        text: str,
+        tree: Any,
+        functions: Mapping[str, Function],
+        budget: int,
+        offset: int = 0,
+        *,
+        first_bit: int | None = None,
+        is_condition: bool = False,
+        mask: Callable[[], Mask] = Mask,
+    ) -> None:
         self.text: Final = text
         self.tree: Final = tree
         self.type: Final[str] = tree.type

@@ -43,9 +43,21 @@ _SAME_ITEMS: Final = frozenset(("sort", "distinct", "slice", "take", "reverse", 
 _COMPARISONS: Final = frozenset(("==", "!=", "<", "<=", ">", ">="))
 _CONVERSIONS: Final = frozenset(("string", "int", "decimal", "double"))
 _TEXT_FUNCTIONS: Final = frozenset(
-    ("startsWith", "endsWith", "contains", "matches", "lower", "upper", "lowerAscii", "upperAscii", "substring",
-     "split", "replace", "trim")
-)  # fmt: skip
+    (
+        "startsWith",
+        "endsWith",
+        "contains",
+        "matches",
+        "lower",
+        "upper",
+        "lowerAscii",
+        "upperAscii",
+        "substring",
+        "split",
+        "replace",
+        "trim",
+    )
+)
 
 
 class Compiler(Protocol):

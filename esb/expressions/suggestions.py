@@ -31,10 +31,26 @@ _FOREIGN_FUNCTIONS: Final = {
     "mergeDeep": "deepMerge", "fromJson": "parseJson", "fromXml": "parseXml", "unwrapOpt": "optional.unwrap",
 }  # fmt: skip
 _WORD: Final = re.compile(r"[A-Z]?[a-z]+|[A-Z]+")
-_MONEY_WORDS: Final = frozenset((
-    "total", "subtotal", "price", "amount", "sum", "cost", "fee", "tax", "vat", "balance", "credit", "debit",
-    "discount", "money", "net", "gross",
-))  # fmt: skip
+_MONEY_WORDS: Final = frozenset(
+    (
+        "total",
+        "subtotal",
+        "price",
+        "amount",
+        "sum",
+        "cost",
+        "fee",
+        "tax",
+        "vat",
+        "balance",
+        "credit",
+        "debit",
+        "discount",
+        "money",
+        "net",
+        "gross",
+    )
+)
 """Words in names of money fields. Such a field needs a decimal even when this value has no fraction."""
 _MACROS: Final = ("has", "all", "exists", "exists_one", "map", "filter", "default", "optional")
 

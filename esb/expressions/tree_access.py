@@ -246,8 +246,21 @@ def raise_unknown_function(name: str) -> NoReturn:
 
 
 FUNCTIONS: Final = (
-    get_item, get_optional_field, get_optional_item, has_field, loop_items, loop_pairs, require_bool,
-    require_optional, unwrap_optional, wrap_optional, build_list, build_map, raise_unknown_function, refuse_repeated,
-    position_owner, add_entries,
-)  # fmt: skip
+    get_item,
+    get_optional_field,
+    get_optional_item,
+    has_field,
+    loop_items,
+    loop_pairs,
+    require_bool,
+    require_optional,
+    unwrap_optional,
+    wrap_optional,
+    build_list,
+    build_map,
+    raise_unknown_function,
+    refuse_repeated,
+    position_owner,
+    add_entries,
+)
 """Generated code calls these functions by name."""

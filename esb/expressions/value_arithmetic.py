@@ -23,8 +23,12 @@ Calculation = Callable[[Any, Any, Any], Any]
 """Takes the scope and two values."""
 
 CEL_FUNCTIONS: Final = {
-    "+": operators.add, "-": operators.subtract, "*": operators.multiply, "/": operators.divide, "%": operators.modulo,
-}  # fmt: skip
+    "+": operators.add,
+    "-": operators.subtract,
+    "*": operators.multiply,
+    "/": operators.divide,
+    "%": operators.modulo,
+}
 _EXACT: Final = (int, Decimal)
 _OF_INTS: Final = {"+": add_ints, "-": sub, "*": mul}
 

@@ -189,9 +189,7 @@ def timestamp_from_ns(nanoseconds: int) -> datetime:
     base = _EPOCH + timedelta(microseconds=micro)
     if not rest:
         return base
-    made = NanoTimestamp(
-        base.year, base.month, base.day, base.hour, base.minute, base.second, base.microsecond, UTC
-    )  # fmt: skip
+    made = NanoTimestamp(base.year, base.month, base.day, base.hour, base.minute, base.second, base.microsecond, UTC)
     made.nanosecond = rest
     return made
 
@@ -236,9 +234,7 @@ def in_zone(moment: datetime, zone: tzinfo, *, is_written: bool = False) -> date
         return moment
     if not isinstance(moment, NanoTimestamp):
         return datetime.combine(base, base.time(), where)
-    made = NanoTimestamp(
-        base.year, base.month, base.day, base.hour, base.minute, base.second, base.microsecond, where
-    )  # fmt: skip
+    made = NanoTimestamp(base.year, base.month, base.day, base.hour, base.minute, base.second, base.microsecond, where)
     made.nanosecond = moment.nanosecond
     return made
 

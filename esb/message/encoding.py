@@ -44,8 +44,11 @@ _NON_ASCII: Final = re.compile(r"[^\x00-\x7f]")
 _END_MARK: Final = b"\x1a"
 """Ctrl-Z. Programs of DOS times end a text with it."""
 _WIDE_END_MARKS: Final[Mapping[bytes | str, bytes]] = {
-    codecs.BOM_UTF16_LE: b"\x1a\0", "utf-16-le": b"\x1a\0", codecs.BOM_UTF16_BE: b"\0\x1a", "utf-16-be": b"\0\x1a",
-}  # fmt: skip
+    codecs.BOM_UTF16_LE: b"\x1a\0",
+    "utf-16-le": b"\x1a\0",
+    codecs.BOM_UTF16_BE: b"\0\x1a",
+    "utf-16-be": b"\0\x1a",
+}
 """Ctrl-Z in UTF-16, by byte order mark and by encoding."""
 _BLANKS_AT_END: Final = b"\x1a\r\n \0"
 _MAX_END_BYTES: Final = 65_536
@@ -53,9 +56,16 @@ _CONTROL_CHARACTER: Final = re.compile("[\x80-\x9f]")
 _CONTROL_BYTES: Final = bytes(range(0x80, 0xA0))
 """Bytes that are invisible control characters in ISO-8859, and letters in the encodings of Windows."""
 _WINDOWS_ENCODINGS: Final = {
-    "iso8859-1": "1252", "iso8859-15": "1252", "iso8859-2": "1250", "iso8859-5": "1251", "iso8859-7": "1253",
-    "iso8859-9": "1254", "iso8859-8": "1255", "iso8859-6": "1256", "iso8859-13": "1257",
-}  # fmt: skip
+    "iso8859-1": "1252",
+    "iso8859-15": "1252",
+    "iso8859-2": "1250",
+    "iso8859-5": "1251",
+    "iso8859-7": "1253",
+    "iso8859-9": "1254",
+    "iso8859-8": "1255",
+    "iso8859-6": "1256",
+    "iso8859-13": "1257",
+}
 """The encoding of Windows that is often called by the name of one of ISO-8859."""
 
 

@@ -28,8 +28,13 @@ _MAX_NAMES: Final = 500
 _LOST_LETTERS: Final = re.compile(r"\s*(?:\+|-?0[0-9]|[01]\s*$)").match
 """A plus, a leading zero, and the digits of a boolean."""
 _OF_SHAPE: Final[Mapping[str, FieldType]] = {
-    "text": "text", "int": "int", "decimal": "decimal", "boolean": "bool", "date": "date", "timestamp": "date"
-}  # fmt: skip
+    "text": "text",
+    "int": "int",
+    "decimal": "decimal",
+    "boolean": "bool",
+    "date": "date",
+    "timestamp": "date",
+}
 
 
 class Reading(Struct, frozen=True, eq=False):

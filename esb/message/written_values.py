@@ -36,8 +36,9 @@ def misread_number(place: str, mark: str = ",") -> EncodeError:
         f"{place} has the {other} of thousands of a file with a decimal {own}, and would be read as a fraction;"
         f' give its column a type at the read, as in types = {{ {column} = "decimal" }}, or "text" for a code;'
         " or write decimal(x) or string(x)",
-        code="M226", place=place,
-    )  # fmt: skip
+        code="M226",
+        place=place,
+    )
 
 
 def _find_thousands(tree: Any, texts: Collection[str]) -> str | None:

@@ -178,9 +178,14 @@ def _with_listener(options: PortOptions, context: Context) -> PortOptions:
         raise OptionError("address", f'listener "{options.listener}" is not a TCP port', 'write bind = "HOST:PORT"')
     tls = None if found.tls is None else Tls(cert=found.tls.cert, key=found.tls.key, client_ca=found.tls.client_ca)
     return replace(
-        options, address=found.bind, tls=tls, max_connections=found.max_connections, max_body=found.max_body,
-        frame_timeout=found.body_timeout, idle_timeout=found.idle_timeout,
-    )  # fmt: skip
+        options,
+        address=found.bind,
+        tls=tls,
+        max_connections=found.max_connections,
+        max_body=found.max_body,
+        frame_timeout=found.body_timeout,
+        idle_timeout=found.idle_timeout,
+    )
 
 
 class ListeningSource:

@@ -110,9 +110,20 @@ TRAITS: Final[Mapping[Trait, str]] = {
 }
 
 BusOption = Literal[
-    "codec_options", "listener", "tls", "miss", "cron", "attributes", "share_ids", "compare", "scopes", "allow",
-    "require_tls", "pass_headers", "timeout",
-]  # fmt: skip
+    "codec_options",
+    "listener",
+    "tls",
+    "miss",
+    "cron",
+    "attributes",
+    "share_ids",
+    "compare",
+    "scopes",
+    "allow",
+    "require_tls",
+    "pass_headers",
+    "timeout",
+]
 """An option of a component that the bus reads too, whichever component has it. `BUS_OPTIONS` has the meanings."""
 BUS_OPTIONS: Final[Mapping[BusOption, str]] = {
     "codec_options": "steps: gets all keys that belong to the format in the main option",
@@ -325,9 +336,13 @@ class _StepFields(_CodecFields[O], Generic[O], frozen=True, kw_only=True):
 
 
 @renamed(
-    claims="exclusive_names", alone="single_node", closed="on_closed", gone="on_removed", harmless="safe_to_repeat",
+    claims="exclusive_names",
+    alone="single_node",
+    closed="on_closed",
+    gone="on_removed",
+    harmless="safe_to_repeat",
     rivals="shadow_targets",
-)  # fmt: skip
+)
 class Component(_StepFields[O], Generic[O], frozen=True, kw_only=True):
     """The declaration of a component. Parsing, lint, docs, the editor's schema and a test follow from it."""
 

@@ -16,7 +16,7 @@ class StepEffect(Struct, frozen=True, kw_only=True):
 
     body: Literal[
         "unknown", "same", "changed", "tree", "mapped", "read", "written", "parts", "reference", "inner", "unwrapped"
-    ] = "unknown"  # fmt: skip
+    ] = "unknown"
     """The body after the step.
 
     "same": unchanged but for `sets` and `removes`. "changed": the same tree with any other fields. "tree": a new tree

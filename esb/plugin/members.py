@@ -133,11 +133,21 @@ class CodecMembers(_Members, frozen=True, kw_only=True):
     """The first rows of a packed body as text, from its chunks. Rejected rows that come back are recognised by it."""
 
     _rules: ClassVar[Mapping[str, Rule]] = {
-        "memory_of": _METHOD, "for_paths": _METHOD, "outers": _METHOD,
-        "keeps": _KEEPS, "whole": _TRUTH, "personal": _NAMES, "encode_plain": _METHOD, "decimal_mark": _TEXT,
-        "columns": _NAMES, "encoding": _TEXT, "divides": _METHOD, "preview": _METHOD, "typed_value": _METHOD,
+        "memory_of": _METHOD,
+        "for_paths": _METHOD,
+        "outers": _METHOD,
+        "keeps": _KEEPS,
+        "whole": _TRUTH,
+        "personal": _NAMES,
+        "encode_plain": _METHOD,
+        "decimal_mark": _TEXT,
+        "columns": _NAMES,
+        "encoding": _TEXT,
+        "divides": _METHOD,
+        "preview": _METHOD,
+        "typed_value": _METHOD,
         "with_texts": _METHOD,
-    }  # fmt: skip
+    }
 
 
 class StepMembers(_Members, frozen=True, kw_only=True):
@@ -174,13 +184,21 @@ class StepMembers(_Members, frozen=True, kw_only=True):
     """The time at which each key of the step ends, by its name, for the alert `certificate`. It runs in a thread."""
 
     _rules: ClassVar[Mapping[str, Rule]] = {
-        "blocking": _TRUTH, "foreign": _TRUTH, "stores_bodies": _TRUTH, "contract": _CONTRACT,
-        "explain_result": _METHOD, "fields_read": _METHOD, "allows_bad": _METHOD, "key_ends": _METHOD,
-        "apply_with_version": _METHOD, "add_reads": _METHOD,
+        "blocking": _TRUTH,
+        "foreign": _TRUTH,
+        "stores_bodies": _TRUTH,
+        "contract": _CONTRACT,
+        "explain_result": _METHOD,
+        "fields_read": _METHOD,
+        "allows_bad": _METHOD,
+        "key_ends": _METHOD,
+        "apply_with_version": _METHOD,
+        "add_reads": _METHOD,
         "tree_types": Rule("TreeTypes", lambda value: isinstance(value, TreeTypes)),
         "config_warnings": Rule("a list", lambda value: isinstance(value, list)),
-        "apply_with_notes": _METHOD, "programs": Rule("a list", lambda value: isinstance(value, list)),
-    }  # fmt: skip
+        "apply_with_notes": _METHOD,
+        "programs": Rule("a list", lambda value: isinstance(value, list)),
+    }
 
 
 class FoldMembers(_Members, frozen=True, kw_only=True):

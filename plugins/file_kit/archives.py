@@ -23,8 +23,12 @@ from esb import Decompressor, MessageError, Size, file_of
 ArchiveKind = Literal["zip", "tar", "tar.gz", "gz"]
 
 _ENDINGS: Final[tuple[tuple[str, ArchiveKind], ...]] = (
-    (".zip", "zip"), (".tar.gz", "tar.gz"), (".tgz", "tar.gz"), (".tar", "tar"), (".gz", "gz"),
-)  # fmt: skip
+    (".zip", "zip"),
+    (".tar.gz", "tar.gz"),
+    (".tgz", "tar.gz"),
+    (".tar", "tar"),
+    (".gz", "gz"),
+)
 _CHUNK_BYTES: Final = 65_536
 _RATIO_FREE_BYTES: Final = 1_000_000
 """Extracted size up to which the ratio is not checked: a small file of blanks is harmless."""
@@ -38,9 +42,17 @@ _ZIP_ENTRY_BYTES: Final = 400
 """Allowed average size of an entry in the zip directory: 46 bytes, plus name, extra field and comment."""
 _DRIVE_LETTER: Final = re.compile(r"[A-Za-z]:")
 _READ_ERRORS: Final = (
-    zipfile.BadZipFile, tarfile.TarError, zlib.error, EOFError, NotImplementedError, RuntimeError,
-    struct.error, UnicodeError, ValueError, OverflowError,
-)  # fmt: skip
+    zipfile.BadZipFile,
+    tarfile.TarError,
+    zlib.error,
+    EOFError,
+    NotImplementedError,
+    RuntimeError,
+    struct.error,
+    UnicodeError,
+    ValueError,
+    OverflowError,
+)
 """Exceptions that the readers raise for a damaged or truncated archive."""
 
 

@@ -14,9 +14,18 @@ from esb import OptionError
 IGNORED_ENDINGS: Final = (".bad.csv", ".part", ".tmp", ".reason.txt")
 """Endings that a file source never reads."""
 UPLOAD_ENDINGS: Final = (
-    ".part", ".tmp", ".temp", ".filepart", ".partial", ".crdownload", ".upload", ".uploading", ".writing",
-    ".inprogress", "~",
-)  # fmt: skip
+    ".part",
+    ".tmp",
+    ".temp",
+    ".filepart",
+    ".partial",
+    ".crdownload",
+    ".upload",
+    ".uploading",
+    ".writing",
+    ".inprogress",
+    "~",
+)
 """Endings, in small letters, that transfer programs give to incomplete files. A pattern that ends in one reads them."""
 LOCK_PREFIX: Final = "~$"
 """The beginning of the names of lock files of office programs."""

@@ -31,8 +31,11 @@ _MAX_PADDED_BITS: Final = 10_000
 _EPOCH: Final = datetime(1970, 1, 1)
 _INFINITE_DAYS: Final = {-2147472692: "infinity", -2147472691: "-infinity", -622191234: "infinity"}
 _INFINITE_TICKS: Final = {
-    9223372036825200000: "infinity", -9223372036832400000: "-infinity", 2**63 - 1: "infinity", -(2**63): "-infinity"
-}  # fmt: skip
+    9223372036825200000: "infinity",
+    -9223372036832400000: "-infinity",
+    2**63 - 1: "infinity",
+    -(2**63): "-infinity",
+}
 """The numbers for the infinities of PostgreSQL. They differ between versions, and between a snapshot and the log."""
 _CLOCK: Final = re.compile(r"(-?)([0-9]{2,7}):([0-5][0-9]):([0-5][0-9])(?:\.([0-9]{1,9}))?")
 _SECONDS: Final = re.compile(r"PT(-?[0-9]{1,15}(?:\.[0-9]{1,9})?)S")

@@ -54,9 +54,18 @@ class Map:
             return (message.with_fields([(into, made)], "map", plain=plain),)
         mark = message.mark_of_codec(message.decimal_mark)
         mapped = replace(
-            message, body=made, format="", codec=None, memory=None, media_type="", changed=True, head=0,
-            plain=plain and message.plain, decimal_mark=mark, mapped_from=message.format or message.mapped_from,
-        )  # fmt: skip
+            message,
+            body=made,
+            format="",
+            codec=None,
+            memory=None,
+            media_type="",
+            changed=True,
+            head=0,
+            plain=plain and message.plain,
+            decimal_mark=mark,
+            mapped_from=message.format or message.mapped_from,
+        )
         return (mapped,)
 
 

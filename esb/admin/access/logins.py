@@ -113,9 +113,13 @@ class LoginCheck:
     address, so that guessing in parallel is no faster."""
 
     def __init__(
-        self, admin_key: str | None, accounts: Callable[[], Accounts], clock: Clock, count_refusal: Callable[[], None],
+        self,
+        admin_key: str | None,
+        accounts: Callable[[], Accounts],
+        clock: Clock,
+        count_refusal: Callable[[], None],
         ask: Ask = _ask_nobody,
-    ) -> None:  # fmt: skip
+    ) -> None:
         self.accounts = accounts
         self.ask = ask
         self._local = LocalUsers(admin_key, lambda: accounts().users)

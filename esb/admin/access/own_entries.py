@@ -13,16 +13,48 @@ from esb.admin.store import dead_letter_queries, part_activity
 _OF_ROUTE: Final = frozenset({"route", "source", "drift", "format", "guess", "review", "subscription"})
 """Kinds of components whose name begins with a route's name."""
 _STATUS_FIELDS: Final = (
-    "bus", "running", "started", "accepting", "table", "hash", "totals_balance", "nodes", "queues_gone",
-    "log_lines_lost", "disk_free",
-)  # fmt: skip
+    "bus",
+    "running",
+    "started",
+    "accepting",
+    "table",
+    "hash",
+    "totals_balance",
+    "nodes",
+    "queues_gone",
+    "log_lines_lost",
+    "disk_free",
+)
 _CONFIG_FIELDS: Final = (
-    "hash", "file", "environment", "reload", "approve", "approvers", "routes", "targets", "changed", "alarm"
-)  # fmt: skip
+    "hash",
+    "file",
+    "environment",
+    "reload",
+    "approve",
+    "approvers",
+    "routes",
+    "targets",
+    "changed",
+    "alarm",
+)
 _PLAN_FIELDS: Final = (
-    "running", "wanted", "hash", "changes", "next", "exact", "waiting", "begins", "events", "as_planned", "impact",
-    "refused", "moved", "stable", "signed", "leftovers",
-)  # fmt: skip
+    "running",
+    "wanted",
+    "hash",
+    "changes",
+    "next",
+    "exact",
+    "waiting",
+    "begins",
+    "events",
+    "as_planned",
+    "impact",
+    "refused",
+    "moved",
+    "stable",
+    "signed",
+    "leftovers",
+)
 
 
 def _shows_component(limit: Limit, component: str) -> bool:

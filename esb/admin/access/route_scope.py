@@ -65,9 +65,12 @@ class RouteScope(Struct, frozen=True):
     is_mixed: bool = False
 
     async def run(
-        self, control: ControlBus, handler: Callable[[ControlBus, Any], Awaitable[Fields]], request: Fields,
+        self,
+        control: ControlBus,
+        handler: Callable[[ControlBus, Any], Awaitable[Fields]],
+        request: Fields,
         payloads: str,
-    ) -> Fields:  # fmt: skip
+    ) -> Fields:
         """The response of a handler, within the routes of the request. Payloads are shown when the caller may see those
         of all these routes. Raises Forbidden."""
         limit = await _read_limit(control, self.rights[0], request[WITHIN])

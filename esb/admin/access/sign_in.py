@@ -186,9 +186,12 @@ class SignIn:
         self._sessions.end(session_token(request))
         response = _redirect(page)
         response.set_cookie(
-            cookie_name(request), self._sessions.begin(login), httponly=True, samesite="Lax",
+            cookie_name(request),
+            self._sessions.begin(login),
+            httponly=True,
+            samesite="Lax",
             secure=is_secure(request),
-        )  # fmt: skip
+        )
         return response
 
     def _form(

@@ -177,8 +177,14 @@ def _absent_members(replies: NodeReplies) -> list[AbsentMember]:
 
 
 async def send_request(
-    address: Path, method: str, path: str, body: bytes, *, headers: Mapping[str, str], timeout_s: float | None,
-) -> tuple[int, bytes]:  # fmt: skip
+    address: Path,
+    method: str,
+    path: str,
+    body: bytes,
+    *,
+    headers: Mapping[str, str],
+    timeout_s: float | None,
+) -> tuple[int, bytes]:
     """Status and body of the response. `path` is percent-encoded and includes the query. Raises OSError and aiohttp's
     ClientError."""
     url = URL(f"http://esb{path}", encoded=True)

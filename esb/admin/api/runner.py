@@ -27,6 +27,10 @@ _log.addFilter(_without_request)
 
 def create_runner(application: web.Application) -> web.AppRunner:
     return web.AppRunner(
-        application, access_log=None, shutdown_timeout=1.0, logger=_log, max_line_size=MAX_HEADER_BYTES,
+        application,
+        access_log=None,
+        shutdown_timeout=1.0,
+        logger=_log,
+        max_line_size=MAX_HEADER_BYTES,
         max_field_size=MAX_HEADER_BYTES,
-    )  # fmt: skip
+    )

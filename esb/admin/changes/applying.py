@@ -356,9 +356,16 @@ def _previous_config(made: Sequence[Change], running: str) -> str | None:
 
 
 async def apply_config(
-    bus: Bus, config: Config, registry: Registry, plan: Plan, act: OperatorAction, *, notice: str = "",
-    dry: bool = False, check: Callable[[], None] = lambda: None,
-) -> None:  # fmt: skip
+    bus: Bus,
+    config: Config,
+    registry: Registry,
+    plan: Plan,
+    act: OperatorAction,
+    *,
+    notice: str = "",
+    dry: bool = False,
+    check: Callable[[], None] = lambda: None,
+) -> None:
     """Switches to a configuration and writes it to the history. `notice` is the notice for a configuration that does
     not come from the files on disk. `check` raises if the change is no longer wanted at the last moment."""
     if act.what not in ("rollback", LOOKUP_CHANGE):  # nothing holds up a way back, and no rule sees such rows

@@ -38,9 +38,12 @@ from esb.errors import EsbError, counted
 from esb.plugin.registry import Registry
 
 IMPACT_WORDS: Mapping[DifferenceKind, str] = {
-    "fails": "would fail", "passes": "would pass", "elsewhere": "different destination",
-    "body": "different content", "otherwise": "other differences",
-}  # fmt: skip
+    "fails": "would fail",
+    "passes": "would pass",
+    "elsewhere": "different destination",
+    "body": "different content",
+    "otherwise": "other differences",
+}
 """The label of each kind of difference."""
 
 EFFECT_WORDS = {"refuse": "restart needed"}
@@ -155,15 +158,21 @@ def build_plan(
     name = requested_plan(running.config, config, moves).hash
     notes = asyncio.run(describe_new_routes(running.config, config, registry, is_draft=is_draft))
     return {
-        "running": running.config.hash, "wanted": config.hash, "exact": running.exact,
-        "changes": to_builtins(differences), "waiting": to_builtins(left), "begins": begins,
-        "events": [{"subscription": name, "events": number} for name, number in unread.items()], "as_planned": others,
+        "running": running.config.hash,
+        "wanted": config.hash,
+        "exact": running.exact,
+        "changes": to_builtins(differences),
+        "waiting": to_builtins(left),
+        "begins": begins,
+        "events": [{"subscription": name, "events": number} for name, number in unread.items()],
+        "as_planned": others,
         "leftovers": describe_leftovers(running.config, config),
         "notes": [*notes, *asyncio.run(describe_moved_logins(*sides)), *describe_lost_protection(*sides)],
-        "impact": impact_json(impact), "hash": None if is_same else name,
+        "impact": impact_json(impact),
+        "hash": None if is_same else name,
         "next": "esb status" if is_same else _next_command(name, moves, running, config, can_apply=can_apply),
         "refused": running.running and refused,
-    }  # fmt: skip
+    }
 
 
 def _next_command(name: str, moves: Mapping[str, str], running: PlanBasis, config: Config, *, can_apply: bool) -> str:

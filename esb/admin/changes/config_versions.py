@@ -88,14 +88,19 @@ async def list_versions(control: ControlBus, request: Limited) -> History:
         "running": control.config.hash if control.bus is not None else None,
         "changes": [
             {
-                "at": format_time(item.at), "actor": item.actor, "what": item.what, "why": item.why,
-                "table": item.plan.after, "before": item.plan.before, "plan": item.plan.name or item.plan.hash,
+                "at": format_time(item.at),
+                "actor": item.actor,
+                "what": item.what,
+                "why": item.why,
+                "table": item.plan.after,
+                "before": item.plan.before,
+                "plan": item.plan.name or item.plan.hash,
                 "moved": dict(item.plan.moved),
             }
             for item in changes
         ],
         "next": "esb rollback" if any(item.plan.before for item in changes) else "esb plan",
-    }  # fmt: skip
+    }
 
 
 async def apply_plan(control: ControlBus, request: ApplyRequest) -> Applied:
@@ -155,10 +160,14 @@ async def _describe_change(bus: Bus, before: Config, plan: Plan) -> Applied:
         if name in bus.config.targets
     ]
     return {
-        "table": plan.after, "before": plan.before, "disk": bus.parts[ChangeState].files_notice.text, "back": restored,
+        "table": plan.after,
+        "before": plan.before,
+        "disk": bus.parts[ChangeState].files_notice.text,
+        "back": restored,
         "leftovers": describe_leftovers(before, bus.config),
-        "waiting": await list_outdated_plans(bus, before), "next": release_command(restored),
-    }  # fmt: skip
+        "waiting": await list_outdated_plans(bus, before),
+        "next": release_command(restored),
+    }
 
 
 async def replan_deliveries(control: ControlBus, request: OutputsRequest) -> Resent:

@@ -48,9 +48,22 @@ _LOGIN_KEYS: Final = ("key_hash", "webhook")
 """Keys that do not look like a login, but may hold one."""
 _ROUTE_SETTINGS: Final = ("match", "bad", "unmatched", "once", "once_for", "duplicate", "expires", "retry")
 _TARGET_SETTINGS: Final = (
-    "auth", "retry", "timeout", "concurrency", "limit", "burst", "order_by", "when_stuck", "open_after", "probe_every",
-    "batch", "window", "expires", "backlog", "accepts",
-)  # fmt: skip
+    "auth",
+    "retry",
+    "timeout",
+    "concurrency",
+    "limit",
+    "burst",
+    "order_by",
+    "when_stuck",
+    "open_after",
+    "probe_every",
+    "batch",
+    "window",
+    "expires",
+    "backlog",
+    "accepts",
+)
 
 
 class ConfigJson(TypedDict):
@@ -140,13 +153,19 @@ async def show_config(control: ControlBus, request: NoParameters) -> ConfigJson:
     bus = control.require_bus()
     config = bus.config
     return {
-        "hash": config.hash, "file": str(config.file), "files": list(config.file_texts),
-        "environment": config.environment, "reload": config.bus.reload, "approve": config.bus.approve,
-        "approvers": config.bus.approvers, "routes": len(config.routes), "targets": len(config.targets),
+        "hash": config.hash,
+        "file": str(config.file),
+        "files": list(config.file_texts),
+        "environment": config.environment,
+        "reload": config.bus.reload,
+        "approve": config.bus.approve,
+        "approvers": config.bus.approvers,
+        "routes": len(config.routes),
+        "targets": len(config.targets),
         "changed": await asyncio.to_thread(differs_from_disk, config, bus.registry),
         "alarm": bus.parts[ChangeState].approval_warning,
         "notice": mask_of(bus).text(await asyncio.to_thread(bus.parts[ChangeState].files_notice.text_for, config.file)),
-    }  # fmt: skip
+    }
 
 
 async def show_config_text(control: ControlBus, request: ConfigTextRequest) -> ConfigText:
@@ -238,7 +257,9 @@ async def show_route(control: ControlBus, request: Named) -> RouteConfig:
         "steps": [_with_writes(_describe_step(step, mask), describe_changes(bus.config, step)) for step in route.do],
         "cases": [
             {
-                "name": case.name, "when": mask.text(str(case.when or "")), "note": case.note,
+                "name": case.name,
+                "when": mask.text(str(case.when or "")),
+                "note": case.note,
                 "steps": [_describe_step(step, mask) for step in case.do],
                 "to": [_describe_recipient(item, mask) for item in case.to],
                 "ends": "" if case.outcome is None else describe.describe_value(case.outcome),
@@ -251,7 +272,7 @@ async def show_route(control: ControlBus, request: Named) -> RouteConfig:
             **_describe_settings(route, _ROUTE_SETTINGS, mask),
             "retain": ", ".join(f"{key} {value}" for key, value in asdict(retain).items() if value is not None),
         },
-    }  # fmt: skip
+    }
 
 
 async def show_target(control: ControlBus, request: Named) -> TargetConfig:
@@ -294,10 +315,12 @@ def _with_writes(step: StepText, writes: list[str]) -> StepText:
 
 def _describe_recipient(item: RecipientSpec, mask: Mask) -> RecipientJson:
     return {
-        "name": item.name, "target": item.target, "route": item.route,
+        "name": item.name,
+        "target": item.target,
+        "route": item.route,
         "chosen_by": "" if item.choice is None else str(item.choice.selector),
         "steps": [_describe_step(step, mask) for step in item.do],
-    }  # fmt: skip
+    }
 
 
 def _describe_settings(spec: object, names: tuple[str, ...], mask: Mask) -> dict[str, str]:

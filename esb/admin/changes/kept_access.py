@@ -26,9 +26,17 @@ from esb.plugin.registry import Registry
 Values = dict[str, Any]
 
 _BUS_KEYS: Final = (
-    "egress", "hide", "unmask", "approve", "approvers", "drafts_allow", "audit_key", "encrypt", "broker_user",
+    "egress",
+    "hide",
+    "unmask",
+    "approve",
+    "approvers",
+    "drafts_allow",
+    "audit_key",
+    "encrypt",
+    "broker_user",
     "broker_password",
-)  # fmt: skip
+)
 _ADMIN_KEYS: Final = ("admin", "admin_key", "admin_tls", "admin_hosts")
 _CALLER_KEYS: Final = ("verify", "users")
 _LOGIN_KEYS: Final = ("auth", "user", "password", "login", "host_key")

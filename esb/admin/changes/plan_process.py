@@ -80,9 +80,13 @@ async def run_plan_job(request: PlanJob) -> tuple[bytes, int | None]:
     """Runs the process of the plan, and gives its output and exit code. Raises Busy. `-P` keeps modules of the working
     directory out."""
     process = await asyncio.create_subprocess_exec(
-        sys.executable, "-P", "-m", "esb.admin.changes.plan_main",
-        stdin=asyncio.subprocess.PIPE, stdout=asyncio.subprocess.PIPE,
-    )  # fmt: skip
+        sys.executable,
+        "-P",
+        "-m",
+        "esb.admin.changes.plan_main",
+        stdin=asyncio.subprocess.PIPE,
+        stdout=asyncio.subprocess.PIPE,
+    )
     try:
         async with asyncio.timeout(PLAN_TIMEOUT_S):
             output, _ = await process.communicate(msgspec.json.encode(request))

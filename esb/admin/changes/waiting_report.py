@@ -109,9 +109,12 @@ def describe_total(report: UpdateReport) -> str:
 def describe_findings(report: UpdateReport) -> list[tuple[str, list[Example], int]]:
     """For each finding its words, its examples, and the number of further deliveries."""
     forms = (
-        (REPLACED, "with {}"), (PARKED, "parked ({})" if report["is_update"] else "to be parked ({})"),
-        (UNCHANGED, "cannot be updated ({})"), (UNKNOWN, "cannot be compared ({})"), (REMARKS, "{}"),
-    )  # fmt: skip
+        (REPLACED, "with {}"),
+        (PARKED, "parked ({})" if report["is_update"] else "to be parked ({})"),
+        (UNCHANGED, "cannot be updated ({})"),
+        (UNKNOWN, "cannot be compared ({})"),
+        (REMARKS, "{}"),
+    )
     lines = []
     for group, form in forms:
         for finding, words in group.items():

@@ -183,9 +183,11 @@ def _judge(item: Candidate, verdict: str, is_edited: bool, is_restored: bool) ->
     if verdict in ("same", "untried"):
         return verdict
     obstacles = {
-        "in_broker": item.state == "forwarded", "maybe_sent": not item.is_unsent or is_restored,
-        "repeat": item.round > 0, "edited": is_edited,
-    }  # fmt: skip
+        "in_broker": item.state == "forwarded",
+        "maybe_sent": not item.is_unsent or is_restored,
+        "repeat": item.round > 0,
+        "edited": is_edited,
+    }
     return next((name for name, applies in obstacles.items() if applies), verdict)
 
 

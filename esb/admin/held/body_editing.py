@@ -29,9 +29,12 @@ MAX_COMPARED_LINES: Final = 2000
 """Lines between the first and the last change that are matched by content; more are matched by position."""
 
 _MARKS: Final = {
-    codecs.BOM_UTF32_LE: "utf-32-le", codecs.BOM_UTF32_BE: "utf-32-be", codecs.BOM_UTF8: "utf-8",
-    codecs.BOM_UTF16_LE: "utf-16-le", codecs.BOM_UTF16_BE: "utf-16-be",
-}  # fmt: skip
+    codecs.BOM_UTF32_LE: "utf-32-le",
+    codecs.BOM_UTF32_BE: "utf-32-be",
+    codecs.BOM_UTF8: "utf-8",
+    codecs.BOM_UTF16_LE: "utf-16-le",
+    codecs.BOM_UTF16_BE: "utf-16-be",
+}
 _XML_ENCODING: Final = re.compile(rb"<\?xml[^>]*?encoding\s*=\s*[\"']([\w.-]+)")
 _LINE_END: Final = re.compile(r"(\r\n|\r|\n)")
 _NOT_TEXT: Final = re.compile("[\x00-\x08\x0e-\x19\x1b]")

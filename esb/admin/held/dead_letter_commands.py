@@ -151,9 +151,11 @@ async def list_held(control: ControlBus, request: HeldListRequest) -> HeldList:
     answers = {name: await details_reader(control).read_answer(name, redactor) for name in names}
     keys = await control.query(dead_letter_queries.read_keys, [item.uid for item in rows])
     response: HeldList = {
-        "groups": [], "deliveries": [], "messages": [],
+        "groups": [],
+        "deliveries": [],
+        "messages": [],
         "next": next_list_command(kind, request, [item.id for item in rows]),
-    }  # fmt: skip
+    }
     for group in groups:
         shown = group_json(group, redactor)
         response["groups"].append({**shown, "answer": answers[group.example]} if group.example in answers else shown)
@@ -310,11 +312,16 @@ async def write_outputs(control: ControlBus, outputs: Sequence[EncodedOutput]) -
     """Stores the bodies of planned outputs."""
     return [
         Output(
-            replace(await control.access.bodies.write(item.body), media=item.media), item.params, item.target,
-            item.nr, item.order_key, item.due, item.expires,
+            replace(await control.access.bodies.write(item.body), media=item.media),
+            item.params,
+            item.target,
+            item.nr,
+            item.order_key,
+            item.due,
+            item.expires,
         )
         for item in outputs
-    ]  # fmt: skip
+    ]
 
 
 async def list_delivery_states(control: ControlBus, request: DeliveriesRequest) -> DeliveryList:

@@ -199,9 +199,15 @@ def _try_item(item: StoredItem, plans: _OriginPlans | None, mask: Mask, as_sent:
 def _new_trial(letter: DeadLetter, mask: Mask, verdict: Verdict, details: tuple[str, ...]) -> DeliveryTrial:
     failure = "" if letter.state == "delivered" else mask.text(letter.reason)
     return DeliveryTrial(
-        id=letter.id, route=letter.route, target=letter.target, accepted_at=letter.accepted_at, failure=failure,
-        verdict=verdict, details=details, is_edited=letter.edited,
-    )  # fmt: skip
+        id=letter.id,
+        route=letter.route,
+        target=letter.target,
+        accepted_at=letter.accepted_at,
+        failure=failure,
+        verdict=verdict,
+        details=details,
+        is_edited=letter.edited,
+    )
 
 
 def _message_trial(letter: DeadLetter, result: ReplanResult, mask: Mask) -> DeliveryTrial:
@@ -270,12 +276,18 @@ def _compare(
 def _outputs(result: ReplanResult) -> tuple[EncodedOutput, ...]:
     return tuple(
         EncodedOutput(
-            result.content(new), new.media, DeliveryParams(new.values, new.headers, None, new.head), new.target,
+            result.content(new),
+            new.media,
+            DeliveryParams(new.values, new.headers, None, new.head),
+            new.target,
             new.nr,
-            new.order_key, new.due, new.expires, handed_over=len(result.inner),
+            new.order_key,
+            new.due,
+            new.expires,
+            handed_over=len(result.inner),
         )
         for new in result.deliveries
-    )  # fmt: skip
+    )
 
 
 def _moved_trial(trial: DeliveryTrial, result: ReplanResult) -> DeliveryTrial:

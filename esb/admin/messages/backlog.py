@@ -112,12 +112,16 @@ class Backlog:
         """The open groups of stateful steps: how many groups, how many messages in them, and since when."""
         return [
             {
-                "name": f"{item.route} {item.step}", "route": item.route, "step": item.step, "open": item.rounds,
-                "held": item.held, "oldest": format_time(item.since),
+                "name": f"{item.route} {item.step}",
+                "route": item.route,
+                "step": item.step,
+                "open": item.rounds,
+                "held": item.held,
+                "oldest": format_time(item.since),
             }
             for item in await self._query(read_open_groups)
             if route in (None, item.route)
-        ]  # fmt: skip
+        ]
 
     async def _summarize_target(
         self, item: message_queries.TargetFigures, halts: Mapping[str, Halt], redactor: Redactor

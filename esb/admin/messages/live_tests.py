@@ -100,9 +100,14 @@ async def run_live_test(bus: Bus, test: ScenarioSpec, body: bytes, to: Mapping[s
 
 def _rejected_outcome(refusal: Invalid, seconds: float) -> MessageOutcome:
     return MessageOutcome(
-        status=refusal.status, reply_body=str(refusal).encode(), received={}, deliveries=(), journey=None,
-        is_finished=True, seconds=seconds,
-    )  # fmt: skip
+        status=refusal.status,
+        reply_body=str(refusal).encode(),
+        received={},
+        deliveries=(),
+        journey=None,
+        is_finished=True,
+        seconds=seconds,
+    )
 
 
 async def _await_family(bus: Bus, uid: str, within: float) -> ProbeFamily:
@@ -135,9 +140,14 @@ async def _build_outcome(
     journey = await bus.store.query(read_journey, uid)
     assert journey is not None
     return MessageOutcome(
-        status=status, reply_body=b"", received=received, deliveries=deliveries, journey=_mark_sent(journey),
-        is_finished=messages.is_finished, seconds=seconds,
-    )  # fmt: skip
+        status=status,
+        reply_body=b"",
+        received=received,
+        deliveries=deliveries,
+        journey=_mark_sent(journey),
+        is_finished=messages.is_finished,
+        seconds=seconds,
+    )
 
 
 def _list_attempts(row: DeliveryRow, sent: StoredDelivery, body: bytes) -> list[Received]:

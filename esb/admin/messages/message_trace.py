@@ -172,9 +172,13 @@ async def explain_message(control: ControlBus, request: ExplainRequest) -> Messa
         explanation = await _explain(control, journey, config, registry, redactor, steps=bool(request.get("steps")))
     plain: ExplanationJson = to_plain(explanation)
     return {
-        "id": journey.message.uid, "route": journey.message.route, "accepted": format_time(journey.message.accepted_at),
-        "by": which, "edited": journey.edited is not None, **plain,
-    }  # fmt: skip
+        "id": journey.message.uid,
+        "route": journey.message.route,
+        "accepted": format_time(journey.message.accepted_at),
+        "by": which,
+        "edited": journey.edited is not None,
+        **plain,
+    }
 
 
 @asynccontextmanager
@@ -212,7 +216,7 @@ def _explain_without_body(journey: Journey, cases: Sequence[CaseDecision]) -> Ex
     lines += [ExplainLine("delivery", item.target, item.state, True) for item in journey.deliveries]
     return Explanation(
         tuple(lines), journey.message.state, journey.message.reason, None, config_hash=journey.config_hash, bare=True
-    )  # fmt: skip
+    )
 
 
 def _case_lines(case: CaseDecision) -> list[ExplainLine]:

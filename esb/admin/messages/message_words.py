@@ -19,9 +19,14 @@ if TYPE_CHECKING:
 MAX_NAMED_IDS = 100
 """Ids in one request for names. They must fit into its address."""
 MADE_WORDS = {
-    "part": "part of", "gathered": "gathered from", "replay": "replay of", "route": "passed on from",
-    "call": "request of", "tap": "copy of", "event": "event of",
-}  # fmt: skip
+    "part": "part of",
+    "gathered": "gathered from",
+    "replay": "replay of",
+    "route": "passed on from",
+    "call": "request of",
+    "tap": "copy of",
+    "event": "event of",
+}
 """Words for each way in which a message is made from another one."""
 
 _DECISION_DETAILS = ("part", "carry", "raw_json", "leaves", "types")

@@ -11,9 +11,15 @@ from esb.engine.store.outbox.rows import HELD_STATES
 from esb.message.causes import Cause
 
 _CLASS_OF_CODE = {
-    "M21": "decode", "M22": "encode", "M23": "invalid", "M24": "unroutable", "M25": "expression", "M26": "timeout",
-    "M290": "fault", "M295": "poison",
-}  # fmt: skip
+    "M21": "decode",
+    "M22": "encode",
+    "M23": "invalid",
+    "M24": "unroutable",
+    "M25": "expression",
+    "M26": "timeout",
+    "M290": "fault",
+    "M295": "poison",
+}
 """The error class of a message whose planning failed, by the beginning of its code."""
 _COMMAND_OF_STATE = {"quarantined": "quarantine", "unmatched": "parked"}
 """The command for a state whose name differs from it."""

@@ -257,9 +257,12 @@ async def _describe(
         received = Received(route=row.route, body=body, size=row.size, media=texts.media, source=texts.source)
         redactor = await redactor.with_message(received)
     hit: Match = {
-        **message_json(row, redactor), "file": redactor.redact_text(name), "position": _format_position(row),
-        "exact": search.is_by_name, "match": None,
-    }  # fmt: skip
+        **message_json(row, redactor),
+        "file": redactor.redact_text(name),
+        "position": _format_position(row),
+        "exact": search.is_by_name,
+        "match": None,
+    }
     hit["reason"] = hit["reason"] or "; ".join(f"{to}: {redactor.redact_text(why)}" for to, why in texts.reasons)
     if not search.text:
         return hit
@@ -302,11 +305,14 @@ def _join_pages(responses: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
     withheld = [item[WITHHELD] for item in pages if WITHHELD in item]
     unsearched = [item["unsearched"] for item in pages if "unsearched" in item]
     return {
-        "found": rows[:limit], "incomplete": any(item["incomplete"] for item in pages),
-        "before": rows[limit - 1]["position"] if len(rows) > limit else end, "limit": limit, "by_key": by_key,
+        "found": rows[:limit],
+        "incomplete": any(item["incomplete"] for item in pages),
+        "before": rows[limit - 1]["position"] if len(rows) > limit else end,
+        "limit": limit,
+        "by_key": by_key,
         **({"unsearched": sum(unsearched)} if unsearched else {}),
         **({WITHHELD: all(withheld)} if withheld else {}),
-    }  # fmt: skip
+    }
 
 
 def _rank(position: str) -> list[float]:

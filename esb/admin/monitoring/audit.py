@@ -127,10 +127,17 @@ def _build_filter(request: RecordsRequest) -> Callable[[Record], bool]:
 
 def _record_json(record: Record) -> RecordJson:
     return {
-        "number": record.number, "at": format_time(record.at), "actor": record.actor, "what": record.what,
-        "hash": record.hash.hex(), "time": f"{record.at:.6f}", "digest": record.digest.hex(), "salt": record.salt.hex(),
-        "object": record.object, "why": record.why,
-    }  # fmt: skip
+        "number": record.number,
+        "at": format_time(record.at),
+        "actor": record.actor,
+        "what": record.what,
+        "hash": record.hash.hex(),
+        "time": f"{record.at:.6f}",
+        "digest": record.digest.hex(),
+        "salt": record.salt.hex(),
+        "object": record.object,
+        "why": record.why,
+    }
 
 
 async def verify_chains(control: ControlBus, request: VerifyRequest) -> Verified:
@@ -146,10 +153,15 @@ async def _verify(store: _Store, heads: Mapping[str, Link], now: float) -> Verif
         await store.query(verify_step, progress, heads.get(store.id), now)
     fault = progress.fault
     return {
-        "id": store.id, "folder": str(store.folder), "records": progress.records, "expired": progress.expired,
-        "redacted": progress.redacted, "number": progress.link.number, "hash": progress.link.hash.hex(),
+        "id": store.id,
+        "folder": str(store.folder),
+        "records": progress.records,
+        "expired": progress.expired,
+        "redacted": progress.redacted,
+        "number": progress.link.number,
+        "hash": progress.link.hash.hex(),
         "fault": None if fault is None else {"number": fault.number, "kind": fault.kind, "text": fault.text},
-    }  # fmt: skip
+    }
 
 
 def _parse(pattern: re.Pattern[str], texts: Sequence[str], name: str) -> list[tuple[str, ...]]:

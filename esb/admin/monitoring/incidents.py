@@ -172,9 +172,13 @@ def _of_group(status: BusStatus) -> Iterator[Incident]:
     for item in gaps_of(status).get("absent") or ():
         what = {"stopped": "was stopped", "refused": "could not reply"}.get(item["state"], "does not respond")
         yield Incident(
-            "paused" if item["state"] == "stopped" else "failing", "nodes", f"{item['name']} {what}",
-            "Its messages and targets are not shown here.", "esb nodes", item["since"],
-        )  # fmt: skip
+            "paused" if item["state"] == "stopped" else "failing",
+            "nodes",
+            f"{item['name']} {what}",
+            "Its messages and targets are not shown here.",
+            "esb nodes",
+            item["since"],
+        )
     nodes_of_config: dict[str, list[str]] = {}
     for node in status["nodes"]:
         if node.get("table"):
@@ -228,9 +232,13 @@ def _of_routes(status: BusStatus) -> Iterator[Incident]:
         for kind, (on_page, in_terminal) in _HELD_WORDS.items():
             if count := held.get(kind):
                 yield Incident(
-                    "attention", f"route.{name}", f"Route {name} has {on_page}: {count}",
-                    command=f"esb {kind} list", line=f"route.{name} has {in_terminal}: {count}", held=kind,
-                )  # fmt: skip
+                    "attention",
+                    f"route.{name}",
+                    f"Route {name} has {on_page}: {count}",
+                    command=f"esb {kind} list",
+                    line=f"route.{name} has {in_terminal}: {count}",
+                    held=kind,
+                )
     reported = {item["component"] for item in status["problems"]}
     for route in status["routes"]:
         name, component = route["name"], f"route.{route['name']}"

@@ -123,12 +123,17 @@ async def _target_activity(control: ControlBus, name: str, activity: Activity) -
         "started": format_time(control.current_time if bus is None else bus.started),
         "failed_attempts": [
             {
-                "id": delivery[:36], "n": item.n, "at": format_time(item.at), "class": item.kind, "code": item.code,
-                "text": redactor.redact_text(last_error_text(item)), "ms": round(item.ms, 1),
+                "id": delivery[:36],
+                "n": item.n,
+                "at": format_time(item.at),
+                "class": item.kind,
+                "code": item.code,
+                "text": redactor.redact_text(last_error_text(item)),
+                "ms": round(item.ms, 1),
             }
             for delivery, item in attempts
         ],
-    }  # fmt: skip
+    }
 
 
 def _is_circuit_open(lane: Lane) -> bool:

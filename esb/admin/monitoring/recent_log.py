@@ -81,9 +81,13 @@ async def list_log_lines(control: ControlBus, request: LogRequest) -> LogLines:
     return {
         "log": [
             {
-                "id": f"{source} {line.number:012}", "at": format_time(line.at), "from": source, "logger": line.logger,
-                "level": logging.getLevelName(line.level).lower(), "text": text,
+                "id": f"{source} {line.number:012}",
+                "at": format_time(line.at),
+                "from": source,
+                "logger": line.logger,
+                "level": logging.getLevelName(line.level).lower(),
+                "text": text,
             }
             for line, text in zip(lines, texts, strict=True)
         ]
-    }  # fmt: skip
+    }

@@ -46,13 +46,17 @@ async def check_accounting(control: ControlBus, request: NoParameters) -> Accoun
         "differences": list(books.differences),
         "books": [
             {
-                "book": item.book, "name": item.name, "came": item.came, "closed": item.closed, "left": item.left,
+                "book": item.book,
+                "name": item.name,
+                "came": item.came,
+                "closed": item.closed,
+                "left": item.left,
                 "entries": dict(item.entries),
             }
             for item in books.sums
         ],
         "lost": [loss for part in call_hook(esb_status) for loss in await part.losses(control)],
-    }  # fmt: skip
+    }
 
 
 class Summary(TypedDict):

@@ -97,12 +97,20 @@ async def show_system(control: ControlBus, request: NoParameters) -> SystemJson:
     found = await control.query(disk_usage.read_forecast, folder, control.current_time)
     now = found.samples[-1]
     store: StoreJson = {
-        "id": control.access.node, "name": process_name(control), "folder": str(folder), "version": _VERSION,
-        "started": format_time(bus.started), "used": now.used, "free": now.free, "total": now.total,
-        "space": int(bus.config.defaults.retain.space or default_space_bytes(folder)), "growth": found.growth,
-        "shrinkage": found.shrinkage, "full_in_days": found.full_in_days,
+        "id": control.access.node,
+        "name": process_name(control),
+        "folder": str(folder),
+        "version": _VERSION,
+        "started": format_time(bus.started),
+        "used": now.used,
+        "free": now.free,
+        "total": now.total,
+        "space": int(bus.config.defaults.retain.space or default_space_bytes(folder)),
+        "growth": found.growth,
+        "shrinkage": found.shrinkage,
+        "full_in_days": found.full_in_days,
         "sizes": [item.used for item in found.samples],
-    }  # fmt: skip
+    }
     plugins = await control.remember("plugins", lambda: asyncio.to_thread(_list_plugins, bus.config, bus.registry))
     return {"stores": [store], "plugins": plugins}
 

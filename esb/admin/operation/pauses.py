@@ -77,8 +77,11 @@ def _find_spec(control: ControlBus, scope: str, name: str) -> RouteSpec | Target
 def _parse_scope(control: ControlBus, request: PauseRequest | ResumeRequest) -> tuple[str, str]:
     scope, name = request["scope"], request.get("name", "")
     known: Mapping[str, Iterable[str]] = {
-        "target": control.config.targets, "route": control.config.routes, "clock": [""], "bus": [""]
-    }  # fmt: skip
+        "target": control.config.targets,
+        "route": control.config.routes,
+        "clock": [""],
+        "bus": [""],
+    }
     return scope, check_name(scope, name, known[scope])
 
 

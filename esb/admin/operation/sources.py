@@ -57,10 +57,15 @@ async def list_sources(control: ControlBus, request: Withholding) -> SourceList:
         position = "" if component.position is None else await _read_position(control, name, spec)
         position = NO_RIGHT if position and request.get("withhold") else position
         if position or offsets or spec.has_lag or component.seek:
-            sources.append({
-                "name": name, "kind": component.name, "position": position,
-                "running_at": position if source in running else "", "stored_offsets": offsets,
-            })  # fmt: skip
+            sources.append(
+                {
+                    "name": name,
+                    "kind": component.name,
+                    "position": position,
+                    "running_at": position if source in running else "",
+                    "stored_offsets": offsets,
+                }
+            )
     return {"sources": sources, "lags": list_source_lags(control, by_partition=True)}
 
 

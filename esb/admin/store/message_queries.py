@@ -129,15 +129,31 @@ def messages(
     name, _, value = (key or "").partition("=")
     if key and any_spelling:
         search = partial(
-            messages, db, route=route, routes=routes, state=state, since=since, until=until, limit=limit, after=after,
+            messages,
+            db,
+            route=route,
+            routes=routes,
+            state=state,
+            since=since,
+            until=until,
+            limit=limit,
+            after=after,
             config_hash=config_hash,
-        )  # fmt: skip
+        )
         found = {item.row: item for text in key_spellings(key) for item in search(key=text)}
         return [found[row] for row in sorted(found, reverse=True)[: None if limit < 0 else limit]]
     given = {
-        "route": route, "state": state, "since": since, "until": until, "after": after, "key": key, "name": name,
-        "value": value, "table": config_hash, "routes": list_routes(routes),
-    }  # fmt: skip
+        "route": route,
+        "state": state,
+        "since": since,
+        "until": until,
+        "after": after,
+        "key": key,
+        "name": name,
+        "value": value,
+        "table": config_hash,
+        "routes": list_routes(routes),
+    }
     terms = " AND ".join(text for term, text in _TERMS.items() if given[term] is not None) or "1"
     if state in HELD_STATES:
         terms += f" AND {IS_HELD}"

@@ -37,9 +37,14 @@ _SEALED_STEPS_PER_CHECK = 1000
 """In an encrypted store each decrypted value waits for that lock too."""
 
 _DELIVERY_STATES: Final[Mapping[str, str]] = {
-    "open": "'due', 'forwarded', 'parked'", "done": "'delivered'", "dead": "'dead'", "parked": "'parked'",
-    "expired": "'expired'", "dropped": "'dropped'", "superseded": "'superseded'",
-}  # fmt: skip
+    "open": "'due', 'forwarded', 'parked'",
+    "done": "'delivered'",
+    "dead": "'dead'",
+    "parked": "'parked'",
+    "expired": "'expired'",
+    "dropped": "'dropped'",
+    "superseded": "'superseded'",
+}
 """The states of a delivery that a state means beside a target."""
 _ORDER = "ORDER BY m.accepted_at DESC, m.id DESC"
 _HELD = "d.state IN ('dead', 'parked') AND d.state = :state"
@@ -217,12 +222,21 @@ def _parameters(search: Search) -> dict[str, Any]:
     folded = fold_text(search.text)
     at, row = search.before or (None, None)
     values = {
-        "uid": search.uid, "route": search.route, "target": search.target, "state": search.state, "table": search.table,
-        "since": search.since, "until": search.until, "at": at, "row": row, "folded": folded,
+        "uid": search.uid,
+        "route": search.route,
+        "target": search.target,
+        "state": search.state,
+        "table": search.table,
+        "since": search.since,
+        "until": search.until,
+        "at": at,
+        "row": row,
+        "folded": folded,
         "pattern": "%" + re.sub(r"[^\x01-\x7f]", "_", re.sub(r"([\\%_])", r"\\\1", folded)) + "%",
-        "ascii": max(re.split(r"[^\x01-\x7f]", folded), key=len), "part": search.uid_part,
+        "ascii": max(re.split(r"[^\x01-\x7f]", folded), key=len),
+        "part": search.uid_part,
         "routes": list_routes(search.routes),
-    }  # fmt: skip
+    }
     for n, key in enumerate(search.keys):
         values |= {f"name{n}": key.name, f"value{n}": key.value, f"not{n}": json.dumps(key.not_routes)}
     for n, item in enumerate(search.key_starts):

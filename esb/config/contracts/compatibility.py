@@ -55,10 +55,24 @@ _LIMITS: Final[Mapping[str, tuple[Callable[[Any, Any], bool], str]]] = {
 """For each limit: the test whether the new value is stricter than the old one, and the message."""
 OF_FIELDS: Final = ("required", "additionalProperties", "sequence", "choice", "type")
 """The keywords that `compare_fields` reads, besides the fields and the subtypes."""
-_COMPARED: Final = frozenset({
-    *_LIMITS, *OF_FIELDS, "enum", "const", "pattern", "properties", "items", "multipleOf", "rules", "namespace",
-    "own namespace", "nillable", "xsi types", "imported roots",
-})  # fmt: skip
+_COMPARED: Final = frozenset(
+    {
+        *_LIMITS,
+        *OF_FIELDS,
+        "enum",
+        "const",
+        "pattern",
+        "properties",
+        "items",
+        "multipleOf",
+        "rules",
+        "namespace",
+        "own namespace",
+        "nillable",
+        "xsi types",
+        "imported roots",
+    }
+)
 """The last line has words that only `XsdKeywords` gives."""
 _ANYTHING: Final[ExpandedSchema] = {}
 

@@ -32,9 +32,11 @@ _WELL_KNOWN: Final[Mapping[str, Mapping[str, Any]]] = {
     "Value": {},
 }
 _SINGLE_VALUES: Final[Mapping[str, Mapping[str, Any]]] = {
-    "confluent.type.Decimal": _NUMBER, "VariableScaleDecimal": _NUMBER, "google.type.Date": _TEXT,
+    "confluent.type.Decimal": _NUMBER,
+    "VariableScaleDecimal": _NUMBER,
+    "google.type.Date": _TEXT,
     "google.type.TimeOfDay": _TEXT,
-}  # fmt: skip
+}
 """Messages that the option `connect_types` reads as one value."""
 _WIDENINGS: Final = frozenset(
     {("int32", "int64"), ("uint32", "uint64"), ("uint32", "int64"), ("sint32", "sint64"), ("string", "bytes")}

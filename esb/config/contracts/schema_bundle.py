@@ -18,15 +18,41 @@ Dialect = Literal["3.0", "json"]
 _SCHEMA_MAPS: Final = frozenset({"properties", "patternProperties", "dependentSchemas"})
 """Keywords whose value is a map of schemas."""
 _SCHEMA_LISTS: Final = frozenset({"allOf", "anyOf", "oneOf", "prefixItems"})
-_SUBSCHEMAS: Final = frozenset({
-    "items", "contains", "additionalProperties", "propertyNames", "if", "then", "else", "not", "unevaluatedItems",
-    "unevaluatedProperties",
-})  # fmt: skip
-_ONLY_JSON_SCHEMA: Final = frozenset({
-    "const", "patternProperties", "propertyNames", "contains", "if", "then", "else", "prefixItems",
-    "dependentRequired", "dependentSchemas", "unevaluatedItems", "unevaluatedProperties", "minContains",
-    "maxContains", "$defs", "$dynamicRef", "$anchor",
-})  # fmt: skip
+_SUBSCHEMAS: Final = frozenset(
+    {
+        "items",
+        "contains",
+        "additionalProperties",
+        "propertyNames",
+        "if",
+        "then",
+        "else",
+        "not",
+        "unevaluatedItems",
+        "unevaluatedProperties",
+    }
+)
+_ONLY_JSON_SCHEMA: Final = frozenset(
+    {
+        "const",
+        "patternProperties",
+        "propertyNames",
+        "contains",
+        "if",
+        "then",
+        "else",
+        "prefixItems",
+        "dependentRequired",
+        "dependentSchemas",
+        "unevaluatedItems",
+        "unevaluatedProperties",
+        "minContains",
+        "maxContains",
+        "$defs",
+        "$dynamicRef",
+        "$anchor",
+    }
+)
 """Keywords of JSON Schema that OpenAPI 3.0 does not have."""
 _LIMITS: Final = (("minimum", "exclusiveMinimum"), ("maximum", "exclusiveMaximum"))
 _DROPPED: Final = frozenset({"$id", "id", "$schema", "$anchor", "$comment", "definitions", "$defs"})

@@ -25,11 +25,17 @@ _RANGES: Final[Mapping[str, Mapping[str, int]]] = {
 _TYPES: Final = {"int": "integer", "decimal": "number", "boolean": "boolean", "date": "date", "timestamp": "date-time"}
 _PLAIN_TEXTS: Final = ("string", "normalizedString", "token", "anySimpleType")
 _FACETS: Final = (
-    ("minInclusive", "minimum"), ("maxInclusive", "maximum"), ("minExclusive", "exclusiveMinimum"),
-    ("maxExclusive", "exclusiveMaximum"), ("minLength", "minLength"), ("maxLength", "maxLength"),
-    ("length", "minLength"), ("length", "maxLength"), ("totalDigits", "totalDigits"),
+    ("minInclusive", "minimum"),
+    ("maxInclusive", "maximum"),
+    ("minExclusive", "exclusiveMinimum"),
+    ("maxExclusive", "exclusiveMaximum"),
+    ("minLength", "minLength"),
+    ("maxLength", "maxLength"),
+    ("length", "minLength"),
+    ("length", "maxLength"),
+    ("totalDigits", "totalDigits"),
     ("fractionDigits", "fractionDigits"),
-)  # fmt: skip
+)
 Keywords = dict[str, Any]
 
 

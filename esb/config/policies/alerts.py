@@ -17,9 +17,23 @@ ChannelKind = Literal["webhook", "slack", "pagerduty", "smtp"]
 PAGERDUTY_URL: Final = "https://events.pagerduty.com/v2/enqueue"
 CHANNEL_KINDS: Final[tuple[ChannelKind, ...]] = ("webhook", "slack", "pagerduty", "smtp")
 CONDITIONS: Final = (
-    "down", "errors", "age", "dead", "parked", "quarantined", "silent", "lag", "volume", "certificate", "disk",
-    "disk_free", "refused_logins", "review", "drafts", "problems",
-)  # fmt: skip
+    "down",
+    "errors",
+    "age",
+    "dead",
+    "parked",
+    "quarantined",
+    "silent",
+    "lag",
+    "volume",
+    "certificate",
+    "disk",
+    "disk_free",
+    "refused_logins",
+    "review",
+    "drafts",
+    "problems",
+)
 """The keys of an alert that name a condition."""
 
 

@@ -118,9 +118,16 @@ class CsvFile:
     without a name and a value. Also a header that is repeated, because files were put together."""
 
     def __init__(
-        self, path: Path, form: FileForm, diagnostics: Diagnostics, mark: Mark = "", wanted: Collection[str] = (), *,
-        data: bytes | None = None, max_rows: int | None = None,
-    ) -> None:  # fmt: skip
+        self,
+        path: Path,
+        form: FileForm,
+        diagnostics: Diagnostics,
+        mark: Mark = "",
+        wanted: Collection[str] = (),
+        *,
+        data: bytes | None = None,
+        max_rows: int | None = None,
+    ) -> None:
         self.name = f"{LOOKUPS_FOLDER}/{path.name}"
         self.columns: tuple[str, ...] = ()
         self.rows: list[CsvRecord] = []
@@ -269,7 +276,7 @@ class CsvFile:
 
     def report_fault(
         self, row: CsvRecord, index: int, code: str, message: str, hint: str = "", *, severity: str = "error"
-    ) -> None:  # fmt: skip
+    ) -> None:
         """Reports a problem of one cell at its place in the file."""
         self._fault_count += 1
         self._error_count += severity == "error"
@@ -345,9 +352,15 @@ def find_delimiter(start: bytes, wanted: Collection[str]) -> str:
 
 
 def read_csv_file(
-    folder: Path, name: str, form: FileForm, place: tuple[str | int, ...], diagnostics: Diagnostics, *,
-    mark: Mark = "", wanted: Collection[str] = (),
-) -> CsvFile | None:  # fmt: skip
+    folder: Path,
+    name: str,
+    form: FileForm,
+    place: tuple[str | int, ...],
+    diagnostics: Diagnostics,
+    *,
+    mark: Mark = "",
+    wanted: Collection[str] = (),
+) -> CsvFile | None:
     """Reads the file of this name. None when it cannot be read, which is reported at the place that names it."""
     if form.delimiter is not None and (len(form.delimiter) != 1 or form.delimiter in '"\r\n'):
         message = f'{message_prefix(place[:-1])}"delimiter" is one character'

@@ -198,7 +198,7 @@ class ExpressionChecker:
                     continue
                 self._diagnostics.add(
                     place, finding.code, message, hint, offset=finding.offset, severity=finding.severity
-                )  # fmt: skip
+                )
         else:
             self._report_warnings(problems, place)
             if isinstance(problems, Program):

@@ -22,9 +22,14 @@ from esb.plugin.option_types import Duration, Size
 _PLACEHOLDER: Final = re.compile(r"\$(\$?)\{([a-z][a-z0-9_]*)\}")
 _PARAMETER_NAME: Final = re.compile(r"[a-z][a-z0-9_]*")
 _PARAMETER_TYPES: Final[Mapping[str, Any]] = {
-    "text": str, "number": int | float, "boolean": bool, "duration": Duration, "size": Size, "list": list[Any],
+    "text": str,
+    "number": int | float,
+    "boolean": bool,
+    "duration": Duration,
+    "size": Size,
+    "list": list[Any],
     "target": str,
-}  # fmt: skip
+}
 
 
 def fill_placeholders(value: Any, known: Mapping[str, Any]) -> Any:

@@ -16,10 +16,24 @@ from esb.redaction import mask_login
 
 _PREFIXED_SECTIONS: Final = frozenset(
     {
-        "route", "target", "map", "steps", "retry", "auth", "listener", "template", "policy", "topic", "lookup",
-        "decision", "user", "group", "alert", "notify",
+        "route",
+        "target",
+        "map",
+        "steps",
+        "retry",
+        "auth",
+        "listener",
+        "template",
+        "policy",
+        "topic",
+        "lookup",
+        "decision",
+        "user",
+        "group",
+        "alert",
+        "notify",
     }
-)  # fmt: skip
+)
 """Sections whose name stands at the beginning of a message."""
 
 

@@ -14,9 +14,23 @@ from esb.config.toml.positions import KeyPath, Positions
 from esb.plugin.component import RESERVED_KEYS
 
 NAMED_SECTIONS: Final = (
-    "auth", "listener", "retry", "steps", "target", "map", "lookup", "decision", "template", "policy", "topic", "route",
-    "user", "group", "alert", "notify",
-)  # fmt: skip
+    "auth",
+    "listener",
+    "retry",
+    "steps",
+    "target",
+    "map",
+    "lookup",
+    "decision",
+    "template",
+    "policy",
+    "topic",
+    "route",
+    "user",
+    "group",
+    "alert",
+    "notify",
+)
 """Sections that contain named sections: `[route.orders]`."""
 SINGLE_SECTIONS: Final = ("secrets", "namespaces", "var")
 MAIN_FILE_ONLY: Final = ("include", "bus", "defaults")

@@ -166,11 +166,18 @@ def _short_form_definitions() -> Schema:
         "reply": {
             "anyOf": [
                 {"type": "string", "pattern": r"^(2\d\d after (stored|delivered)|from:)"},
-                _closed_object({"answer": _TEXT, "from": _TEXT, "timeout": _TYPE_SCHEMAS[units.Duration],
-                         "late": {"enum": ["expire", "deliver"]}, "headers": {"additionalProperties": _TEXT}}),
+                _closed_object(
+                    {
+                        "answer": _TEXT,
+                        "from": _TEXT,
+                        "timeout": _TYPE_SCHEMAS[units.Duration],
+                        "late": {"enum": ["expire", "deliver"]},
+                        "headers": {"additionalProperties": _TEXT},
+                    }
+                ),
             ]
         },
-    }  # fmt: skip
+    }
 
 
 def _component_definitions(registry: Registry) -> Schema:

@@ -38,13 +38,43 @@ from esb.plugin.sources import Accept, Accepted, Incoming, Lag, Position, Seek, 
 from esb.plugin.targets import BatchTarget, Receipt, Reply, Target
 
 CLASSES: Final[tuple[type, ...]] = (
-    Component, Context, Target, BatchTarget, Delivery, Receipt, Reply, ClientPool, Source, Accept, Incoming, Accepted,
-    Credentials, Caller, Consumer, BrokerSession, Position, Lag, Seek, Codec, Decoded, Sample, Script, SourcePeer,
+    Component,
+    Context,
+    Target,
+    BatchTarget,
+    Delivery,
+    Receipt,
+    Reply,
+    ClientPool,
+    Source,
+    Accept,
+    Incoming,
+    Accepted,
+    Credentials,
+    Caller,
+    Consumer,
+    BrokerSession,
+    Position,
+    Lag,
+    Seek,
+    Codec,
+    Decoded,
+    Sample,
+    Script,
+    SourcePeer,
     PeerServer,
-)  # fmt: skip
+)
 DECLARATIONS: Final[tuple[type, ...]] = (
-    StepEffect, TreeRules, Numbering, Awaited, Acknowledgement, StepMembers, FoldMembers, CodecMembers, AdapterMembers,
-)  # fmt: skip
+    StepEffect,
+    TreeRules,
+    Numbering,
+    Awaited,
+    Acknowledgement,
+    StepMembers,
+    FoldMembers,
+    CodecMembers,
+    AdapterMembers,
+)
 """Classes whose fields are described by their own docstrings."""
 EVERYDAY: Final[Mapping[type, str]] = {
     Component: "kind name about options main open example sample check probe exclusive_names placement lag idempotent",

@@ -38,11 +38,19 @@ def find_plugin_usage(config: Config, registry: Registry) -> Mapping[str, Plugin
 def describe_plugin(item: PluginFile, used: PluginUsage) -> dict[str, Any]:
     """A plugin and its usage as plain values."""
     return {
-        "name": item.name, "file": item.file, "distribution": item.distribution, "hash": item.hash[:12],
-        "version": item.version, "api": item.api, "state": "refused" if item.refused else "active",
-        "refused": item.refused, "components": list(item.components), "routes": list(used.routes),
-        "targets": list(used.targets), "replaces": list(item.replaces),
-    }  # fmt: skip
+        "name": item.name,
+        "file": item.file,
+        "distribution": item.distribution,
+        "hash": item.hash[:12],
+        "version": item.version,
+        "api": item.api,
+        "state": "refused" if item.refused else "active",
+        "refused": item.refused,
+        "components": list(item.components),
+        "routes": list(used.routes),
+        "targets": list(used.targets),
+        "replaces": list(item.replaces),
+    }
 
 
 def _find_usage(

@@ -39,8 +39,11 @@ _LATER_ATTRIBUTES: Final = frozenset(
 _LATER_WITH_SELECT: Final = frozenset({"attribute", "comment", "copy", "message", "number", "processing-instruction"})
 _EXPRESSION_ATTRIBUTES: Final = frozenset({"count", "from", "match", "select", "test", "use", "value"})
 _EXTENSIONS_OF_LXML: Final = (
-    "http://exslt.org/", "http://icl.com/saxon", "http://xmlsoft.org/XSLT/", "http://www.jclark.com/xt",
-)  # fmt: skip
+    "http://exslt.org/",
+    "http://icl.com/saxon",
+    "http://xmlsoft.org/XSLT/",
+    "http://www.jclark.com/xt",
+)
 _LITERAL: Final = re.compile(r"""'[^']*'|"[^"]*\"""")
 _IN_BRACES: Final = re.compile(r"\{\{|\{([^{}]*)\}")
 _CALL: Final = re.compile(r"(?<![\w.-])(?<![\w.-]:)(?:([^\W\d][\w.-]*):)?([^\W\d][\w.-]*)\s*\(")

@@ -171,9 +171,14 @@ class BatchDeliveries:
         reason = outcomes.mask_for(*batch.rows).text(failure.text)[:200]
         text = f"{reason} (all {len(batch.rows)} of a batch; its halves are sent separately)"
         attempt = AttemptRecord(
-            n=1, at=now, kind=failure.kind, code=failure.code, place=f"target.{self._target}", params={"text": text},
+            n=1,
+            at=now,
+            kind=failure.kind,
+            code=failure.code,
+            place=f"target.{self._target}",
+            params={"text": text},
             ms=(now - started) * 1000,
-        )  # fmt: skip
+        )
 
         def on_recorded(done: asyncio.Future[None]) -> None:
             """Requeues the deliveries after their halves are recorded, so that each is sent with its half. If the

@@ -64,16 +64,31 @@ def make_lane(
     grouping: Grouping = SingleDeliveries(queue, sender, spec.concurrency)
     if key_owner is None and not slots.wrap_grouping and _may_pipeline(spec, context):
         grouping = PipelinedDeliveries(
-            queue, sender, connection, builder, concurrency=spec.concurrency, needs_wrapper=wrapper.applies_to,
+            queue,
+            sender,
+            connection,
+            builder,
+            concurrency=spec.concurrency,
+            needs_wrapper=wrapper.applies_to,
             must_send_singly=lambda: flow.pause is not None or settings.expiry_suspended,
             appends=spec.sends_all_ready and not policy.recorded_begins(),  # a crash would park all of them
-        )  # fmt: skip
+        )
     if spec.batch is not None and not spec.members:
         results = BatchResults(spec.batch, services)
         grouping = BatchDeliveries(
-            queue, sender, connection, builder, results, joiner=joiner_for(spec.batch.form, spec, services.codec),
-            spec=spec.batch, target=spec, flow=flow, clock=context.clock, store=context.store, wrapper=wrapper,
-        )  # fmt: skip
+            queue,
+            sender,
+            connection,
+            builder,
+            results,
+            joiner=joiner_for(spec.batch.form, spec, services.codec),
+            spec=spec.batch,
+            target=spec,
+            flow=flow,
+            clock=context.clock,
+            store=context.store,
+            wrapper=wrapper,
+        )
     for wrap in slots.wrap_grouping if key_owner is None else ():
         grouping = wrap(grouping)
     outage = OutageMonitor(settings, queue, context, may_defer=has_journal and key_owner is None)

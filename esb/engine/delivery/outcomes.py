@@ -375,9 +375,14 @@ class OutcomeWriter:
             extra=about_delivery(row, "delivery.parked"),
         )
         outcome = Settlement(
-            delivery=row, state="parked", reason=reason, counts=False, maybe_sent=maybe_sent,
-            when_stuck=self._settings.spec.when_stuck, attempt=attempt,
-        )  # fmt: skip
+            delivery=row,
+            state="parked",
+            reason=reason,
+            counts=False,
+            maybe_sent=maybe_sent,
+            when_stuck=self._settings.spec.when_stuck,
+            attempt=attempt,
+        )
         self.settle(outcome)
 
     def _decide(

@@ -102,9 +102,17 @@ class SentRecorder:
             answer = b""  # the response to a batch is about other messages too
         address = mask_login(exchange.address) if "@" in exchange.address else exchange.address
         record = SentRecord(
-            at, address, self._headers, row.media, row.size if exchange.has_body else None, status,
-            answer[:MAX_ANSWER_BYTES], len(answer), exchange.batch, planned_values(row.values),
-        )  # fmt: skip
+            at,
+            address,
+            self._headers,
+            row.media,
+            row.size if exchange.has_body else None,
+            status,
+            answer[:MAX_ANSWER_BYTES],
+            len(answer),
+            exchange.batch,
+            planned_values(row.values),
+        )
         try:
             packed = _pack(record)
         except UnicodeEncodeError:

@@ -164,10 +164,15 @@ class Preparer:
         cause = "poison" if error.code == "M295" else ""
         new = self._current_planner().end_with_error(message, body, "source", DecisionLog(), error, cause=cause)
         return Acceptance(
-            message=new, source_id=incoming.source_id, source=self._name, position=incoming.position,
-            source_uid=message.uid, only_repeat=incoming.only_repeat, may_differ=incoming.may_differ,
+            message=new,
+            source_id=incoming.source_id,
+            source=self._name,
+            position=incoming.position,
+            source_uid=message.uid,
+            only_repeat=incoming.only_repeat,
+            may_differ=incoming.may_differ,
             payload=body.sha256 or hashlib.sha256(body.data or b"").digest(),
-        )  # fmt: skip
+        )
 
     def _admit(self, incoming: Incoming) -> Planner:
         """Returns the planner for a message that may be accepted now."""

@@ -283,12 +283,16 @@ async def _open_and_run(state: SourceState, runner: SourceRunner, share: Share, 
     encoding = declared_encoding(runner.planner(state.route.name))
     accepted_format = RouteFormat(lambda: runner.planner(state.route.name), state.spec)
     context = replace(
-        runner.services.context(state.spec, state.name), encoding=encoding, share=share,
-        accepted_format=accepted_format, siblings=lambda: _sibling_options(state, runner.config()),
-        ordered_deliveries_ended=runner.ordered_deliveries_ended, lack_of_room=runner.lack_of_room,
+        runner.services.context(state.spec, state.name),
+        encoding=encoding,
+        share=share,
+        accepted_format=accepted_format,
+        siblings=lambda: _sibling_options(state, runner.config()),
+        ordered_deliveries_ended=runner.ordered_deliveries_ended,
+        lack_of_room=runner.lack_of_room,
         is_spare_worker=runner.worker > 1 and not state.spec.runs_on_one_node and "/" not in (state.spec.node or ""),
         runs_on_other_nodes=state.spec.node is None and runner.config().bus.broker != "embedded",
-    )  # fmt: skip
+    )
     async with AsyncExitStack() as stack:
         opening = threads.open_component(state.spec.component, state.spec.options, context)
         try:

@@ -460,9 +460,14 @@ class RouteCompiler:
         steps = await self._compile_steps(spec.do, place)
         is_plain = target is not None and not (steps or target.steps or target.shadow_targets or spec.response)
         return CompiledRecipients(
-            name=spec.name, target=target, route=spec.route, topic=topic, steps=steps,
-            direct=target if is_plain else None, response=spec.response,
-        )  # fmt: skip
+            name=spec.name,
+            target=target,
+            route=spec.route,
+            topic=topic,
+            steps=steps,
+            direct=target if is_plain else None,
+            response=spec.response,
+        )
 
     def _compile_topic(self, name: str) -> CompiledTopic:
         """A topic. The text `about`, which is stored with its events, names the subscribers."""

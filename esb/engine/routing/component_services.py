@@ -317,10 +317,15 @@ class BusServices(Services):
         for spec in self.config.auth.values():
             if spec.name not in self.auths:
                 self.auths[spec.name] = open_auth(
-                    spec, self, folder=self.config.folder, data=self.config.data_folder, clock=self.clock,
-                    authenticators=self.registry.authenticators, report=partial(self.gate.report_outage, spec.name),
+                    spec,
+                    self,
+                    folder=self.config.folder,
+                    data=self.config.data_folder,
+                    clock=self.clock,
+                    authenticators=self.registry.authenticators,
+                    report=partial(self.gate.report_outage, spec.name),
                     format=self.format,
-                )  # fmt: skip
+                )
                 if spec.keeps_refresh_token:
                     self._stack.push_async_callback(finish_auth, self.auths[spec.name])
 

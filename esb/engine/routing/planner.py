@@ -349,9 +349,14 @@ class Planner:
         return None if PROBE_HEADER in context.headers else turn
 
     def plan_after(
-        self, message: Message, body: NewBody, made: MessageOrigin, after: int, decisions: DecisionLog,
+        self,
+        message: Message,
+        body: NewBody,
+        made: MessageOrigin,
+        after: int,
+        decisions: DecisionLog,
         listener: PlanListener | None = None,
-    ) -> NewMessage:  # fmt: skip
+    ) -> NewMessage:
         """Plans from the staged step at index `after` to the next one, or to the deliveries. A rejected message is
         quarantined, unless its sender waits."""
         context = PlanContext(decisions, message.raw, message.headers, listener or self.listener, after + 1)

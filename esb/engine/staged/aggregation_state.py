@@ -215,9 +215,12 @@ class AggregationBatch:
         known = None if before is None else _decode_origin(before.about)
         origin = GroupOrigin(
             derived_uid("gathered", *name[:3], row.uid) if known is None else known.uid,
-            row.row, dict(message.headers), dict(source), message.caller,
+            row.row,
+            dict(message.headers),
+            dict(source),
+            message.caller,
             marks=join_marks(None if known is None else known.marks, message),
-        )  # fmt: skip
+        )
         # A message that is not aggregated continues by the configuration that accepted it.
         self.progress.append(self._progress_of(received, folded, origin.uid))
         group = AggregationGroup(name=name, number=row.row) if before is None else before
@@ -325,13 +328,20 @@ class AggregationBatch:
             origin, data = _decode_origin(group.about), (array := ItemArray()).piece(values)
             decisions = DecisionLog(after=group.name.step, marks=origin.marks, types=(array.types(), b""))
             new = NewMessage(
-                uid=origin.uid, made="gathered", route=group.name.route, accepted_at=self._now,
-                body=NewBody(data=data, size=len(data), media=self._json.media_type), headers=origin.headers,
-                source=origin.source, caller=origin.caller, state="unmatched", config_hash=group.config_hash,
+                uid=origin.uid,
+                made="gathered",
+                route=group.name.route,
+                accepted_at=self._now,
+                body=NewBody(data=data, size=len(data), media=self._json.media_type),
+                headers=origin.headers,
+                source=origin.source,
+                caller=origin.caller,
+                state="unmatched",
+                config_hash=group.config_hash,
                 reason=f"no-table: route {group.name.route} of configuration {group.config_hash[:12]} cannot be "
-                       "loaded any more",
+                "loaded any more",
                 trace=encode_decisions(decisions),
-            )  # fmt: skip
+            )
             self._made_messages.append((origin.last, new))
 
     def release_message(self, group: AggregationGroup, item: GroupItem, progress: Progress) -> None:

@@ -154,10 +154,20 @@ def hold_partial_response(planner: Planner, row: OpenMessage, message: Message, 
 def to_progress(row: OpenMessage, new: NewMessage) -> Progress:
     """The progress of a stored message for the commit: its deliveries, or its next stage."""
     return Progress(
-        message=row, made=new.made_messages, deliveries=new.deliveries, stage=new.stage, state=new.state,
-        reason=new.reason, trace=new.trace, answer=new.answer, keys=new.keys, part_key=new.part_key,
-        config_hash=new.config_hash, cause=new.cause, turn=new.turn,
-    )  # fmt: skip
+        message=row,
+        made=new.made_messages,
+        deliveries=new.deliveries,
+        stage=new.stage,
+        state=new.state,
+        reason=new.reason,
+        trace=new.trace,
+        answer=new.answer,
+        keys=new.keys,
+        part_key=new.part_key,
+        config_hash=new.config_hash,
+        cause=new.cause,
+        turn=new.turn,
+    )
 
 
 def part_variables(decisions: DecisionLog) -> Mapping[str, Any]:
@@ -209,9 +219,13 @@ def plan_unsplit(
 
 
 def continue_after(
-    planner: Planner, row: OpenMessage, message: Message, stop: int, listener: PlanListener | None = None,
+    planner: Planner,
+    row: OpenMessage,
+    message: Message,
+    stop: int,
+    listener: PlanListener | None = None,
     decisions: DecisionLog | None = None,
-) -> Progress:  # fmt: skip
+) -> Progress:
     """Plans a stored message from the step after index `stop`. `decisions` have the notes of that step."""
     body = NewBody(data=message.raw, size=row.size, media=row.media)
     return to_progress(row, planner.plan_after(message, body, row.made, stop, decisions or decisions_of(row), listener))

@@ -39,9 +39,13 @@ class StagedWork:
         notify = self.splitter.notify
         self.request_reply = RequestReply(context, notify, choice.on_answered, pending_replies, replies)
         self.aggregator = Aggregator(
-            context, choice.config_hashes, cluster.owns_state, notify, choice.on_answered,
+            context,
+            choice.config_hashes,
+            cluster.owns_state,
+            notify,
+            choice.on_answered,
             cluster.delivery_to_key_owner,
-        )  # fmt: skip
+        )
 
     def start(self, tasks: Tasks) -> None:
         """Starts all of them."""

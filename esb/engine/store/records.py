@@ -151,9 +151,16 @@ class NewMessage(Struct, frozen=True, kw_only=True):
     def ended(self, state: MessageState, reason: str, cause: Cause = "") -> NewMessage:
         """The message in this state, without anything that its plan causes."""
         return replace(
-            self, state=state, reason=reason, cause=cause, stage="", deliveries=(), made_messages=(), answer=None,
+            self,
+            state=state,
+            reason=reason,
+            cause=cause,
+            stage="",
+            deliveries=(),
+            made_messages=(),
+            answer=None,
             turn=None,
-        )  # fmt: skip
+        )
 
     def before_turn(self) -> NewMessage:
         """The message as it is stored until its turn comes: without the effects of its plan."""

@@ -236,9 +236,13 @@ class Writer:
         db.execute("BEGIN IMMEDIATE")
         try:
             transaction = Transaction(
-                db, self._connection.numbers, self._clock.now(), self._node,
-                clock_unconfirmed=self.clock_unconfirmed, uid_filter=self.uid_filter,
-            )  # fmt: skip
+                db,
+                self._connection.numbers,
+                self._clock.now(),
+                self._node,
+                clock_unconfirmed=self.clock_unconfirmed,
+                uid_filter=self.uid_filter,
+            )
             made = call(transaction, *arguments)
             if transaction.reply_notices:
                 replies.deliver_replies(transaction, self.senders)

@@ -36,11 +36,15 @@ def _print_incidents(response: AlertList) -> None:
         return
     rows = [
         [
-            item["name"], "resolved" if item["resolved"] else item["severity"], item["since"],
-            ",".join(item["notified"]), ",".join(item["unsent"]), "; ".join([item["summary"], *item["also"]]),
+            item["name"],
+            "resolved" if item["resolved"] else item["severity"],
+            item["since"],
+            ",".join(item["notified"]),
+            ",".join(item["unsent"]),
+            "; ".join([item["summary"], *item["also"]]),
         ]
         for item in incidents
-    ]  # fmt: skip
+    ]
     print_table(rows, ["incident", "state", "since", "notified", "unsent", "what"])
     still_open = [item for item in incidents if not item["resolved"]]
     if still_open:

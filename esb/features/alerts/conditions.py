@@ -91,10 +91,15 @@ def check_conditions(seen: Observation) -> tuple[list[Finding], set[FindingKey]]
                 undecided.add(key)
             elif key not in findings:
                 findings[key] = Finding(
-                    alert=alert.name, subject=printable(item.subject), kind=item.kind, title=printable(item.title),
-                    command=item.command, page=item.page, approvers=tuple(item.approvers),
+                    alert=alert.name,
+                    subject=printable(item.subject),
+                    kind=item.kind,
+                    title=printable(item.title),
+                    command=item.command,
+                    page=item.page,
+                    approvers=tuple(item.approvers),
                     routes=tuple(item.routes) or _affected_routes(item.subject, alert.spec, seen.config, senders),
-                )  # fmt: skip
+                )
     return list(findings.values()), undecided
 
 

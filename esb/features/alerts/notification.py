@@ -106,10 +106,17 @@ def describe_test(channel: str, config: Config, now: float) -> Notification:
     name = f"test-{now * 1000:.0f}"
     owners = list_owners([Finding(alert="", subject="bus", kind="notice", title="", command="")], config)
     return Notification(
-        id=f"{name}.{channel}", event="test", bus=config.bus.name, incident=name, subject=f"notify.{channel}",
-        severity="attention", title=f"This is a test of [notify.{channel}]; nothing is wrong", since=format_time(now),
-        owners=config.channels[channel].owners or owners, link=page_link(config, "/"),
-    )  # fmt: skip
+        id=f"{name}.{channel}",
+        event="test",
+        bus=config.bus.name,
+        incident=name,
+        subject=f"notify.{channel}",
+        severity="attention",
+        title=f"This is a test of [notify.{channel}]; nothing is wrong",
+        since=format_time(now),
+        owners=config.channels[channel].owners or owners,
+        link=page_link(config, "/"),
+    )
 
 
 def _list_lines(item: Notification) -> list[str]:

@@ -21,9 +21,24 @@ _SOURCE = "alert incidents"
 
 Event = Literal["opened", "escalated", "worsened", "reminder", "resolved", "test"]
 Kind = Literal[
-    "down", "problem", "errors", "age", "silent", "lag", "disk", "few", "many", "dead", "parked", "quarantined",
-    "refused_logins", "certificate", "notice", "review", "draft",
-]  # fmt: skip
+    "down",
+    "problem",
+    "errors",
+    "age",
+    "silent",
+    "lag",
+    "disk",
+    "few",
+    "many",
+    "dead",
+    "parked",
+    "quarantined",
+    "refused_logins",
+    "certificate",
+    "notice",
+    "review",
+    "draft",
+]
 """The kind of a finding. "few" and "many" are the two sides of `volume`; "problem" and "notice" belong to
 `problems`."""
 WORST_FIRST: Final[tuple[Kind, ...]] = get_args(Kind)

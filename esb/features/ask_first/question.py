@@ -108,10 +108,16 @@ class TargetQuestion:
         """The question as a request of the message; None without its values. Each has an id of its own, because a
         target that recognises ids would repeat its earlier answer."""
         request = replace(
-            row, target=self._asked, nr=request_numbers(0).start + int(self._context.clock.now() * 1000),
-            round=0, attempts=0,
-            maybe_sent=False, maybe_received=False, values=planned_values(row.values), exchange=None,
-        )  # fmt: skip
+            row,
+            target=self._asked,
+            nr=request_numbers(0).start + int(self._context.clock.now() * 1000),
+            round=0,
+            attempts=0,
+            maybe_sent=False,
+            maybe_received=False,
+            values=planned_values(row.values),
+            exchange=None,
+        )
         try:
             if self._map_key is not None:
                 body = row.values[self._map_key].encode()
@@ -202,18 +208,30 @@ class TargetQuestion:
     ) -> None:
         """The delivery leaves its batch, which would make it due together with the others."""
         outcome = Settlement(
-            delivery=row, state="due", due=self._context.clock.now() + wait_s, note=note, reason=entry.code,
-            attempt=entry, counts=False, maybe_sent=maybe_sent, leaves_batch=True,
-        )  # fmt: skip
+            delivery=row,
+            state="due",
+            due=self._context.clock.now() + wait_s,
+            note=note,
+            reason=entry.code,
+            attempt=entry,
+            counts=False,
+            maybe_sent=maybe_sent,
+            leaves_batch=True,
+        )
         self._lane.outcomes.settle(outcome)
 
     def _entry(self, row: StoredDelivery, code: str, text: str, started: float) -> AttemptRecord:
         """A line of the journey. The answer itself is not stored: it may be about other messages too."""
         now = self._context.clock.now()
         return AttemptRecord(
-            n=1, at=now, kind=QUESTION_CLASS, code=code, place=f"target.{row.target}", params={"text": text},
+            n=1,
+            at=now,
+            kind=QUESTION_CLASS,
+            code=code,
+            place=f"target.{row.target}",
+            params={"text": text},
             ms=(now - started) * 1000,
-        )  # fmt: skip
+        )
 
 
 def _run_all(steps: Sequence[Callable[[], None]]) -> None:

@@ -94,12 +94,17 @@ def add_calls(transaction: Transaction, calls: Mapping[str, Mapping[tuple[str, s
     """Adds calls, given by source and then by caller and version, to the day of the last one."""
     rows = [
         {
-            "day": int(item.last // 86_400), "source": source, "caller": caller, "version": version,
-            "accepted": item.accepted, "refused": item.refused, "last": item.last,
+            "day": int(item.last // 86_400),
+            "source": source,
+            "caller": caller,
+            "version": version,
+            "accepted": item.accepted,
+            "refused": item.refused,
+            "last": item.last,
         }
         for source, known in calls.items()
         for (caller, version), item in known.items()
-    ]  # fmt: skip
+    ]
     transaction.db.executemany(_ADD, rows)
 
 

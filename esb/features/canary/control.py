@@ -302,9 +302,15 @@ def install(bus: Bus, trial: CanaryTrial | None) -> None:
 
 
 async def prepare(
-    bus: Bus, config: Config, registry: Registry, services: BusServices, planners: Mapping[str, Planner],
-    act: OperatorAction = STARTED_BY_CONFIG, *, record: TrialRecord | None = None,
-) -> CanaryTrial | None:  # fmt: skip
+    bus: Bus,
+    config: Config,
+    registry: Registry,
+    services: BusServices,
+    planners: Mapping[str, Planner],
+    act: OperatorAction = STARTED_BY_CONFIG,
+    *,
+    record: TrialRecord | None = None,
+) -> CanaryTrial | None:
     """Builds the trial that a configuration asks for, None when it asks for none. `record` is the state of an earlier
     run to continue from. A trial that was undone stays undone unless an operator starts it (`act`). Raises ConfigError
     with all problems."""
@@ -373,9 +379,15 @@ async def _read_record(bus: Bus) -> TrialRecord | None:
     record, body = found
     await bus.store.write(partial(save_definition, name=record.tried, kind="table", body=body))
     return TrialRecord(
-        running=record.running, tried=record.tried, since=record.since, left=record.left, state=record.state,
-        why=record.why, alarm=record.alarm, row=await bus.store.query(queries.last_row),
-    )  # fmt: skip
+        running=record.running,
+        tried=record.tried,
+        since=record.since,
+        left=record.left,
+        state=record.state,
+        why=record.why,
+        alarm=record.alarm,
+        row=await bus.store.query(queries.last_row),
+    )
 
 
 def _find_newest_elsewhere(folder: Path, config: Config) -> tuple[TrialRecord, bytes] | None:

@@ -160,9 +160,13 @@ async def read_figures(control: ControlBus) -> dict[str, object]:
         return {}
     counts = trial.evidence.counts
     figures: CanaryFigures = {
-        "table": trial.config.hash, "state": trial.state, "same": counts["same"], "fails": counts["fails"],
-        "differ": counts["differ"], "missed": counts["missed"],
-    }  # fmt: skip
+        "table": trial.config.hash,
+        "state": trial.state,
+        "same": counts["same"],
+        "fails": counts["fails"],
+        "differ": counts["differ"],
+        "missed": counts["missed"],
+    }
     return {"canary": figures}
 
 

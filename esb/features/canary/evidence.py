@@ -128,9 +128,7 @@ class CanaryEvidence:
     def counts(self) -> Mapping[str, int]:
         """The numbers of this process since the trial began."""
         fails = self.impact.counts.get("fails", 0)
-        return {
-            "same": self.impact.same, "fails": fails, "differ": self.impact.changed - fails, "missed": self.missed
-        }  # fmt: skip
+        return {"same": self.impact.same, "fails": fails, "differ": self.impact.changed - fails, "missed": self.missed}
 
     def restore(self, record: TrialRecord) -> None:
         """Continues from a stored state."""

@@ -65,9 +65,14 @@ class CanaryTrial:
     ends."""
 
     def __init__(
-        self, spec: Canary, configs: TrialConfigs, sticky: KeyTemplate | None, store: Store, clock: Clock,
+        self,
+        spec: Canary,
+        configs: TrialConfigs,
+        sticky: KeyTemplate | None,
+        store: Store,
+        clock: Clock,
         watchdog: Watchdog,
-    ) -> None:  # fmt: skip
+    ) -> None:
         self.spec = spec
         self.routes = configs.routes
         self.began = clock.now()
@@ -332,7 +337,18 @@ def _hash_position(text: str) -> float:
 def _as_stored(message: Message, size: int) -> OpenMessage:
     """A message that is being accepted, in the form in which the store returns one."""
     return OpenMessage(
-        row=0, uid=message.uid, made="source", route=message.route, caller=message.caller,
-        accepted_at=message.accepted_at, stage="", headers=message.headers, source=message.source, config_hash="",
-        body=message.raw, body_file=None, media=message.media_type, size=size,
-    )  # fmt: skip
+        row=0,
+        uid=message.uid,
+        made="source",
+        route=message.route,
+        caller=message.caller,
+        accepted_at=message.accepted_at,
+        stage="",
+        headers=message.headers,
+        source=message.source,
+        config_hash="",
+        body=message.raw,
+        body_file=None,
+        media=message.media_type,
+        size=size,
+    )

@@ -36,9 +36,15 @@ async def _open(options: Options, context: Context) -> AsyncIterator[None]:
 
 
 OWNER = Component(
-    kind="target", name="owner", about="The nodes that keep the state of a route", options=Options, main="", open=_open,
-    example="", idempotent="yes",
-)  # fmt: skip
+    kind="target",
+    name="owner",
+    about="The nodes that keep the state of a route",
+    options=Options,
+    main="",
+    open=_open,
+    example="",
+    idempotent="yes",
+)
 
 
 def add_owner_targets(config: Config, has_deliveries: Callable[[str], bool]) -> Config:
@@ -51,7 +57,12 @@ def add_owner_targets(config: Config, has_deliveries: Callable[[str], bool]) -> 
 
 def _owner_target(route: RouteSpec) -> TargetSpec:
     return TargetSpec(
-        name=f"{KEY_OWNER_PREFIX}{route.name}", component=OWNER, options=Options(), place=("route", route.name),
+        name=f"{KEY_OWNER_PREFIX}{route.name}",
+        component=OWNER,
+        options=Options(),
+        place=("route", route.name),
         owner=route.owner,
-        about=f"to the nodes that have the keys of {route.name}", partitions=PARTITION_COUNT, when_stuck="skip",
-    )  # fmt: skip
+        about=f"to the nodes that have the keys of {route.name}",
+        partitions=PARTITION_COUNT,
+        when_stuck="skip",
+    )

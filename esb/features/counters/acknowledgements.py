@@ -47,12 +47,17 @@ async def list_acknowledgements(control: ControlBus, request: Limited) -> Awaite
     found = await control.query(awaited.read_open, control.current_time, parse_limit(request, 100))
     rows: list[AwaitedJson] = [
         {
-            "id": item.id, "title": item.title, "target": item.target, "messages": item.messages.split(),
-            "sent": format_time(item.sent), "due": None if item.due is None else format_time(item.due),
-            "state": item.state, "reason": item.reason,
+            "id": item.id,
+            "title": item.title,
+            "target": item.target,
+            "messages": item.messages.split(),
+            "sent": format_time(item.sent),
+            "due": None if item.due is None else format_time(item.due),
+            "state": item.state,
+            "reason": item.reason,
         }
         for item in found
-    ]  # fmt: skip
+    ]
     return {"acks": rows, "next": f"esb trace {rows[0]['messages'][0]}" if rows else ""}
 
 

@@ -72,12 +72,20 @@ def expect(transaction: Transaction, sending: Sending) -> None:
     now, messages = transaction.now, " ".join(sending.messages)
     rows = [
         (
-            _entry_id(sending, part), part.key, part.envelope, part.title, sending.target, messages, sending.attempt,
-            now, now + sending.within_s, "waiting" if part.is_due else "sent",
+            _entry_id(sending, part),
+            part.key,
+            part.envelope,
+            part.title,
+            sending.target,
+            messages,
+            sending.attempt,
+            now,
+            now + sending.within_s,
+            "waiting" if part.is_due else "sent",
             now + sending.within_s + (OPEN_LIFETIME_S if part.is_due else ENDED_LIFETIME_S),
         )
         for part in sending.parts
-    ]  # fmt: skip
+    ]
     transaction.db.executemany(_EXPECT, rows)
 
 
@@ -101,10 +109,13 @@ def record(transaction: Transaction, answer: Acknowledgement) -> bool:
         awaited_id, messages = found
         if answer.refusal or not is_envelope:
             outcome = {
-                "id": awaited_id, "messages": messages, "is_envelope": is_envelope,
-                "state": "refused" if answer.refusal else "accepted", "reason": answer.refusal[:MAX_REASON_CHARS],
+                "id": awaited_id,
+                "messages": messages,
+                "is_envelope": is_envelope,
+                "state": "refused" if answer.refusal else "accepted",
+                "reason": answer.refusal[:MAX_REASON_CHARS],
                 "expires": transaction.now + (OPEN_LIFETIME_S if answer.refusal else ENDED_LIFETIME_S),
-            }  # fmt: skip
+            }
             db.execute(_ANSWER.format(condition), given | outcome)
         return True
     return False

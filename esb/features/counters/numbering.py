@@ -140,9 +140,13 @@ class Numberer(SendWrapper):
         if not parts:
             return None
         sending = Sending(
-            ticket=ticket, attempt=uuid4().hex, target=delivery.target, messages=[row.uid for row in rows],
-            within_s=within_s, parts=parts,
-        )  # fmt: skip
+            ticket=ticket,
+            attempt=uuid4().hex,
+            target=delivery.target,
+            messages=[row.uid for row in rows],
+            within_s=within_s,
+            parts=parts,
+        )
         await self._ask(Expect(sending))
         return sending
 

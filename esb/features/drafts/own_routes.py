@@ -54,9 +54,15 @@ async def list_own_routes(control: ControlBus, request: OnBehalf) -> OwnRoutes:
 
 def _describe(route: ApprovedRoute, status: BusStatus, config: Config) -> OwnRoute:
     described: OwnRoute = {
-        "name": route.name, "state": "removed", "problems": [], "accepted": 0, "owner": "", "author": route.author,
-        "approver": route.approver, "at": format_time(route.at),
-    }  # fmt: skip
+        "name": route.name,
+        "state": "removed",
+        "problems": [],
+        "accepted": 0,
+        "owner": "",
+        "author": route.author,
+        "approver": route.approver,
+        "at": format_time(route.at),
+    }
     figures = next((item for item in status["routes"] if item["name"] == route.name), None)
     if figures is None or route.name not in config.routes:
         return described
@@ -64,7 +70,9 @@ def _describe(route: ApprovedRoute, status: BusStatus, config: Config) -> OwnRou
     severities = {item.severity for item in incidents}
     state: RouteState = "failing" if "failing" in severities else "paused" if "paused" in severities else "running"
     return {
-        **described, "state": state if config.routes[route.name].off is None else "off",
-        "problems": list(dict.fromkeys(item.title for item in incidents)), "accepted": figures["accepted"],
+        **described,
+        "state": state if config.routes[route.name].off is None else "off",
+        "problems": list(dict.fromkeys(item.title for item in incidents)),
+        "accepted": figures["accepted"],
         "owner": figures["owner"],
-    }  # fmt: skip
+    }

@@ -97,11 +97,21 @@ def summarize(control: ControlBus, draft: Draft, caller: OnBehalf) -> DraftSumma
     form = _describe_form(control.require_bus(), draft.template)["fields"] if has_form else []
     defaults = {item["name"]: item["default"] or "" for item in form if not draft.fields.get(item["name"], "").strip()}
     return {
-        "draft": draft.id, "revision": draft.revision, "title": draft.title, "author": draft.author,
-        "at": format_time(draft.at), "file": draft.file, "template": draft.template, "route": draft.route,
-        "fields": draft.fields, "defaults": defaults, "reason": draft.reason, "rejection": draft.rejection,
-        "may_apply": may_apply(control.config, draft, caller), "is_own": draft.author == actor_of(caller),
-    }  # fmt: skip
+        "draft": draft.id,
+        "revision": draft.revision,
+        "title": draft.title,
+        "author": draft.author,
+        "at": format_time(draft.at),
+        "file": draft.file,
+        "template": draft.template,
+        "route": draft.route,
+        "fields": draft.fields,
+        "defaults": defaults,
+        "reason": draft.reason,
+        "rejection": draft.rejection,
+        "may_apply": may_apply(control.config, draft, caller),
+        "is_own": draft.author == actor_of(caller),
+    }
 
 
 async def list_drafts(control: ControlBus, request: OnBehalf) -> DraftList:
@@ -120,11 +130,14 @@ def _describe_form(bus: Bus, template: str) -> TemplateForm:
     spec, choices = bus.config.templates[template], {"target": list(bus.config.targets), "boolean": ["true", "false"]}
     fields: list[FormField] = [
         {
-            "name": name, "type": item.type, "about": item.about, "choices": choices.get(item.type, []),
+            "name": name,
+            "type": item.type,
+            "about": item.about,
+            "choices": choices.get(item.type, []),
             "default": None if item.default is None else format_value(mask_value(name, item.default, mask_of(bus))),
         }
         for name, item in spec.params.items()
-    ]  # fmt: skip
+    ]
     return {"name": template, "about": spec.about, "approvers": list(spec.approvers), "fields": fields}
 
 
@@ -135,18 +148,27 @@ async def show_draft(control: ControlBus, request: DraftRequest) -> DraftDetails
     own, other = ([], []) if draft.template else await asyncio.to_thread(_compare, bus, draft, checked.on_disk)
     problems: list[DraftProblem] = [
         {
-            "code": item.code, "severity": item.severity, "text": "; ".join(filter(None, (item.message, item.hint))),
-            "file": item.file, "line": item.line, "column": item.column,
+            "code": item.code,
+            "severity": item.severity,
+            "text": "; ".join(filter(None, (item.message, item.hint))),
+            "file": item.file,
+            "line": item.line,
+            "column": item.column,
         }
         for item in checked.problems
         if not draft.template or checked.config is None
-    ]  # fmt: skip
+    ]
     return {
-        **summarize(control, draft, request), "text": draft.text, "changes": own, "disk_changes": other,
-        "problems": problems, "routes": list(checked.config.routes) if checked.config and is_admin(request) else [],
-        "is_valid": checked.config is not None, "is_writable": is_writable(bus.config.folder / draft.file),
+        **summarize(control, draft, request),
+        "text": draft.text,
+        "changes": own,
+        "disk_changes": other,
+        "problems": problems,
+        "routes": list(checked.config.routes) if checked.config and is_admin(request) else [],
+        "is_valid": checked.config is not None,
+        "is_writable": is_writable(bus.config.folder / draft.file),
         "new_files": sorted(draft.files),
-    }  # fmt: skip
+    }
 
 
 def _compare(bus: Bus, draft: Draft, on_disk: str) -> tuple[list[str], list[str]]:

@@ -30,6 +30,10 @@ def _describe(draft: Draft, config: Config) -> WaitingDraft:
     approvers = [name for name in sorted(listed_names(config, named)) if not is_among(name, [draft.author])]
     title = describe_wait(draft.title, [draft.author], approvers)
     return {
-        "name": draft.id, "approvers": approvers, "routes": [], "page": f"/ui/drafts/{draft.id}", "command": "esb page",
+        "name": draft.id,
+        "approvers": approvers,
+        "routes": [],
+        "page": f"/ui/drafts/{draft.id}",
+        "command": "esb page",
         "title": title if draft.template else f"{draft.title} by {draft.author} waits for its signatures",
-    }  # fmt: skip
+    }

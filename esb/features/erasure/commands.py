@@ -86,10 +86,12 @@ def _print_unseen(places: Sequence[Place]) -> None:
 def _describe(found: Found | Receipt, verb: str, dropped: str) -> list[str]:
     counts = found["counts"]
     things = [
-        counted(counts["messages"], "own message"), counted(counts["shared"], "shared message"),
-        counted(counts["held"], "held item"), counted(counts["sent_records"], "sent record"),
+        counted(counts["messages"], "own message"),
+        counted(counts["shared"], "shared message"),
+        counted(counts["held"], "held item"),
+        counted(counts["sent_records"], "sent record"),
         f"the members of {counted(counts['groups'], 'group')}",
-    ]  # fmt: skip
+    ]
     lines = [f"{verb}: {', '.join(things)}"]
     for item in found["targets"]:
         if item["dropped"]:

@@ -356,18 +356,26 @@ async def _describe(control: ControlBus, subject: Subject, plan: Plan, effects: 
         "key": subject.name,
         "stores": [control.node_name("")],
         "counts": {
-            "messages": own, "shared": len(plan.erased) - own, "waiting": plan.waits, "held": effects.held,
-            "sent_records": effects.sent_records, "groups": effects.groups,
+            "messages": own,
+            "shared": len(plan.erased) - own,
+            "waiting": plan.waits,
+            "held": effects.held,
+            "sent_records": effects.sent_records,
+            "groups": effects.groups,
         },
         "items": [_item(member, plan, why) for member, why in members[:MAX_LISTED]],
         "targets": [
-            {"target": name, "received": effects.received[name], "dropped": effects.dropped[name],
-             "queued": effects.queued[name]}
+            {
+                "target": name,
+                "received": effects.received[name],
+                "dropped": effects.dropped[name],
+                "queued": effects.queued[name],
+            }
             for name in sorted(effects.received | effects.dropped)
         ],
         "other_spellings": sum(name == subject.name and value not in subject.spellings for name, value in keys),
         "not_seen": await list_unseen(control, subject.name, late),
-    }  # fmt: skip
+    }
 
 
 def _item(member: Member, plan: Plan, why: str) -> Item:

@@ -66,11 +66,16 @@ async def list_holds(control: ControlBus, request: NoParameters) -> Holds:
 def _read_holds(db: sqlite3.Connection) -> Holds:
     listed: list[HoldJson] = [
         {
-            "name": hold.name, "on": _describe(hold), "since": format_time(hold.since), "actor": hold.actor,
-            "why": hold.why, "messages": holds.count_covered(db, hold), "stores": 1,
+            "name": hold.name,
+            "on": _describe(hold),
+            "since": format_time(hold.since),
+            "actor": hold.actor,
+            "why": hold.why,
+            "messages": holds.count_covered(db, hold),
+            "stores": 1,
         }
         for hold in holds.read_holds(db)
-    ]  # fmt: skip
+    ]
     waiting: list[WaitingErasure] = [{"name": name, "messages": n} for name, n in holds.count_waiting(db)]
     return {"holds": listed, "erasures": waiting, "stores": 1}
 

@@ -126,9 +126,12 @@ class FinalSearch:
     def _describe_place(self, kind: str, name: str, finds: Finds) -> Remainder:
         examples = finds.examples if kind in ("route", "binary") else list(map(self._without_value, finds.examples))
         return {
-            "name": f"{kind}.{name}" if name else kind, "what": _WHAT[kind], "count": finds.count,
-            "columns": sorted(finds.columns), "examples": examples,
-        }  # fmt: skip
+            "name": f"{kind}.{name}" if name else kind,
+            "what": _WHAT[kind],
+            "count": finds.count,
+            "columns": sorted(finds.columns),
+            "examples": examples,
+        }
 
     def _without_value(self, path: str) -> str:
         return "/".join(f"({ERASED})" if self._content.is_in(name.encode()) else name for name in path.split("/"))

@@ -46,14 +46,22 @@ _SAMPLE: Final = click.Path(dir_okay=False)
 )
 @click.argument("name")
 @click.option(
-    "--from", "sources", type=_SAMPLE, multiple=True, required=True,
+    "--from",
+    "sources",
+    type=_SAMPLE,
+    multiple=True,
+    required=True,
     help="A document as the sender has it: XML, JSON, CSV, xlsx or HL7. Or its schema.",
-)  # fmt: skip
+)
 @click.option(
-    "--to", "results", type=_SAMPLE, multiple=True, required=True,
+    "--to",
+    "results",
+    type=_SAMPLE,
+    multiple=True,
+    required=True,
     help="The same document as the receiver wants it; more pairs settle guesses. Or its schema: XSD, JSON Schema, "
     "WSDL, OpenAPI or a CSV header. FILE#NAME chooses a root element, a definition or an operation.",
-)  # fmt: skip
+)
 @config_option
 @json_option
 def new_map(name: str, sources: Sequence[str], results: Sequence[str], file: Path | None, as_json: bool) -> None:
@@ -85,9 +93,13 @@ def new_map(name: str, sources: Sequence[str], results: Sequence[str], file: Pat
     old_lines = config.file_texts[config.file.name].rstrip().count("\n") + 1
     marks = [mark for mark in read_marks(files[config.file].decode()) if mark.line > old_lines]
     response = {
-        "file": str(config.file), "route": name, "files": list(map(str, files)), "fields": suggestion.field_count,
-        "marks": to_builtins(marks), "lookups": to_builtins(suggestion.lookups),
-    }  # fmt: skip
+        "file": str(config.file),
+        "route": name,
+        "files": list(map(str, files)),
+        "fields": suggestion.field_count,
+        "marks": to_builtins(marks),
+        "lookups": to_builtins(suggestion.lookups),
+    }
     print_response(response, as_json, lambda _: _print_summary(config.file, name, suggestion, marks))
     for reason in tables.unread if marks else ():
         print_line(printable(reason), err=True)

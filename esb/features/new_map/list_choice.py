@@ -132,9 +132,13 @@ class ListChooser:
             is_value = not any(isinstance(item, dict) for items in lists for item in items)
             cost += is_value and self._has_several and scope.source.format == "xml"
         plain = Arrangement(
-            expression=(found.ref,), items=lists, keys=found.keys, cost=cost, doubt=found.doubt,
+            expression=(found.ref,),
+            items=lists,
+            keys=found.keys,
+            cost=cost,
+            doubt=found.doubt,
             is_single=found.is_single,
-        )  # fmt: skip
+        )
         yield plain
         if above and sum(map(len, lists)) >= sum(self._counts):
             levels = Levels([*above, found], scope.source)

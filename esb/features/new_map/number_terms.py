@@ -164,10 +164,12 @@ def combine(template: str, compute: Callable[..., Any], *terms: Term, cost: floa
         return compute(*(Decimal(term.compute(value)) for term, value in zip(terms, values, strict=True)))
 
     return Term(
-        expression=compose(template, *(term.expression for term in terms)), compute=calculate, needs=5,
+        expression=compose(template, *(term.expression for term in terms)),
+        compute=calculate,
+        needs=5,
         sources=tuple(term.sources[0] for term in terms),
         cost=cost + sum(term.cost for term in terms),
-    )  # fmt: skip
+    )
 
 
 def list_calculations(wanted: Wanted, shape: NumberShape, scope: Scope, operands: Sequence[Term]) -> Iterator[Term]:
@@ -198,9 +200,11 @@ def _list_signs(operand: Term, shape: NumberShape, scope: Scope, wanted: Wanted)
         if text_of(code).lower() in _DEBIT_WORDS:
             yield Term(
                 expression=compose("{} * ({} == {} ? -1 : 1)", operand.expression, column.expression, literal(code)),
-                sources=(operand.sources[0], column), compute=partial(_with_sign, operand.compute, code), cost=1,
+                sources=(operand.sources[0], column),
+                compute=partial(_with_sign, operand.compute, code),
+                cost=1,
                 doubt="" if max(shape.numbers) > 0 else "the samples have only negative amounts",
-            )  # fmt: skip
+            )
 
 
 def _with_sign(compute: Callable[[Any], Any], negative: Any, amount: Any, code: Any) -> Any:
@@ -221,9 +225,14 @@ def _list_totals_of(found: SourceList, scope: Scope, level: int) -> Iterator[Col
     def total(expression: Expression, parts: Callable[[int], Sequence[Any]], name: Name, more: float = 0) -> Column:
         has_two = any(sum(map(bool, parts(case))) > 1 for case in scope.probes)
         return Column(
-            expression=expression, values=Computed(cache(lambda case: _add_up(parts(case)))), name=name,
-            doubt=doubt if has_two else ONE_ITEM, keys=found.keys, cost=cost + more, is_derived=True,
-        )  # fmt: skip
+            expression=expression,
+            values=Computed(cache(lambda case: _add_up(parts(case)))),
+            name=name,
+            doubt=doubt if has_two else ONE_ITEM,
+            keys=found.keys,
+            cost=cost + more,
+            is_derived=True,
+        )
 
     is_filled = all(found.items[case] for case in scope.probes)
     listed = compose("{}" if is_filled else "default({}, [])", found.ref)

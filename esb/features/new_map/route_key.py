@@ -11,9 +11,13 @@ from esb.features.new_map.scopes import Column, Scope
 from esb.features.new_map.values import text_of
 
 _DOCUMENTS: Final = {
-    "order": "order", "bill": "invoice", "ship": "shipment", "document": "document", "doc": "document",
+    "order": "order",
+    "bill": "invoice",
+    "ship": "shipment",
+    "document": "document",
+    "doc": "document",
     "message": "message",
-}  # fmt: skip
+}
 """The names of keys, by the meanings of the words that name a document."""
 _FILLERS: Final = frozenset(("head", "header", "data", "purchase", "sale", "control"))
 _OTHER_NUMBERS: Final = frozenset(("gln", "key"))

@@ -15,15 +15,25 @@ from esb.message.csv_reader import CsvDialect, CsvReader
 SchemaKind = Literal["", "XML Schema", "WSDL", "JSON Schema", "OpenAPI document", "CSV header"]
 
 _XML_ROOTS: Final[dict[str, SchemaKind]] = {
-    "{http://www.w3.org/2001/XMLSchema}schema": "XML Schema", "{http://schemas.xmlsoap.org/wsdl/}definitions": "WSDL",
+    "{http://www.w3.org/2001/XMLSchema}schema": "XML Schema",
+    "{http://schemas.xmlsoap.org/wsdl/}definitions": "WSDL",
     "{http://www.w3.org/ns/wsdl}description": "WSDL",
-}  # fmt: skip
+}
 _OPENAPI_IN_YAML: Final = re.compile(r"""^["']?(openapi|swagger)["']? *: *["']?\d""", re.MULTILINE)
 _TYPES: Final = ("string", "number", "integer", "boolean", "object", "array")
 _KEYWORDS: Final = (
-    "id", "title", "description", "required", "properties", "additionalProperties", "definitions", "allOf", "anyOf",
-    "oneOf", "examples",
-)  # fmt: skip
+    "id",
+    "title",
+    "description",
+    "required",
+    "properties",
+    "additionalProperties",
+    "definitions",
+    "allOf",
+    "anyOf",
+    "oneOf",
+    "examples",
+)
 _MAX_HEADER_BYTES: Final = 100_000
 _AS_HEADER: Final = "write the names of its {} into one line of a CSV file, and give that file"
 _OTHER_DESCRIPTIONS: Final = {

@@ -41,9 +41,15 @@ class Given(Struct, frozen=True):
 
 
 def suggest_route(
-    name: str, source: Given, target: Given, registry: Registry, *, time_zone: str = "UTC",
-    taken: Collection[str] = (), project: ProjectTables = NO_TABLES,
-) -> Suggestion:  # fmt: skip
+    name: str,
+    source: Given,
+    target: Given,
+    registry: Registry,
+    *,
+    time_zone: str = "UTC",
+    taken: Collection[str] = (),
+    project: ProjectTables = NO_TABLES,
+) -> Suggestion:
     """As `suggest_maps`. Without wanted samples the maps have only gaps. Raises UnusableSample."""
     for given in (source, target):
         for sample in given.samples:
@@ -54,9 +60,15 @@ def suggest_route(
         side = read_side(source.samples, make_codec, is_wanted=False) if source.samples else None
         return _GapWriter(name, target.schema, taken).suggest(side, source.schema)
     found = suggest_maps(
-        name, list(zip(source.samples, target.samples, strict=True)), registry, time_zone=time_zone, taken=taken,
-        project=project, shape=source.schema, accepts=target.schema,
-    )  # fmt: skip
+        name,
+        list(zip(source.samples, target.samples, strict=True)),
+        registry,
+        time_zone=time_zone,
+        taken=taken,
+        project=project,
+        shape=source.schema,
+        accepts=target.schema,
+    )
     if target.schema is None:
         return found
     trees = read_side(target.samples, make_codec, is_wanted=True).trees
@@ -109,9 +121,14 @@ class _GapWriter:
         write |= {"namespaces": self._namespaces} if self._namespaces else {}
         write |= {"columns": list(schema.shape.fields())} if schema.format == "csv" else {}
         return Suggestion(
-            maps=maps, steps=[read, {"map": name, **each}, write], marks=read_marks(maps), lookups=(), results=(),
-            keys=find_route_keys(source) if source else {}, field_count=self._field_count,
-        )  # fmt: skip
+            maps=maps,
+            steps=[read, {"map": name, **each}, write],
+            marks=read_marks(maps),
+            lookups=(),
+            results=(),
+            keys=find_route_keys(source) if source else {},
+            field_count=self._field_count,
+        )
 
     def write_fields(self, shape: Shape, path: Keys = (), keys: Keys = ()) -> Iterator[str]:
         """`keys` are the names from the top of the map, with their prefixes."""

@@ -157,11 +157,15 @@ def _make_schema(found: Mapping[str, bytes], name: str, part: str, folder: Path,
     if schemas and not root and not is_input:
         root = _choose_root(title, part, shape, schemas)
     return Schema(
-        name=title, contract=contract, shape=shape, format="xml" if schemas else "json" if options is None else "csv",
+        name=title,
+        contract=contract,
+        shape=shape,
+        format="xml" if schemas else "json" if options is None else "csv",
         files={f"contracts/{one}": data for one, data in files.items() if (folder / one).resolve() in used},
-        root=root.rpartition("}")[2], options=options or {},
+        root=root.rpartition("}")[2],
+        options=options or {},
         prefixes={uri: prefix for one in reversed(schemas) for prefix, uri in one.nsmap.items() if prefix},
-    )  # fmt: skip
+    )
 
 
 def _add_pointer(found: Mapping[str, bytes], name: str, definition: str | None) -> dict[str, bytes]:
@@ -245,6 +249,10 @@ def _format_field_list(columns: list[str], is_input: bool) -> bytes:
     parent, rule = ("rows", "") if is_input else ("", _FILLED_ROW)
     if len(set(columns)) < len(columns):
         raise ValueError("two columns have the same name")
-    names = (f"{parent}[{json.dumps(name, ensure_ascii=False)}]" if re.search(r"[.\[\]]", name) else
-             f"{parent}.{name}".lstrip(".") for name in columns)  # fmt: skip
+    names = (
+        f"{parent}[{json.dumps(name, ensure_ascii=False)}]"
+        if re.search(r"[.\[\]]", name)
+        else f"{parent}.{name}".lstrip(".")
+        for name in columns
+    )
     return ("others = false\n\n[field]\n" + "".join(f"{format_key(name)} = {{}}\n" for name in names) + rule).encode()

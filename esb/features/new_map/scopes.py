@@ -176,10 +176,15 @@ class Reader:
         name = Name(place.keys, self._source.format)
         self.columns.append(
             Column(
-                expression=(place.ref,), values=values, name=name, keys=place.keys, cost=place.cost,
-                doubt=place.doubt, has_attributes=is_parent,
+                expression=(place.ref,),
+                values=values,
+                name=name,
+                keys=place.keys,
+                cost=place.cost,
+                doubt=place.doubt,
+                has_attributes=is_parent,
             )
-        )  # fmt: skip
+        )
 
     def _add_list(self, place: Place, items: Sequence[Sequence[Any]], **kind: bool) -> None:
         self.lists.append(

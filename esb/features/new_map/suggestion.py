@@ -52,10 +52,16 @@ class Suggestion(Struct, frozen=True, kw_only=True):
 
 
 def suggest_maps(
-    name: str, pairs: Sequence[tuple[Sample, Sample]], registry: Registry, *, time_zone: str = "UTC",
-    taken: Collection[str] = (), project: ProjectTables = NO_TABLES, shape: Schema | None = None,
+    name: str,
+    pairs: Sequence[tuple[Sample, Sample]],
+    registry: Registry,
+    *,
+    time_zone: str = "UTC",
+    taken: Collection[str] = (),
+    project: ProjectTables = NO_TABLES,
+    shape: Schema | None = None,
     accepts: Schema | None = None,
-) -> Suggestion:  # fmt: skip
+) -> Suggestion:
     """The maps, in format 2, that make the second sample of each pair from the first. Their names and those of the
     lookups begin with `name`, and are not among `taken`. `time_zone` is that of the bus. Rules may look values
     up in the tables of the `project`. `shape` is the schema of the input, and `accepts` that of the result.
@@ -93,9 +99,14 @@ def suggest_maps(
             maps += _write_tables(outline, project, has_offers=bool(writer.offers))
             count = len({without_lists(path) for path, node in walk(outline) if isinstance(node, (Rule, Gap))})
             return Suggestion(
-                maps=maps, steps=steps, marks=read_marks(maps), lookups=writer.offers, results=outcome.results,
-                field_count=count, keys=find_route_keys(source),
-            )  # fmt: skip
+                maps=maps,
+                steps=steps,
+                marks=read_marks(maps),
+                lookups=writer.offers,
+                results=outcome.results,
+                field_count=count,
+                keys=find_route_keys(source),
+            )
         as_texts = with_texts(outline, faults) if shape or source.format == "xml" else outline
         outline = with_gaps(outline, faults) if as_texts == outline else as_texts
     raise UnusableSample(f"no map is known that makes {wanted.name}: {next(iter(outcome.faults.values()))}")

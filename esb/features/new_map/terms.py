@@ -112,17 +112,24 @@ class Term(Struct, frozen=True, kw_only=True):
     def of(cls, column: Column) -> Term:
         """The copy of a column."""
         return cls(
-            expression=column.expression, sources=(column,), compute=lambda value: value, is_copy=True,
+            expression=column.expression,
+            sources=(column,),
+            compute=lambda value: value,
+            is_copy=True,
             keeps_values=True,
-        )  # fmt: skip
+        )
 
     def then(self, template: str, change: Callable[[Any], Any], *arguments: str, cost: float = 0.2) -> Term:
         """The term with one more function around it. The first `{}` is this term, the others are the arguments."""
         inner = self.compute
         return replace(
-            self, expression=compose(template, self.expression, *arguments), cost=self.cost + cost, is_copy=False,
-            compute=lambda *values: change(inner(*values)), keeps_values=False,
-        )  # fmt: skip
+            self,
+            expression=compose(template, self.expression, *arguments),
+            cost=self.cost + cost,
+            is_copy=False,
+            compute=lambda *values: change(inner(*values)),
+            keeps_values=False,
+        )
 
     def as_type(self, template: str, change: Callable[[Any], Any], cost: float = 0.2) -> Term:
         """Like `then`, for a function that only changes the type."""

@@ -69,9 +69,14 @@ def list_truths(column: Column, wanted: Wanted, scope: Scope) -> Iterator[Term]:
         codes = f"{literal(words[0])}: {literal(yes)}, {literal(words[1])}: {literal(no)}"
         expression = compose("translate({}, {})", column.expression, f"{{{codes}}}")
     yield Term(
-        expression=expression, sources=(column,), cost=0.6, takes_blanks="" in seen, needs=2,
-        compute=lambda value: yes if text_of(value) == word else no, keeps_missing=False,
-    )  # fmt: skip
+        expression=expression,
+        sources=(column,),
+        cost=0.6,
+        takes_blanks="" in seen,
+        needs=2,
+        compute=lambda value: yes if text_of(value) == word else no,
+        keeps_missing=False,
+    )
 
 
 def find_truths(values: Iterable[Any]) -> tuple[str, str] | None:
@@ -166,9 +171,12 @@ def list_joins(columns: Sequence[Column], wanted: Wanted) -> Iterator[Term]:
     if len(signs := set(pieces[1::2])) == 1 and fields == tuple(pieces[::2]) and isinstance(sign := signs.pop(), str):
         listed = join(", ", [compose("optional({})", column.expression) for column in fields])
         yield Term(
-            expression=compose("[{}].join({})", listed, literal(sign)), cost=2.5, takes_blanks=True, sources=fields,
+            expression=compose("[{}].join({})", listed, literal(sign)),
+            cost=2.5,
+            takes_blanks=True,
+            sources=fields,
             compute=lambda *values: sign.join(map(text_of, filter(has_value, values))),
-        )  # fmt: skip
+        )
 
 
 def _find_pieces(columns: Sequence[Column], wanted: Wanted) -> list[Column | str]:

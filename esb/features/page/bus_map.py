@@ -28,15 +28,22 @@ Column = Literal["source", "route", "case", "target"]
 
 WIDTH: Final = 1160
 COLUMNS: Final[Mapping[Column, tuple[int, int, int]]] = {
-    "source": (16, 176, 44), "route": (228, 290, 56), "case": (562, 200, 28), "target": (864, 280, 56),
-}  # fmt: skip
+    "source": (16, 176, 44),
+    "route": (228, 290, 56),
+    "case": (562, 200, 28),
+    "target": (864, 280, 56),
+}
 """The left edge, the width and the height of the boxes of each column."""
 _TOP, _GAP, _BAND_GAP = 44, 8, 20
 _WITHOUT_CASE: Final = "all messages"
 _ENDINGS: Final = {
-    "drop": "dropped", "park": "parked", "dead": "dead", "quarantine": "quarantined", "reply": "answered",
+    "drop": "dropped",
+    "park": "parked",
+    "dead": "dead",
+    "quarantine": "quarantined",
+    "reply": "answered",
     "note": "noted",
-}  # fmt: skip
+}
 
 ROUTES_OF_PAGE: Final = 30
 
@@ -229,6 +236,13 @@ async def show_map(visit: Visit) -> web.Response:
     shown = sorted(routes[paging.start : paging.end], key=lambda row: place[row.name])  # a new state moves no box
     drawing = draw_map(await visit.get(GraphJson, "/graph"), overview, shown)
     return visit.render(
-        "map.html", drawing=drawing, width=WIDTH, columns=COLUMNS, text=text, paging=paging, count=len(routes),
-        problems=[item for item in overview.problems if item.stops_bus], status=overview.status,
-    )  # fmt: skip
+        "map.html",
+        drawing=drawing,
+        width=WIDTH,
+        columns=COLUMNS,
+        text=text,
+        paging=paging,
+        count=len(routes),
+        problems=[item for item in overview.problems if item.stops_bus],
+        status=overview.status,
+    )

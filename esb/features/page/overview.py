@@ -94,7 +94,11 @@ async def show_overview(visit: Visit) -> web.Response:
     text = query.get("filter", "")
     routes, targets = filter_rows(overview.routes, text), filter_rows(overview.targets, text)
     return visit.render(
-        "overview.html", overview=overview, text=text, routes=routes, targets=targets,
+        "overview.html",
+        overview=overview,
+        text=text,
+        routes=routes,
+        targets=targets,
         route_page=parse_paging(query.get("routes", ""), len(routes), ROWS_OF_PAGE),
         target_page=parse_paging(query.get("targets", ""), len(targets), ROWS_OF_PAGE),
-    )  # fmt: skip
+    )

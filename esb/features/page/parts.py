@@ -76,8 +76,13 @@ async def read_part(visit: Visit, scope: Scope) -> dict[str, Any]:
     ]
     problems = await with_answers(visit, problems)
     return {
-        "overview": overview, "row": row, "part": row.status, "problems": problems, "activity": activity, "spec": spec
-    }  # fmt: skip
+        "overview": overview,
+        "row": row,
+        "part": row.status,
+        "problems": problems,
+        "activity": activity,
+        "spec": spec,
+    }
 
 
 async def _read_spec(visit: Visit, scope: Scope, name: str) -> RouteConfig | TargetConfig | None:

@@ -82,11 +82,17 @@ def _environment() -> jinja2.Environment:
     environment.filters["indent_json"] = formats.indent_json
     environment.globals.update(url=url, command=command, static_url=static_url, remember=lru_cache(None, typed=True))
     environment.filters.update(
-        number=formats.format_number, percent=formats.format_percent, size=formats.format_size,
-        curve=formats.format_curve, largest=max,
-        duration=formats.format_duration, counted=formats.format_count,
-        age=jinja2.pass_context(_age), elapsed=jinja2.pass_context(_elapsed), moment=jinja2.pass_context(_moment),
-    )  # fmt: skip
+        number=formats.format_number,
+        percent=formats.format_percent,
+        size=formats.format_size,
+        curve=formats.format_curve,
+        largest=max,
+        duration=formats.format_duration,
+        counted=formats.format_count,
+        age=jinja2.pass_context(_age),
+        elapsed=jinja2.pass_context(_elapsed),
+        moment=jinja2.pass_context(_moment),
+    )
     environment.filters["body_text"] = readable_text
     return environment
 

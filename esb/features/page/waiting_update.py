@@ -35,9 +35,12 @@ async def request_report(visit: Visit, target: str, *, update: bool, reason: str
 def report_view(report: UpdateReport) -> dict[str, Any]:
     """A report with its sentences, for `outdated.html`."""
     return {
-        **report, "total": waiting_report.describe_total(report), "findings": waiting_report.describe_findings(report),
-        "may_update": bool(count_updatable(report) or report["after"]), "unreached": list_unreached(report),
-    }  # fmt: skip
+        **report,
+        "total": waiting_report.describe_total(report),
+        "findings": waiting_report.describe_findings(report),
+        "may_update": bool(count_updatable(report) or report["after"]),
+        "unreached": list_unreached(report),
+    }
 
 
 async def read_outdated(visit: Visit, target: str) -> dict[str, Any] | None:

@@ -30,8 +30,17 @@ async def list_breaches(control: ControlBus) -> list[ProblemJson]:
     if bus not in _LAST or _LAST[bus][0] != state:
         errors = (await asyncio.to_thread(check_policy, config, now)).errors[:MAX_PROBLEMS]
         title = f"The configuration does not pass {POLICY_NAME}"
-        _LAST[bus] = state, [
-            {"component": "policy", "state": "degraded", "title": title, "reason": item.message, "command": "esb check"}
-            for item in errors
-        ]  # fmt: skip
+        _LAST[bus] = (
+            state,
+            [
+                {
+                    "component": "policy",
+                    "state": "degraded",
+                    "title": title,
+                    "reason": item.message,
+                    "command": "esb check",
+                }
+                for item in errors
+            ],
+        )
     return _LAST[bus][1]

@@ -62,9 +62,13 @@ def list_checked(config: Config) -> Iterator[Checked]:
 
 def _describe_bus(config: Config, classes: set[str]) -> dict[str, Any]:
     return {
-        "name": config.bus.name, "environment": config.environment, "encrypt": config.bus.encrypt is not None,
-        "approve": config.bus.approve, "classes": sorted(classes), "options": config.raw_values.get("bus", {}),
-    }  # fmt: skip
+        "name": config.bus.name,
+        "environment": config.environment,
+        "encrypt": config.bus.encrypt is not None,
+        "approve": config.bus.approve,
+        "classes": sorted(classes),
+        "options": config.raw_values.get("bus", {}),
+    }
 
 
 def _describe_route(route: RouteSpec, links: RouteLinks, config: Config) -> dict[str, Any]:
@@ -79,10 +83,14 @@ def _describe_route(route: RouteSpec, links: RouteLinks, config: Config) -> dict
 
 def _describe_target(target: TargetSpec, classes: set[str], config: Config) -> dict[str, Any]:
     return {
-        "name": target.name, "about": target.about, "owner": target.owner, **_describe_end(target, target.auth),
-        "steps": [step.component.name for step in with_inner_steps(target.do)], "classes": sorted(classes),
+        "name": target.name,
+        "about": target.about,
+        "owner": target.owner,
+        **_describe_end(target, target.auth),
+        "steps": [step.component.name for step in with_inner_steps(target.do)],
+        "classes": sorted(classes),
         "options": config.raw_values.get("target", {}).get(target.name, {}),
-    }  # fmt: skip
+    }
 
 
 def _describe_end(spec: ComponentSpec, auth: str | None) -> dict[str, Any]:

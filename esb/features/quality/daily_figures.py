@@ -88,11 +88,13 @@ def read_days(db: sqlite3.Connection, since: float) -> list[DayFigures]:
             rules.setdefault((name, int(accepted_at) // 86_400), Counter())[broken[0] if broken else ""] += 1
     return [
         DayFigures(
-            route=route, day=day, rules=rules.get((route, day), {}),
+            route=route,
+            day=day,
+            rules=rules.get((route, day), {}),
             **{name: counts[route, day, name] for name in (ACCEPTED, REFUSED, DUPLICATE, "repaired", "items")},
         )
         for route, day in sorted({(route, day) for route, day, _ in counts} | set(rules))
-    ]  # fmt: skip
+    ]
 
 
 def _names(route: str, source: bytes | None) -> Sequence[str]:

@@ -143,9 +143,14 @@ def _read(planner: Planner, stored: OpenMessage) -> tuple[Any, str]:
     """The body as the steps of the route read it, and the contract that describes it."""
     data = stored.body or b""
     message = Message(
-        uid=stored.uid, route=stored.route, accepted_at=stored.accepted_at, body=data, raw=data,
-        headers=Headers(stored.headers), media_type=stored.media,
-    )  # fmt: skip
+        uid=stored.uid,
+        route=stored.route,
+        accepted_at=stored.accepted_at,
+        body=data,
+        raw=data,
+        headers=Headers(stored.headers),
+        media_type=stored.media,
+    )
     for step in planner.route.steps:
         if step.kind == "check":
             return message.body, step.step.contract.name

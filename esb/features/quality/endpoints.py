@@ -180,9 +180,13 @@ def _day_row(day: DayFigures) -> NamedFigures:
 
 def _figures(count: Callable[[str], int]) -> Figures:
     return {
-        "accepted": count("accepted"), "refused": count("refused"), "quarantined": count("quarantined"),
-        "repaired": count("repaired"), "duplicates": count("duplicates"), "items": count("items"),
-    }  # fmt: skip
+        "accepted": count("accepted"),
+        "refused": count("refused"),
+        "quarantined": count("quarantined"),
+        "repaired": count("repaired"),
+        "duplicates": count("duplicates"),
+        "items": count("items"),
+    }
 
 
 async def _keep_own(limit: Limit, request: Fields, response: Fields) -> Fields:

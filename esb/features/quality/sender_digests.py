@@ -96,9 +96,12 @@ class SenderDigests:
         mask = build_mask(config)
         groups = [{**to_builtins(item), "reason": mask.text(item.reason)} for item in found]
         digest = {
-            "sender": sender, "since": _format_time(since) if since else None, "until": _format_time(until),
-            "count": sum(item.count for item in found), "groups": groups,
-        }  # fmt: skip
+            "sender": sender,
+            "since": _format_time(since) if since else None,
+            "until": _format_time(until),
+            "count": sum(item.count for item in found),
+            "groups": groups,
+        }
         message = Incoming(
             body=json.dumps(digest).encode(),
             about={"name": sender, "path": {}, "query": {}},

@@ -172,14 +172,17 @@ async def find_changed(control: ControlBus, request: ListingChanged, change: Cha
         "configuration": configuration,
         "deliveries": [
             {
-                "id": (trial := item.trial).id, "route": trial.route, "target": trial.target,
-                "accepted": format_time(trial.accepted_at), "fields": item.fields,
+                "id": (trial := item.trial).id,
+                "route": trial.route,
+                "target": trial.target,
+                "accepted": format_time(trial.accepted_at),
+                "fields": item.fields,
                 "keys": redactor.redact_keys(trial.route, keys.get(trial.id[:36], {})),
                 "details": (await describe_trial(control, trial, redactor, request, "delivered"))["details"],
             }
             for item in found[:limit]
         ],
-    }  # fmt: skip
+    }
 
 
 async def resend_found(control: ControlBus, request: ResendChanged, change: Change | None) -> ReplayStarted:

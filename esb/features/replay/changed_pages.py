@@ -52,10 +52,16 @@ class ChangedSet(Struct, frozen=True):
         times = {name: typed.get(name, "") for name in ("since", "until")}
         options = [word for name, time in _read_times(visit, typed).items() for word in (f"--{name}", time)]
         return visit.render_section(
-            "replay/changed_set.html", set=self, found=found, times=times, name=secrets.token_hex(6),
-            sees_all=_sees_all(visit), most=MAX_COMPARED,
-            may_send=may_send, line=self.command + command(*options).removeprefix("esb"),
-        )  # fmt: skip
+            "replay/changed_set.html",
+            set=self,
+            found=found,
+            times=times,
+            name=secrets.token_hex(6),
+            sees_all=_sees_all(visit),
+            most=MAX_COMPARED,
+            may_send=may_send,
+            line=self.command + command(*options).removeprefix("esb"),
+        )
 
     async def download(self, visit: Visit) -> web.Response:
         """A workbook or a CSV file in which every cell stays a text. Raises BadRequest or Forbidden rather than leave
@@ -70,12 +76,16 @@ class ChangedSet(Struct, frozen=True):
         keys = list(dict.fromkeys(name for item in found["deliveries"] for name in item["keys"]))
         rows = [
             [
-                *(item["keys"].get(name, "") for name in keys), item["id"], item["route"], item["target"],
-                format_moment(item["accepted"], visit.site.zone()), ", ".join(item["fields"]),
+                *(item["keys"].get(name, "") for name in keys),
+                item["id"],
+                item["route"],
+                item["target"],
+                format_moment(item["accepted"], visit.site.zone()),
+                ", ".join(item["fields"]),
                 "; ".join(item["details"]),
             ]
             for item in found["deliveries"]
-        ]  # fmt: skip
+        ]
         columns = [*keys, "delivery", "route", "target", "accepted", "fields", "new and old value"]
         wanted = visit.request.query.get("format", "csv")
         data, ending, media = await asyncio.to_thread(_write_sheet, columns, rows, wanted)
@@ -89,9 +99,13 @@ class ChangedSet(Struct, frozen=True):
         seen = {name: form.get(name) for name in ("last", "configuration", "total", "reason")}
         try:
             started = await visit.post(
-                ReplayStarted, f"{self.endpoint}/replay", **self.fields, **_read_times(visit, form), **seen,
+                ReplayStarted,
+                f"{self.endpoint}/replay",
+                **self.fields,
+                **_read_times(visit, form),
+                **seen,
                 name=prefix + form.get("name", ""),
-            )  # fmt: skip
+            )
         except Refused as error:
             if error.status in (401, 403):
                 raise

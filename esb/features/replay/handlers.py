@@ -207,9 +207,18 @@ async def start_replay(control: ControlBus, request: StartReplayRequest) -> Repl
         raise PlanOutdated("the configuration has changed since the dry run: look at a new one")
     action, now = parse_action(request, "replay"), bus.clock.now()
     run = ReplayRun(
-        name=name, kind=request["kind"], selection=_recorded_selection(request), through=through, rate=str(rate),
-        actor=action.actor, why=action.why, started=now, last=now, bus_started=bus.started, selected=len(items),
-    )  # fmt: skip
+        name=name,
+        kind=request["kind"],
+        selection=_recorded_selection(request),
+        through=through,
+        rate=str(rate),
+        actor=action.actor,
+        why=action.why,
+        started=now,
+        last=now,
+        bus_started=bus.started,
+        selected=len(items),
+    )
     pace = Pace(rate.per_second * _share(bus, len(items), parse_integer(request.get("total"))), float(wait))
     job, warnings = ReplayJob(control, run, items, pace), await control.query(read_warnings, bus.config, items)
     if len(items) > 0 and await control.access.commit(partial(records.begin_run, run=run)):
@@ -267,14 +276,25 @@ def _run_json(control: ControlBus, run: ReplayRun, redactor: Redactor) -> Replay
     is_orphan = run.phase == "running" and (control.bus is None or control.bus.started != run.bus_started)
     selection = {name: value for name, value in run.selection.items() if name != ONLY_ROUTES}
     return {
-        "name": run.name, "kind": run.kind, "selection": selection, "through": run.through, "rate": run.rate,
-        "actor": run.actor, "why": run.why, "started": format_time(run.started), "last": format_time(run.last),
-        "selected": run.selected, "phase": "interrupted" if is_orphan else run.phase,
+        "name": run.name,
+        "kind": run.kind,
+        "selection": selection,
+        "through": run.through,
+        "rate": run.rate,
+        "actor": run.actor,
+        "why": run.why,
+        "started": format_time(run.started),
+        "last": format_time(run.last),
+        "selected": run.selected,
+        "phase": "interrupted" if is_orphan else run.phase,
         "note": redactor.redact_text(run.note),
-        "replayed": run.replayed, "succeeded": run.succeeded, "had": run.had, "skipped": run.skipped,
+        "replayed": run.replayed,
+        "succeeded": run.succeeded,
+        "had": run.had,
+        "skipped": run.skipped,
         "failed": [{"id": item.id, "reason": redactor.redact_text(item.reason)} for item in run.failed],
         "open": [{"id": item.id, "target": item.target} for item in run.open],
         "left": run.selected - run.replayed - run.had - run.skipped,
         "command": f"{selection_command({'kind': run.kind, **run.selection}, 'replay')} --through {run.through}"
         + " --changed" * ("changed" in selection),
-    }  # fmt: skip
+    }

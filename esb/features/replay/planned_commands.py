@@ -254,10 +254,17 @@ def _send(
 ) -> ReplayResult:
     """Lets the bus replay exactly the items that were planned here, and waits for the end."""
     fields = {
-        **request, "name": secrets.token_hex(6), "ids": [item.id for item in items], "all": not request.get("ids"),
-        "total": str(len(items)), "through": options.through, "rate": options.rate, "wait": options.wait,
-        "reason": options.why, "first_time": None,
-    }  # fmt: skip
+        **request,
+        "name": secrets.token_hex(6),
+        "ids": [item.id for item in items],
+        "all": not request.get("ids"),
+        "total": str(len(items)),
+        "through": options.through,
+        "rate": options.rate,
+        "wait": options.wait,
+        "reason": options.why,
+        "first_time": None,
+    }
     config, _ = load_reachable_config(file)
     selected = (
         cast("ReplayStarted", call_api(config, "POST", "/replays", fields, local=False))["selected"] if items else 0

@@ -18,12 +18,14 @@ if TYPE_CHECKING:
 SENT_VERDICTS: Final = {"delivered": ("changes", "same"), "waiting": ("changes", "elsewhere")}
 """The verdicts whose deliveries are sent or replaced, for the kinds that are not held."""
 VERDICT_WORDS: Final = {
-    "changes": "have new content", "same": "have the same content as before", "passes": "pass their route now",
+    "changes": "have new content",
+    "same": "have the same content as before",
+    "passes": "pass their route now",
     "fails": "would fail in planning: not changed",
     "elsewhere": "have other targets now: sent there, but not where they were already delivered",
     "untried": "cannot be planned again: not changed",
     "undecided": "need a choice for a write that has gone out: not released",
-}  # fmt: skip
+}
 """The verdicts of a trial, in words."""
 
 
@@ -101,6 +103,11 @@ def count_replaced_edits(ready: Sequence[DeliveryTrial], through: str) -> int:
 
 def trial_json(item: DeliveryTrial) -> TrialJson:
     return {
-        "id": item.id, "route": item.route, "target": item.target, "accepted": format_time(item.accepted_at),
-        "failure": item.failure, "verdict": item.verdict, "details": list(item.details),
-    }  # fmt: skip
+        "id": item.id,
+        "route": item.route,
+        "target": item.target,
+        "accepted": format_time(item.accepted_at),
+        "failure": item.failure,
+        "verdict": item.verdict,
+        "details": list(item.details),
+    }

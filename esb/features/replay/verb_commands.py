@@ -128,9 +128,18 @@ def replay_options(command: Any) -> Any:
 @json_option
 @click.pass_context
 def replay_messages(
-    context: click.Context, /, file: Path | None, as_json: bool, through: str | None, diff: bool, rate: str, wait: str,
-    why: str, name: str | None, **which: Any,
-) -> None:  # fmt: skip
+    context: click.Context,
+    /,
+    file: Path | None,
+    as_json: bool,
+    through: str | None,
+    diff: bool,
+    rate: str,
+    wait: str,
+    why: str,
+    name: str | None,
+    **which: Any,
+) -> None:
     """Send delivered messages to a target again, the oldest first, marked as a replay. They are planned again by the
     running configuration, or sent as before. The replay stops at the first failure. Select them with --route and
     --target, or name one message by its ID or key; that may also be a message that its route has dropped."""
@@ -203,9 +212,18 @@ def replay_command(kind: str) -> click.Command:
     @json_option
     @click.pass_context
     def replayed(
-        context: click.Context, /, file: Path | None, as_json: bool, delivered: bool, through: str | None, diff: bool,
-        rate: str, wait: str, why: str, **selection: Any,
-    ) -> None:  # fmt: skip
+        context: click.Context,
+        /,
+        file: Path | None,
+        as_json: bool,
+        delivered: bool,
+        through: str | None,
+        diff: bool,
+        rate: str,
+        wait: str,
+        why: str,
+        **selection: Any,
+    ) -> None:
         """Release items for one target. Targets that already have the message do not get it again, unless --delivered
         is set.
 

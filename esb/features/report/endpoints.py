@@ -164,9 +164,12 @@ async def _report_previous(control: ControlBus, since: int, until: int) -> Previ
 
 def _incident_json(item: AlertIncident) -> ReportedIncident:
     return {
-        "name": item.id, "subject": item.subject, "summary": item.worst.title, "opened": format_time(item.opened),
+        "name": item.id,
+        "subject": item.subject,
+        "summary": item.worst.title,
+        "opened": format_time(item.opened),
         "resolved": None if item.resolved is None else format_time(item.resolved),
-    }  # fmt: skip
+    }
 
 
 async def _report_callers(control: ControlBus, since: int) -> list[CallerJson]:
@@ -180,12 +183,19 @@ async def _report_callers(control: ControlBus, since: int) -> list[CallerJson]:
     for (source, version, caller), item in calls.items():
         spec = sources.get(source)
         days = [day for day in (spec and spec.sunset, sunsets.get(version)) if day]
-        rows.append({
-            "name": f"{source} {version} {caller}", "source": source, "version": version, "caller": caller,
-            "address": str(spec.main_value) if spec and spec.option("listener") else "",
-            "sunset": str(min(days)) if days else None,
-            "accepted": item.accepted, "refused": item.refused, "last": format_time(item.last),
-        })  # fmt: skip
+        rows.append(
+            {
+                "name": f"{source} {version} {caller}",
+                "source": source,
+                "version": version,
+                "caller": caller,
+                "address": str(spec.main_value) if spec and spec.option("listener") else "",
+                "sunset": str(min(days)) if days else None,
+                "accepted": item.accepted,
+                "refused": item.refused,
+                "last": format_time(item.last),
+            }
+        )
     return rows
 
 
@@ -204,9 +214,14 @@ def _parse_since(text: str, now: float) -> float:
 
 def _cause_json(item: Cause) -> CauseJson:
     return {
-        "name": f"{item.place} {item.cause}", "place": item.place, "cause": item.cause, "affected": item.affected,
-        "attempts": item.attempts, "held": item.held, "seconds": item.seconds,
-    }  # fmt: skip
+        "name": f"{item.place} {item.cause}",
+        "place": item.place,
+        "cause": item.cause,
+        "affected": item.affected,
+        "attempts": item.attempts,
+        "held": item.held,
+        "seconds": item.seconds,
+    }
 
 
 def _route_json(name: str, entries: Counter[str]) -> RouteReport:

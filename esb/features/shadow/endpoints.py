@@ -74,12 +74,16 @@ def _target_json(name: str, differences: Iterable[Difference], redactor: Redacto
         "first": format_time(min(item.first for item in differences)) if counts else None,
         "differences": [
             {
-                "name": item.what, "n": item.n, "first": format_time(item.first), "last": format_time(item.last),
-                "example": redactor.redact_example(item.example), "message": item.message,
+                "name": item.what,
+                "n": item.n,
+                "first": format_time(item.first),
+                "last": format_time(item.last),
+                "example": redactor.redact_example(item.example),
+                "message": item.message,
             }
             for item in others
         ],
-    }  # fmt: skip
+    }
 
 
 def _example_message(found: Iterable[Difference]) -> str:

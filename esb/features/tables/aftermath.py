@@ -121,7 +121,9 @@ async def show_affected(control: ControlBus, request: ChangeRequest) -> Affected
     ids = [letter.id for _, letter in await _find_altered(control, table, request["change"])]
     names = await name_messages(control, ids[:20])
     return {
-        "outdated": waiting["count"], "held": len(ids), "notes": waiting["notes"],
+        "outdated": waiting["count"],
+        "held": len(ids),
+        "notes": waiting["notes"],
         "examples": [{"id": id, "name": names.get(id, "")} for id in ids[:20]],
         "replayed": sum(run["succeeded"] for run in runs),
         "replays_running": sum(phase == "running" for phase in last_phases),
@@ -129,7 +131,7 @@ async def show_affected(control: ControlBus, request: ChangeRequest) -> Affected
         "resent": sum(run["succeeded"] for run in resent),
         "resends_running": sum(run["phase"] == "running" for run in resent[:1]),
         "resends_stopped": sum(run["phase"] not in ("running", "done") for run in resent[:1]),
-    }  # fmt: skip
+    }
 
 
 async def open_for_action(control: ControlBus, request: ChangeRequest) -> Table:

@@ -137,10 +137,19 @@ def _build_change(table: Table, draft: Draft, content: DraftRows, at: float) -> 
     data = _write_checked(table, draft, content)
     rows = compare_rows(table, content.base, content.rows)[:MAX_RECORDED_ROWS]
     change = TableChange(
-        id=draft.id, name=table.name, at=at, before=table.version, after=version_of(data), disk=draft.disk,
-        authors=draft.authors, approver=draft.approver, reason=draft.reason, undoes=draft.undoes, update=draft.update,
+        id=draft.id,
+        name=table.name,
+        at=at,
+        before=table.version,
+        after=version_of(data),
+        disk=draft.disk,
+        authors=draft.authors,
+        approver=draft.approver,
+        reason=draft.reason,
+        undoes=draft.undoes,
+        update=draft.update,
         summary=msgspec.json.encode((draft.counts, table.columns, rows)),
-    )  # fmt: skip
+    )
     return change, pack_contents(table.content, data)
 
 

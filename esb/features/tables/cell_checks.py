@@ -23,11 +23,14 @@ Fault = tuple[str, str]
 """A column and a text."""
 _ABOUT: Final[Mapping[str, Mapping[str, str]]] = {
     "routing": {
-        "key": "the value in the message", "name": "a name for this row", "to": "where the message goes",
-        "map": "how the message is converted", "drop": "the reason why the message is not sent",
+        "key": "the value in the message",
+        "name": "a name for this row",
+        "to": "where the message goes",
+        "map": "how the message is converted",
+        "drop": "the reason why the message is not sent",
     },
     "holidays": {"days": "2026-12-25, or 2026-12-24..2026-12-31"},
-}  # fmt: skip
+}
 
 
 def _recipients(config: Config) -> list[str]:
@@ -61,11 +64,14 @@ def describe_columns(table: Table) -> list[ColumnJson]:
     choices = {"to": _choices(table), "map": list(table.config.named_maps)} if is_routing else {}
     return [
         {
-            "name": name, "about": about.get(name, ""), "is_key": at in table.key, "choices": choices.get(name, []),
+            "name": name,
+            "about": about.get(name, ""),
+            "is_key": at in table.key,
+            "choices": choices.get(name, []),
             "is_list": is_routing and name == "to",
         }
         for at, name in enumerate(table.columns)
-    ]  # fmt: skip
+    ]
 
 
 def check_cells(table: Table, rows: Sequence[Row]) -> list[CellProblem]:

@@ -149,9 +149,18 @@ async def save_draft(
 
 def draft_json(caller: OnBehalf, table: Table, draft: Draft) -> DraftJson:
     return {
-        "id": draft.id, "table": draft.table, "revision": draft.revision, "state": draft.state,
-        "authors": draft.authors, "edited": format_time(draft.edited), "reason": draft.reason,
-        "at": None if draft.at is None else format_time(draft.at), "update": draft.update, "approver": draft.approver,
-        "note": draft.note, "counts": draft.counts, "error_count": draft.error_count,
+        "id": draft.id,
+        "table": draft.table,
+        "revision": draft.revision,
+        "state": draft.state,
+        "authors": draft.authors,
+        "edited": format_time(draft.edited),
+        "reason": draft.reason,
+        "at": None if draft.at is None else format_time(draft.at),
+        "update": draft.update,
+        "approver": draft.approver,
+        "note": draft.note,
+        "counts": draft.counts,
+        "error_count": draft.error_count,
         "may_approve": may_approve(caller, table, draft.authors),
-    }  # fmt: skip
+    }

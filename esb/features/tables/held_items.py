@@ -111,10 +111,17 @@ async def list_missing(control: ControlBus, request: MissingRequest) -> MissingR
         for table, values in _find_values(control, tables, missed[-1]):
             cells = await _without_hidden(control, letter, values)
             name = f"{table.name}: {', '.join(cells.values())}"
-            row = rows.setdefault(name, {
-                "name": name, "table": table.name, "cells": cells, "count": 0, "examples": [],
-                "may_edit": rights.may_edit(request, table),
-            })  # fmt: skip
+            row = rows.setdefault(
+                name,
+                {
+                    "name": name,
+                    "table": table.name,
+                    "cells": cells,
+                    "count": 0,
+                    "examples": [],
+                    "may_edit": rights.may_edit(request, table),
+                },
+            )
             row["count"] += 1
             if row["count"] <= MAX_EXAMPLES:
                 names = await name_messages(control, [letter.id])

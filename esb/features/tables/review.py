@@ -50,12 +50,19 @@ async def review_draft(control: ControlBus, request: ReviewRequest) -> Review:
     content = await read_rows(control, table, draft)
     changes = await asyncio.to_thread(compare_rows, table, content.base, content.rows)
     review: Review = {
-        "table": (await describe_tables(control, request, [table]))[0], "draft": draft_json(request, table, draft),
-        "columns": table.columns, "changes": changes[: parse_limit(request, 500)],
-        "errors": await asyncio.to_thread(check_cells, table, content.rows), "warnings": [],
+        "table": (await describe_tables(control, request, [table]))[0],
+        "draft": draft_json(request, table, draft),
+        "columns": table.columns,
+        "changes": changes[: parse_limit(request, 500)],
+        "errors": await asyncio.to_thread(check_cells, table, content.rows),
+        "warnings": [],
         "conflicts": await find_conflicts(control, table, draft, content),
-        "summary": [], "effects": [], "impact": None, "waiting": [], "can_apply": False,
-    }  # fmt: skip
+        "summary": [],
+        "effects": [],
+        "impact": None,
+        "waiting": [],
+        "can_apply": False,
+    }
     if 2 * (removed := draft.counts["removed"]) > len(content.base):
         review["warnings"].append(_of_table(table, f"{removed:,} of {len(content.base):,} rows are removed"))
     review["warnings"] += await _find_unmeant(control, table, draft, content, changes)

@@ -71,16 +71,24 @@ async def describe_tables(control: ControlBus, caller: OnBehalf, tables: Sequenc
     stored = {(name, change.after): change.replaces for name, change in newest.items() if change.replaces}
     return [
         {
-            "name": table.name, "kind": table.kind, "file": table.uses[0].file and f"{LOOKUPS_FOLDER}/{table.name}",
-            "version": table.version, "row_count": len(table.rows), "routes": list(table.routes),
-            "editors": table.editors, "approvers": table.approvers, "read_only": table.read_only,
-            "in_store": (table.name, table.version) in stored, "may_read": rights.may_read(caller, table),
-            "may_edit": rights.may_edit(caller, table), "may_approve": rights.may_approve(caller, table),
+            "name": table.name,
+            "kind": table.kind,
+            "file": table.uses[0].file and f"{LOOKUPS_FOLDER}/{table.name}",
+            "version": table.version,
+            "row_count": len(table.rows),
+            "routes": list(table.routes),
+            "editors": table.editors,
+            "approvers": table.approvers,
+            "read_only": table.read_only,
+            "in_store": (table.name, table.version) in stored,
+            "may_read": rights.may_read(caller, table),
+            "may_edit": rights.may_edit(caller, table),
+            "may_approve": rights.may_approve(caller, table),
             "replaces": stored.get((table.name, table.version), []),
             "drafts": [draft_json(caller, table, item) for item in drafts if item.table == table.name],
         }
         for table in tables
-    ]  # fmt: skip
+    ]
 
 
 async def list_tables(control: ControlBus, request: OnBehalf) -> TableList:
@@ -111,17 +119,29 @@ async def show_rows(control: ControlBus, request: RowsRequest) -> Rows:
     for at in found[offset : offset + limit]:
         id, cells = content.rows[at]
         is_new = id > len(content.base)
-        rows.append({
-            "id": id, "number": at + 1, "cells": cells, "is_new": is_new, "errors": errors.get(id, {}),
-            "before": {} if is_new else changed_cells(table.columns, content.base[id - 1][1], cells),
-            "used": None if table.kind == "holidays" else 0, "last": None,
-        })  # fmt: skip
+        rows.append(
+            {
+                "id": id,
+                "number": at + 1,
+                "cells": cells,
+                "is_new": is_new,
+                "errors": errors.get(id, {}),
+                "before": {} if is_new else changed_cells(table.columns, content.base[id - 1][1], cells),
+                "used": None if table.kind == "holidays" else 0,
+                "last": None,
+            }
+        )
     await _add_uses(control, table, rows)
     return {
         "table": (await describe_tables(control, request, [table]))[0],
-        "draft": None if draft is None else draft_json(request, table, draft), "columns": describe_columns(table),
-        "rows": rows, "total": len(content.rows), "found": len(found), "offset": offset, "errors": content.errors,
-    }  # fmt: skip
+        "draft": None if draft is None else draft_json(request, table, draft),
+        "columns": describe_columns(table),
+        "rows": rows,
+        "total": len(content.rows),
+        "found": len(found),
+        "offset": offset,
+        "errors": content.errors,
+    }
 
 
 def _select_rows(content: DraftRows, searched: Table | DraftRows, request: RowsRequest) -> Sequence[int]:
@@ -175,9 +195,18 @@ async def show_history(control: ControlBus, request: HistoryRequest) -> TableHis
     entries: list[TableChangeJson] = []
     for at, item in enumerate(await control.query(history.read_changes, table.name, parse_limit(request, 50))):
         counts, columns, changes = msgspec.json.decode(item.summary)
-        entries.append({
-            "id": item.id, "at": format_time(item.at), "authors": item.authors, "approver": item.approver,
-            "reason": item.reason, "undoes": item.undoes, "counts": counts, "columns": columns, "changes": changes,
-            "can_undo": at < history.MAX_CONTENTS and columns == table.columns,
-        })  # fmt: skip
+        entries.append(
+            {
+                "id": item.id,
+                "at": format_time(item.at),
+                "authors": item.authors,
+                "approver": item.approver,
+                "reason": item.reason,
+                "undoes": item.undoes,
+                "counts": counts,
+                "columns": columns,
+                "changes": changes,
+                "can_undo": at < history.MAX_CONTENTS and columns == table.columns,
+            }
+        )
     return {"table": (await describe_tables(control, request, [table]))[0], "history": entries}

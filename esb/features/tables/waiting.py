@@ -22,7 +22,10 @@ async def list_waiting(control: ControlBus) -> list[WaitingDraft]:
 def _describe(draft: Draft, table: Table) -> WaitingDraft:
     approvers = [name for name in table.approvers if not is_among(name, draft.authors)]
     return {
-        "name": draft.id, "title": describe_wait(f"A change of {table.name}", draft.authors, approvers),
-        "approvers": approvers, "routes": list(table.routes), "command": f"esb tables review {draft.id}",
+        "name": draft.id,
+        "title": describe_wait(f"A change of {table.name}", draft.authors, approvers),
+        "approvers": approvers,
+        "routes": list(table.routes),
+        "command": f"esb tables review {draft.id}",
         "page": f"/ui/tables/{quote(table.name, safe='')}/review?draft={draft.id}",
-    }  # fmt: skip
+    }

@@ -75,9 +75,13 @@ class Desk:
     tables are edited on their own pages."""
 
     def __init__(
-        self, file: Path, process: TrialProcess, read_texts: Callable[[], Awaitable[Mapping[str, FileText]]], *,
+        self,
+        file: Path,
+        process: TrialProcess,
+        read_texts: Callable[[], Awaitable[Mapping[str, FileText]]],
+        *,
         is_in_bus: bool,
-    ) -> None:  # fmt: skip
+    ) -> None:
         self._file = file.absolute()
         self._process = process
         self._read_texts = read_texts
@@ -110,12 +114,20 @@ class Desk:
         sections = [item for text in shown.values() for item in split_sections(text)]
         outside = (item for item in sections if item.key not in chosen.get(file, []))
         return {
-            "route": route, "routes": list_routes(shown), "file": file, "files": list(chosen),
-            "sections": chosen.get(file, []), "text": cut_excerpt(shown[file], chosen.get(file, [])),
-            "versions": versions, "tables": tables, "other_tables": sorted(set(names) - tables.keys()), "samples": [],
-            "folder_tables": self._list_folder_tables(sections), "other_lookups": list_lookup_files(outside),
+            "route": route,
+            "routes": list_routes(shown),
+            "file": file,
+            "files": list(chosen),
+            "sections": chosen.get(file, []),
+            "text": cut_excerpt(shown[file], chosen.get(file, [])),
+            "versions": versions,
+            "tables": tables,
+            "other_tables": sorted(set(names) - tables.keys()),
+            "samples": [],
+            "folder_tables": self._list_folder_tables(sections),
+            "other_lookups": list_lookup_files(outside),
             "max_sample_bytes": MAX_SAMPLE_BYTES,
-        }  # fmt: skip
+        }
 
     def _list_folder_tables(self, sections: Iterable[Section]) -> dict[str, FolderTable]:
         paths = sorted(path for path in (self._file.parent / LOOKUPS_FOLDER).glob("*.csv") if _is_table_name(path.name))
@@ -184,10 +196,12 @@ class Desk:
     async def _run(self, action: Action, texts: Mapping[str, FileText], request: Mapping[str, Any]) -> Any:
         _check_work(request, texts)
         job = {
-            "action": action, "main_file": str(self._file), "is_guarded": self._is_in_bus,
+            "action": action,
+            "main_file": str(self._file),
+            "is_guarded": self._is_in_bus,
             "texts": {name: item.tried for name, item in texts.items()},
             "work": {name: request[name] for name in _WORK_FIELDS if name in request},
-        }  # fmt: skip
+        }
         process = self._process.second if action == "vary" else self._process
         answer = msgspec.json.decode(await process.run(msgspec.json.encode(job)))
         if "refusal" in answer:

@@ -63,9 +63,12 @@ class FolderWork:
         self._saving = asyncio.Lock()
         self._desk = desk = Desk(file, process, partial(asyncio.to_thread, self._read_texts), is_in_bus=False)
         self._handlers: Mapping[str, Callable[[Any], Awaitable[object]]] = {
-            "open": desk.open, "try": desk.try_work, "suggest": desk.suggest, "save": self._save,
+            "open": desk.open,
+            "try": desk.try_work,
+            "suggest": desk.suggest,
+            "save": self._save,
             "vary": desk.vary,
-        }  # fmt: skip
+        }
 
     async def call(self, caller: Principal | None, endpoint: Endpoint, fields: Mapping[str, Any]) -> tuple[int, Any]:
         """Raises EsbError."""
@@ -94,10 +97,12 @@ class FolderWork:
             self._write(change)
         written = {change.file: change.text.encode(), **{Path(name).name: rows for name, rows in tables.items()}}
         return {
-            "route": change.route, "files": [change.file, *change.files], "tests": tests,
+            "route": change.route,
+            "files": [change.file, *change.files],
+            "tests": tests,
             "sections": list(dict.fromkeys(item.key for item in split_sections(request["text"]) if item.key)),
             "versions": {name: version_of(content) for name, content in written.items()},
-        }  # fmt: skip
+        }
 
     def _write(self, change: Change) -> None:
         folder = self._file.parent

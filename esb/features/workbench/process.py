@@ -79,9 +79,13 @@ class TrialProcess:
         if process is None or process.returncode is not None or process.stdin is None or process.stdin.is_closing():
             await self._stop()
             process = self._process = await asyncio.create_subprocess_exec(
-                sys.executable, "-P", "-m", "esb.features.workbench.trial",
-                stdin=asyncio.subprocess.PIPE, stdout=asyncio.subprocess.PIPE,
-            )  # fmt: skip
+                sys.executable,
+                "-P",
+                "-m",
+                "esb.features.workbench.trial",
+                stdin=asyncio.subprocess.PIPE,
+                stdout=asyncio.subprocess.PIPE,
+            )
         assert process.stdin is not None and process.stdout is not None
         process.stdin.write(frame(job))
         await process.stdin.drain()

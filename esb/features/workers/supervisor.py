@@ -159,10 +159,16 @@ class Supervisor:
         while not self._stopping.is_set():
             start = loop.time()
             process = await asyncio.create_subprocess_exec(
-                sys.executable, "-P", "-m", "esb.cli", *self._words, *arguments,
-                "--worker", f"{number}/{self._count}",
+                sys.executable,
+                "-P",
+                "-m",
+                "esb.cli",
+                *self._words,
+                *arguments,
+                "--worker",
+                f"{number}/{self._count}",
                 stdin=asyncio.subprocess.PIPE,
-            )  # fmt: skip
+            )
             self._processes[number] = process
             code = await process.wait()
             if self._stopping.is_set():

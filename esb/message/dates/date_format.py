@@ -17,9 +17,17 @@ FRACTIONS: Final = frozenset(_FRACTION_DIGITS)
 _TIMES: Final = HOURS | FRACTIONS | {"M", "S", "s"}
 _PART: Final = re.compile(r"%([-_0^#]*)([0-9]*)[EO]?(:z|.?)|[^%]+", re.DOTALL)
 _SHORTHANDS: Final = {
-    "%F": "%Y-%m-%d", "%T": "%H:%M:%S", "%R": "%H:%M", "%r": "%I:%M:%S %p", "%D": "%m/%d/%y", "%x": "%m/%d/%y",
-    "%X": "%H:%M:%S", "%c": "%a %b %e %H:%M:%S %Y", "%n": "\n", "%t": "\t",
-}  # fmt: skip
+    "%F": "%Y-%m-%d",
+    "%T": "%H:%M:%S",
+    "%R": "%H:%M",
+    "%r": "%I:%M:%S %p",
+    "%D": "%m/%d/%y",
+    "%x": "%m/%d/%y",
+    "%X": "%H:%M:%S",
+    "%c": "%a %b %e %H:%M:%S %Y",
+    "%n": "\n",
+    "%t": "\t",
+}
 _NAMED_UTC: Final = re.compile(r"(?<![A-Za-z])(?:UTC|GMT)(?![A-Za-z]|[+-]\d)")
 _OFFSET_AFTER_TIME: Final = re.compile(r"(?::00)*(?:[.,]0+)? ?(?:UTC|GMT)?(Z(?![A-Za-z])|\+0000|[+-][01]\d:[0-5]\d)")
 

@@ -61,10 +61,16 @@ def spellings_of(value: str) -> set[str]:
     in_json = {json.dumps(value, ensure_ascii=only_ascii)[1:-1] for only_ascii in (True, False)}
     in_xml = html.escape(value, quote=False)
     return {
-        value, *in_json, *(text.replace("/", "\\/") for text in in_json), in_xml, in_xml.replace('"', "&quot;"),
-        html.escape(value), value.replace('"', '""'), quote(value, safe="", errors="replace"),
+        value,
+        *in_json,
+        *(text.replace("/", "\\/") for text in in_json),
+        in_xml,
+        in_xml.replace('"', "&quot;"),
+        html.escape(value),
+        value.replace('"', '""'),
+        quote(value, safe="", errors="replace"),
         quote_plus(value, errors="replace"),
-    }  # fmt: skip
+    }
 
 
 def is_packed(body: bytes) -> bool:

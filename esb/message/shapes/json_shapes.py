@@ -16,13 +16,29 @@ from esb.message.shapes.shape import UNKNOWN_SHAPE, Field, Shape, ValueType, bot
 FOLDER_URI: Final = "file:///"
 """Stands for the folder of the schema, in the addresses of other files."""
 _TYPES: Final[Mapping[str, ValueType]] = {
-    "string": "text", "integer": "int", "number": "decimal", "boolean": "boolean",
-    "date": "date", "date-time": "timestamp",  # formats, and the types of a field list
-}  # fmt: skip
-_LIMITS: Final = frozenset({
-    "minimum", "maximum", "exclusiveMinimum", "exclusiveMaximum", "multipleOf", "minLength", "maxLength", "pattern",
-    "type", "format", "minItems", "maxItems",
-})  # fmt: skip
+    "string": "text",
+    "integer": "int",
+    "number": "decimal",
+    "boolean": "boolean",
+    "date": "date",
+    "date-time": "timestamp",  # formats, and the types of a field list
+}
+_LIMITS: Final = frozenset(
+    {
+        "minimum",
+        "maximum",
+        "exclusiveMinimum",
+        "exclusiveMaximum",
+        "multipleOf",
+        "minLength",
+        "maxLength",
+        "pattern",
+        "type",
+        "format",
+        "minItems",
+        "maxItems",
+    }
+)
 _MORE_NAMES: Final = frozenset({"patternProperties", "if", "dependentSchemas", "dependencies", "$dynamicRef"})
 _MAX_NESTED_PARTS: Final = 60
 

@@ -32,10 +32,20 @@ _TYPES: Final[Mapping[str, ValueType]] = {
     "dateTime": "timestamp",
     "anySimpleType": "",
 }
-_FACETS: Final = frozenset({
-    "minInclusive", "maxInclusive", "minExclusive", "maxExclusive", "length", "minLength", "maxLength", "totalDigits",
-    "fractionDigits", "whiteSpace",
-})  # fmt: skip
+_FACETS: Final = frozenset(
+    {
+        "minInclusive",
+        "maxInclusive",
+        "minExclusive",
+        "maxExclusive",
+        "length",
+        "minLength",
+        "maxLength",
+        "totalDigits",
+        "fractionDigits",
+        "whiteSpace",
+    }
+)
 
 
 def xsd_shape(contents: SchemaContents, roots: Sequence[str] = ()) -> Shape:

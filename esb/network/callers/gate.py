@@ -229,9 +229,14 @@ class Gate:
         if lines <= MAX_LOG_LINES:
             more = "; more refusals within these seconds are only counted" if lines == MAX_LOG_LINES else ""
             log.warning(
-                "route %s: login from %s refused: %s %s%s", route, address or "the socket", code,
-                one_line(reason, 400), more, extra={"component": component},
-            )  # fmt: skip
+                "route %s: login from %s refused: %s %s%s",
+                route,
+                address or "the socket",
+                code,
+                one_line(reason, 400),
+                more,
+                extra={"component": component},
+            )
 
 
 def _route_of(component: str) -> str:

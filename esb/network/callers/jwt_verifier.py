@@ -35,8 +35,18 @@ if TYPE_CHECKING:
     from joserfc.jws import CompactSignature
 
 ALGORITHMS: Final = (
-    "RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512", "Ed25519", "EdDSA",
-)  # fmt: skip
+    "RS256",
+    "RS384",
+    "RS512",
+    "PS256",
+    "PS384",
+    "PS512",
+    "ES256",
+    "ES384",
+    "ES512",
+    "Ed25519",
+    "EdDSA",
+)
 """The algorithms that can be named. None has a shared secret: a public key must not be enough to sign."""
 DEFAULT_ALGORITHMS: Final = ("RS256",)
 

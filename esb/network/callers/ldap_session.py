@@ -29,10 +29,14 @@ _REFUSALS: Final = frozenset({19, 48, 49, 50, 53})
 """The results of a bind with a wrong password, or for an account that is locked or has none."""
 _WINDOWS_CODE: Final = re.compile(r"\bdata ([0-9a-fA-F]{3})\b")
 _ACCOUNT_STATES: Final = {
-    "530": "may not sign in at this time", "531": "may not sign in from this machine",
-    "532": "has a password that has expired", "533": "is disabled", "701": "has expired",
-    "773": "must get a new password first", "775": "is locked",
-}  # fmt: skip
+    "530": "may not sign in at this time",
+    "531": "may not sign in from this machine",
+    "532": "has a password that has expired",
+    "533": "is disabled",
+    "701": "has expired",
+    "773": "must get a new password first",
+    "775": "is locked",
+}
 """Active Directory gives all these the result of a wrong password, and the code of Windows in its text."""
 
 
@@ -104,9 +108,15 @@ class Session:
         return found
 
     def _search(
-        self, base: str, query: str, attributes: Sequence[str], *, scope: str = ldap3.SUBTREE, most: int = 0,
+        self,
+        base: str,
+        query: str,
+        attributes: Sequence[str],
+        *,
+        scope: str = ldap3.SUBTREE,
+        most: int = 0,
         tolerated: Sequence[int] = (),
-    ) -> list[Entry]:  # fmt: skip
+    ) -> list[Entry]:
         """Active Directory adds references to other partitions to its results; they are no entries."""
         connection = self._connection
         connection.search(base, query, scope, ldap3.DEREF_NEVER, list(attributes), size_limit=most, auto_escape=False)

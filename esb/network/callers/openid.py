@@ -115,11 +115,15 @@ class OpenIdClient:
         client = self._resolve(self._settings.id)
         challenge = urlsafe_b64encode(hashlib.sha256(attempt.verifier.encode()).digest()).rstrip(b"=").decode()
         fields = {
-            "response_type": "code", "client_id": client, "redirect_uri": attempt.redirect_uri,
+            "response_type": "code",
+            "client_id": client,
+            "redirect_uri": attempt.redirect_uri,
             "scope": " ".join(dict.fromkeys(["openid", *(self._settings.scope or DEFAULT_SCOPE).split()])),
-            "state": attempt.state, "nonce": attempt.nonce, "code_challenge": challenge,
+            "state": attempt.state,
+            "nonce": attempt.nonce,
+            "code_challenge": challenge,
             "code_challenge_method": "S256",
-        }  # fmt: skip
+        }
         return f"{address}{'&' if '?' in address else '?'}{urlencode(fields, quote_via=quote)}"
 
     async def finish(self, attempt: Attempt, code: str, issuer: str) -> Caller:
@@ -176,9 +180,11 @@ class OpenIdClient:
         discovery, endpoint = provider.discovery, provider.tokens
         client, secret = self._resolve(self._settings.id), self._resolve(self._settings.secret)
         form = {
-            "grant_type": "authorization_code", "code": code, "redirect_uri": attempt.redirect_uri,
+            "grant_type": "authorization_code",
+            "code": code,
+            "redirect_uri": attempt.redirect_uri,
             "code_verifier": attempt.verifier,
-        }  # fmt: skip
+        }
         headers = {}
         if secret and "client_secret_basic" in (
             discovery.token_endpoint_auth_methods_supported or ["client_secret_basic"]

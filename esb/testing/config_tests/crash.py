@@ -90,9 +90,14 @@ async def run_with_crash(
             await _run_until_crash(crash, harness, sender, point)
             has_reply = point != "after commit" and (sender.done() or point == "after answer")
             restart = open_config_harness(
-                harness.bus.config, harness.bus.registry, Path(folder), clock=harness.clock, doubles=crash.targets,
-                maintenance_s=RARE_MAINTENANCE_S, only_previews=harness.bus.services.only_previews,
-            )  # fmt: skip
+                harness.bus.config,
+                harness.bus.registry,
+                Path(folder),
+                clock=harness.clock,
+                doubles=crash.targets,
+                maintenance_s=RARE_MAINTENANCE_S,
+                only_previews=harness.bus.services.only_previews,
+            )
             async with restart as restarted:
                 yield restarted, sender if has_reply else send(restarted)
         finally:

@@ -74,9 +74,16 @@ class Session:
         now, body = time.time(), self._trial.body(self.count)
         uid, self.count = new_uid(now), self.count + 1
         return Delivery(
-            id=f"{uid}.{self._spec.name}", message_id=uid, route="check", target=self._spec.name, created=now,
-            content=body, size=len(body), media_type=self._trial.sample.media_type, values=self._values(uid, body, now),
-        )  # fmt: skip
+            id=f"{uid}.{self._spec.name}",
+            message_id=uid,
+            route="check",
+            target=self._spec.name,
+            created=now,
+            content=body,
+            size=len(body),
+            media_type=self._trial.sample.media_type,
+            values=self._values(uid, body, now),
+        )
 
     def _values(self, uid: str, body: bytes, now: float) -> dict[str, str]:
         """The templates of the options, filled from the message. The id replaces what the message lacks."""

@@ -42,9 +42,16 @@ ORDER BY s.delivery DESC LIMIT ?"""
 MAX_UNPARSED_ANSWER_BYTES: Final = 20
 """An answer up to this size, such as `OK`, needs no format."""
 _FORMAT_OF_START: Final = {
-    b"{": "json", b"[": "json", b"<": "xml", b"MSH": "hl7", b"FHS": "hl7", b"BHS": "hl7", b"UNA": "edifact",
-    b"UNB": "edifact", b"ISA": "x12",
-}  # fmt: skip
+    b"{": "json",
+    b"[": "json",
+    b"<": "xml",
+    b"MSH": "hl7",
+    b"FHS": "hl7",
+    b"BHS": "hl7",
+    b"UNA": "edifact",
+    b"UNB": "edifact",
+    b"ISA": "x12",
+}
 _OF_ONE_REQUEST: Final = ("content-length", "content-encoding", "host", "idempotency-key", "x-forwarded-for")
 
 

@@ -14,8 +14,13 @@ from esb_plugins.adapters.broker_headers import as_bytes
 from esb import HeaderType, PassedHeader
 
 _BROKER_HEADERS: Final = (
-    "x-death", "x-first-death-", "x-last-death-", "x-delivery-count", "x-acquired-count", "x-stream-offset",
-)  # fmt: skip
+    "x-death",
+    "x-first-death-",
+    "x-last-death-",
+    "x-delivery-count",
+    "x-acquired-count",
+    "x-stream-offset",
+)
 _TYPES: Final = {
     **{kind: HeaderType("number", f"amqp:{chr(kind)}") for kind in b"bBsuIilLfdTD"},
     **{kind: HeaderType("json") for kind in b"FAV"},

@@ -471,9 +471,20 @@ async def _open(options: AmqpSource, context: Context) -> AsyncIterator[Source]:
 
 
 _SOURCE_FIELDS = (
-    "queue", "exchange", "routing_key", "redelivered", "message_id", "correlation_id", "reply_to", "type",
-    "priority", "expiration", "content_type", "content_encoding", "timestamp",
-)  # fmt: skip
+    "queue",
+    "exchange",
+    "routing_key",
+    "redelivered",
+    "message_id",
+    "correlation_id",
+    "reply_to",
+    "type",
+    "priority",
+    "expiration",
+    "content_type",
+    "content_encoding",
+    "timestamp",
+)
 
 
 def _locations(options: AmqpSource) -> list[Location]:

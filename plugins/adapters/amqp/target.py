@@ -200,10 +200,17 @@ class AmqpPublisher:
             body = delivery.content or b""
         packing = ENCODING_HEADER in delivery.headers and packing_headers(delivery, body, self._context)
         made_of = (
-            delivery.values, delivery.hops, delivery.probe, delivery.trace_headers, delivery.media_type,
-            delivery.replayed, self._context.id_header and delivery.id, attributes, packing,
+            delivery.values,
+            delivery.hops,
+            delivery.probe,
+            delivery.trace_headers,
+            delivery.media_type,
+            delivery.replayed,
+            self._context.id_header and delivery.id,
+            attributes,
+            packing,
             self._options.pass_headers and delivery.headers,
-        )  # fmt: skip
+        )
         try:
             if envelope is not None and envelope.made_of == made_of:
                 exchange.address, exchange.headers = envelope.address, envelope.shown_headers

@@ -11,11 +11,21 @@ from msgspec import Struct
 from esb import Delivery, DeliveryError, Receipt, Rejected, Unavailable
 
 MAX_ENTRIES: Final = 10
-_ABOUT_CONTENT: Final = frozenset({
-    "BatchRequestTooLong", "InvalidArgument", "InvalidAttributeName", "InvalidAttributeValue", "InvalidMessageContents",
-    "InvalidParameterValue", "InvalidParameterValueException", "MalformedDetail", "MissingParameter", "ValidationError",
-    "ValidationException",
-})  # fmt: skip
+_ABOUT_CONTENT: Final = frozenset(
+    {
+        "BatchRequestTooLong",
+        "InvalidArgument",
+        "InvalidAttributeName",
+        "InvalidAttributeValue",
+        "InvalidMessageContents",
+        "InvalidParameterValue",
+        "InvalidParameterValueException",
+        "MalformedDetail",
+        "MissingParameter",
+        "ValidationError",
+        "ValidationException",
+    }
+)
 
 Result = Receipt | Exception
 

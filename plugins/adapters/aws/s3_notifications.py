@@ -32,17 +32,39 @@ RECONNECT_DELAY_S: Final = 5.0
 PROBLEM_LIFETIME_S: Final = 900.0
 """A problem is shown for so long, unless its notification comes again and succeeds."""
 MAX_REMEMBERED_PATHS: Final = 10_000
-_OTHER_RECORDS: Final = frozenset({
-    "BucketCreated", "BucketRemoved", "IntelligentTiering", "LifecycleExpiration", "LifecycleTransition",
-    "ObjectAccessed", "ObjectAcl", "ObjectLifecycle", "ObjectRemoved", "ObjectRestore", "ObjectTagging",
-    "ObjectTransition", "ReducedRedundancyLostObject", "Replication", "Scanner",
-})  # fmt: skip
+_OTHER_RECORDS: Final = frozenset(
+    {
+        "BucketCreated",
+        "BucketRemoved",
+        "IntelligentTiering",
+        "LifecycleExpiration",
+        "LifecycleTransition",
+        "ObjectAccessed",
+        "ObjectAcl",
+        "ObjectLifecycle",
+        "ObjectRemoved",
+        "ObjectRestore",
+        "ObjectTagging",
+        "ObjectTransition",
+        "ReducedRedundancyLostObject",
+        "Replication",
+        "Scanner",
+    }
+)
 """The kinds of events of S3, MinIO and Ceph that announce no new object."""
-_OTHER_EVENTS: Final = frozenset({
-    "Object ACL Updated", "Object Access Tier Changed", "Object Deleted", "Object Restore Completed",
-    "Object Restore Expired", "Object Restore Initiated", "Object Storage Class Changed", "Object Tags Added",
-    "Object Tags Deleted",
-})  # fmt: skip
+_OTHER_EVENTS: Final = frozenset(
+    {
+        "Object ACL Updated",
+        "Object Access Tier Changed",
+        "Object Deleted",
+        "Object Restore Completed",
+        "Object Restore Expired",
+        "Object Restore Initiated",
+        "Object Storage Class Changed",
+        "Object Tags Added",
+        "Object Tags Deleted",
+    }
+)
 """The same in EventBridge."""
 
 

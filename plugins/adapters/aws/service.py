@@ -10,20 +10,44 @@ from esb_plugins.adapters.aws.options import Place
 from esb import DeliveryError, Throttled, Unauthorized, Unavailable, one_line
 
 MAX_REASON_CHARS: Final = 400
-_THROTTLED: Final = frozenset({
-    "KmsThrottled", "KMS.ThrottlingException", "OverLimit", "RequestLimitExceeded", "RequestThrottled", "SlowDown",
-    "Throttling", "ThrottlingException", "TooManyRequestsException",
-})  # fmt: skip
-_WRONG_KEYS: Final = frozenset({
-    "ExpiredToken", "ExpiredTokenException", "IncompleteSignature", "InvalidAccessKeyId", "InvalidClientTokenId",
-    "InvalidSecurity", "InvalidSignatureException", "InvalidToken", "SignatureDoesNotMatch",
-    "UnrecognizedClientException",
-})  # fmt: skip
+_THROTTLED: Final = frozenset(
+    {
+        "KmsThrottled",
+        "KMS.ThrottlingException",
+        "OverLimit",
+        "RequestLimitExceeded",
+        "RequestThrottled",
+        "SlowDown",
+        "Throttling",
+        "ThrottlingException",
+        "TooManyRequestsException",
+    }
+)
+_WRONG_KEYS: Final = frozenset(
+    {
+        "ExpiredToken",
+        "ExpiredTokenException",
+        "IncompleteSignature",
+        "InvalidAccessKeyId",
+        "InvalidClientTokenId",
+        "InvalidSecurity",
+        "InvalidSignatureException",
+        "InvalidToken",
+        "SignatureDoesNotMatch",
+        "UnrecognizedClientException",
+    }
+)
 """The text of such an error may repeat the request with its token."""
-_DENIED: Final = frozenset({
-    "AccessDenied", "AccessDeniedException", "KmsAccessDenied", "KMS.AccessDeniedException",
-    "NotAuthorizedForDetailTypeException", "NotAuthorizedForSourceException",
-})  # fmt: skip
+_DENIED: Final = frozenset(
+    {
+        "AccessDenied",
+        "AccessDeniedException",
+        "KmsAccessDenied",
+        "KMS.AccessDeniedException",
+        "NotAuthorizedForDetailTypeException",
+        "NotAuthorizedForSourceException",
+    }
+)
 _MISSING: Final = frozenset({"NonExistentQueue", "NoSuchBucket", "QueueDoesNotExist", "ResourceNotFoundException"})
 
 Response = Mapping[str, Any]

@@ -125,10 +125,15 @@ class Leases:
 
     async def _receive(self, count: int, wait_s: int) -> list[SqsMessage]:
         response = await self.queue.service.call(
-            "receive_message", QueueUrl=self.queue.url, MaxNumberOfMessages=count, WaitTimeSeconds=wait_s,
-            VisibilityTimeout=self._visibility_s, MessageAttributeNames=["All"], AttributeNames=["All"],
+            "receive_message",
+            QueueUrl=self.queue.url,
+            MaxNumberOfMessages=count,
+            WaitTimeSeconds=wait_s,
+            VisibilityTimeout=self._visibility_s,
+            MessageAttributeNames=["All"],
+            AttributeNames=["All"],
             MessageSystemAttributeNames=["All"],
-        )  # fmt: skip
+        )
         fresh, now = [], self._clock.now()
         for message in response.get("Messages", ()):
             if not all(name in message for name in ("MessageId", "ReceiptHandle", "Body")):

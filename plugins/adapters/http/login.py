@@ -66,9 +66,12 @@ def credentials_of(request: web.BaseRequest, headers: Mapping[str, str]) -> Cred
     """`headers` are those of the request, with names in lower case."""
     connection = cast("ServerConnection", request.protocol)
     return Credentials(
-        headers=headers, address=connection.peer, certificate=connection.certificate, method=request.method,
+        headers=headers,
+        address=connection.peer,
+        certificate=connection.certificate,
+        method=request.method,
         path=request.rel_url.raw_path,
-    )  # fmt: skip
+    )
 
 
 async def find_admitting(logins: Sequence[Login], credentials: Credentials) -> tuple[dict[Login, Caller], Busy | None]:

@@ -435,8 +435,9 @@ class HttpPoller:
             self._has_seen_repeat = True
             self._context.logger("http").warning(
                 '%s: a full page equals the one before, and ends the poll; check that the API counts by "%s"',
-                self._context.name, self._options.page,
-            )  # fmt: skip
+                self._context.name,
+                self._options.page,
+            )
 
     def _extract_items(self, scope: Mapping[str, Any], response: Response) -> Sequence[Any]:
         """Returns the items of a page. Without the option `items` the whole response is one item. A page without a body

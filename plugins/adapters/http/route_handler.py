@@ -68,10 +68,21 @@ _ANONYMOUS: Final = Caller("")
 _json: Final = msgspec.json.Encoder().encode
 _DROPPED_HEADERS: Final = frozenset(
     {
-        "authorization", "proxy-authorization", "x-api-key", "connection", "keep-alive", "proxy-connection", "te",
-        "trailer", "transfer-encoding", "upgrade", "content-length", "content-encoding", "expect",
+        "authorization",
+        "proxy-authorization",
+        "x-api-key",
+        "connection",
+        "keep-alive",
+        "proxy-connection",
+        "te",
+        "trailer",
+        "transfer-encoding",
+        "upgrade",
+        "content-length",
+        "content-encoding",
+        "expect",
     }
-)  # fmt: skip
+)
 """Headers that are not stored: credentials and framing."""
 
 
@@ -244,9 +255,16 @@ class RouteHandler:
             forwarded["content-type"] = media
             about |= {"name": name}
         return Incoming(
-            body=body, headers=forwarded, about=about, once=key, may_differ=may_differ, caller=caller.id,
-            media_type=media, on_headers=more.update, is_abandoned=lambda: connection.transport is None,
-        )  # fmt: skip
+            body=body,
+            headers=forwarded,
+            about=about,
+            once=key,
+            may_differ=may_differ,
+            caller=caller.id,
+            media_type=media,
+            on_headers=more.update,
+            is_abandoned=lambda: connection.transport is None,
+        )
 
     def _reads_body(self) -> bool:
         options, accepted = self._options, self._context.accepted_format()

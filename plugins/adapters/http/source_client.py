@@ -44,9 +44,15 @@ class SourceClient:
     secrets of the body."""
 
     def __init__(
-        self, address: str, options: RequestOptions, context: Context, own: Client | Session, plain: Client, *,
+        self,
+        address: str,
+        options: RequestOptions,
+        context: Context,
+        own: Client | Session,
+        plain: Client,
+        *,
         fields: Mapping[str, Secret] = {},
-    ) -> None:  # fmt: skip
+    ) -> None:
         self._own = own
         self._context = context
         self._fields = fields
@@ -78,9 +84,17 @@ class SourceClient:
                 return body, len(body)
 
             call = Call(
-                method=method, url=url, headers=headers, body=same_body, deadline=deadline, limit=limit, secrets=sent,
-                logins=await self._login_names(), has_secret_body=bool(self._fields), only_reads=True,
-            )  # fmt: skip
+                method=method,
+                url=url,
+                headers=headers,
+                body=same_body,
+                deadline=deadline,
+                limit=limit,
+                secrets=sent,
+                logins=await self._login_names(),
+                has_secret_body=bool(self._fields),
+                only_reads=True,
+            )
             response = await self._redirects.follow(call, response, [])
             if split_url(response.url)[0] != split_url(url)[0]:
                 response = replace(response, url="")  # the next page would take the login there

@@ -166,10 +166,16 @@ class HttpCaller:
         response = await self._send(method, url, headers, body, size=size, seconds=seconds, limit=self._limit)
         if self._redirects is not None and self._redirects.applies_to(response):
             call = Call(
-                method=method, url=url, headers=headers, deadline=deadline, limit=self._limit, logins=logins,
+                method=method,
+                url=url,
+                headers=headers,
+                deadline=deadline,
+                limit=self._limit,
+                logins=logins,
                 body=partial(self._body, delivery, dict(headers)) if has_body else None,
-                secrets=exchange.sent_secrets(), has_secret_body=self.has_secret_body,
-            )  # fmt: skip
+                secrets=exchange.sent_secrets(),
+                has_secret_body=self.has_secret_body,
+            )
             response = await _follow(self._redirects, call, response, delivery)
         if response.status == 206 and "range" not in map(str.lower, headers):
             response = without_part(response)
@@ -339,9 +345,15 @@ async def open_target(options: HttpTarget, context: Context) -> AsyncIterator[Ht
     ca, cert, key = (None if path is None else str(context.folder / path) for path in files)
     login = None if options.proxy_login is None else partial(context.secret, options.proxy_login)
     settings = ClientSettings(
-        ca=ca, cert=cert, key=key, proxy=options.proxy, proxy_login=login, connect=float(options.connect),
-        close_notify=options.close_notify, keeps_content=options.passes_requests,
-    )  # fmt: skip
+        ca=ca,
+        cert=cert,
+        key=key,
+        proxy=options.proxy,
+        proxy_login=login,
+        connect=float(options.connect),
+        close_notify=options.close_notify,
+        keeps_content=options.passes_requests,
+    )
     async with Client(settings) as client, Client(settings.for_strangers()) as plain:
         if context.auth is not None:
             context.auth.set_token_client(partial(post_form, settings=settings, seconds=min(10.0, context.timeout / 2)))

@@ -36,9 +36,11 @@ COORDINATOR_PAUSE_S: Final = 0.1
 """The pause before a group without a coordinator is asked again."""
 MAX_REASON_CHARS: Final = 400
 _FORBIDDEN: Final = (
-    KafkaError.TOPIC_AUTHORIZATION_FAILED, KafkaError.GROUP_AUTHORIZATION_FAILED,
-    KafkaError.CLUSTER_AUTHORIZATION_FAILED, KafkaError.SASL_AUTHENTICATION_FAILED,
-)  # fmt: skip
+    KafkaError.TOPIC_AUTHORIZATION_FAILED,
+    KafkaError.GROUP_AUTHORIZATION_FAILED,
+    KafkaError.CLUSTER_AUTHORIZATION_FAILED,
+    KafkaError.SASL_AUTHENTICATION_FAILED,
+)
 _UNKNOWN_TOPIC: Final = (KafkaError.UNKNOWN_TOPIC_OR_PART, KafkaError._UNKNOWN_TOPIC, KafkaError._UNKNOWN_PARTITION)
 _STATE_OF_CONNECTION: Final = re.compile(r" \(after \d+ms in state.*")
 _BROKEN_OFF: Final = re.compile(r"disconnect|transport failure|timed out|reset by peer", re.IGNORECASE)

@@ -53,9 +53,11 @@ _SETTINGS: Final = {
     "queued.min.messages": 10_000,
 }
 _REBALANCING: Final = (
-    KafkaError.REBALANCE_IN_PROGRESS, KafkaError.ILLEGAL_GENERATION, KafkaError.UNKNOWN_MEMBER_ID,
+    KafkaError.REBALANCE_IN_PROGRESS,
+    KafkaError.ILLEGAL_GENERATION,
+    KafkaError.UNKNOWN_MEMBER_ID,
     KafkaError._ASSIGNMENT_LOST,
-)  # fmt: skip
+)
 
 Flush = Callable[[Callable[[Message], bool]], Awaitable[None]]
 

@@ -390,8 +390,15 @@ async def _probe(options: MqttSource, context: Context) -> str:
 
 
 _SOURCE_FIELDS = (
-    "topic", "levels", "retained", "redelivered", "qos", "content_type", "response_topic", "correlation_data",
-)  # fmt: skip
+    "topic",
+    "levels",
+    "retained",
+    "redelivered",
+    "qos",
+    "content_type",
+    "response_topic",
+    "correlation_data",
+)
 
 
 def _locations(options: MqttSource) -> list[Location]:

@@ -31,8 +31,11 @@ _IBM_I: Final = re.compile(
     r"\*(?P<kind>[A-Z]{3,9}) +(?P<name>\S.*)"
 )
 _IBM_I_TIMES: Final = (
-    "%m/%d/%y %H:%M:%S", "%d/%m/%y %H:%M:%S", "%d.%m.%y %H:%M:%S", "%y-%m-%d %H:%M:%S",
-)  # fmt: skip
+    "%m/%d/%y %H:%M:%S",
+    "%d/%m/%y %H:%M:%S",
+    "%d.%m.%y %H:%M:%S",
+    "%y-%m-%d %H:%M:%S",
+)
 """The order of day and month is a setting of the server. These count only where it has no MDTM."""
 _IBM_I_FOLDERS: Final = frozenset({"DIR", "DDIR", "FLR", "LIB", "FILE"})
 _DATA_SETS_HEAD: Final = re.compile(r"Volume +(?:Unit +)?Referred .* Dsname *")

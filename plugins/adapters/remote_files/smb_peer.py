@@ -16,8 +16,12 @@ from esb import Move
 
 _HEADER: Final = "<4sHHIHHIIQIIQ16x"
 _MORE_PROCESSING, _NO_MORE_FILES, _END_OF_FILE, _NOT_FOUND, _IN_USE = (
-    0xC0000016, 0x80000006, 0xC0000011, 0xC0000034, 0xC0000043,
-)  # fmt: skip
+    0xC0000016,
+    0x80000006,
+    0xC0000011,
+    0xC0000034,
+    0xC0000043,
+)
 _NOT_SUPPORTED: Final = 0xC00000BB
 _RENAME, _DELETE, _OPEN_IF = 10, 13, 3
 _CHALLENGE: Final = pack("<8sIHHII16xHHI8x4x", b"NTLMSSP", 2, 0, 0, 56, 0xA2888205, 4, 4, 56)
@@ -47,9 +51,17 @@ class Connection:
     def respond(self, request: bytes) -> bytes:
         _, _, charge, _, command, credits, _, _, number, _, _, _ = unpack_from(_HEADER, request)
         commands = {
-            0: self._negotiate, 1: self._log_in, 3: self._connect, 5: self._create, 6: self._close, 7: self._flush,
-            8: self._read, 9: self._write, 14: self._list, 17: self._set,
-        }  # fmt: skip
+            0: self._negotiate,
+            1: self._log_in,
+            3: self._connect,
+            5: self._create,
+            6: self._close,
+            7: self._flush,
+            8: self._read,
+            9: self._write,
+            14: self._list,
+            17: self._set,
+        }
         try:
             body = commands.get(command, self._refuse)(request)
             status = _MORE_PROCESSING if body.endswith(_CHALLENGE) and command == 1 else 0

@@ -75,10 +75,20 @@ WINDOW_BYTES_PER_MESSAGE: Final = 2000
 """Artemis counts `prefetch` in bytes. Its default of 10 kB would make each commit tiny."""
 _PROTOCOL_HEADERS: Final = frozenset(
     {
-        "ack", "content-length", "destination", "destination-type", "expires", "message-id", "persistent", "priority",
-        "receipt", "redelivered", "subscription", "timestamp",
+        "ack",
+        "content-length",
+        "destination",
+        "destination-type",
+        "expires",
+        "message-id",
+        "persistent",
+        "priority",
+        "receipt",
+        "redelivered",
+        "subscription",
+        "timestamp",
     }
-)  # fmt: skip
+)
 _ALSO_PROPERTIES: Final = ("priority", "subscription", "timestamp")
 """A sender may use these names for its properties. Artemis writes such a property behind its own header."""
 _OWN_NAMES: Final = {jms: own for own, jms in JMS_NAMES.items()}
@@ -407,9 +417,17 @@ async def _lag(options: StompSource, context: Context) -> Lag:
 
 
 _SOURCE_FIELDS = (
-    "destination", "message_id", "delivery_id", "correlation_id", "reply_to", "type", "content_type", "redelivered",
-    "priority", "timestamp",
-)  # fmt: skip
+    "destination",
+    "message_id",
+    "delivery_id",
+    "correlation_id",
+    "reply_to",
+    "type",
+    "content_type",
+    "redelivered",
+    "priority",
+    "timestamp",
+)
 
 
 def _locations(options: StompSource) -> list[Location]:

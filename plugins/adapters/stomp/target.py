@@ -50,10 +50,23 @@ from esb import (
 
 _RESERVED_HEADERS: Final = frozenset(
     {
-        "ack", "content-length", "content-type", "correlation-id", "destination", "destination-type", "expires",
-        "message-id", "persistent", "priority", "receipt", "reply-to", "subscription", "transaction", "type",
+        "ack",
+        "content-length",
+        "content-type",
+        "correlation-id",
+        "destination",
+        "destination-type",
+        "expires",
+        "message-id",
+        "persistent",
+        "priority",
+        "receipt",
+        "reply-to",
+        "subscription",
+        "transaction",
+        "type",
     }
-)  # fmt: skip
+)
 _BROKER_HEADERS: Final = re.compile(
     "_+AMQ|AMQ_SCHEDULED|JMSXDeliveryCount|JMSXUserID|JMSXGroupFirst|(?:amq-msg-type|redelivered|timestamp|transformation)$"
 )

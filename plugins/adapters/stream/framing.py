@@ -79,9 +79,13 @@ def read_dialect(frame: Frame | FrameName | None, ack: str, nak: str, *, answer:
         raise OptionError("frame", "a pause of 0 cannot end a message", 'write for example quiet = "200ms"')
     try:
         frames = Frames(
-            start=read_bytes(given.start, "frame"), end=read_bytes(given.end, "frame"), length=given.length,
-            size=given.size, quiet=given.quiet, keep_rest=given.keep_rest,
-        )  # fmt: skip
+            start=read_bytes(given.start, "frame"),
+            end=read_bytes(given.end, "frame"),
+            length=given.length,
+            size=given.size,
+            quiet=given.quiet,
+            keep_rest=given.keep_rest,
+        )
         prefix = frames.prefix
     except ValueError as error:
         raise OptionError("frame", str(error)) from error

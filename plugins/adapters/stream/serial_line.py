@@ -94,10 +94,17 @@ class SerialLine:
         options = self._options
         try:
             return _Device(
-                str(self._path), options.baud, options.data_bits, options.parity[0].upper(), options.stop_bits,
-                timeout=0, write_timeout=0, xonxoff=options.flow == "xon-xoff", rtscts=options.flow == "rts-cts",
+                str(self._path),
+                options.baud,
+                options.data_bits,
+                options.parity[0].upper(),
+                options.stop_bits,
+                timeout=0,
+                write_timeout=0,
+                xonxoff=options.flow == "xon-xoff",
+                rtscts=options.flow == "rts-cts",
                 exclusive=True,
-            )  # fmt: skip
+            )
         except (OSError, ValueError, termios.error) as error:
             number = getattr(error, "errno", None)
             reason = os.strerror(number).lower() if number else str(error)

@@ -28,11 +28,25 @@ DURATION_BYTES: Final = struct.Struct("<III")
 _MAX_DECIMAL_BYTES: Final = 1000
 RECORD_KINDS: Final = ("record", "error")
 _KINDS: Final = (
-    *RECORD_KINDS, "enum", "fixed", "array", "map", "boolean", "int", "long", "float", "double", "bytes", "string"
-)  # fmt: skip
+    *RECORD_KINDS,
+    "enum",
+    "fixed",
+    "array",
+    "map",
+    "boolean",
+    "int",
+    "long",
+    "float",
+    "double",
+    "bytes",
+    "string",
+)
 PROMOTIONS: Final[Mapping[str, tuple[str, ...]]] = {
-    "int": ("float", "double"), "long": ("float", "double"), "string": ("bytes",), "bytes": ("string",)
-}  # fmt: skip
+    "int": ("float", "double"),
+    "long": ("float", "double"),
+    "string": ("bytes",),
+    "bytes": ("string",),
+}
 """The promotions of Avro that change a value."""
 
 

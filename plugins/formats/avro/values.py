@@ -187,9 +187,19 @@ class ValueConverter:
         return value
 
     _CONVERTERS: Final[Mapping[str, Callable[..., Any]]] = {
-        "record": _record, "error": _record, "union": _union, "array": _array, "map": _map, "enum": _enum, "int": _int,
-        "long": _int, "float": _float, "double": _float, "bytes": _bytes, "fixed": _bytes,
-    }  # fmt: skip
+        "record": _record,
+        "error": _record,
+        "union": _union,
+        "array": _array,
+        "map": _map,
+        "enum": _enum,
+        "int": _int,
+        "long": _int,
+        "float": _float,
+        "double": _float,
+        "bytes": _bytes,
+        "fixed": _bytes,
+    }
 
 
 def _branch_name(branch: Any) -> str:

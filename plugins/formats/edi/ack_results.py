@@ -22,25 +22,47 @@ _CONTRL_ERRORS: Final = {
     "28": "references differ", "29": "wrong count", "35": "too many repetitions", "39": "too long", "40": "too short",
 }  # fmt: skip
 _MESSAGE_ERRORS: Final = {
-    "1": "type not supported", "2": "foot missing", "3": "references differ", "4": "wrong count",
-    "5": "segments in error", "23": "duplicate",
-}  # fmt: skip
+    "1": "type not supported",
+    "2": "foot missing",
+    "3": "references differ",
+    "4": "wrong count",
+    "5": "segments in error",
+    "23": "duplicate",
+}
 _SEGMENT_ERRORS: Final = {
-    "1": "unknown segment", "2": "unexpected segment", "3": "missing", "4": "too many loops",
-    "5": "too many repetitions", "7": "out of order", "8": "elements in error",
-}  # fmt: skip
+    "1": "unknown segment",
+    "2": "unexpected segment",
+    "3": "missing",
+    "4": "too many loops",
+    "5": "too many repetitions",
+    "7": "out of order",
+    "8": "elements in error",
+}
 _ELEMENT_ERRORS: Final = {
-    "1": "missing", "2": "missing", "3": "too many elements", "4": "too short", "5": "too long",
-    "6": "invalid character", "7": "invalid code", "8": "invalid date", "9": "invalid time",
-}  # fmt: skip
+    "1": "missing",
+    "2": "missing",
+    "3": "too many elements",
+    "4": "too short",
+    "5": "too long",
+    "6": "invalid character",
+    "7": "invalid code",
+    "8": "invalid date",
+    "9": "invalid time",
+}
 _GROUP_ERRORS: Final = {
-    "1": "type not supported", "2": "version not supported", "3": "foot missing", "4": "references differ",
+    "1": "type not supported",
+    "2": "version not supported",
+    "3": "foot missing",
+    "4": "references differ",
     "5": "wrong count",
-}  # fmt: skip
+}
 _INTERCHANGE_ERRORS: Final = {
-    "001": "references differ", "021": "wrong count", "023": "ends too early", "024": "invalid content",
+    "001": "references differ",
+    "021": "wrong count",
+    "023": "ends too early",
+    "024": "invalid content",
     "025": "duplicate",
-}  # fmt: skip
+}
 
 
 def ack_result(message: Any) -> dict[str, Any]:

@@ -73,9 +73,28 @@ class EdiCodec:
     wants_types = True
     whole = True
     personal = (
-        "NAD.3", "NAD.4", "NAD.5", "NAD.6", "NAD.8", "CTA.2", "COM", "FII.2", "FTX.4", "PNA", "ADR",
-        "N1.2", "N2", "N3", "N4.1", "N4.3", "NM1", "PER", "DMG", "NTE.2", "MSG",
-    )  # fmt: skip
+        "NAD.3",
+        "NAD.4",
+        "NAD.5",
+        "NAD.6",
+        "NAD.8",
+        "CTA.2",
+        "COM",
+        "FII.2",
+        "FTX.4",
+        "PNA",
+        "ADR",
+        "N1.2",
+        "N2",
+        "N3",
+        "N4.1",
+        "N4.3",
+        "NM1",
+        "PER",
+        "DMG",
+        "NTE.2",
+        "MSG",
+    )
 
     def __init__(self, options: EdifactOptions | X12Options, zone: tzinfo = UTC) -> None:
         self._options = options

@@ -92,9 +92,13 @@ def edifact_separators(advice: str) -> Separators:
     """The separators that the six characters of a UNA stand for."""
     component, element, mark, release, repetition, terminator = list(advice)
     return Separators(
-        element=element, component=component, terminator=terminator, decimal_mark=mark,
-        release=release.strip(" "), repetition=repetition.strip(" "),
-    )  # fmt: skip
+        element=element,
+        component=component,
+        terminator=terminator,
+        decimal_mark=mark,
+        release=release.strip(" "),
+        repetition=repetition.strip(" "),
+    )
 
 
 def x12_separators(signs: str) -> Separators:
@@ -136,12 +140,16 @@ EDIFACT: Final = Standard(
     name="edifact",
     media_type="application/edifact",
     interchange=_level(
-        "interchange", "UNB", "UNZ",
+        "interchange",
+        "UNB",
+        "UNZ",
         "syntax:version sender:sender_qualifier recipient:recipient_qualifier date:time reference password application "
         "priority ack_requested agreement test",
     ),
     group=_level(
-        "group", "UNG", "UNE",
+        "group",
+        "UNG",
+        "UNE",
         "type sender:sender_qualifier recipient:recipient_qualifier date:time reference agency "
         "version:release:association password",
     ),
@@ -151,13 +159,15 @@ EDIFACT: Final = Standard(
     open=_open_edifact,
     repeats=lambda head: head["version"] >= "4",
     reference_digits=14,
-)  # fmt: skip
+)
 
 X12: Final = Standard(
     name="x12",
     media_type="application/edi-x12",
     interchange=_level(
-        "interchange", "ISA", "IEA",
+        "interchange",
+        "ISA",
+        "IEA",
         "authorization_qualifier authorization password_qualifier password sender_qualifier sender recipient_qualifier "
         "recipient date time standard version reference ack_requested usage",
     ),
@@ -169,7 +179,7 @@ X12: Final = Standard(
     repeats=lambda head: head["version"] >= "00402" and not head["standard"],
     reference_digits=9,
     lone="TA1",
-)  # fmt: skip
+)
 
 STANDARDS: Final = {"edifact": EDIFACT, "x12": X12}
 

@@ -23,9 +23,14 @@ _MISSING_FIELD: Final = ("101", "Required field missing")
 _DATA_ERROR: Final = ("102", "Data type error")
 _OTHER_ERROR: Final = ("207", "Application internal error")
 _CONDITIONS: Final = {
-    "M210": _SEGMENT_ERROR, "M251": _MISSING_FIELD, "M213": _DATA_ERROR, "M230": _DATA_ERROR, "M254": _DATA_ERROR,
-    "M240": ("200", "Unsupported message type"), "M270": ("205", "Duplicate key identifier"),
-}  # fmt: skip
+    "M210": _SEGMENT_ERROR,
+    "M251": _MISSING_FIELD,
+    "M213": _DATA_ERROR,
+    "M230": _DATA_ERROR,
+    "M254": _DATA_ERROR,
+    "M240": ("200", "Unsupported message type"),
+    "M270": ("205", "Duplicate key identifier"),
+}
 """The error conditions of HL7 table 0357 for the codes of esb."""
 _PLACE: Final = re.compile(r"body\.([A-Z][A-Z0-9]{2})(?:\[([0-9]{1,9})\])?(?:\.([0-9]+))?")
 _NEXT_ANSWER: Final = re.compile(rb"[\r\n][\x0b\x1c]*(?=MSH\W)")
@@ -38,10 +43,25 @@ def acknowledge(header: Header, code: str, now: float, problems: Sequence[Proble
     kind = component.join(["ACK", header.components(9)[1], "" if is_old else "ACK"]).rstrip(component)
     never = "NE" if header.is_enhanced else ""
     first = header.line(
-        "MSH", fields[2], fields[5], fields[6], fields[3], fields[4], _timestamp(int(now)), "", kind,
-        control_id or os.urandom(CONTROL_ID_LENGTH // 2).hex(), fields[11] or "P", fields[12] or "2.5.1",
-        "", "", never, never, "", fields[18],
-    )  # fmt: skip
+        "MSH",
+        fields[2],
+        fields[5],
+        fields[6],
+        fields[3],
+        fields[4],
+        _timestamp(int(now)),
+        "",
+        kind,
+        control_id or os.urandom(CONTROL_ID_LENGTH // 2).hex(),
+        fields[11] or "P",
+        fields[12] or "2.5.1",
+        "",
+        "",
+        never,
+        never,
+        "",
+        fields[18],
+    )
     if not problems:
         return first + header.line("MSA", code, fields[10])
     result = header.line("MSA", code, fields[10], header.written(problems[0].message[:MAX_TEXT_LENGTH]))

@@ -8,10 +8,29 @@ from typing import Any, Final, NamedTuple
 
 from esb_plugins.formats.hl7.structures import Group, Slot
 
-_OF_PATIENT: Final = frozenset({
-    "ACC", "AL1", "ARV", "DB1", "DSC", "EVN", "GT1", "IAM", "IN1", "IN2", "IN3", "MRG", "NK1", "PD1", "PV1", "PV2",
-    "SFT", "UB1", "UB2",
-})  # fmt: skip
+_OF_PATIENT: Final = frozenset(
+    {
+        "ACC",
+        "AL1",
+        "ARV",
+        "DB1",
+        "DSC",
+        "EVN",
+        "GT1",
+        "IAM",
+        "IN1",
+        "IN2",
+        "IN3",
+        "MRG",
+        "NK1",
+        "PD1",
+        "PV1",
+        "PV2",
+        "SFT",
+        "UB1",
+        "UB2",
+    }
+)
 """Segments that never belong to an order, wherever they stand."""
 _PRIOR_ORC: Final = "ORC of an earlier result"
 _PRIOR_CODES: Final = ("PR", "RE")

@@ -176,8 +176,10 @@ class Reader:
                 hint, place = f"; {LINES_HINT}", ""
             raise DecodeError(
                 f"not JSON: {message} (line {line} column {error.colno}){hint}",
-                line=line, offset=offset, place=place,
-            ) from None  # fmt: skip
+                line=line,
+                offset=offset,
+                place=place,
+            ) from None
         code = error.code if isinstance(error, _Fault) else "M212"
         raise DecodeError(str(error), code=code) from None
 

@@ -19,9 +19,14 @@ _MAX_INT64: Final = 2**63 - 1
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _CONSTANTS: Final[dict[int, Any]] = {0xC0: None, 0xC2: False, 0xC3: True}
 _NUMBER_FORMATS: Final = (
-    ("bytes", "BHI"), ("extension", "BHI"), ("number", "fdBHIQbhiq"), ("fixed", "BBBBB"), ("text", "BHI"),
-    ("list", "HI"), ("map", "HI"),
-)  # fmt: skip
+    ("bytes", "BHI"),
+    ("extension", "BHI"),
+    ("number", "fdBHIQbhiq"),
+    ("fixed", "BBBBB"),
+    ("text", "BHI"),
+    ("list", "HI"),
+    ("map", "HI"),
+)
 """The kinds of values that the tags from 0xC4 on begin. A letter is the `struct` format of the number after one tag."""
 
 _FORMAT_OF_TAG: Final = {

@@ -21,8 +21,15 @@ MAX_ITEM_BYTES: Final = 32_000_000
 MAX_RATIO: Final = 200
 """The most that a file of over `MAX_ITEM_BYTES` may grow when it is unpacked. Sheets grow 5 to 30 times."""
 _DAMAGE: Final = (
-    BadZipFile, zlib.error, expat.ExpatError, EOFError, ValueError, LookupError, NotImplementedError, OverflowError
-)  # fmt: skip
+    BadZipFile,
+    zlib.error,
+    expat.ExpatError,
+    EOFError,
+    ValueError,
+    LookupError,
+    NotImplementedError,
+    OverflowError,
+)
 _END_RECORD_BYTES: Final = 18
 _OPEN_DOCUMENT: Final = b"mimetypeapplication/vnd.oasis"
 Attributes = dict[str, str]

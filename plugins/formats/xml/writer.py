@@ -32,8 +32,14 @@ _DECLARED: Final = re.compile(r"\sxmlns:([^\s=]++)")
 _SPECIAL_IN_TEXT: Final = re.compile("[&<>\r\x00-\x08\x0b\x0c\x0e-\x1f\ud800-\udfff\ufffe\uffff]")
 SPECIAL_IN_ATTRIBUTE: Final = re.compile('[&<>"\t\n\r\x00-\x08\x0b\x0c\x0e-\x1f\ud800-\udfff\ufffe\uffff]')
 _ENTITIES: Final = {
-    "&": "&amp;", "<": "&lt;", ">": "&gt;", '"': "&quot;", "\t": "&#9;", "\n": "&#10;", "\r": "&#13;",
-}  # fmt: skip
+    "&": "&amp;",
+    "<": "&lt;",
+    ">": "&gt;",
+    '"': "&quot;",
+    "\t": "&#9;",
+    "\n": "&#10;",
+    "\r": "&#13;",
+}
 
 
 def declare_value_prefixes(root: str, known: Mapping[str, str], original: Callable[[], str] = str) -> str:
@@ -274,9 +280,15 @@ class Writer:
         self._write_end(out, name, "")
 
     def _write_object(
-        self, out: list[str], name: str, tree: Mapping[str, Any], below: NewNames | OriginNames, separator: str,
-        place: str, depth: int,
-    ) -> None:  # fmt: skip
+        self,
+        out: list[str],
+        name: str,
+        tree: Mapping[str, Any],
+        below: NewNames | OriginNames,
+        separator: str,
+        place: str,
+        depth: int,
+    ) -> None:
         if depth <= 0:
             raise EncodeError("nested deeper than the option depth allows", code="M214", place=place[:80])
         children = []
@@ -330,9 +342,14 @@ class Writer:
         return rest
 
     def _write_children(
-        self, out: list[str], children: list[tuple[str, Any]], below: NewNames | OriginNames, separator: str,
-        place: str, depth: int,
-    ) -> None:  # fmt: skip
+        self,
+        out: list[str],
+        children: list[tuple[str, Any]],
+        below: NewNames | OriginNames,
+        separator: str,
+        place: str,
+        depth: int,
+    ) -> None:
         plain_keys = below.plain_keys
         for key, value in children:
             for item in value if isinstance(value, (list, tuple)) else (value,):

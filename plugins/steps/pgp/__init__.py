@@ -110,10 +110,12 @@ def esb_steps() -> Iterable[Component[Any]]:
     ours, theirs = '"secret:our_key"', '"secret:bank_key"'
     return [
         _step(
-            "pgp_decrypt", "Decrypts an OpenPGP body and verifies its signature", DecryptOptions,
+            "pgp_decrypt",
+            "Decrypts an OpenPGP body and verifies its signature",
+            DecryptOptions,
             f"{ours}, signed_by = {theirs}",
         ),
         _step("pgp_verify", "Verifies an OpenPGP body that is only signed", VerifyOptions, theirs),
         _step("pgp_encrypt", "Encrypts the body with OpenPGP, and can sign it", EncryptOptions, theirs),
         _step("pgp_sign", "Signs the body with OpenPGP, without encrypting it", SignOptions, ours),
-    ]  # fmt: skip
+    ]

@@ -26,9 +26,16 @@ MAX_PARENT_BYTES: Final = 60
 """The agent's socket lies in the home, and the path of a socket has at most 107 bytes."""
 
 _OPTIONS: Final = (
-    "--no-options", "--batch", "--no-tty", "--disable-dirmngr", "--no-auto-key-locate", "--no-auto-key-retrieve",
-    "--no-random-seed-file", "--trust-model=always", "--pinentry-mode=loopback",
-)  # fmt: skip
+    "--no-options",
+    "--batch",
+    "--no-tty",
+    "--disable-dirmngr",
+    "--no-auto-key-locate",
+    "--no-auto-key-retrieve",
+    "--no-random-seed-file",
+    "--trust-model=always",
+    "--pinentry-mode=loopback",
+)
 _AGENT_OPTIONS: Final = "disable-scdaemon\ns2k-count 65536\n"
 """The agent protects its copy of a key anew, by default so that each use takes 0.1 s. The copy lives only as long as
 the process that has the passphrase."""
@@ -83,9 +90,14 @@ class Home:
         self.folder = Path(tempfile.mkdtemp(prefix="esb-pgp-", dir=None if is_short else "/tmp"))
         self._environment = {"PATH": os.environ.get("PATH", os.defpath), "LC_ALL": "C", "GNUPGHOME": str(self.folder)}
         cleaner = subprocess.Popen(
-            ["/bin/sh", "-c", _CLEAN_UP, "sh", self.folder], stdin=subprocess.PIPE, stdout=subprocess.DEVNULL,
-            stderr=subprocess.DEVNULL, env=self._environment, cwd="/", start_new_session=True,
-        )  # fmt: skip
+            ["/bin/sh", "-c", _CLEAN_UP, "sh", self.folder],
+            stdin=subprocess.PIPE,
+            stdout=subprocess.DEVNULL,
+            stderr=subprocess.DEVNULL,
+            env=self._environment,
+            cwd="/",
+            start_new_session=True,
+        )
         self.close = weakref.finalize(self, _clean_up, cleaner, os.getpid())
         (self.folder / "gpg-agent.conf").write_text(_AGENT_OPTIONS)
 
@@ -112,10 +124,15 @@ class Home:
             source.seek(0)
             files = (f"--status-fd={status.fileno()}", f"--passphrase-fd={phrase.fileno()}")
             with subprocess.Popen(
-                ["gpg", f"--homedir={self.folder}", *_OPTIONS, *files, *arguments], stdin=source, stdout=output,
-                stderr=errors, pass_fds=(status.fileno(), phrase.fileno()), env=self._environment, cwd=self.folder,
+                ["gpg", f"--homedir={self.folder}", *_OPTIONS, *files, *arguments],
+                stdin=source,
+                stdout=output,
+                stderr=errors,
+                pass_fds=(status.fileno(), phrase.fileno()),
+                env=self._environment,
+                cwd=self.folder,
                 start_new_session=True,
-            ) as process:  # fmt: skip
+            ) as process:
                 code = _wait_for_end(process, seconds)
             if code < 0:
                 raise GpgFault(f"signal {-code} ended gpg")

@@ -48,8 +48,10 @@ def check_decrypted(report: Report, secret: str) -> None:
         raise unreadable("it has no integrity protection; ask the sender to switch on MDC")
     check_whole(report)
     if [word for word in keywords if word in ("BEGIN_DECRYPTION", "PLAINTEXT", "DECRYPTION_OKAY")] != [
-        "BEGIN_DECRYPTION", "PLAINTEXT", "DECRYPTION_OKAY",
-    ]:  # fmt: skip
+        "BEGIN_DECRYPTION",
+        "PLAINTEXT",
+        "DECRYPTION_OKAY",
+    ]:
         raise unreadable("a part of it is not encrypted")
 
 

@@ -23,11 +23,22 @@ from esb import Key, Keys, MessageError
 NONCE_BYTES: Final = 12
 _SEALED: Final = re.compile(r"(tok|enc)\.([0-9a-f]{8})\.([A-Za-z0-9_-]+)")
 _TYPES: Final[Mapping[type, bytes]] = {
-    str: b"s", int: b"i", Decimal: b"d", float: b"f", bool: b"t", bytes: b"b", datetime: b"m",
-}  # fmt: skip
+    str: b"s",
+    int: b"i",
+    Decimal: b"d",
+    float: b"f",
+    bool: b"t",
+    bytes: b"b",
+    datetime: b"m",
+}
 _READERS: Final[Mapping[bytes, Callable[[str], Any]]] = {
-    b"s": str, b"i": int, b"d": Decimal, b"f": float, b"t": "true".__eq__, b"m": datetime.fromisoformat,
-}  # fmt: skip
+    b"s": str,
+    b"i": int,
+    b"d": Decimal,
+    b"f": float,
+    b"t": "true".__eq__,
+    b"m": datetime.fromisoformat,
+}
 
 
 def tokenize(key: Key, value: Any) -> str:

@@ -109,11 +109,14 @@ def open_cell(cipher: Cipher, cell: Any) -> Any:
 def _open_row(cipher: Cipher, cursor: sqlite3.Cursor, row: tuple[Any, ...]) -> tuple[Any, ...]:
     return tuple(
         [
-            (cipher.open_text(cell) if cell.startswith(TEXT_MARK) else cell) if type(cell) is str
-            else cipher.open(cell) if type(cell) is bytes and cell.startswith(BYTES_MARK) else cell
+            (cipher.open_text(cell) if cell.startswith(TEXT_MARK) else cell)
+            if type(cell) is str
+            else cipher.open(cell)
+            if type(cell) is bytes and cell.startswith(BYTES_MARK)
+            else cell
             for cell in row
         ]
-    )  # fmt: skip
+    )
 
 
 def seal_cells(cipher: Cipher, seal: Sealer, cells: Sequence[Any]) -> Sequence[Any]:

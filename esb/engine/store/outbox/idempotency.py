@@ -332,9 +332,13 @@ def _find_first(
             return _conflict(transaction, name)
         digest = found.sha256 if name[0] == SOURCE_ID_SCOPE else acceptance.payload
         return Stored(
-            uid=found.message, duplicate=True, state=found.state, answer=found.answer_body, message=found.row,
+            uid=found.message,
+            duplicate=True,
+            state=found.state,
+            answer=found.answer_body,
+            message=found.row,
             digest=digest or b"",
-        )  # fmt: skip
+        )
     return None
 
 
@@ -352,9 +356,15 @@ def quarantine_if_reused(transaction: Transaction, item: Draft) -> bool:
     source_id = f"{acceptance.source_id}/{acceptance.payload.hex()}"
     uid = uid_of_source_id(acceptance.message.route, source_id)
     item.acceptance = replace(
-        acceptance, message=replace(acceptance.message, uid=uid), source_id=source_id, source_uid=uid, may_differ=True,
-        key=None, other_key=None, sender_key=None,
-    )  # fmt: skip
+        acceptance,
+        message=replace(acceptance.message, uid=uid),
+        source_id=source_id,
+        source_uid=uid,
+        may_differ=True,
+        key=None,
+        other_key=None,
+        sender_key=None,
+    )
     _set_uid(item, 0, uid)
     remedy = "release it if it is new; a plugin whose repeats differ must set may_differ"
     reason = f"conflict with another body: message {first.uid} had the same id at the source; {remedy}"
@@ -483,9 +493,16 @@ def _end_message(transaction: Transaction, item: Draft, place: int, state: str, 
     while (child := next((at for at, made in enumerate(item.messages) if made[_PARENT] == row), None)) is not None:
         _remove_message(transaction, item, child, "", {})
     item.messages[place] = cells = MESSAGE_CELLS.replace(
-        item.messages[place], stage="", state=state, reason=reason, open=0, worst=0, cause=cause,
-        fingerprint=fingerprint(reason) if state in HELD_STATES else None, closed_at=transaction.now,
-    )  # fmt: skip
+        item.messages[place],
+        stage="",
+        state=state,
+        reason=reason,
+        open=0,
+        worst=0,
+        cause=cause,
+        fingerprint=fingerprint(reason) if state in HELD_STATES else None,
+        closed_at=transaction.now,
+    )
     notices = [(at, None if at == row else answer, target) for at, answer, target in item.reply_notices or ()]
     item.reply_notices = notices or None
     bodies = {delivery[_DELIVERY_BODY] for delivery in item.deliveries if delivery[_OF_MESSAGE] == row}

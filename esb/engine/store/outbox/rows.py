@@ -156,13 +156,33 @@ def add_messages(
             source, packed_source = new.source, pack(new.source) if new.source else None
         draft.messages.append(
             (
-                row, new.uid, new.made, parent, new.part, 1 if new.last else 0, root, new.caller, new.route,
-                new.config_hash, new.accepted_at, new.stage, state, new.reason, left, worst, body, packed_headers,
-                packed_source, pack(new.keys) if new.keys else None, new.trace or None, new.expires,
-                fingerprint(new.reason) if new.state in HELD_STATES else None, None if state == "open" else now,
+                row,
+                new.uid,
+                new.made,
+                parent,
+                new.part,
+                1 if new.last else 0,
+                root,
+                new.caller,
+                new.route,
+                new.config_hash,
+                new.accepted_at,
+                new.stage,
+                state,
+                new.reason,
+                left,
+                worst,
+                body,
+                packed_headers,
+                packed_source,
+                pack(new.keys) if new.keys else None,
+                new.trace or None,
+                new.expires,
+                fingerprint(new.reason) if new.state in HELD_STATES else None,
+                None if state == "open" else now,
                 new.cause,
             )
-        )  # fmt: skip
+        )
         if new.keys:
             draft.business_keys = _extended(draft.business_keys, keyed_rows(new.keys, row))
         if new.made == "source" and "name" in new.source and (name := received_name(new.source)):
@@ -243,12 +263,26 @@ def add_deliveries(
         has_params = new.values or new.headers is not None or media or new.head
         draft.deliveries.append(
             (
-                number, row, new.target, new.nr, state, due, key, None, None, place, own.size,
-                pack(DeliveryParams(new.values, new.headers, media, new.head)) if has_params else None, new.expires,
-                new.reason, fingerprint(new.reason) if state == "parked" else None, now if has_ended else None,
-                planned if planned > now else None, 1 if new.maybe_sent else 0,
+                number,
+                row,
+                new.target,
+                new.nr,
+                state,
+                due,
+                key,
+                None,
+                None,
+                place,
+                own.size,
+                pack(DeliveryParams(new.values, new.headers, media, new.head)) if has_params else None,
+                new.expires,
+                new.reason,
+                fingerprint(new.reason) if state == "parked" else None,
+                now if has_ended else None,
+                planned if planned > now else None,
+                1 if new.maybe_sent else 0,
             )
-        )  # fmt: skip
+        )
         if due is not None and due <= now:
             draft.rows.append(due_delivery(number, row, message, new, own, place, alone))
     return waiting, worst
@@ -260,11 +294,32 @@ def due_delivery(
     """A new delivery as its lane uses it, bytes included. Keywords would take as long as all other work for a row."""
     is_stop = new.order_key is not None and is_slip(new.order_key)
     return StoredDelivery(
-        number, row, message.uid, message.route, new.target, new.nr, 0, message.made, message.accepted_at, new.due,
-        None if is_stop else new.order_key, 0, 0, new.maybe_sent, new.expires,
-        message.headers if new.headers is None else new.headers, new.values, new.media or body.media, body.size,
-        new.head, body.data, body_id, body.file, alone, is_stop,
-    )  # fmt: skip
+        number,
+        row,
+        message.uid,
+        message.route,
+        new.target,
+        new.nr,
+        0,
+        message.made,
+        message.accepted_at,
+        new.due,
+        None if is_stop else new.order_key,
+        0,
+        0,
+        new.maybe_sent,
+        new.expires,
+        message.headers if new.headers is None else new.headers,
+        new.values,
+        new.media or body.media,
+        body.size,
+        new.head,
+        body.data,
+        body_id,
+        body.file,
+        alone,
+        is_stop,
+    )
 
 
 class DeliveryParams(Struct, frozen=True, array_like=True):

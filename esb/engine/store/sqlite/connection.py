@@ -72,9 +72,12 @@ class Connection:
         """Opens the file, checks its version and migrates it. Raises StoreCorrupt, StoreError."""
         check_header(self._file)
         connection = await _connect(
-            self._file, isolation_level=None, timeout=RECOVERY_TIMEOUT_S, cached_statements=256,
+            self._file,
+            isolation_level=None,
+            timeout=RECOVERY_TIMEOUT_S,
+            cached_statements=256,
             factory=connection_class(self._cipher),
-        )  # fmt: skip
+        )
         try:
             await run_in_thread(connection, self._prepare)
         except BaseException as error:

@@ -144,9 +144,17 @@ def save_file(transaction: Transaction, progress: Progress, file: SplitFile) -> 
     expires = transaction.now + file.lifetime_s
     first = next((item for part, item in enumerate(split_digests(file.digests), 1) if part not in bad), b"")
     faulty = FaultyFile(
-        message.uid, message.row, file.name, file.digests, bad, is_cut_off, earlier=earlier,
-        likenesses=file.likenesses, cells=file.cells, is_parked=bool(file.resembles),
-    )  # fmt: skip
+        message.uid,
+        message.row,
+        file.name,
+        file.digests,
+        bad,
+        is_cut_off,
+        earlier=earlier,
+        likenesses=file.likenesses,
+        cells=file.cells,
+        is_parked=bool(file.resembles),
+    )
     first_bad = db.execute(f"{_BAD} LIMIT 1", (message.row,)).fetchall() if bad else ()
     returned = next((_returned_text(reason, trace) for _, _, reason, trace in first_bad), None)
     name = stored_name(db, (scope, f"{first.hex()}/{message.uid}{_key_ending(file.name)}"))

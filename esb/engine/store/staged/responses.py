@@ -46,9 +46,11 @@ def _message_of(row: StoredDelivery, reply: Reply | None, now: float) -> NewMess
     """The stage is that of a release: the running configuration plans the message, and saves its keys."""
     response = reply or Reply(status=0, media_type="")
     source: dict[str, Any] = {
-        "target": row.target, "delivery": row.id, "status": response.status,
+        "target": row.target,
+        "delivery": row.id,
+        "status": response.status,
         "headers": {name.lower(): value for name, value in response.headers.items()},
-    }  # fmt: skip
+    }
     if response.further:
         source[FURTHER_KEY] = response.further
     if VARIABLES_KEY in row.values:

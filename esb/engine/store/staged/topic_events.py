@@ -214,10 +214,16 @@ def _to_event(seq: int, topic: str, row: Any, bodies: Callable[[str], BodyFile])
         with suppress(OSError):  # the reader of the event meets that error too
             bodies(row.file).check(row.sha256)
     return Event(
-        seq=seq, uid=row.uid, topic=topic, published=row.accepted_at, size=row.size, media=row.media,
-        body=row.data if row.file is None else bodies(row.file), headers=unpack_texts(row.headers),
+        seq=seq,
+        uid=row.uid,
+        topic=topic,
+        published=row.accepted_at,
+        size=row.size,
+        media=row.media,
+        body=row.data if row.file is None else bodies(row.file),
+        headers=unpack_texts(row.headers),
         source=unpack_values(row.source),
-    )  # fmt: skip
+    )
 
 
 def find_consumed(db: sqlite3.Connection, route: str, before: float, limit: int) -> list[int]:

@@ -164,9 +164,15 @@ class GroupNode:
         broadcast = partial(peers.broadcast, "keys")
         self.lost_keys = LostKeys(store, peers, config)
         self.idempotency_keys = IdempotencyKeys(
-            store, self.broker, self.topology.key_queues, broadcast, peers.name_of, context.staged, self.frames,
+            store,
+            self.broker,
+            self.topology.key_queues,
+            broadcast,
+            peers.name_of,
+            context.staged,
+            self.frames,
             self.lost_keys,
-        )  # fmt: skip
+        )
         self.mark = StoreMark(store, self.broker, self.lost_keys.announce_restore)
         self.broker.check_mark, self.broker.write_mark = self.mark.check, self.mark.write
         peers.message_handlers["keys"] = self.idempotency_keys.on_decision
@@ -225,10 +231,16 @@ class GroupNode:
 
     def _make_consumer(self, target: str, queues: Sequence[str]) -> DeliveryConsumer:
         arguments = (
-            target, queues, self.windows[target], self.sent_deliveries, self.receipts, self._store, self.broker,
+            target,
+            queues,
+            self.windows[target],
+            self.sent_deliveries,
+            self.receipts,
+            self._store,
+            self.broker,
             self._clock,
             self._queue_drain.wait_until_free,
-        )  # fmt: skip
+        )
         if not is_owner_target(target):
             return DeliveryConsumer(*arguments)
         self.partitions.needed.set()
@@ -257,11 +269,19 @@ class GroupNode:
             )
         else:
             self._publishers[lane.name] = Publisher(
-                lane.name, PartitionedQueue(consumer.queues), self.windows[lane.name], self.sent_deliveries,
-                self._store, self.broker,
-                lane.flow, consumer.add_local, self._batch_collector(lane), lane.outcomes.policy.needs_begin_record,
-                self.frames, MAX_ANSWER_BYTES if is_owner_target(lane.name) else MAX_FRAME_BYTES,
-            )  # fmt: skip
+                lane.name,
+                PartitionedQueue(consumer.queues),
+                self.windows[lane.name],
+                self.sent_deliveries,
+                self._store,
+                self.broker,
+                lane.flow,
+                consumer.add_local,
+                self._batch_collector(lane),
+                lane.outcomes.policy.needs_begin_record,
+                self.frames,
+                MAX_ANSWER_BYTES if is_owner_target(lane.name) else MAX_FRAME_BYTES,
+            )
 
     def _batch_collector(self, lane: Lane) -> BatchCollector | None:
         """The collector for a target that takes batches, limited to what one frame holds."""

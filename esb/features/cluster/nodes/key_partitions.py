@@ -150,8 +150,11 @@ class KeyPartitions:
         lost = {number for number in self._groups if self.owners.get(number, own_id) != own_id}
         ended = [name for number in lost for name in self._groups[number]]
         if ended:
-            log.error("%d groups are finished incomplete: another node has their keys, because this node was removed"
-                      " from the group or started without a broker", len(ended))  # fmt: skip
+            log.error(
+                "%d groups are finished incomplete: another node has their keys, because this node was removed"
+                " from the group or started without a broker",
+                len(ended),
+            )
             await self._store.write(lambda transaction: aggregates.end_groups(transaction, ended))
             self._on_ended()
         self._groups = {number: names for number, names in self._groups.items() if number not in lost}

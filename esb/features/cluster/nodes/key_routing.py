@@ -86,9 +86,13 @@ def delivery_to_key_owner(arrival: Arrival) -> NewDelivery | None:
     if (is_forwarded and arrival.former is None) or arrival.planner.route.steps[arrival.stop].step.of_parts:
         return None
     sent = ForwardedState(
-        step=name.step, made=row.made, caller=row.caller, source=dict(row.source), trace=row.trace,
+        step=name.step,
+        made=row.made,
+        caller=row.caller,
+        source=dict(row.source),
+        trace=row.trace,
         answers={step: dict(by_target) for step, by_target in row.answers.items()},
-    )  # fmt: skip
+    )
     values = {_MESSAGE_VALUE: _encode(sent).decode()}
     return NewDelivery(target=f"{KEY_OWNER_PREFIX}{row.route}", order_key=order_key(name), values=values)
 

@@ -320,9 +320,15 @@ class Publisher:
             extra=about_delivery(row, "delivery.parked"),
         )
         receipt = DeliveryReceipt(
-            row=row.row, uid=row.uid, attempts=row.attempts, since=row.since, state="parked", reason=UNKNOWN_OUTCOME,
-            counts=False, maybe_sent=True,
-        )  # fmt: skip
+            row=row.row,
+            uid=row.uid,
+            attempts=row.attempts,
+            since=row.since,
+            state="parked",
+            reason=UNKNOWN_OUTCOME,
+            counts=False,
+            maybe_sent=True,
+        )
         await write_until_done(partial(self._sent_deliveries.settle, receipt), f"the outcome of {row.id}")
 
     async def _restore(self, frame: OutgoingFrame, *, unsure: bool) -> None:

@@ -212,9 +212,14 @@ async def _publish(exchange: TopicExchange, events: Sequence[Event]) -> dict[int
 async def _to_broker_event(event: Event) -> BrokerEvent:
     body = await asyncio.to_thread(event.body.read) if isinstance(event.body, BodyFile) else event.body
     return BrokerEvent(
-        id=event.uid, topic=event.topic, body=body, media=event.media, headers=event.headers,
-        published=event.published, key=event.source.get("key"),
-    )  # fmt: skip
+        id=event.uid,
+        topic=event.topic,
+        body=body,
+        media=event.media,
+        headers=event.headers,
+        published=event.published,
+        key=event.source.get("key"),
+    )
 
 
 class RemoteSubscription(Events):

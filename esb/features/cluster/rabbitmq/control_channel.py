@@ -182,9 +182,12 @@ class RabbitMQControlChannel:
         # The name is new each time: the queue of a connection that was just lost is still locked. The type is given
         # because a virtual host may default to quorum queues, which cannot be exclusive.
         queue = await channel.declare_queue(
-            f"{self._name}.{self._node}.{uuid4().hex[:8]}", exclusive=True, auto_delete=True,
-            arguments={"x-queue-type": "classic"}, timeout=CONNECT_TIMEOUT_S,
-        )  # fmt: skip
+            f"{self._name}.{self._node}.{uuid4().hex[:8]}",
+            exclusive=True,
+            auto_delete=True,
+            arguments={"x-queue-type": "classic"},
+            timeout=CONNECT_TIMEOUT_S,
+        )
         await queue.bind(exchange, timeout=CONNECT_TIMEOUT_S)
         await queue.consume(self._receive, timeout=CONNECT_TIMEOUT_S)
         self._channel, self._exchange, self._queue = channel, exchange, queue.name

@@ -144,15 +144,39 @@ def _seal(cipher: Cipher, frame: bytes, outline: bytes) -> bytes:
 
 def _delivery_outline(item: WireDelivery) -> WireDelivery:
     return WireDelivery(
-        row=item.row, uid=item.uid, nr=item.nr, round=item.round, route=item.route, made=item.made,
-        accepted_at=item.accepted_at, since=item.since, attempts=item.attempts, maybe_sent=item.maybe_sent,
-        expires=None, headers={}, values={}, media="", head=0, body=b"", due=item.due,
-    )  # fmt: skip
+        row=item.row,
+        uid=item.uid,
+        nr=item.nr,
+        round=item.round,
+        route=item.route,
+        made=item.made,
+        accepted_at=item.accepted_at,
+        since=item.since,
+        attempts=item.attempts,
+        maybe_sent=item.maybe_sent,
+        expires=None,
+        headers={},
+        values={},
+        media="",
+        head=0,
+        body=b"",
+        due=item.due,
+    )
 
 
 def _receipt_outline(item: DeliveryReceipt) -> DeliveryReceipt:
     return DeliveryReceipt(
-        row=item.row, uid=item.uid, attempts=item.attempts, state=item.state, after=item.after,
-        reason=item.reason and UNREADABLE_REASON, counts=item.counts, maybe_sent=item.maybe_sent, decides=item.decides,
-        since=item.since, leaves_batch=item.leaves_batch, due=item.due, stated_cause=item.stated_cause,
-    )  # fmt: skip
+        row=item.row,
+        uid=item.uid,
+        attempts=item.attempts,
+        state=item.state,
+        after=item.after,
+        reason=item.reason and UNREADABLE_REASON,
+        counts=item.counts,
+        maybe_sent=item.maybe_sent,
+        decides=item.decides,
+        since=item.since,
+        leaves_batch=item.leaves_batch,
+        due=item.due,
+        stated_cause=item.stated_cause,
+    )

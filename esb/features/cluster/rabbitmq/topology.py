@@ -19,8 +19,11 @@ QUEUE_ARGUMENTS: Final[dict[str, Any]] = {
     "x-dead-letter-exchange": "",
 }
 MARK_ARGUMENTS: Final[dict[str, Any]] = {
-    "x-queue-type": "quorum", "x-delivery-limit": 1_000_000, "x-max-length": 1, "x-overflow": "drop-head",
-}  # fmt: skip
+    "x-queue-type": "quorum",
+    "x-delivery-limit": 1_000_000,
+    "x-max-length": 1,
+    "x-overflow": "drop-head",
+}
 _PARTITION: Final = re.compile(r"\.(target\.[^.]+|keys)\.[0-9]+$")
 KEY_PARTITIONS: Final = 4
 """Partitions of the idempotency keys of a group."""

@@ -20,9 +20,7 @@ UNION SELECT m.id FROM message m JOIN later ON m.parent = later.id) SELECT id FR
 _FIELDS: Final = f"""SELECT route, {inherited.HEADERS}, {inherited.SOURCE},
 state IN {("open", *HELD_STATES)} OR EXISTS (SELECT 1 FROM delivery
 WHERE message = m.id AND state IN ('dead', 'parked')) FROM message m WHERE id = ?"""
-_OF_DELIVERIES: Final = {
-    ("delivery", "params"): "id", ("delivery", "note"): "id", ("sent", "record"): "delivery"
-}  # fmt: skip
+_OF_DELIVERIES: Final = {("delivery", "params"): "id", ("delivery", "note"): "id", ("sent", "record"): "delivery"}
 
 
 def find_successors(db: sqlite3.Connection, rows: Collection[int]) -> set[int]:

@@ -31,9 +31,13 @@ from esb.plugin.registry import Registry, is_unchanged
 NICENESS: Final = 5
 """The bus goes first when they share a processor."""
 _ACTIONS: Final = {
-    "try": try_work, "suggest": suggest_text, "keep": make_tests, "tests": read_test_samples, "test": run_route_tests,
+    "try": try_work,
+    "suggest": suggest_text,
+    "keep": make_tests,
+    "tests": read_test_samples,
+    "test": run_route_tests,
     "vary": vary_samples,
-}  # fmt: skip
+}
 
 
 class JobRunner:

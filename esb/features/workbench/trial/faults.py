@@ -32,10 +32,15 @@ def describe_marks(text: str) -> Iterator[Fault]:
     positions = Positions(text, broken=True)
     for mark in read_marks(text):
         yield {
-            "severity": "warning", "code": mark.kind, "table": "", "line": mark.line, "place": mark.path, "count": 1,
+            "severity": "warning",
+            "code": mark.kind,
+            "table": "",
+            "line": mark.line,
+            "place": mark.path,
+            "count": 1,
             "cases": [{"problem": mark.reason, "item": "", "content": ""}],
             "remedies": settle_guess(text, positions, mark) if mark.kind == "GUESS" else [],
-        }  # fmt: skip
+        }
 
 
 def locate_entries(config: Config) -> dict[str, Place]:

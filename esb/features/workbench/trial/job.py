@@ -94,11 +94,13 @@ class DocumentCache:
     def complete(self, work: Work) -> Work:
         """The work with the data of all documents. Raises DataLacking, and BadRequest for one that is too large."""
         samples = [
-            replace(item, data=self._read(item), wanted={
-                target: replace(wanted, data=self._read(wanted)) for target, wanted in item.wanted.items()
-            })
+            replace(
+                item,
+                data=self._read(item),
+                wanted={target: replace(wanted, data=self._read(wanted)) for target, wanted in item.wanted.items()},
+            )
             for item in work.samples
-        ]  # fmt: skip
+        ]
         while sum(map(len, self._known.values())) > MAX_REMEMBERED_BYTES:
             del self._known[next(iter(self._known))]
         return replace(work, samples=samples)

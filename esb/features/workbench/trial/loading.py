@@ -72,11 +72,14 @@ class LoadedWork(Struct, frozen=True):
         is_shown = is_own and (self.runs == "all" or line - self.offset <= self.text.count("\n") + 1)
         text = "; ".join(filter(None, (problem.message, problem.hint)))
         return {
-            "severity": problem.severity, "code": problem.code, "table": file.name if is_table else "",
+            "severity": problem.severity,
+            "code": problem.code,
+            "table": file.name if is_table else "",
             "line": line - self.offset if is_shown else line if is_table else 0,
             "place": f"{file.name}:{line}" if problem.file and not is_own else "",
-            "count": 1, "cases": [{"problem": text, "item": "", "content": ""}],
-        }  # fmt: skip
+            "count": 1,
+            "cases": [{"problem": text, "item": "", "content": ""}],
+        }
 
 
 def encode_tables(tables: Mapping[str, str]) -> dict[str, bytes]:

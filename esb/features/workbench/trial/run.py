@@ -295,6 +295,12 @@ class _TrialView:
 def _make_output(target: str, map: str, tree: Any, wanted: Any, differences: Sequence[Difference] | None) -> Output:
     rows = list(islice(RowWriter(differences or ()).list_rows(tree, wanted), MAX_ROWS + 1))
     return {
-        "target": target, "map": map, "format": "", "count": 1, "rows": rows[:MAX_ROWS], "text": "",
-        "is_cut": len(rows) > MAX_ROWS, "differences": None if differences is None else len(differences),
-    }  # fmt: skip
+        "target": target,
+        "map": map,
+        "format": "",
+        "count": 1,
+        "rows": rows[:MAX_ROWS],
+        "text": "",
+        "is_cut": len(rows) > MAX_ROWS,
+        "differences": None if differences is None else len(differences),
+    }

@@ -83,9 +83,13 @@ def write_starter(job: Job, registry: Registry, ending: str = "") -> str:
     name, target = _free_name("map", route, keys), _free_name("target", f"{route[:40]}-out", keys)
     has_owner = any(section.kind == "defaults" and "owner" in section.text for section in sections)
     return _STARTER.format(
-        route=route, map=name, target=target, steps=format_value([read, {"map": name}, write]),
-        ending=ending or write["write"], owner="" if has_owner else 'owner = "you@example.org"\n',
-    )  # fmt: skip
+        route=route,
+        map=name,
+        target=target,
+        steps=format_value([read, {"map": name}, write]),
+        ending=ending or write["write"],
+        owner="" if has_owner else 'owner = "you@example.org"\n',
+    )
 
 
 def _free_name(kind: str, wish: str, keys: set[str]) -> str:
@@ -149,9 +153,15 @@ async def _suggest(job: Job, registry: Registry, schema: Schema | None) -> Sugge
     if schema and len(targets) != 1:
         raise BadRequest("a schema needs a route with one target in this text; write accepts in the target yourself")
     suggestion = await asyncio.to_thread(
-        suggest_route, names[0] if names else route, source, target, registry, time_zone=_find_zone(job), taken=taken,
+        suggest_route,
+        names[0] if names else route,
+        source,
+        target,
+        registry,
+        time_zone=_find_zone(job),
+        taken=taken,
         project=_read_project_tables(job, (*others, *remaining)),
-    )  # fmt: skip
+    )
     rest = "".join(
         _with_steps(item.text, route, steps, suggestion)
         if item.key == f"route.{route}"
@@ -169,11 +179,12 @@ async def _suggest(job: Job, registry: Registry, schema: Schema | None) -> Sugge
 def _describe_offers(suggestion: Suggestion) -> dict[str, Offer]:
     return {
         offer.name: {
-            "file": offer.file, "section": offer.section,
+            "file": offer.file,
+            "section": offer.section,
             "keys": [{"source": key.source, "rule": key.rule, "csv": key.csv} for key in offer.keys],
         }
         for offer in suggestion.lookups
-    }  # fmt: skip
+    }
 
 
 def _read_project_tables(job: Job, sections: Sequence[Section]) -> ProjectTables:

@@ -43,10 +43,14 @@ def describe_target(services: TrialServices, route: str, focus: Focus, results: 
                 walk = _Walk(find_prefixes(config, route, target) if format == "xml" else None, focus.opened)
                 missing = islice(walk.list_missing(shape, [result], ()), MAX_MISSING) if results else ()
                 return {
-                    "target": target, "contract": contract, "map": name, "has_rows": has_rows,
-                    "format": format, "missing": list(dict.fromkeys(missing)),
+                    "target": target,
+                    "contract": contract,
+                    "map": name,
+                    "has_rows": has_rows,
+                    "format": format,
+                    "missing": list(dict.fromkeys(missing)),
                     "fields": walk.describe(shape, [result], ()),
-                }  # fmt: skip
+                }
     return None
 
 
@@ -94,12 +98,17 @@ class _Walk:
             items = _list_items(_list_values(parents, field.name, is_xml=self._is_xml))
             values = (text for item in items if not isinstance(text := element_text(item), (Mapping, list)))
             node: TargetField = {
-                "key": path[-1], "need": "required" if field.least else "choice" if field.name in in_choice else "",
+                "key": path[-1],
+                "need": "required" if field.least else "choice" if field.name in in_choice else "",
                 "rivals": _list_rivals(shape, field.name) if field.name in in_choice else [],
-                "repeats": field.most > 1, "type": own.type, "is_group": _is_group(own), "count": len(items),
+                "repeats": field.most > 1,
+                "type": own.type,
+                "is_group": _is_group(own),
+                "count": len(items),
                 "about": shorten(field.description or own.description, _MAX_ABOUT_CHARS),
-                "codes": list(own.codes[:MAX_CODES]), "value": next((shorten(format_value(one)) for one in values), ""),
-            }  # fmt: skip
+                "codes": list(own.codes[:MAX_CODES]),
+                "value": next((shorten(format_value(one)) for one in values), ""),
+            }
             if own.fields():
                 is_open = tuple(map(local_name, path)) in self._opened or (len(fields) == 1 and not above)
                 node["children"] = self.describe(own, items, path) if is_open else []

@@ -36,11 +36,15 @@ async def vary_samples(job: Job, registry: Registry) -> Varied:
         for item in found.refused:
             sample = samples[item.sample]
             trial.plan(replace(sample, data=item.body))
-            variants.append({
-                "change": item.name, "name": item.name.rpartition(".")[2] + PurePath(sample.name).suffix,
-                "data": base64.b64encode(item.body).decode(), "headers": sample.headers,
-                "faults": _take_faults(loaded, trial, item.error, choices),
-            })  # fmt: skip
+            variants.append(
+                {
+                    "change": item.name,
+                    "name": item.name.rpartition(".")[2] + PurePath(sample.name).suffix,
+                    "data": base64.b64encode(item.body).decode(),
+                    "headers": sample.headers,
+                    "faults": _take_faults(loaded, trial, item.error, choices),
+                }
+            )
     return {"summary": found.summary, "variants": variants, "lacks_shape": found.lacks_shape}
 
 
