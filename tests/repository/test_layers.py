@@ -37,7 +37,7 @@ LAYERS = (
 """The packages and files directly in `esb/`, from the lowest layer to the highest."""
 LAYER = {name: number for number, names in enumerate(LAYERS) for name in names.split()}
 ENGINE_LAYERS = ("store", "routing", "ingress delivery")
-"""The packages of the engine, likewise. `staged/` has a part in each, and the files beside them put them together."""
+"""The packages of the engine, likewise. `staged/` uses them all, and the files beside them put them together."""
 
 PAGE = (ROOT / "docs" / "concepts" / "architecture.md").read_text()
 PACKAGES = PAGE.split("## Packages")[1].split("## ")[0]
@@ -182,6 +182,7 @@ def test_no_modules_import_each_other_in_a_circle():
 
 def test_the_packages_of_the_engine_import_only_lower_ones():
     layer = {f"esb.engine.{name}": at for at, names in enumerate(ENGINE_LAYERS) for name in names.split()}
+    assert not [name for name, found in imports_of("esb.engine.store").items() if "esb.engine.staged" in str(found)]
     faults = [
         f"{name}:{line} imports {imported}"
         for name, imports in imports_of("esb.").items()
