@@ -16,14 +16,17 @@ from esb.engine.routing.reply_correlation import (
     decode_reply,
     failed_reply_for,
     final_reply,
+    gateway_timeout_reply,
     immediate_reply,
     limit_deliveries,
     limit_made_messages,
+    open_reply,
 )
 from esb.engine.store.outbox.engine_queries import message_state
 from esb.engine.store.records import Acceptance, NewMessage, Stored
 from esb.engine.store.staged.replies import no_reply_reason
 from esb.engine.store.store import Store
+from esb.message.message import REQUEST_HEADER
 from esb.plugin.remote_steps import requested_route
 from esb.plugin.targets import Reply
 
@@ -64,7 +67,9 @@ class ReplyWaiter:
             if self._has_skipped_reply(message):
                 return stored, accepted_reply(stored.uid)
             if stored.uid == uid or stored.duplicate:
-                return stored, await self._pending_replies.wait(future, uid, self._reply.timeout)
+                reply = await self._pending_replies.wait(future, uid, self._reply.timeout)
+                ends_here = self._reply.late == "expire" and REQUEST_HEADER in message.headers
+                return stored, gateway_timeout_reply(uid) if ends_here and reply == open_reply(uid) else reply
         return stored, await self._wait_for_new_uid(stored.uid)
 
     def _has_skipped_reply(self, message: NewMessage) -> bool:

@@ -71,6 +71,12 @@ def unanswered_reply(uid: str, status: int) -> Reply:
     return Reply(status=status, body=body, media_type="application/problem+json", headers={"retry-after": "5"})
 
 
+def gateway_timeout_reply(uid: str) -> Reply:
+    """The `open_reply` for a request that is passed on. Its caller knows only the backend, and would take a 202 for
+    the backend's success. It is not invited to retry, because the backend may have the request."""
+    return replace(unanswered_reply(uid, 504), headers=open_reply(uid).headers)
+
+
 def as_expired(reply: Reply) -> Reply:
     """A `failed_reply` with the state that its message has when nothing is held. Any other reply stays as it is."""
     if not reply.body.startswith(b'{"type":"urn:esb:D460"'):

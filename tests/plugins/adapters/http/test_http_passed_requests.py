@@ -177,7 +177,7 @@ async def test_an_error_that_no_caller_waits_for_is_a_dead_letter(gateway: Gatew
 async def test_a_post_whose_response_is_lost_is_parked(gateway: Gateway) -> None:
     reply = ', reply = { from = "old", timeout = "500ms" }'
     async with peer(Close()) as backend, gateway.open(backend.port, reply=reply) as port:
-        assert (await ask(port, "POST /old/x"))[0] == 202
+        assert (await ask(port, "POST /old/x"))[0] == 504
         await until(lambda: gateway.states() == ["parked"])
     assert len(backend.seen) == 1
 
@@ -193,7 +193,7 @@ async def test_a_get_is_answered_with_503_while_the_backend_is_down_or_loses_its
 async def test_a_post_expires_while_the_backend_is_down(gateway: Gateway) -> None:
     async with gateway.open(free_port(), reply=', reply = { from = "old", timeout = "200ms" }') as port:
         status, headers, _ = await ask(port, "POST /old/x")
-        assert status == 202
+        assert (status, headers.get("retry-after")) == (504, None)
         await until(lambda: gateway.states() == ["expired"])
         assert json.loads((await ask(port, f"GET {headers['location']}"))[2])["state"] == "expired"
 
