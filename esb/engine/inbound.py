@@ -121,7 +121,7 @@ class Inbound:
         # Events of a topic have no sender who could get an error.
         can_reject = name not in self._subscriptions.sources
         context = replace(context, can_reject=can_reject, stages=self._slots.accept_stages(route))
-        accept: ClosableAccept = Acceptor(route, self._planners.current, reply, context, name)
+        accept = self._slots.spread(Acceptor(route, self._planners.current, reply, context, name))
         for wrap in self._slots.wrap_accept:
             accept = wrap(accept, route, name)
         return accept

@@ -15,6 +15,7 @@ from esb.engine.delivery.grouping import Grouping
 from esb.engine.delivery.lane import Lane, Question
 from esb.engine.delivery.lane_context import KeepAnswer, LaneContext
 from esb.engine.delivery.sender import SendWrapper
+from esb.engine.ingress.acceptor import Acceptor
 from esb.engine.ingress.ingress_context import AcceptStages, ClosableAccept, IngressContext, IngressCounters
 from esb.engine.ingress.source_runner import SourceState
 from esb.engine.metrics import Counters
@@ -66,6 +67,8 @@ class Slots(Struct, kw_only=True):
     """Each replaces parts of the cluster, which begins as that of a bus alone."""
     planner_choice: PlannerChoice
     """Its `choose_planner` decides which configuration plans a message."""
+    spread: Callable[[Acceptor], ClosableAccept] = lambda acceptor: acceptor
+    """Stands directly in front of every acceptor, and gives other processes the messages that they own."""
     wrap_accept: list[Callable[[ClosableAccept, str, str], ClosableAccept]] = []
     """Each may put a wrapper in front of every acceptor, whose route and name it gets."""
     wrap_source: list[Callable[[ClosableAccept, SourceState, IngressContext], ClosableAccept]] = []

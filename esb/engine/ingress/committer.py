@@ -39,7 +39,7 @@ def refuse_rest(results: Sequence[Accepted | Exception], count: int) -> list[Acc
     return [*results, *[error] * (count - len(results))]
 
 
-def _notify_stored(message: Incoming) -> None:
+def notify_stored(message: Incoming) -> None:
     """Tells the source that its message is safe."""
     if message.on_stored is not None:
         message.on_stored()
@@ -84,9 +84,9 @@ class Committer:
             return await self._forward_planned(worker, message, acceptance)
         if self._reply_waiter is None:
             stored = await self._stages.stage("commit", message, self._store.accept(acceptance))
-            _notify_stored(message)
+            notify_stored(message)
             return self._result(message, acceptance, stored, started, None)
-        commit = self._reply_waiter.commit(acceptance, partial(_notify_stored, message))
+        commit = self._reply_waiter.commit(acceptance, partial(notify_stored, message))
         waiting = self._context.await_reply(acceptance.message, commit, message.is_abandoned)
         stored, reply = await self._stages.stage("reply", message, waiting)
         return self._result(message, acceptance, stored, started, reply)
@@ -180,7 +180,7 @@ class Committer:
         if stored.duplicate and not stored.is_own_message:
             self._store.bodies.remove(body_files(acceptance.message))
         try:
-            _notify_stored(batch.messages[at])
+            notify_stored(batch.messages[at])
             if batch.prepared[at] is not acceptance:  # it is quarantined for its error
                 return Accepted(id=stored.uid, duplicate=stored.duplicate)
             return self._result(batch.messages[at], acceptance, stored, batch.started, None)
@@ -219,7 +219,7 @@ class Committer:
         results: list[Accepted | Exception] = []
         seconds = self._context.clock.now() - started
         for message, item in zip(messages, prepared, strict=True):
-            _notify_stored(message)
+            notify_stored(message)
             self._context.counters.accepted(self._route, seconds)
             results.append(Accepted(id=item.message.uid, planned=_DONE, version=item.version))
         return results
@@ -248,7 +248,7 @@ class Committer:
             if self._context.may_reject(message):
                 raise
             stored = await self._store.accept(await self._preparer.prepare_quarantined(message, error, started))
-        _notify_stored(message)
+        notify_stored(message)
         return Accepted(id=stored.uid, duplicate=stored.duplicate)
 
     def _result(
@@ -283,12 +283,6 @@ class Committer:
 
     # Other workers
 
-    def count_repeat(self, message: Incoming, uid: str) -> Accepted:
-        """The result of a message that another worker has stored."""
-        _notify_stored(message)
-        self._context.counters.duplicate(self._route)
-        return Accepted(id=uid, duplicate=True)
-
     async def forward(self, worker: int, messages: Sequence[Incoming]) -> Sequence[Accepted | Exception]:
         """Lets another worker accept the messages."""
         if self._preparer.is_closed:
@@ -300,7 +294,7 @@ class Committer:
         results = await self._context.forwarding.forward(worker, self._route, self._name, messages)
         for message, result in zip(messages, results, strict=True):
             if isinstance(result, Accepted):
-                _notify_stored(message)
+                notify_stored(message)
         return results
 
     async def forward_one(self, worker: int, message: Incoming) -> Accepted:

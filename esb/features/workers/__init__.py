@@ -1,7 +1,7 @@
 """The workers of one bus on one machine: each process has its own store, and they share limits, sources and messages.
 
 `supervisor.py` starts the processes, and `worker.py` joins each to the others. `ownership.py` decides which worker must
-get a message.
+get a message, and `spreading.py` hands it over.
 """
 
 from __future__ import annotations
@@ -23,8 +23,10 @@ NEEDS = ("cluster", "canary")
 @hook
 def esb_slots(setup: Setup) -> None:
     if setup.workers.own_folder is not None:
+        from esb.features.workers.spreading import spread_over_workers
         from esb.features.workers.worker import join_workers
 
+        setup.slots.spread = spread_over_workers
         setup.parts.add(setup.workers)
         setup.slots.join_cluster.insert(0, partial(join_workers, setup))  # a node builds on the placement of workers
 

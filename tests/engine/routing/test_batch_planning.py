@@ -118,7 +118,7 @@ async def test_messages_that_are_planned_together_get_the_plans_that_they_get_al
     chance, outcomes = random.Random(19), set()
     async with open_harness(CONFIG, plugins=[Watch()]) as bus:
         for route in bus.bus.config.routes:
-            preparer = acceptor(bus, route)._preparer
+            preparer = acceptor(bus, route).preparer
             messages = [any_message(chance, number) for number in range(100)]
             alone = await asyncio.gather(*(preparer.prepare(item, 1.0) for item in messages), return_exceptions=True)
             assert list(map(repr, await preparer.prepare_all(messages, 1.0))) == list(map(repr, alone))
@@ -167,14 +167,14 @@ async def test_a_step_that_spins_is_stopped_for_its_message_and_the_batch_goes_o
             pass
 
     async with open_harness(CONFIG + '[bus]\nstep_timeout = "300ms"\n', plugins=[Watch(spin)]) as bus:
-        plans = await acceptor(bus, "watched")._preparer.prepare_all(numbered(0, 1, 2), 1.0)
+        plans = await acceptor(bus, "watched").preparer.prepare_all(numbered(0, 1, 2), 1.0)
     assert [plan.message.state for plan in plans] == ["open", "quarantined", "open"]
     assert "computed for longer" in plans[1].message.reason
 
 
 async def test_a_batch_is_planned_in_threads_by_a_canary_that_blocks() -> None:
     async with open_harness(CONFIG, plugins=[watch := Watch()]) as bus:
-        preparer, running = acceptor(bus, "watched")._preparer, bus.bus.planners.current("watched")
+        preparer, running = acceptor(bus, "watched").preparer, bus.bus.planners.current("watched")
         expected = await preparer.prepare_all(numbered(0, 1, 2), 1.0)
         tried = copy(running)
         tried.route, tried.blocks = replace(running.route, blocking=True), True
@@ -228,5 +228,5 @@ async def test_a_crash_between_two_batches_that_overlap_loses_and_repeats_nothin
 async def test_a_hop_count_that_is_no_number_is_ignored() -> None:
     messages = [Incoming(body=b"1", headers={"esb-hops": text}) for text in ("²", "x", "3")]
     async with open_harness(CONFIG, plugins=[Watch()]) as bus:
-        plans = await acceptor(bus, "plain")._preparer.prepare_all(messages, 1.0)
+        plans = await acceptor(bus, "plain").preparer.prepare_all(messages, 1.0)
     assert [plan.message.headers for plan in plans] == [{}, {}, {"esb-hops": "3"}]

@@ -259,7 +259,7 @@ async def test_messages_that_are_sent_first_outlive_a_cut_before_their_acknowled
     broker: Rabbit, queue: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(unsaved_messages, "SEND_FIRST_S", 60.0)
-    monkeypatch.setattr("esb.engine.ingress.acceptor.SAMPLE_S", math.inf)
+    monkeypatch.setattr("esb.engine.ingress.first_sender.SAMPLE_S", math.inf)
     await publish(broker, queue)
     proxy = Proxy(broker.port)
     async with proxy.serving():

@@ -1,0 +1,86 @@
+"""Delivers messages before they are stored, for a source with `keep = "undelivered"`."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Sequence
+from itertools import compress
+from typing import cast
+
+from msgspec.structs import replace
+
+from esb.engine.ingress.committer import Committer, must_keep_order
+from esb.engine.ingress.forwarding import NoForwarding
+from esb.engine.ingress.ingress_context import IngressContext
+from esb.engine.ingress.preparer import Prepared, Preparer
+from esb.engine.store.records import Acceptance, NewMessage
+from esb.plugin.sources import Accepted, Incoming
+
+SAMPLE_S = 1.0
+"""Seconds after which a message is stored in any case: `esb plan`, the search for drift and status need recent ones."""
+
+
+class FirstSender:
+    """Sends the messages of a source with `keep = "undelivered"` before they are stored. The source still has them: it
+    acknowledges a message when that is delivered and counted, or else stored."""
+
+    def __init__(self, preparer: Preparer, committer: Committer, context: IngressContext) -> None:
+        self._preparer = preparer
+        self._committer = committer
+        self._context = context
+        self._sampled_at = 0.0
+
+    async def try_all(
+        self,
+        messages: Sequence[Incoming],
+        prepared: Sequence[Prepared],
+        started: float,
+        earlier: Callable[[], Awaitable[object]] | None = None,
+    ) -> Sequence[Accepted | Exception] | None:
+        """Accepts messages by sending them first, where their source allows it. None: nothing was done."""
+        is_wanted = bool(messages) and messages[0].keep != "all" and self._context.store.unsaved.is_allowed
+        is_alone = isinstance(self._context.forwarding, NoForwarding)
+        if not is_wanted or not is_alone or self._preparer.is_closed or must_keep_order(messages):
+            return None
+        if not self._committer.fit_one_commit(messages, prepared):
+            return None
+        return await self._send_and_commit(messages, cast(Sequence[Acceptance], prepared), started, earlier)
+
+    async def _send_and_commit(
+        self,
+        messages: Sequence[Incoming],
+        prepared: Sequence[Acceptance],
+        started: float,
+        earlier: Callable[[], Awaitable[object]] | None,
+    ) -> Sequence[Accepted | Exception] | None:
+        """Returns a result for each message; None when nothing was sent. Commits only when `earlier` has returned, and
+        passes on its error."""
+        context, now = self._context, self._context.clock.now()
+        candidates = list(map(_candidate, messages, prepared))
+        if abs(now - self._sampled_at) >= SAMPLE_S:
+            self._sampled_at, candidates[0] = now, None
+        with context.store.unsaved.open(candidates, now) as chunk:
+            if not chunk.send(context.send_unsaved):
+                return None
+            await chunk.wait()
+            if earlier is not None:
+                await earlier()
+            is_delivered = chunk.is_delivered()
+            places = [at for at, is_done in enumerate(is_delivered) if not is_done]
+            to_save = [replace(prepared[at], message=chunk.to_save(at, prepared[at].message)) for at in places]
+            delivered = list(compress(messages, is_delivered)), list(compress(prepared, is_delivered))
+            commits = asyncio.gather(
+                self._committer.commit_batch([messages[at] for at in places], to_save, started, keeps_order=False),
+                self._committer.count_delivered(*delivered, started),
+            )
+            saved, counted = map(iter, await chunk.commit(commits))
+        return [next(counted if is_done else saved) for is_done in is_delivered]
+
+
+def _candidate(message: Incoming, acceptance: Acceptance) -> NewMessage | None:
+    """The planned message, if it may be sent first. It needs an id that is the same when it comes again, and nothing
+    but itself to be committed."""
+    if message.keep == "all" or message.maybe_sent or message.source_id is None:
+        return None
+    has_more = acceptance.key is not None or acceptance.sender_key is not None or acceptance.checkpoint is not None
+    return None if has_more else acceptance.message
