@@ -38,6 +38,33 @@ class WithNext(TypedDict):
     next: str
 
 
+class NodeJson(TypedDict):
+    id: str
+    name: str
+    heard: str | None
+    table: str
+    state: str
+    why: str
+
+
+class NodeList(WithNext):
+    nodes: list[NodeJson]
+
+
+class CounterJson(TypedDict):
+    """`number` is the next one. `stopped` is the reason why it waits for an operator."""
+
+    id: str
+    number: int
+    changed: str
+    stopped: str
+
+
+class CounterList(WithNext):
+    counters: list[CounterJson]
+    uncertain: str
+
+
 class Forgotten(WithNext):
     forgotten: str
 

@@ -18,8 +18,8 @@ from esb.errors import counted
 from esb.message.config_format import ConfigFormat
 
 if TYPE_CHECKING:
-    from esb.admin.serializers import LossJson
-    from esb.features.cluster.endpoints import ForgottenNode, NodeList, Reclaimed
+    from esb.admin.serializers import LossJson, NodeList
+    from esb.features.cluster.endpoints import ForgottenNode, Reclaimed
 
 
 @click.group(invoke_without_command=True, epilog="Example: esb nodes")

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING, Final, cast
+from typing import Final, cast
 
+from esb.admin.serializers import NodeJson, NodeList
 from esb.cli.cli_part import DoctorChecks, Finding
 from esb.cli.client import call_http
 from esb.cli.doctor import make_finding
@@ -12,13 +13,9 @@ from esb.clock import SystemClock
 from esb.config.model import Config
 from esb.engine.routing.component_services import BusServices
 from esb.errors import ConfigError, EsbError, SecretMissing
-from esb.features.cluster.endpoints import NodeJson
 from esb.features.cluster.rabbitmq.connect import Server, check_host, parse_server
 from esb.network.addresses import is_loopback
 from esb.plugin.registry import Registry
-
-if TYPE_CHECKING:
-    from esb.features.cluster.endpoints import NodeList
 
 
 def _check_broker(config: Config) -> list[Finding]:
@@ -41,7 +38,7 @@ async def _check_broker_hosts(server: Server) -> list[Finding]:
 
 
 def _check_nodes(config: Config) -> list[Finding]:
-    nodes: list[NodeJson] = cast("NodeList", asyncio.run(call_http(config, "GET", "/nodes", {})))["nodes"]
+    nodes: list[NodeJson] = cast(NodeList, asyncio.run(call_http(config, "GET", "/nodes", {})))["nodes"]
     return [_check_node(item, nodes[0]["table"]) for item in nodes[1:]]
 
 

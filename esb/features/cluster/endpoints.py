@@ -2,7 +2,7 @@
 
 # No postponed annotations: a TypedDict would not see `Required` and `NotRequired` in them.
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final, TypedDict
+from typing import TYPE_CHECKING, Final
 
 import msgspec
 
@@ -11,7 +11,7 @@ from esb.admin.endpoints import scopes
 from esb.admin.endpoints.endpoint import Endpoint
 from esb.admin.request_parsing import BadRequest, NodeStateUnknown, UnknownName, check_name, parse_action
 from esb.admin.request_types import Action, Named, NoParameters, TargetAction
-from esb.admin.serializers import Forgotten, LossJson, WithNext, format_time
+from esb.admin.serializers import Forgotten, LossJson, NodeJson, NodeList, WithNext, format_time
 from esb.config.toml.diagnostics import suggest_word
 from esb.features.cluster.status import find_membership, find_node
 
@@ -30,19 +30,6 @@ class ForgetNodeRequest(Named, Action, total=False):
 
 class ForgottenNode(Forgotten):
     lost: LossJson
-
-
-class NodeJson(TypedDict):
-    id: str
-    name: str
-    heard: str | None
-    table: str
-    state: str
-    why: str
-
-
-class NodeList(WithNext):
-    nodes: list[NodeJson]
 
 
 async def list_nodes(control: ControlBus, request: NoParameters) -> NodeList:

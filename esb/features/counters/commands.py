@@ -14,8 +14,9 @@ from esb.cli.output import print_next, print_response, print_table
 from esb.cli.terminal import print_line
 
 if TYPE_CHECKING:
+    from esb.admin.serializers import CounterList
     from esb.features.counters.acknowledgements import AcksClosed, AwaitedJson, AwaitedList
-    from esb.features.counters.endpoints import CounterList, CountersConfirmed, CounterSet
+    from esb.features.counters.endpoints import CountersConfirmed, CounterSet
 
 
 _REASON_HELP = "The reason; stored in the journal of actions."

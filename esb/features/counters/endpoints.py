@@ -2,13 +2,13 @@
 answers it."""
 
 # No postponed annotations: a TypedDict would not see `Required` and `NotRequired` in them.
-from typing import Annotated, Final, NotRequired, TypedDict
+from typing import Annotated, Final, NotRequired
 
 from esb.admin.control_bus import ControlBus
 from esb.admin.endpoints.endpoint import Endpoint
 from esb.admin.request_parsing import BadRequest, NotFound, parse_action
 from esb.admin.request_types import ActionWithReason, NoParameters
-from esb.admin.serializers import ProblemJson, WithNext, format_time
+from esb.admin.serializers import CounterJson, CounterList, ProblemJson, WithNext, format_time
 from esb.admin.store.data_folder import is_only_store
 from esb.engine.store.counter_guards import is_owner
 from esb.engine.store.journal_chain import log_action
@@ -24,20 +24,6 @@ class SetCounterRequest(ActionWithReason):
     name: str
     number: Annotated[int, {"minimum": 1, "maximum": 999_999_999}]
     lower: NotRequired[bool]
-
-
-class CounterJson(TypedDict):
-    """`number` is the next one. `stopped` is the reason why it waits for an operator."""
-
-    id: str
-    number: int
-    changed: str
-    stopped: str
-
-
-class CounterList(WithNext):
-    counters: list[CounterJson]
-    uncertain: str
 
 
 class CounterSet(WithNext):

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from esb.engine.bus import Bus
     from esb.features.page.page_part import PagePart
 
-NEEDS = ("page", "cluster")
+NEEDS = ("page",)
 
 
 @hook

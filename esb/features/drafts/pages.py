@@ -10,7 +10,7 @@ from aiohttp import web
 from esb.admin.changes.config_versions import Approved
 from esb.admin.changes.plan_main import PlanErrors
 from esb.admin.request_parsing import NotFound
-from esb.features.cluster.endpoints import NodeList
+from esb.admin.serializers import NodeList
 from esb.features.drafts.applying import AppliedDraft
 from esb.features.drafts.own_routes import OwnRoutes
 from esb.features.drafts.text.template_form import ROUTE_FIELD

@@ -17,8 +17,6 @@ if TYPE_CHECKING:
     from esb.config.model import Config
     from esb.features.page.page_part import PagePart
 
-NEEDS = ("cluster", "counters")
-
 
 @hook
 def esb_serve(app: web.Application, site: Site) -> None:

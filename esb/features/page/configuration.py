@@ -15,7 +15,7 @@ from esb.admin.changes.impact_words import MAX_SHOWN, describe_impact
 from esb.admin.changes.plan_main import PlanErrors
 from esb.admin.changes.plan_process import SignedPlan
 from esb.admin.request_parsing import BadRequest
-from esb.features.cluster.endpoints import NodeList
+from esb.admin.serializers import NodeList
 from esb.features.page.formats import format_count
 from esb.features.page.overview import parse_paging, read_problems_of
 from esb.features.page.rendering import command, url

@@ -12,9 +12,7 @@ from esb.admin.changes.config_versions import History
 from esb.admin.monitoring.journal import ActionJson, Journal
 from esb.admin.monitoring.recent_log import MAX_LINES, LogLines
 from esb.admin.monitoring.system_view import SystemJson
-from esb.admin.serializers import format_time
-from esb.features.cluster.endpoints import NodeList
-from esb.features.counters.endpoints import CounterList
+from esb.admin.serializers import CounterList, NodeList, format_time
 from esb.features.page.formats import to_seconds
 from esb.features.page.overview import read_problems_of
 from esb.features.page.rendering import command, url
