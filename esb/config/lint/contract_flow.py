@@ -14,6 +14,7 @@ from esb.config.contracts.review import find_incompatibilities
 from esb.config.lint.unknown_fields import FieldAccessChecker
 from esb.config.lint.written_fields import Output, find_differences
 from esb.config.map_fields import Each
+from esb.config.marks import read_marks
 from esb.config.model import Config, Place, RecipientSpec, RouteSpec, StepSpec
 from esb.config.toml.diagnostics import Diagnostics
 from esb.errors import ConfigError
@@ -116,7 +117,8 @@ def _has_gap(config: Config, map_name: str, path: Sequence[str]) -> bool:
         names += {value.map for value in values if isinstance(value, Each) and value.map in config.maps} - {*names}
     section = re.compile(rf"^\[map\.(?:{'|'.join(map(re.escape, names))})[].].*(?:\n(?!\[).*)*", re.MULTILINE)
     own = "\n".join(found for text in config.file_texts.values() for found in section.findall(text))
-    gaps, place = (f"{gap.replace('[]', '')}." for gap in re.findall(r"# GAP (.+?): ", own)), ".".join([*path, ""])
+    gaps = (f"{mark.path.replace('[]', '')}." for mark in read_marks(own) if mark.kind == "GAP")
+    place = ".".join([*path, ""])
     return any(gap.startswith(place) or place.startswith(gap) for gap in gaps)
 
 

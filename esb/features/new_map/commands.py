@@ -19,10 +19,10 @@ from esb.cli.output import CommandError, format_next, print_response
 from esb.cli.terminal import print_line
 from esb.config.durable_write import write_whole
 from esb.config.loader import load
+from esb.config.marks import Mark, read_marks
 from esb.config.model import Config
 from esb.config.toml.structs import NAME_PATTERN
 from esb.errors import ConfigError, counted
-from esb.features.new_map.marks import Mark, read_marks
 from esb.features.new_map.project import NEW_PROJECT, list_files
 from esb.features.new_map.samples import MAX_SAMPLE_BYTES, Sample, UnusableSample, detect_format
 from esb.features.new_map.schema_kinds import find_schema_kind

@@ -13,9 +13,10 @@ from typing import Any, Final
 from msgspec import Struct
 from msgspec.structs import replace
 
+from esb.config.marks import ALSO_FITS, Mark, MarkKind
 from esb.config.toml.writer import format_expression, format_key, format_value
 from esb.features.new_map.expression import Expression, Ref, compose, if_present, join, literal, with_variables
-from esb.features.new_map.marks import ALSO_FITS, ONE_ITEM, Mark, MarkKind, Rival, shorten
+from esb.features.new_map.marks import ONE_ITEM, Rival, shorten
 from esb.features.new_map.named_values import Names
 from esb.features.new_map.names import local_name, singular
 from esb.features.new_map.outline import CodeSource, Each, Fields, Gap, Node, Rule, Wrapped, children_of, format_path

@@ -9,10 +9,10 @@ from typing import Any, Final
 from msgspec import Struct
 from msgspec.structs import replace
 
+from esb.config.marks import Mark, read_marks
 from esb.config.sections.option_values import leaves
 from esb.config.toml.writer import format_value
 from esb.features.new_map.map_text import MapWriter, format_keys
-from esb.features.new_map.marks import Mark, read_marks
 from esb.features.new_map.names import local_name, singular
 from esb.features.new_map.outline import format_path, without_lists
 from esb.features.new_map.project_tables import NO_TABLES, ProjectTables

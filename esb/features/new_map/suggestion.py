@@ -12,8 +12,8 @@ from zoneinfo import ZoneInfo
 from msgspec import Struct
 from msgspec.structs import replace
 
+from esb.config.marks import Mark, read_marks
 from esb.features.new_map.map_text import LookupOffer, MapWriter, format_step, with_doubt
-from esb.features.new_map.marks import Mark, read_marks
 from esb.features.new_map.matching import find_outline
 from esb.features.new_map.optional_rules import with_optional
 from esb.features.new_map.outline import Each, Gap, Node, Rule, walk, with_gaps, with_texts, without_lists

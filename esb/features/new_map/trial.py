@@ -14,6 +14,7 @@ from msgspec import Struct
 
 from esb.clock import SystemClock
 from esb.config.loader import load
+from esb.config.marks import Mark
 from esb.config.model import BusSettings, Config, Defaults
 from esb.config.sections.csv_file import LOOKUPS_FOLDER
 from esb.config.toml.writer import format_value
@@ -22,7 +23,6 @@ from esb.dry_run.replan import ReplanResult, open_replanner
 from esb.engine.routing.component_services import BusServices
 from esb.errors import ConfigError, MessageError
 from esb.features.new_map.map_text import Line
-from esb.features.new_map.marks import Mark
 from esb.features.new_map.project_tables import CodeTable
 from esb.features.new_map.samples import MakeCodec, Sample, Side, UnusableSample, read_tree
 from esb.features.new_map.schemas import write_files

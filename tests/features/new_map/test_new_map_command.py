@@ -9,7 +9,7 @@ import pytest
 from click.testing import CliRunner, Result
 
 from esb.cli import esb
-from esb.features.new_map.marks import read_marks
+from esb.config.marks import read_marks
 from esb.features.new_map.samples import MAX_SAMPLE_BYTES
 
 PROJECT = '# our bus\nesb = 2\n[defaults]\nowner = "tests@example.org"  # ask Ada\n'

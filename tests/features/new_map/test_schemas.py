@@ -10,7 +10,7 @@ import pytest
 from click.testing import CliRunner, Result
 
 from esb.cli import esb
-from esb.features.new_map.marks import read_marks
+from esb.config.marks import read_marks
 from esb.features.new_map.schema_kinds import describe_unreadable, find_schema_kind
 
 pytestmark = pytest.mark.slow

@@ -24,7 +24,10 @@ WHERE message = ? AND {IS_TO_RECIPIENT} AND state = 'dead' AND NOT maybe_sent AN
 
 def supersede_failures(transaction: Transaction, progress: Progress) -> list[StoredDelivery]:
     """Ends the called messages and their dead letters whose reason the caller has got as its own. Returns the
-    deliveries that these had blocked."""
+    deliveries that these had blocked.
+
+    The texts are compared as a whole, and no word is read. A called message can fail in several places, and the caller
+    shows only one of them: another failure must stay in the lists, or nobody would see it."""
     promoted: list[StoredDelivery] = []
     if not progress.has_failed or progress.state not in HELD_STATES:
         return promoted

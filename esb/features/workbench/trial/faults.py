@@ -8,11 +8,11 @@ from contextlib import suppress
 from typing import Any, Final
 
 from esb.config.map_fields import Each
+from esb.config.marks import read_marks
 from esb.config.model import Config, Place
 from esb.config.sections.option_values import leaves
 from esb.config.toml.positions import Positions
 from esb.errors import Problem
-from esb.features.new_map.marks import read_marks
 from esb.features.workbench.requests import Fault, FaultCase, MissedRow
 from esb.features.workbench.trial.choices import Choices
 from esb.features.workbench.trial.loading import LoadedWork

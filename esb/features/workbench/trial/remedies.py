@@ -9,6 +9,7 @@ from itertools import pairwise
 from typing import Any, Final
 
 from esb.config.map_fields import Computed, Each, Fixed, MapEntry, MapSpec, expressions_of
+from esb.config.marks import Mark
 from esb.config.model import Config
 from esb.config.sections.option_values import leaves
 from esb.config.toml.positions import Positions
@@ -18,7 +19,6 @@ from esb.expressions.parser import parse
 from esb.expressions.selectors import is_selection
 from esb.expressions.syntax_tree import Call, Index, ListLiteral, Macro, MapLiteral, Name, Select, children
 from esb.features.new_map.expression import literal
-from esb.features.new_map.marks import Mark
 from esb.features.workbench.requests import Edit, Remedy
 from esb.features.workbench.trial.choices import Choices
 from esb.message.element_text import TEXT_KEY, is_attribute
