@@ -10,10 +10,11 @@ from pathlib import Path
 
 import msgspec
 import pytest
+from support.held_items import release_deliveries
 from support.subject_bus import call
 
 from esb.admin.request_parsing import NotFound
-from esb.admin.store import config_history, dead_letters
+from esb.admin.store import config_history
 from esb.config.loader import load
 from esb.engine.store import old_records
 from esb.engine.store.config_changes import LOOKUP_CHANGE, Plan, save_definition
@@ -143,7 +144,7 @@ async def send_round(bus: Harness, name: str) -> None:
         await bus.settled()
     released = (await store.query(list_deliveries, state="dead"))[0]
     await store.write(
-        lambda transaction: dead_letters.release_deliveries(transaction, [released.row], OperatorAction(what="release"))
+        lambda transaction: release_deliveries(transaction, [released.row], OperatorAction(what="release"))
     )
     bus.bus.outbound.wake()
     await bus.settled()

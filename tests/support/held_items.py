@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from typing import Any
+from collections.abc import Iterable, Sequence
 
 from msgspec.structs import replace
 
@@ -12,8 +11,26 @@ from esb.admin.store.dead_letter_queries import DeadLetter, DeadLetterBody, Dead
 from esb.admin.store.dead_letters import ActionResult
 from esb.admin.store.message_queries import HeldQueue
 from esb.engine.store.journal_chain import OperatorAction
+from esb.engine.store.outbox.reentry import Edit, Item, PlanAgain, Release, Replay, read_delivery, reenter
+from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.store import Store
 from esb.errors import StoreError
+
+
+def release_deliveries(transaction: Transaction, rows: Iterable[int], act: OperatorAction) -> ActionResult:
+    return _reenter(transaction, [Release(row) for row in rows], act)
+
+
+def resend_deliveries(transaction: Transaction, rows: Iterable[int], act: OperatorAction) -> ActionResult:
+    delivered = [row for row in rows if (item := read_delivery(transaction.db, row)) and item.state == "delivered"]
+    return _reenter(transaction, [Replay(row) for row in delivered], act)
+
+
+def _reenter(transaction: Transaction, items: Sequence[Item], act: OperatorAction) -> ActionResult:
+    sent = [item for item, ids in zip(items, reenter(transaction, items, act), strict=True) if ids]
+    due = [read_delivery(transaction.db, item.row) for item in sent if isinstance(item, Release | Replay)]
+    is_staged = any(isinstance(item, PlanAgain) for item in sent)
+    return ActionResult(len(sent), frozenset(item.target for item in due if item), is_staged)
 
 
 async def groups(store: Store, box: HeldQueue, which: Selection = Selection()) -> list[DeadLetterGroup]:
@@ -39,8 +56,8 @@ async def release(store: Store, box: HeldQueue, which: Selection, act: OperatorA
     deliveries, messages = await _rows(store, box, which)
     return await store.write(
         lambda transaction: (
-            dead_letters.release_deliveries(transaction, deliveries, act)
-            + dead_letters.release_messages(transaction, messages, act)
+            release_deliveries(transaction, deliveries, act)
+            + _reenter(transaction, [PlanAgain(row) for row in messages], act)
         )
     )
 
@@ -62,8 +79,8 @@ async def edit(store: Store, name: str, data: bytes, act: OperatorAction) -> Act
         (opened.edited or opened.sent or opened.original or DeadLetterBody(0, None, None, 0, "")),
     )
     body = replace(await store.bodies.write(data), media=media.media)
-    change: Any = dead_letters.edit_delivery if item.kind == "delivery" else dead_letters.edit_message
-    acted: ActionResult = await store.write(lambda transaction: change(transaction, item.row, body, act))
+    edits = [Edit(item.row, body, item.kind == "message")]
+    acted: ActionResult = await store.write(lambda transaction: _reenter(transaction, edits, act))
     return acted
 
 
@@ -72,7 +89,7 @@ async def resend(store: Store, name: str, act: OperatorAction, *, target: str | 
     rows = [item.row for item in opened.journey.deliveries if target in (None, item.target)]
     if opened.letter.kind == "delivery":
         rows = [opened.letter.row]
-    return await store.write(lambda transaction: dead_letters.resend(transaction, rows, act))
+    return await store.write(lambda transaction: resend_deliveries(transaction, rows, act))
 
 
 async def _known(store: Store, name: str) -> DeadLetterRecord:

@@ -58,13 +58,13 @@ from esb.admin.store.dead_letter_queries import DeadLetterRecord, Selection
 from esb.admin.store.dead_letters import ActionResult, in_whole_batches
 from esb.admin.store.message_queries import HeldQueue
 from esb.admin.store.newer_values import find_newer, find_outdated, warn_of_newer
-from esb.admin.store.replay import EncodedOutput, Output
+from esb.admin.store.replay import EncodedOutput
 from esb.config.model import Config
 from esb.config.pseudonyms import contains_pseudonym
 from esb.config.tools.body_encoding import named_encoding
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.journeys import DeliveryRow, list_deliveries
-from esb.engine.store.outbox.transaction import Transaction
+from esb.engine.store.outbox.reentry import Edit, Item, Output, PlanAgain, Release, Replay, reenter
 from esb.engine.store.staged.final_answers import Choice
 
 BATCH_ROWS = 200
@@ -213,20 +213,20 @@ async def release_held(control: ControlBus, request: ReleaseRequest) -> Released
     kind, selection, action = request["kind"], parse_required_selection(request), parse_action(request, "release")
     deliveries, messages = await _select_rows(control, kind, selection)
     delivered = await _select_delivered(control, selection) if request.get("delivered") else []
-    acted, warnings = ActionResult(), await control.query(warn_of_newer, control.config, [*deliveries, *delivered])
+    count, warnings = 0, await control.query(warn_of_newer, control.config, [*deliveries, *delivered])
     outdated = await control.query(find_outdated, control.config, deliveries) if request.get("keep_newer") else {}
     for rows in await control.query(in_whole_batches, [row for row in deliveries if row not in outdated], BATCH_ROWS):
-        release = partial(_apply_change, dead_letters.release_deliveries, rows, replace(action, ahead=acted.count))
-        acted += await control.access.commit(release)
-    acted += await _apply_in_batches(control, dead_letters.resend, delivered, replace(action, ahead=acted.count))
-    response: Released = {"released": acted.count, "warnings": warnings, "next": "esb status"}
+        count += len(await _reenter(control, [Release(row) for row in rows], replace(action, ahead=count)))
+    for rows in _in_batches(delivered):
+        count += len(await _reenter(control, [Replay(row) for row in rows], replace(action, ahead=count)))
+    response: Released = {"released": count, "warnings": warnings, "next": "esb status"}
     if outdated:
         response["outdated"] = [old for old, _ in outdated.values()]
     named, name = request.get("writes"), request.get("choice")
     choice = Choice(name, None if named is None else frozenset(named)) if name else None
     keeping: dict[str, list[WriteJson]] = {}
-    for start in range(0, len(messages), BATCH_ROWS):
-        keeping |= await _release_messages(control, messages[start : start + BATCH_ROWS], action, choice, response)
+    for rows in _in_batches(messages):
+        keeping |= await _release_messages(control, rows, action, choice, response)
     control.wake_lanes(None)
     if keeping:
         response["kept"] = [item for writes in keeping.values() for item in writes]
@@ -255,9 +255,8 @@ async def _release_messages(
             keeping[message.uid] = kept
     if choice is not None and choice.name == "from-start":
         choice = Choice(choice.name)  # the preview lists no call that has failed, and that starts anew too
-    decided = [row for row in rows if row not in undecided]
-    release = partial(dead_letters.release_messages, rows=decided, act=action, choice=choice)
-    response["released"] += (await control.access.commit(release)).count
+    decided = [PlanAgain(row, choice) for row in rows if row not in undecided]
+    response["released"] += len(await _reenter(control, decided, action))
     return keeping
 
 
@@ -338,9 +337,11 @@ async def waive_rule(control: ControlBus, request: WaiveRequest) -> Waived:
     if not action.why:
         raise BadRequest("a waiver needs a reason")
     _, messages = await _select_rows(control, "quarantine", selection)
-    acted = await _apply_in_batches(control, partial(dead_letters.waive_rule, rule=rule), messages, action)
+    count = 0
+    for rows in _in_batches(messages):
+        count += len(await _reenter(control, [PlanAgain(row, waived=rule) for row in rows], action))
     control.wake_lanes(None)
-    return {"waived": acted.count, "left": len(messages) - acted.count, "next": "esb quarantine list"}
+    return {"waived": count, "left": len(messages) - count, "next": "esb quarantine list"}
 
 
 async def discard_held(control: ControlBus, request: DiscardRequest) -> Discarded:
@@ -373,14 +374,10 @@ async def _replace_body(control: ControlBus, request: EditRequest | FixRequest, 
         raise BadRequest(
             "this body contains pseudonyms (pii:7f3a9c01): export it with --unmask, then edit the exported file"
         )
-    for change, numbers in (
-        (dead_letters.edit_delivery, deliveries),
-        (dead_letters.edit_message, messages),
-    ):
+    for is_message, numbers in ((False, deliveries), (True, messages)):
         for number in numbers:
             # Each row gets a copy of the body, because a later edit deletes the file of the one it replaces.
-            stored = await control.access.bodies.write(body)
-            await control.access.commit(partial(change, number=number, body=stored, act=action))
+            await _reenter(control, [Edit(number, await control.access.bodies.write(body), is_message)], action)
     return {"edited": len(deliveries) + len(messages), "next": f"esb {kind} release {name}"}
 
 
@@ -413,19 +410,25 @@ async def _select_rows(
     return deliveries, [item.row for item in rows if item.kind == "message"]
 
 
+def _in_batches(rows: Sequence[int]) -> list[list[int]]:
+    return [list(rows[start : start + BATCH_ROWS]) for start in range(0, len(rows), BATCH_ROWS)]
+
+
+async def _reenter(control: ControlBus, items: Sequence[Item], action: OperatorAction) -> list[str]:
+    """Commits the items together, and returns the ids of those that were not left alone."""
+    return [ids for ids in await control.access.commit(partial(reenter, items=items, act=action)) if ids]
+
+
 async def _apply_in_batches(
     control: ControlBus,
-    change: Callable[[Transaction, Sequence[int], OperatorAction], ActionResult],
+    change: Callable[..., ActionResult],
     numbers: Sequence[int],
     action: OperatorAction,
 ) -> ActionResult:
     """Runs the change in transactions of limited size."""
     acted = ActionResult()
-    for start in range(0, len(numbers), BATCH_ROWS):
-        apply = partial(
-            _apply_change, change, numbers[start : start + BATCH_ROWS], replace(action, ahead=action.ahead + start)
-        )
-        acted += await control.access.commit(apply)
+    for rows in _in_batches(numbers):
+        acted += await control.access.commit(partial(change, rows=rows, act=action))
     return acted
 
 
@@ -447,15 +450,6 @@ def _add_contacts(config: Config, items: Iterable[GroupJson | HeldItemJson]) -> 
         route = config.routes.get(item["route"])
         if route is not None and (route.contact or route.runbook):
             item["owner"], item["contact"], item["runbook"] = route.owner, route.contact, route.runbook
-
-
-def _apply_change(
-    change: Callable[[Transaction, Sequence[int], OperatorAction], ActionResult],
-    numbers: Sequence[int],
-    action: OperatorAction,
-    transaction: Transaction,
-) -> ActionResult:
-    return change(transaction, numbers, action)
 
 
 def _matches(selection: Selection, row: DeliveryRow) -> bool:

@@ -10,12 +10,13 @@ from typing import Final, Literal
 from msgspec import Struct
 
 from esb.admin.store.message_queries import find_delivery, last_action_times
-from esb.admin.store.replay import UNSENT, EncodedOutput
+from esb.admin.store.replay import EncodedOutput
 from esb.engine.store.encryption.sealing import cipher_of
 from esb.engine.store.journal_chain import OperatorAction, log_action
 from esb.engine.store.journeys import delivery_id
 from esb.engine.store.outbox import ordering, transitions
 from esb.engine.store.outbox.facts import IS_TO_RECIPIENT, is_slip
+from esb.engine.store.outbox.reentry import UNSENT
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.staged import inherited
 

@@ -14,10 +14,10 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb.admin.store.dead_letters import release_messages
 from esb.admin.store.message_queries import find_delivery
-from esb.admin.store.replay import Output, resend_outputs
+from esb.admin.store.replay import resend_outputs
 from esb.engine.store.journal_chain import OperatorAction, log_action
+from esb.engine.store.outbox.reentry import Output, PlanAgain, reenter
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.sqlite import cursor_table
 from esb.engine.store.sqlite.uid_index import find_row
@@ -116,9 +116,8 @@ def send_step(
         return None
     wanted = {item: outputs for item, outputs in deliveries.items() if is_unchanged(transaction.db, item, run.kind)}
     sent = list(resend_outputs(transaction, wanted, run.action).values())
-    for uid in messages:
-        rows = [] if (row := find_row(transaction.db, uid)) is None else [row]
-        sent += [uid] * release_messages(transaction, rows, run.action).count
+    held = [PlanAgain(row) for uid in messages if (row := find_row(transaction.db, uid)) is not None]
+    sent += filter(None, reenter(transaction, held, run.action))
     had = len(deliveries) + len(messages) - len(sent)
     _save(
         transaction, replace(run, replayed=run.replayed + len(sent), had=run.had + had, skipped=run.skipped + skipped)

@@ -5,8 +5,9 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
+from support.held_items import release_deliveries
 
-from esb.admin.store.dead_letters import discard_deliveries, release_deliveries
+from esb.admin.store.dead_letters import discard_deliveries
 from esb.config.loader import load
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.journeys import DeliveryRow, read_journey

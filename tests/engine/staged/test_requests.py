@@ -10,9 +10,9 @@ from typing import Any
 
 import pytest
 from support import held_items
+from support.held_items import resend_deliveries
 from support.message_outcomes import balanced, fate
 
-from esb.admin.store import dead_letters
 from esb.admin.store.dead_letter_queries import Selection
 from esb.clock import VirtualClock
 from esb.config.loader import load
@@ -85,7 +85,7 @@ async def test_a_message_goes_on_with_what_another_system_has_answered_r20() -> 
         assert await balanced(bus)
         rows = await bus.bus.store.query(lambda db: [row for (row,) in db.execute("SELECT id FROM delivery")])
         acted = await bus.bus.store.write(
-            lambda transaction: dead_letters.resend(transaction, rows, OperatorAction(what="replay"))
+            lambda transaction: resend_deliveries(transaction, rows, OperatorAction(what="replay"))
         )
         assert (len(rows), acted.count) == (2, 1), "a question is not sent again with the message"
 

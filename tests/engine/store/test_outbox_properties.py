@@ -218,7 +218,7 @@ class Outbox(RuleBasedStateMachine):
         rows = self.do(self.store.query(lambda db: db.execute("SELECT 1 FROM body b JOIN delivery d ON d.body = b.id"
                                                                " WHERE d.id = ?", (number,)).fetchall()))  # fmt: skip
         if rows:
-            from esb.admin.store.dead_letters import resend
+            from support.held_items import resend_deliveries as resend
 
             self.do(self.store.write(lambda transaction: resend(transaction, [number], OperatorAction(what="replay"))))
 

@@ -7,6 +7,7 @@ from functools import partial
 from pathlib import Path
 
 import pytest
+from support.held_items import release_deliveries
 from support.store_builders import NOW, accept, attempt, check_books, delivery, opened, rows_of, settle
 
 from esb.admin.store import config_history, dead_letters, message_queries
@@ -349,7 +350,7 @@ async def test_attempts_go_with_a_delivery_that_was_released_and_ended_untried(t
     async with opened(tmp_path, clock) as store:
         [row] = (await accept(store, "erp")).deliveries
         await settle(store, row, "dead", attempt=attempt())
-        await store.write(partial(dead_letters.release_deliveries, rows=[row.row], act=OperatorAction(what="release")))
+        await store.write(partial(release_deliveries, rows=[row.row], act=OperatorAction(what="release")))
         await park_unknown_targets(store, [])
         await store.write(partial(dead_letters.discard_deliveries, rows=[row.row], act=OperatorAction(what="discard")))
         assert rows_of(tmp_path, "SELECT d.attempts, count(*) FROM delivery d, attempt") == [(0, 1)]

@@ -9,12 +9,14 @@ from contextlib import closing
 from functools import partial
 
 import pytest
+from support.held_items import release_deliveries
+from support.held_items import resend_deliveries as resend
 from support.list_apis import serving
 from support.waiting import until
 
 from esb import MaybeSent, Receipt, Rejected, Reply, Unavailable
 from esb.admin.store.backup import back_up_open
-from esb.admin.store.dead_letters import release_deliveries, resend, retry_now
+from esb.admin.store.dead_letters import retry_now
 from esb.config.loader import load
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.journeys import read_journey
