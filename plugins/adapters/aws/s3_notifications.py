@@ -185,7 +185,8 @@ class NotifiedSource:
             await self._context.clock.sleep(pause_s)
 
     async def _store(self, queue: str, message: SqsMessage, accept: Accept, is_urgent: bool) -> list[str]:
-        """Returns the problems. A message that is not understood is quarantined."""
+        """Returns the problems. A message that is not understood is quarantined. Raises DeliveryError while the whole
+        bucket fails."""
         try:
             paths = announced_paths(message["Body"])
         except ValueError as error:
@@ -201,6 +202,7 @@ class NotifiedSource:
             except (Refused, OSError) as error:
                 problems.add(path, f"cannot be read: {describe(error)}")
         if problems.found:
+            await self._session.check_bucket()  # an outage is no problem of this notification
             return problems.found
         self._count_gone(gone)
         reason = next(filter(None, map(self._why_unreadable, paths)), "")

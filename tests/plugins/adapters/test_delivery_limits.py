@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import importlib
 import json
 import pkgutil
@@ -9,7 +10,7 @@ from uuid import uuid4
 
 import pytest
 from esb_plugins import adapters
-from esb_plugins.adapters.aws.s3_session import S3Session
+from esb_plugins.adapters.aws.s3_objects import Objects
 from support import amqp_bus
 from support.servers.artemis import PASSWORD, USER
 from support.stomp_peers import other_client
@@ -17,8 +18,7 @@ from support.waiting import until
 
 from esb import BrokerSession, Unavailable
 
-NOT_HERE = {"amqp", "kafka", "mqtt"}
-"""The tests of `amqp` are in its folder. Kafka and MQTT have no delivery limit."""
+WITHOUT_LIMIT = {"kafka", "mqtt"}
 pytestmark = pytest.mark.timeout(600)
 BODIES = [b'{"n":%d}' % number for number in range(6)]
 
@@ -122,8 +122,8 @@ def test_each_shipped_session_counts_returns_unless_its_broker_has_no_limit():
         if "source" in module.name.rpartition(".")[2]:
             importlib.import_module(module.name)
     shipped = [kind for kind in BrokerSession.__subclasses__() if kind.__module__.startswith("esb_plugins.")]
-    counting = [kind for kind in shipped if kind.__module__.split(".")[2] not in NOT_HERE]
-    assert len(counting) >= 2
+    counting = [kind for kind in shipped if kind.__module__.split(".")[2] not in WITHOUT_LIMIT]
+    assert len(counting) >= 3
     for kind in counting:
         assert {"counts_returns", "returns_of", "take_unfetched", "report_wait"} <= vars(kind).keys(), kind
 
@@ -180,18 +180,42 @@ async def test_a_notification_at_its_last_receive_is_stored_although_the_backlog
 
 
 async def test_notifications_stay_with_the_source_while_their_bucket_fails(moto, tmp_path, monkeypatch):
-    broker, read_entry, faults = S3(moto, tmp_path), S3Session.entry, [Unavailable("the bucket is busy")] * 3
+    broker, faults = S3(moto, tmp_path), [Unavailable("the bucket is busy")] * 6
+    broker.max_receives, head, first_key = 1, Objects.head, Objects.first_key
 
-    async def entry(session, path):
+    async def failing(request, objects, path):
         if faults:
             raise faults.pop()
-        return await read_entry(session, path)
+        return await request(objects, path)
 
-    monkeypatch.setattr(S3Session, "entry", entry)
+    def head_in_an_outage(objects, path):
+        monkeypatch.setattr(Objects, "first_key", lambda *given: failing(first_key, *given))
+        return failing(head, objects, path)
+
+    monkeypatch.setattr(Objects, "head", head_in_an_outage)
     source = await broker.create()
     for body in BODIES:
         await broker.send(body)
-    await all_arrive(broker, source, tmp_path)
+    async with asyncio.timeout(40):
+        await all_arrive(broker, source, tmp_path)
+
+
+async def test_an_object_that_always_fails_holds_up_no_other(moto, tmp_path, monkeypatch):
+    broker, head, paths = S3(moto, tmp_path), Objects.head, []
+
+    async def failing_for_the_first(objects, path):
+        paths.append(path)
+        if path == paths[0]:
+            raise Unavailable("the object is damaged")
+        return await head(objects, path)
+
+    monkeypatch.setattr(Objects, "head", failing_for_the_first)
+    source = await broker.create()
+    for body in BODIES:
+        await broker.send(body)
+    async with amqp_bus.running(tmp_path, configuration(broker, source)) as (bus, doubles):
+        await until(lambda: len(doubles["erp"].bodies) == len(BODIES) - 1)
+        await until(lambda: "damaged" in bus.services.healths["route.in"].reason)
 
 
 async def test_a_new_durable_subscription_is_made_although_the_bus_is_full(artemis, tmp_path):
