@@ -367,7 +367,7 @@ class _Flow(Generic[Item]):
 
     def _is_urgent(self, item: Item) -> bool:
         """Whether an item must not return once more. An urgent one also passes the `limit` of its source, so there
-        the first return is let go."""
+        it waits for its turn after the first return, until the session ends."""
         returns = self._session.returns_of(item)
         if returns > self._most_returns:
             self._most_returns = returns
@@ -376,7 +376,8 @@ class _Flow(Generic[Item]):
                 self._name,
                 returns,
             )
-        return returns > 0 and (returns >= MANY_RETURNS or not self._context.accepted_format().limit_policies)
+        may_wait = returns < MANY_RETURNS and not self._is_ending
+        return returns > 0 and not (may_wait and self._context.accepted_format().limit_policies)
 
     async def _store(self, items: list[Item], messages: list[Incoming], earlier: asyncio.Future[None] | None) -> None:
         """Stores items in one commit, never before those of `earlier`, and acknowledges them."""

@@ -248,7 +248,8 @@ async def test_an_item_that_has_returned_does_not_wait_for_room(limits, urgent, 
     broker, accept = Counting(101, 202, 3, accepted_format=lambda: AcceptedFormat(limit_policies=limits)), FullBacklog()
     async with running(broker.source, accept):
         await until(lambda: "pause" in broker.events)
-    assert stored(accept) == broker.acknowledged == urgent
+        assert stored(accept) == broker.acknowledged == urgent
+    assert sorted(broker.acknowledged) == [101, 202], "the stop would return 101 a second time"
     assert caplog.text.count("D554") == caplog.text.count("D554 messages have returned to queue q 2 times") == 1
 
 
