@@ -21,7 +21,7 @@ from esb.dry_run.replan import Replanner, ReplanResult
 from esb.engine.routing.compiled_route import CompiledChoice, CompiledRoute, CompiledStep, hidden_fields
 from esb.engine.routing.guess_places import MAX_PLACE_CHARS, MadeGuess, format_line, list_lines, locate_guess
 from esb.engine.routing.masked_text import with_message
-from esb.engine.routing.previews import previewing
+from esb.engine.routing.previews import IS_UNMASKED, previewing
 from esb.engine.routing.route_reads import CASES, PointKey
 from esb.engine.routing.step_runner import PlanListener
 from esb.engine.store.records import NewDelivery
@@ -106,6 +106,7 @@ def _explain(
     replanner: Replanner, row: OpenMessage, clear: bool, hide: Iterable[str], outputs: PlanListener
 ) -> Explanation:
     _is_explaining.set(True)  # the thread has a copy of the context
+    IS_UNMASKED.set(clear)
     config, route = replanner.config, replanner.planners[row.route].route
     mask = Mask() if clear else _build_mask(replanner, row, hide)
     writer = ExplainWriter(config, mask)

@@ -12,6 +12,8 @@ from support.list_apis import Response, serving
 from esb import Expression, ExpressionError, Invalid
 from esb.config.model import Config
 from esb.config.sections.case_file import CaseFileOptions
+from esb.dry_run.explain import example_message, explain
+from esb.dry_run.replan import open_replanner
 from esb.expressions import Environment, Program
 from esb.message.masking import Mask
 from esb.plugin.registry import load_plugins
@@ -220,3 +222,15 @@ async def test_a_refusal_does_not_confirm_the_guess_of_a_secret():
         bus.bus.services.secrets.read("secret:a")
         with pytest.raises(Invalid, match=SECRET):
             await bus.send("orders", json.dumps(DOCUMENT))
+
+
+@pytest.mark.parametrize("key", ["step.set.fields", "if", "when"])
+async def test_an_unmasked_explanation_shows_the_value_in_an_error(key):
+    async with (
+        open_harness(config("http://127.0.0.1:1", **(USES | OTHER_USES)[key]), files=FILES) as bus,
+        open_replanner(bus.bus.config, bus.bus.registry, bus.clock, bus.bus.watchdog) as rerun,
+    ):
+        message = example_message("orders", json.dumps(DOCUMENT).encode(), {}, 0.0)
+        for clear in (True, False):
+            lines = (await explain(rerun, message, clear=clear)).lines
+            assert (f'"{VALUE}" is' in " ".join(line.text for line in lines)) == clear, lines

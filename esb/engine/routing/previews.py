@@ -14,6 +14,8 @@ from esb.message.message import Message
 
 IS_PREVIEW: ContextVar[bool] = ContextVar("is_preview", default=False)
 IS_COMPARING: ContextVar[bool] = ContextVar("planned aside", default=False)
+IS_UNMASKED: ContextVar[bool] = ContextVar("is_unmasked", default=False)
+"""A message is explained to a person who may see its hidden values."""
 
 PASSED_STEPS: ContextVar[list[tuple[Place, Message]] | None] = ContextVar("passed_steps", default=None)
 """Collects the place and the input of each step that runs in any route, while two configurations are compared."""
