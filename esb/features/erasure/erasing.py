@@ -157,8 +157,8 @@ async def save_keys(control: ControlBus, request: KeysRequest) -> SavedKeys:
     return {"saved": dict(+late.saved), "not_seen": await list_unseen(control, name, late)}
 
 
-async def list_unseen(control: ControlBus, key: str, late: LateKeys) -> list[Place]:
-    """The routes with messages that the key does not find, each with the cause."""
+async def list_unseen(control: ControlBus, key: str, late: LateKeys, value: str = "") -> list[Place]:
+    """The routes with messages that the key does not find, each with the cause. `value` is the sought one."""
     sources = describe_sources(control.config, control.access.bodies)
     reached = {*sources.keyed_routes.get(key, ()), *sources.subscribers}
     stored = await control.query(lambda db: db.execute(_ROUTES).fetchall())
@@ -175,8 +175,8 @@ async def list_unseen(control: ControlBus, key: str, late: LateKeys) -> list[Pla
     ]
     if problems := sources.tokens.problems:
         places.append({"name": "tokens", "what": f"they cannot be computed: {'; '.join(problems)}"})
-    others = sources.tokens.finder_of_others()(repr([keys.get(key) for keys in late.keys.values()]).encode())
-    for head in sorted(others.union(*(await control.query(find_other_tokens, sources.tokens, key)).values())):
+    others = sources.tokens.finder_of_others(value)(repr([keys.get(key) for keys in late.keys.values()]).encode())
+    for head in sorted(others.union(*(await control.query(find_other_tokens, sources.tokens, key, value)).values())):
         what = f"messages have them as {key}, and the search did not use their key; {UNUSED_KEY_ADVICE}"
         places.append({"name": f"tokens of {head}", "what": what})
     return places
@@ -374,7 +374,7 @@ async def _describe(control: ControlBus, subject: Subject, plan: Plan, effects: 
             for name in sorted(effects.received | effects.dropped)
         ],
         "other_spellings": sum(name == subject.name and value not in subject.spellings for name, value in keys),
-        "not_seen": await list_unseen(control, subject.name, late),
+        "not_seen": await list_unseen(control, subject.name, late, subject.value),
     }
 
 

@@ -103,7 +103,7 @@ async def place_hold(control: ControlBus, request: HoldRequest) -> Placed:
     not_seen: list[Place] = []
     if hold.subject is not None:
         late = await compute_late_keys(control, hold.subject.name, save=True)
-        not_seen = await list_unseen(control, hold.subject.name, late)
+        not_seen = await list_unseen(control, hold.subject.name, late, hold.subject.value)
     await erasures.list_held(control.config, at_once=True)
     return {**await list_holds(control, {}), "not_seen": not_seen}
 

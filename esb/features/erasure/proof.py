@@ -78,15 +78,15 @@ class FinalSearch:
         if tokens.problems:
             self._search.places["tokens", ""] = Finds(examples=list(tokens.problems), count=len(tokens.problems))
         self._search.places |= {("keys", route): Finds(count=count) for route, count in without_keys}
-        self._steps = self._search_all(config, tokens)
+        self._steps = self._search_all(config, tokens, value)
         self._labels = "" if subject.is_distinct else ", ".join(labels)
         self._turn = asyncio.Lock()
         self.is_done = False
         self.recorded = ""
         """The last result that the journal has."""
 
-    def _search_all(self, config: Config, tokens: Tokens) -> Iterator[None]:
-        find, others = tokens.finder_of_others(), set[str]()
+    def _search_all(self, config: Config, tokens: Tokens, value: str) -> Iterator[None]:
+        find, others = tokens.finder_of_others(value), set[str]()
         self._content.on_content = lambda data: others.update(find(data))
         yield from self._search.steps()
         # Not those of the tests, which have keys of their own.

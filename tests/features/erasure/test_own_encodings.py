@@ -183,3 +183,16 @@ async def test_tokens_of_a_removed_step_or_a_replaced_key_are_named_and_held(tmp
         write(tmp_path / "tests/expected.json", b"tok.0123abcd." + b"A" * 30)
         receipt = await call(bus, "erase", subject=SUBJECT)
         assert not remains(receipt) and receipt["counts"]["messages"] == 1
+
+
+async def test_a_person_who_is_named_by_the_token_of_another_system_is_held_and_erased_alone(tmp_path):
+    own, other = (f"tok.0123abcd.{letter * 30}" for letter in "AB")
+    async with open_subject_bus(tmp_path, small() + RETURNS, KEY) as bus:
+        for token in (own, other):
+            await bus.send("findings", json.dumps({"customer": token}))
+        await bus.settled()
+        held = await call(bus, "hold", subject=f"customer={own}", name="case", reason="court")
+        assert (held["holds"][0]["messages"], held["not_seen"]) == (1, [])
+        await call(bus, "release", name="case", reason="closed")
+        receipt = await call(bus, "erase", subject=f"customer={own}")
+        assert not remains(receipt) and receipt["counts"]["messages"] == 1

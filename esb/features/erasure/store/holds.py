@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sqlite3
 from collections.abc import Collection, Mapping
+from functools import cache, partial
 
 import msgspec
 from msgspec import Struct
@@ -13,7 +14,7 @@ from esb.engine.store.hold_terms import can_store_holds, read_hold_rows
 from esb.engine.store.outbox.transaction import Transaction
 from esb.features.erasure.store.family import Sources, find_family
 from esb.features.erasure.store.subject import Subject
-from esb.features.erasure.store.tokens import find_other_tokens
+from esb.features.erasure.store.tokens import find_other_tokens, only_token
 
 MAX_HOLDS = 100
 """Each hold on a subject costs a search of the store once a minute."""
@@ -70,8 +71,9 @@ def find_covered(db: sqlite3.Connection, sources: Sources) -> dict[Hold, set[int
     holds, sources = read_holds(db), replace(sources, text_keys=())
     subjects = {hold: hold.subject for hold in holds if hold.subject is not None}
     families = {hold: find_family(db, sources, subject) for hold, subject in subjects.items()}
-    unsure = {name: find_other_tokens(db, sources.tokens, name) for name in {item.name for item in subjects.values()}}
-    return {hold: {*family.own, *family.shared, *unsure[subjects[hold].name]} for hold, family in families.items()}
+    find = cache(partial(find_other_tokens, db, sources.tokens))  # it reads all keys of a name
+    unsure = {hold: find(item.name, only_token(item.value)) for hold, item in subjects.items()}
+    return {hold: {*family.own, *family.shared, *unsure[hold]} for hold, family in families.items()}
 
 
 def read_coverage(db: sqlite3.Connection, sources: Sources) -> Coverage:

@@ -36,17 +36,23 @@ class Tokens(Struct, frozen=True):
     def compute(self, texts: Iterable[str]) -> set[str]:
         return {make(key, value) for text in texts for make, key in self.makers for value in _typed_values(text)}
 
-    def finder_of_others(self) -> Callable[[bytes], set[str]]:
-        """A function that finds the tokens which no step and key of these has made, each as `KIND.KEY_ID`."""
-        own = {head for token in self.compute(["any value"]) for head in _HEAD.findall(token.encode())}
+    def finder_of_others(self, value: str) -> Callable[[bytes], set[str]]:
+        """A function that finds the tokens which no step and key of these has made, each as `KIND.KEY_ID`. If the
+        sought `value` is a token itself, as from another system, the others of its key are other people's."""
+        own = {head for token in (value, *self.compute(["any value"])) for head in _HEAD.findall(token.encode())}
         return lambda data: {head[:-1].decode() for head in {*_HEAD.findall(data)} - own}
 
 
-def find_other_tokens(db: sqlite3.Connection, tokens: Tokens, name: str) -> dict[int, set[str]]:
+def only_token(value: str) -> str:
+    """The value if it is a token or hash, else an empty text."""
+    return value if _HEAD.search(value.encode()) else ""
+
+
+def find_other_tokens(db: sqlite3.Connection, tokens: Tokens, name: str, value: str) -> dict[int, set[str]]:
     """The rows of the messages whose key of this name is a token that cannot be computed, so that it may be anybody's.
     Each has its `KIND.KEY_ID`."""
-    find, rows = tokens.finder_of_others(), db.execute(_KEY_VALUES, (name, cipher_of(db).is_on))
-    return {row: others for row, value in rows if (others := find(value.encode()))}
+    find, rows = tokens.finder_of_others(value), db.execute(_KEY_VALUES, (name, cipher_of(db).is_on))
+    return {row: others for row, key in rows if (others := find(key.encode()))}
 
 
 def read_tokens(config: Config) -> Tokens:
