@@ -79,7 +79,9 @@ class ReplyingSource:
         if isinstance(failure, ConnectionEnded):
             raise ReplyRefused(str(failure))
         if failure is not None:
-            raise ReplyRefused(f"the queue of the caller is {'gone' if isinstance(failure, Unroutable) else 'full'}")
+            raise ReplyRefused(
+                f"the queue of the caller {'is gone' if isinstance(failure, Unroutable) else 'has not taken it'}"
+            )
 
 
 def _encode(request: Incoming, reply: Reply) -> tuple[bytes, bytes]:

@@ -106,10 +106,10 @@ def _decode_reset(saved: bytes | None) -> Reset:
     return msgspec.json.decode(saved, type=Reset) if saved else Reset()
 
 
-def _apply_reset(memory: Memory, reset: Reset) -> Memory:
-    """A reset begins a generation, because the offsets that were read may have other messages now. Raises
-    ValueError."""
-    if reset.id == memory.reset:
+def _apply_reset(memory: Memory, reset: Reset, memories: Mapping[str, Memory]) -> Memory:
+    """A reset begins a generation, because the offsets that were read may have other messages now. It applies once, to
+    one of the streams that the source has read. Raises ValueError."""
+    if any(reset.id == known.reset for known in memories.values()):
         return memory
     try:
         _parse_reset(start := reset.values["start"] if len(reset.values) == 1 else "")
@@ -120,9 +120,9 @@ def _apply_reset(memory: Memory, reset: Reset) -> Memory:
 
 def describe_position(options: StreamOptions, checkpoint: bytes | None, reset: bytes | None) -> dict[str, str]:
     """Empty for a queue, and for a stream that was never read. Raises ValueError for a wrong reset."""
-    if (memory := _decode_memories(checkpoint).get(options.queue)) is None:
+    if options.queue not in (memories := _decode_memories(checkpoint)):
         return {}
-    memory = _apply_reset(memory, _decode_reset(reset))
+    memory = _apply_reset(memories[options.queue], _decode_reset(reset), memories)
     if memory.witnesses or memory.witness:
         return {"stream": options.queue}
     return {"start": memory.start or ("earliest" if memory.generation else options.start or "latest")}
@@ -192,7 +192,7 @@ class Stream:
             self._memory = Memory(self._context.clock.now(), reset=reset.id)
             return None
         witnesses = dict([memory.witness]) if memory.witness else memory.witnesses
-        self._memory = _apply_reset(replace(memory, witness=None, witnesses=witnesses), reset)
+        self._memory = _apply_reset(replace(memory, witness=None, witnesses=witnesses), reset, self._memories)
         return (await self._context.positions()).get(self._partition)
 
     async def _save(self, memory: Memory) -> None:

@@ -248,9 +248,16 @@ class AmqpPublisher:
         receipt = Receipt(note=f"confirmed by {where}")
         is_temporary = not self._options.exchange and key.startswith(_TEMPORARY_QUEUE_PREFIX)
         is_reply = is_temporary or self._options.is_for_replies
-        has_one_queue = not (self._options.exchange or "CC" in shown or "BCC" in shown)
         return Envelope(
-            made_of, header, method, exchange.address, exchange.headers, where, receipt, is_reply, has_one_queue
+            made_of,
+            header,
+            method,
+            exchange.address,
+            exchange.headers,
+            where,
+            receipt,
+            is_reply,
+            not self._options.exchange,
         )
 
     def _own_headers(self, delivery: Delivery, attributes: Mapping[str, str]) -> dict[str, str]:

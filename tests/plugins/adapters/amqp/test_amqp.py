@@ -183,6 +183,21 @@ async def test_a_refusal_by_one_queue_of_an_exchange_is_an_unknown_outcome(
         await made.queue_delete(f"{queue}-full")
 
 
+@pytest.mark.parametrize("name", ["CC", "BCC"])
+async def test_without_an_exchange_no_header_leads_to_a_second_queue(
+    broker: Rabbit, queue: str, tmp_path: Path, name: str
+) -> None:
+    """RabbitMQ takes these headers only as lists, and those of a target are texts."""
+    async with channel(broker) as made:
+        for one in (queue, f"{queue}-copy"):
+            await made.declare_queue(one, durable=True)
+    async with running(tmp_path, target(broker, queue, f'headers = {{ {name} = "{queue}-copy" }}')) as (bus, _):
+        sent = await bus.inbound.inject("go", Incoming(body=b"hello"))
+        await until(lambda: codes(bus, sent.id))
+        assert await codes(bus, sent.id) == ["D486"]
+    assert await waiting(broker, f"{queue}-copy") == 0
+
+
 async def test_a_full_queue_is_tried_again_until_it_has_room(broker: Rabbit, queue: str, tmp_path: Path) -> None:
     async with channel(broker) as made:
         full = {"x-max-length": 1, "x-overflow": "reject-publish"}

@@ -104,7 +104,7 @@ async def test_a_reply_that_the_broker_refuses_is_logged_and_holds_up_no_other(b
         ask(b'{"n":2}', reply_to=f"{queue}.full", message_id="b")
         ask(b'{"n":3}')
         await until(lambda: replies)
-    assert caplog.text.count("caller is gone") == caplog.text.count("caller is full") == 1
+    assert caplog.text.count("caller is gone") == caplog.text.count("caller has not taken it") == 1
 
 
 @pytest.mark.parametrize("alarm", ["memory", "disk"])

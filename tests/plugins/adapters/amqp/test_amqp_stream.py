@@ -11,6 +11,7 @@ from uuid import uuid4
 
 import aio_pika
 import pytest
+from click.testing import CliRunner
 from esb_plugins.adapters.amqp import source
 from esb_plugins.adapters.amqp.client import ReceivedMessage
 from esb_plugins.adapters.amqp.properties import Properties
@@ -27,6 +28,7 @@ from support.waiting import until
 from esb import OptionError, Unavailable
 from esb.admin.api.http_api import serve_api
 from esb.admin.monitoring.metrics import Metrics
+from esb.cli import esb
 
 EARLIEST = ', start = "earliest"'
 
@@ -279,6 +281,26 @@ def test_a_reset_needs_a_start_and_a_stream(values):
     assert source.SOURCE.position(options, None, reset) == {}
     with pytest.raises(ValueError, match="needs --set start="):
         source.SOURCE.position(options, b'{"q": {"since": 1}}', reset)
+
+
+def test_the_reset_of_one_stream_does_not_move_another_that_the_source_reads_later():
+    checkpoint = {"q": {"since": 1, "witnesses": {"3": "a"}}, "other": {"since": 2, "reset": "r"}}
+    reset = {"id": "r", "at": 3, "values": {"start": "latest"}}
+    options = options_of(source.SOURCE, url="amqp://mq/", queue="q")
+    assert source.SOURCE.position(options, json.dumps(checkpoint).encode(), json.dumps(reset).encode()) == {
+        "stream": "q"
+    }
+
+
+@pytest.mark.slow
+async def test_a_stream_is_reset_while_the_bus_is_stopped(broker, tmp_path):
+    async with stream_at(broker) as stream:
+        await stream.publish(1, 2, 3)
+        await stream.read(tmp_path, 3)
+        command = ["sources", "reset", "in", "--set", "start=1", "-f", str(tmp_path / "routes.toml")]
+        result = await asyncio.to_thread(CliRunner().invoke, esb, command)
+        assert "in is at start = 1" in result.output
+        assert (await stream.read(tmp_path, 2))[0] == ["2", "3"]
 
 
 @pytest.mark.slow
