@@ -154,6 +154,21 @@ async def test_a_window_that_has_returned_once_is_stored_although_the_backlog_is
     await all_arrive(broker, source, tmp_path)
 
 
+async def test_stops_of_a_source_with_a_limit_do_not_use_up_the_deliveries(artemis, tmp_path, caplog):
+    caplog.set_level("INFO")
+    broker, arrived = Stomp(artemis, tmp_path), []
+    source = await broker.create()
+    for body in BODIES:
+        await broker.send(body)
+    for _ in range(2):
+        caplog.clear()
+        async with amqp_bus.running(tmp_path, configuration(broker, source + ', limit = "1/m"')) as (_, doubles):
+            await until(lambda: "wait for room" in caplog.text)
+        arrived += doubles["erp"].bodies
+    async with amqp_bus.running(tmp_path, configuration(broker, source)) as (_, doubles):
+        await until(lambda: sorted({*arrived, *doubles["erp"].bodies}) == BODIES)
+
+
 @pytest.mark.parametrize(("max_receives", "returns"), [(1, 0), (2, 1)])
 async def test_a_notification_at_its_last_receive_is_stored_although_the_backlog_is_full(
     moto, tmp_path, max_receives, returns
