@@ -36,6 +36,7 @@ from esb.config.sections.config_files import ConfigFiles, compute_hashes, descri
 from esb.config.sections.cookie_readers import routes_without_cookie
 from esb.config.sections.dead_letters import add_dead_letter_routes
 from esb.config.sections.decisions import read_decision
+from esb.config.sections.empty_tree import routes_without_body
 from esb.config.sections.error_policies import apply_policies
 from esb.config.sections.expressions import with_bus_times
 from esb.config.sections.holidays import read_holiday_files
@@ -261,7 +262,11 @@ class ConfigBuilder:
         config = replace(config, var=with_bus_times(config.var, config))
         config = with_plain_texts(with_relayed_keys(config, self._diagnostics), self._registry, self._diagnostics)
         config = with_plain_folders(config, self._registry, self._diagnostics)
-        config = replace(config, routes_without_cookie=routes_without_cookie(config, self._registry))
+        config = replace(
+            config,
+            routes_without_cookie=routes_without_cookie(config, self._registry),
+            routes_without_body=routes_without_body(config.routes),
+        )
         config = with_overwrite_order(config, self._diagnostics)
         check_alerts(config, self._diagnostics)
         check_lookup_secrets(self._section("lookup"), secrets, self._diagnostics)

@@ -769,6 +769,8 @@ class Config(Struct, frozen=True, kw_only=True):
     """The targets that others name in `like`."""
     routes_without_cookie: frozenset[str] = frozenset()
     """The routes for which nothing reads the header `Cookie`."""
+    routes_without_body: frozenset[str] = frozenset()
+    """The routes that only messages without a body enter."""
     stopped_routes: Mapping[str, str] = {}
     """The routes that this machine cannot run (a plugin was left out, a package is missing), with the reasons."""
     absent_targets: Mapping[str, str] = {}

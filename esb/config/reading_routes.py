@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from itertools import dropwhile
 from typing import Any, Final
 
 from msgspec import Struct
 
-from esb.config.model import Config, RouteSpec
+from esb.config.model import Config, RouteSpec, StepSpec
 from esb.config.route_graph import RouteGraph
+from esb.config.sections.unavailable import steps_before_delivery
 from esb.config.writes import ONWARD_EDGES, may_change, target_may_change
 from esb.plugin.remote_steps import requested_route
 
@@ -23,6 +25,11 @@ class ReadingRoute(Struct, frozen=True):
     timeout_s: float = 0.0
     routes: tuple[str, ...] = ()
 
+    @property
+    def is_declared(self) -> bool:
+        """Whether the sources of the route take no other requests."""
+        return "" in self.methods
+
     def applies_to(self, source: Mapping[str, Any]) -> bool:
         """Whether the request with these fields of `source` only reads."""
         return source.get("method", "") in self.methods
@@ -36,11 +43,19 @@ def find_reading(config: Config, route: RouteSpec) -> ReadingRoute:
         return ReadingRoute()
     reached = RouteGraph(config.routes, ONWARD_EDGES).reached([route.name])
     awaited = {replies[0].target, *(other.call_reply.target for other in reached)}
-    if not all(_only_reads(config, other, awaited) for other in reached):
+    # What the steps before the first request do is stored with the message, and outlives it.
+    later = [*dropwhile(lambda step: not step.callees, steps_before_delivery(route, config.targets))]
+    later += [step for other in reached[1:] for step in steps_before_delivery(other, config.targets)]
+    if any(_has_effect(config, step) for step in later) or not all(_only_reads(config, at, awaited) for at in reached):
         return ReadingRoute()
     is_declared = all("reads" in source.traits for source in route.sources)
     methods = (*READING_METHODS, "") if is_declared else READING_METHODS
     return ReadingRoute(methods, replies[0].timeout, tuple(other.name for other in reached))
+
+
+def _has_effect(config: Config, step: StepSpec) -> bool:
+    """Whether the step sends a copy to a target that writes, or a reply to the sender of another message."""
+    return step.effect.replies_to == "other" or any(target_may_change(config, name) for name in step.target_names)
 
 
 def _only_reads(config: Config, route: RouteSpec, awaited: set[str | None]) -> bool:

@@ -23,6 +23,7 @@ _SPELLINGS: Final = {
     "reply": r"(reply|repy|replay|respond)[ :=_-]*\d+.*|reply",
 }
 """The texts that are taken for an attempt at each word. Similarity is no measure: "dark" and "deal" are values."""
+_REASON: Final = "not found"
 _OWN_REASON: Final = re.compile(r"^(quarantine|park|drop|dead):? .*")
 """A word with a reason behind it, as only `reply` takes one. "Park Lane" is a value."""
 
@@ -43,11 +44,13 @@ def check_outcome_words(step: StepSpec, config: Config, diagnostics: Diagnostics
             outcome = parse_or_report(parse, (*step.place, key), diagnostics)
             if key == "miss" and outcome is not None and outcome.kind in ("drop", "reply"):
                 _check_not_found(step, config, diagnostics)
-    if "miss" in outcomes or miss in ("error", "null") or (doubt := _find_doubt(miss, step, config)) is None:
+    is_clear = "miss" in outcomes and not _may_be_response(miss, step, config)
+    if is_clear or miss in ("error", "null") or (doubt := _find_doubt(miss, step, config)) is None:
         return
     shown, advice = doubt
     value = f", or default = {shown} for the value" if hasattr(step.options, "default") else ""
-    message = f"{message_prefix(step.place)}{shown} is used as the value when nothing is found"
+    meaning = "is an outcome, and no value," if "miss" in outcomes else "is used as the value"
+    message = f"{message_prefix(step.place)}{shown} {meaning} when nothing is found"
     diagnostics.warn((*step.place, "miss"), "W367", message, f"write {advice} for the outcome{value}")
 
 
@@ -65,6 +68,12 @@ def _is_row(miss: Any, step: StepSpec, config: Config) -> bool:
     return isinstance(miss, Mapping) and any(name in table_of(step, config)[1] for name in miss)
 
 
+def _may_be_response(miss: Any, step: StepSpec, config: Config) -> bool:
+    """Nothing shows the fields of a target's response, and one word is more like a value than like a reason."""
+    is_short = isinstance(miss, Mapping) and any(" " not in text for word, text in miss.items() if word != "reply")
+    return is_short and not table_of(step, config)[1]
+
+
 def _find_doubt(miss: Any, step: StepSpec, config: Config) -> tuple[str, str] | None:
     """A value that looks like an outcome, as it is written, and the way to write that outcome."""
     is_table = isinstance(miss, Mapping) and len(miss) == 1
@@ -76,8 +85,13 @@ def _find_doubt(miss: Any, step: StepSpec, config: Config) -> tuple[str, str] | 
     if word is None or (is_table and not is_outcome({word: reason})):
         return None
     if is_table:
+        why = reason if " " in reason else _REASON
         key = "bad" if _is_row({word: reason}, step, config) else "miss"
-        return f'{{ {text} = "{reason}" }}', f'{key} = {{ {word} = "{reason}" }}'
+        return f'{{ {text} = "{reason}" }}', f'{key} = {{ {word} = "{why}" }}'
     if word == "reply":
         return f'"{text}"', 'miss = "reply 404"'
-    return f'"{text}"', f'miss = "{word}"' if word in ("error", "null", "park") else f'miss = {{ {word} = "why" }}'
+    return f'"{text}"', f'miss = "{word}"' if word in (
+        "error",
+        "null",
+        "park",
+    ) else f'miss = {{ {word} = "{_REASON}" }}'

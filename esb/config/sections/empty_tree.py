@@ -3,16 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any, Final
 
 from msgspec.structs import replace
 
 from esb.config.model import RouteSpec
+from esb.config.route_graph import DIRECT_EDGES, RouteGraph
 from esb.config.sections.parse_context import ParseContext
 from esb.config.sections.steps import read_steps
 from esb.config.sections.unavailable import with_inner_steps
-
-_METHODS_WITHOUT_BODY: Final = ("GET", "HEAD", "DELETE")
 
 
 def with_empty_tree(context: ParseContext, route: RouteSpec) -> RouteSpec:
@@ -28,6 +26,8 @@ def with_empty_tree(context: ParseContext, route: RouteSpec) -> RouteSpec:
     return route
 
 
-def is_without_body(route: RouteSpec, source: Mapping[str, Any]) -> bool:
-    """Whether the message with these fields of `source` needs no body, so that an empty one is no broken document."""
-    return source.get("method") in _METHODS_WITHOUT_BODY or "scheduled" in source or route.has_no_body
+def routes_without_body(routes: Mapping[str, RouteSpec]) -> frozenset[str]:
+    """The routes that only messages without a body enter. In any other route an empty body is a broken document."""
+    entered = [name for name, route in routes.items() if any("no body" not in item.traits for item in route.sources)]
+    entered += [to.response or "" for route in routes.values() for to in route.recipients]
+    return frozenset(routes.keys() - RouteGraph(routes, DIRECT_EDGES).paths(entered).keys())

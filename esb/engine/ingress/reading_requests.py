@@ -176,7 +176,8 @@ class ReadingRequests:
         self.failures[route] = FailedRead(self._clock.now(), message.uid, f"{code} {reason}", count)
         self._counters.refused(route, code)
         extra = about_message(message, "request.unanswered", code)
-        log.warning("request %s of route %s got no result: %s", message.uid, route, reason, extra=extra)
+        text = "request %s of route %s got no result: %s; it has expired, and nothing waits for an operator"
+        log.warning(text, message.uid, route, reason, extra=extra)
 
     async def _expire(self, uid: str, reading: ReadingRoute, reason: str) -> None:
         """Ends the work in the store and in the lanes."""

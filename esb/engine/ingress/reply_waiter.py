@@ -68,7 +68,10 @@ class ReplyWaiter:
                 return stored, accepted_reply(stored.uid)
             if stored.uid == uid or stored.duplicate:
                 reply = await self._pending_replies.wait(future, uid, self._reply.timeout)
-                ends_here = self._reply.late == "expire" and REQUEST_HEADER in message.headers
+                ends_here = (self._reply.kind, self._reply.late) == (
+                    "from",
+                    "expire",
+                ) and REQUEST_HEADER in message.headers
                 return stored, gateway_timeout_reply(uid) if ends_here and reply == open_reply(uid) else reply
         return stored, await self._wait_for_new_uid(stored.uid)
 

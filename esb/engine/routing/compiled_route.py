@@ -217,6 +217,7 @@ class CompiledRoute(Struct, frozen=True, kw_only=True, dict=True):
     """Whether one of them, the route or a route behind it keeps an order."""
     reading: ReadingRoute = ReadingRoute()
     """The requests that only read."""
+    expects_body: bool = True
     reads_cookie: bool = True
     passes_headers: bool = False
     """See `Config.passes_headers`."""
@@ -378,6 +379,7 @@ class RouteCompiler:
             targets=targets,
             is_ordered=self._is_ordered(spec, targets),
             reading=find_reading(self._config, spec),
+            expects_body=spec.name not in self._config.routes_without_body,
             reads_cookie=spec.name not in self._config.routes_without_cookie,
             passes_headers=self._config.passes_headers,
             taps=await self._compile_taps(spec),

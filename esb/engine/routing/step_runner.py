@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import re
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Any, Generic, TypeVar
@@ -13,7 +14,6 @@ from msgspec.structs import replace
 
 from esb.config.contracts.waivers import Waiver, apply_waivers, waivers_of
 from esb.config.model import OutcomeSpec
-from esb.config.sections.empty_tree import is_without_body
 from esb.config.sections.part_keys import condition_reads_body, find_split, with_whole_read_cause
 from esb.config.sections.short_forms import parse_outcome
 from esb.engine.routing.absence_watch import AbsenceWatch
@@ -56,6 +56,7 @@ _SEVERITY_OUTCOMES: Mapping[str, OutcomeSpec] = {
 }
 """The outcome of a finding by the severity that its contract declares. The outcomes below are ordered by severity."""
 _OUTCOME_ORDER = ("note", "drop", "park", "quarantine", "dead", "reply")
+_LACKS_PARAMETER = re.compile(r"\bsource\.query\S* is missing")
 _ONLY_MESSAGES = frozenset({Message}).issuperset
 
 
@@ -393,8 +394,16 @@ class StepRunner:
         return [_with_lower_case_headers(after, message) for after in checked] if step.foreign else checked
 
     def _lacks_body(self, read: CompiledStep, message: Message) -> bool:
-        """Whether a read gives an empty tree. One that has its own `bad` demands a document."""
-        return message.body == b"" and read.spec.bad is None and is_without_body(self._route.spec, message.source)
+        """Whether a read gives an empty tree. One that has its own `bad` demands a document. So does one that is
+        written in the route of a DELETE, whose body may say what is to be deleted."""
+        route, is_written = self._route, read.spec.place[-2] != "body"
+        if (
+            message.body != b""
+            or read.spec.bad is not None
+            or (is_written and message.source.get("method") == "DELETE")
+        ):
+            return False
+        return not route.expects_body or (not message.hops and route.reading.applies_to(message.source))
 
     def _run_inner(self, step: CompiledStep, context: PlanContext, number: int, message: Message) -> Sequence[Message]:
         """Runs one inner list of a step."""
@@ -467,6 +476,8 @@ class StepRunner:
         outcome = outcome or self._route.spec.bad
         if error.is_unanswered and outcome.kind in ("drop", "reply"):
             outcome = OutcomeSpec("quarantine")
+        elif outcome.kind == "quarantine" and self._route.reading.is_declared and _LACKS_PARAMETER.search(str(error)):
+            outcome = parse_outcome("reply 400")  # such a request is not kept, and only its caller can correct it
         if outcome.kind == "reply":
             return Invalid(outcome.reason or str(error), code=error.code, errors=error.errors, status=outcome.status)
         state = OUTCOME_STATES.get(outcome.kind, "quarantined")

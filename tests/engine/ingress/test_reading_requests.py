@@ -6,8 +6,9 @@ import asyncio
 import json
 from contextlib import asynccontextmanager
 
+import aiohttp
 import pytest
-from support.bus_process import BusProcess, Peer
+from support.bus_process import ESB, BusProcess, Peer
 from support.ports import free_port
 from support.waiting import until
 
@@ -36,6 +37,7 @@ OWN = 'from = { http = "GET,POST /p", reply = { from = "route:price", timeout = 
 TARGET = 'from = { http = "GET,POST /p", reply = { from = "price", timeout = "5s" } }\n'
 REPLY = '{ reply = "{local.p}" }'
 ENRICH = '{ enrich = "price", with = "A", into = "local.p" }'
+TAP = '{ tap = "audit" }'
 BEHIND = "\n[route.behind]\nfrom = { route = true }\n"
 ROUTES = {
     "enrich": f"{OWN}do = [{ENRICH}, {REPLY}]",
@@ -124,12 +126,13 @@ async def test_a_paused_target_gives_503_and_does_not_get_the_request_later(tmp_
 
 
 @each_route
-async def test_a_refused_request_gives_502_and_leaves_nothing_to_release(tmp_path, route):
+async def test_a_refused_request_gives_502_and_leaves_nothing_to_release(tmp_path, route, caplog):
     async with open_shop(tmp_path, route) as harness:
         harness.targets["price"].answer("422")
         reply, _ = await request(harness)
         assert (reply.status, json.loads(reply.body)["state"], await count_left(harness)) == (502, "expired", 0)
         assert "price" in harness.bus.reading_requests.failures
+        assert caplog.messages[-1].endswith("it has expired, and nothing waits for an operator")
 
 
 async def test_a_single_failure_is_retried_while_the_caller_waits(tmp_path):
@@ -162,8 +165,9 @@ async def test_a_step_that_can_do_without_a_target_goes_on(tmp_path):
         (ROUTES["enrich"] + '\nto = ["spare"]', "GET"),
         (ROUTES["enrich"] + '\nonce = "{source.method}"', "GET"),
         (ROUTES["target"].replace('"5s"', '"5s", late = "deliver"'), "GET"),
+        (f"{OWN}do = [{ENRICH}, {TAP}, {REPLY}]", "GET"),
     ],
-    ids=["POST", "also writes", "sends a GET for its effect", "once", "late"],
+    ids=["POST", "also writes", "sends a GET for its effect", "once", "late", "taps its result"],
 )
 async def test_any_other_request_gets_202_and_is_carried_out(tmp_path, route, method):
     async with open_shop(tmp_path, route) as harness:
@@ -174,6 +178,33 @@ async def test_any_other_request_gets_202_and_is_carried_out(tmp_path, route, me
         flow.resume()
         await harness.advance(1)
         assert len(harness.targets["price"].taken) == 1
+
+
+async def test_a_copy_that_is_made_before_the_request_outlives_it(tmp_path):
+    async with open_shop(tmp_path, f"{OWN}do = [{TAP}, {ENRICH}, {REPLY}]") as harness:
+        flow = harness.bus.outbound.lanes["audit"].flow
+        flow.stop(Pause("maintenance", by="anna"))
+        harness.targets["price"].answer(REFUSED)
+        assert (await request(harness))[0].status == 503
+        flow.resume()
+        await harness.advance(10)
+        assert len(harness.targets["audit"].taken) == 1
+
+
+async def test_a_request_that_only_reads_needs_no_body_where_others_have_one(tmp_path):
+    async with open_shop(tmp_path, f'{OWN}do = [{{ read = "json" }}, {ENRICH}, {REPLY}]') as harness:
+        harness.targets["price"].answer(FOUND)
+        assert (await request(harness))[0].body == FOUND.body
+
+
+@pytest.mark.parametrize("key", ['"{source.query.sku}"', "{ sku = 'source.query.sku' }"])
+async def test_a_missing_query_parameter_gives_400(tmp_path, key):
+    async with open_shop(tmp_path, ROUTES["enrich"].replace(",POST", "").replace('"A"', key)) as harness:
+        sender = asyncio.ensure_future(harness.send("price", b"", about={"method": "GET", "query": {}}))
+        await harness.run_until_done(10, sender)
+        reply = sender.result().reply
+        assert (reply.status, await count_left(harness)) == (400, 0)
+        assert "source.query.sku is missing" in json.loads(reply.body)["detail"]
 
 
 async def test_a_mapped_body_without_a_format_is_replied_as_json(tmp_path):
@@ -241,3 +272,20 @@ async def test_a_request_is_not_sent_after_a_disconnect_or_a_crash(tmp_path):
         assert (await bus.ask("/ready"))[1]["state"] == "ready"
         for caller in callers:
             caller.close()
+
+
+@pytest.mark.slow
+async def test_each_worker_answers_with_503_or_the_result(tmp_path):
+    port, peer = free_port(), Peer()
+    write_config(tmp_path, configuration(ROUTES["target"].replace("5s", "1m"), "", port, peer.address), {})
+    bus = BusProcess(tmp_path, [*ESB, "run", "--workers", "2"])
+
+    async def call():
+        async with aiohttp.request("GET", f"http://127.0.0.1:{port}/p") as response:
+            return response.status
+
+    async with bus.running(port):
+        async with peer.serving():
+            assert {await call() for _ in range(8)} <= {200, 201}
+        assert [await call() for _ in range(8)] == [503] * 8
+        assert [item["waiting"] for item in (await bus.ask("/status"))[1]["targets"]] == [0, 0, 0]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from esb import Invalid
+from esb import Invalid, Reply
 from esb.config.loader import load
 from esb.errors import ConfigError
 from esb.plugin.registry import load_plugins
@@ -67,11 +67,36 @@ async def test_a_body_that_comes_all_the_same_is_kept(tmp_path):
     assert bodies == [b'{"b":2,"a":1}']
 
 
-@pytest.mark.parametrize(("method", "read"), [("POST", ""), ("DELETE", ', bad = "reply 400"')])
-async def test_an_empty_body_is_refused_where_a_document_is_demanded(tmp_path, method, read):
+@pytest.mark.parametrize(
+    ("methods", "read"), [("POST,GET", ""), ("GET,POST", ""), ("DELETE", ""), ("GET", ', bad = "reply 400"')]
+)
+async def test_an_empty_body_is_refused_where_a_document_is_demanded(tmp_path, methods, read):
     route = f'bad = "reply 400"\ndo = [{{ read = "json"{read} }}]\nto = ["out"]'
     with pytest.raises(Invalid, match="empty"):
-        await sent(tmp_path, 'http = "GET,POST,DELETE /r"', route, {"method": method})
+        await sent(tmp_path, f'http = "{methods} /r"', route, {"method": methods.partition(",")[0]})
+
+
+BEHIND = """
+[route.s]
+from = { route = true }
+do = [{ read = "json" }, { write = "json" }]
+to = ["out"]
+"""
+
+
+async def test_a_get_is_no_empty_document_behind_a_route_that_takes_documents(tmp_path):
+    assert await sent(tmp_path, 'http = "GET,POST /r"', f'to = ["route:s"]{BEHIND}', {"method": "GET"}) == []
+
+
+@pytest.mark.parametrize("source", SOURCES)
+async def test_an_empty_response_is_no_empty_tree(tmp_path, source):
+    route = f'to = [{{ target = "erp", response = "route:s" }}]{BEHIND}[target.erp]\nhttp = "GET http://127.0.0.1:1/"'
+    async with open_config_harness(*load_route(tmp_path, source, route), tmp_path) as harness:
+        harness.targets["erp"].answer(Reply(body=b""), Reply(body=b'{"a":1}'))
+        for _ in range(2):
+            await harness.send("r", b"", about=SOURCES[source])
+            await harness.settled()
+        assert harness.targets["out"].bodies == [b'{"a":1}']
 
 
 def test_a_field_of_the_missing_body_gets_advice_that_works(tmp_path):

@@ -91,7 +91,7 @@ def config_text(place: str, value: str, key: str = "") -> str:
 def spell(place: str, word: str) -> str:
     if word == "reply":
         return '"reply 404"'
-    return f'{{ {word} = "why" }}' if place.endswith(".miss") else f'"{word}"'
+    return f'{{ {word} = "not found" }}' if place.endswith(".miss") else f'"{word}"'
 
 
 def findings(folder: Path, text: str, files: dict[str, str] = PLAIN_FILES) -> dict[str, str]:
@@ -200,8 +200,15 @@ async def delivered_value(text: str) -> Any:
 @pytest.mark.parametrize("place", ["enrich.miss", "decide.miss"])
 async def test_a_row_with_a_column_of_the_table_stays_a_row(place: str, tmp_path: Path) -> None:
     text = config_text(place, '{ dead = "no" }')
-    assert 'bad = { dead = "no" } for the outcome' in findings(tmp_path, text, FILES)["W367"]
+    assert 'bad = { dead = "not found" } for the outcome' in findings(tmp_path, text, FILES)["W367"]
     assert await delivered_value(text) == {"dead": "no"}
+
+
+@pytest.mark.parametrize("place", ["request.miss", "pages.miss"])
+def test_an_outcome_that_may_be_a_response_of_the_target_is_warned_of(place: str, tmp_path: Path) -> None:
+    hint = findings(tmp_path, config_text(place, '{ dead = "no" }'))["W367"]
+    assert hint == 'write miss = { dead = "not found" } for the outcome, or default = { dead = "no" } for the value'
+    assert findings(tmp_path, config_text(place, '{ dead = "no" }', "default")) == {}
 
 
 @pytest.mark.parametrize(

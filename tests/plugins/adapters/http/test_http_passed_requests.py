@@ -190,6 +190,12 @@ async def test_a_get_is_answered_with_503_while_the_backend_is_down_or_loses_its
     assert set(gateway.states()) == {"expired"}
 
 
+async def test_a_post_that_is_still_sent_later_gets_202(gateway: Gateway) -> None:
+    reply = ', reply = { answer = "200 after delivered", timeout = "200ms" }'
+    async with gateway.open(free_port(), reply=reply) as port:
+        assert (await ask(port, "POST /old/x"))[0] == 202
+
+
 async def test_a_post_expires_while_the_backend_is_down(gateway: Gateway) -> None:
     async with gateway.open(free_port(), reply=', reply = { from = "old", timeout = "200ms" }') as port:
         status, headers, _ = await ask(port, "POST /old/x")
