@@ -12,7 +12,7 @@ from esb.admin.request_values import BadRequest as BadRequest
 from esb.admin.request_values import check_unicode as check_unicode
 from esb.admin.request_values import parse_time as parse_time
 from esb.admin.store.dead_letter_queries import Selection
-from esb.admin.store.message_queries import QUEUE_STATES, HeldQueue
+from esb.admin.store.message_queries import QUEUE_STATES, HeldKind, HeldQueue
 from esb.config.toml.diagnostics import suggest_word
 from esb.engine.store.journal_chain import OperatorAction
 from esb.errors import EsbError
@@ -76,12 +76,14 @@ class Forbidden(EsbError):
     admin_status = 403
 
 
-def parse_kind(request: Mapping[str, Any]) -> HeldQueue:
-    """The kind of dead letters: dead, parked or quarantine. Raises NotFound."""
+def parse_kind(request: Mapping[str, Any]) -> HeldKind:
+    """The kind of dead letters: dead, parked, quarantine, or held for all three. Raises NotFound."""
+    if request["kind"] == "held":
+        return "held"
     for kind in KINDS:
         if kind == request["kind"]:
             return kind
-    raise NotFound(f"{request['kind']!r:.20} is none of {', '.join(KINDS)}")
+    raise NotFound(f"{request['kind']!r:.20} is none of {', '.join(KINDS)}, held")
 
 
 def check_name(kind: str, name: Any, known: Iterable[str]) -> str:

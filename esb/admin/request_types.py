@@ -4,7 +4,7 @@ derived from these types. A mapping in `Annotated` adds to the field's JSON Sche
 # No postponed annotations: a TypedDict would not see `Required` and `NotRequired` in them.
 from typing import Annotated, Literal, NotRequired, Required, TypedDict
 
-from esb.admin.store.message_queries import HeldQueue
+from esb.admin.store.message_queries import HeldKind
 from esb.message.delivery_marks import RepeatChoice
 
 Flag = Literal["1"]
@@ -177,7 +177,7 @@ class TryRequest(Named):
 
 
 class Held(TypedDict):
-    kind: HeldQueue
+    kind: HeldKind
 
 
 class Selecting(TypedDict, total=False):

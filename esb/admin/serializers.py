@@ -131,6 +131,7 @@ class GroupJson(Contacts):
     example: str
     rule: str
     answer: NotRequired[str]
+    kind: NotRequired[Identity[str]]
 
 
 class HeldItemJson(Contacts):

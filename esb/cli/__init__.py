@@ -97,6 +97,7 @@ GROUPS: Final = {
         "subject": ("features.erasure.commands", "Find, export or erase the data of one person, or put it on hold"),
     },
     "Dead letters, parked and quarantined messages": {
+        "held": ("dead_letters", "List and repair dead letters, parked and quarantined messages"),
         "dead": ("dead_letters", "Dead letters: deliveries that failed permanently"),
         "parked": ("dead_letters", "Parked deliveries and messages: they wait for a decision"),
         "quarantine": ("dead_letters", "Messages with invalid data"),

@@ -1,4 +1,4 @@
-"""`dead parked quarantine`: the same verbs for all items that need attention."""
+"""`held dead parked quarantine`: the same verbs for all items that need attention."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
+from click.core import ParameterSource
 
 from esb.admin.messages.message_words import describe_failed_call, describe_release, format_failure, next_list_command
 from esb.cli.cli_part import add_verbs
@@ -47,8 +48,31 @@ def dead_letter_group(kind: str, about: str) -> click.Group:
     def group(context: click.Context, file: Path | None) -> None:
         context.obj = file
 
+    return _with_verbs(group, kind)
+
+
+def held_group() -> click.Group:
+    """`esb held`: the verbs for all kinds at once. Without a verb it lists."""
+    listed = list_command("held")
+    list_options: list[click.Parameter] = [item for item in listed.params if isinstance(item, click.Option)]
+
+    @click.group("held", params=list_options, invoke_without_command=True, epilog="Example: esb held")
+    @click.pass_context
+    def group(context: click.Context, /, file: Path | None, **options: Any) -> None:
+        """List dead letters, parked and quarantined messages by cause. The subcommands work on all three kinds."""
+        context.obj = file
+        if (verb := context.invoked_subcommand) is None:
+            context.invoke(listed, file=file, names=(), **options)
+        elif any(context.get_parameter_source(name) is ParameterSource.COMMANDLINE for name in options):
+            # If it were ignored, `esb held --route orders discard --all` would discard the items of every route.
+            raise click.UsageError(f"write the options after {verb}: esb held {verb} OPTIONS")
+
+    return _with_verbs(group, "held")
+
+
+def _with_verbs(group: click.Group, kind: str) -> click.Group:
     builders = [list_command, show_command, release_command, discard_command, edit_command, export_command]
-    for command in [*builders, *([waive_command] if kind == "quarantine" else [])]:
+    for command in [*builders, *([waive_command] if kind in ("held", "quarantine") else [])]:
         group.add_command(command(kind))
     add_verbs(group)
     return group
@@ -221,6 +245,9 @@ def _print_groups(response: HeldList) -> None:
     if any(item["rule"] for item in groups):
         rows = [[*row, item["rule"]] for row, item in zip(rows, groups, strict=True)]
         heads.append("rule")
+    if "kind" in groups[0]:
+        rows = [[item["kind"], *row] for row, item in zip(rows, groups, strict=True)]
+        heads.insert(0, "kind")
     print_with_names(typed_file(), rows, heads, "example")
 
 
@@ -284,6 +311,7 @@ def _describe_body(body: BodyJson | None) -> str:
     return f" ({body['size']} bytes{kind}{hint})"
 
 
+held = held_group()
 dead = dead_letter_group("dead", "Dead letters: deliveries that failed permanently.")
 parked = dead_letter_group("parked", "Parked deliveries and messages: they wait for a decision.")
 quarantine = dead_letter_group("quarantine", "Messages with invalid data.")

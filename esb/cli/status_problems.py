@@ -12,7 +12,8 @@ if TYPE_CHECKING:
     from esb.admin.monitoring.status import BusStatus
 
 
-STATE_OF_KIND = {"dead": "dead", "parked": "parked", "quarantine": "quarantined"}
+QUEUES = ("dead", "parked", "quarantine")
+STATE_OF_KIND = {"held": "held", "dead": "dead", "parked": "parked", "quarantine": "quarantined"}
 """The state of an item for each kind of dead letters."""
 
 
@@ -61,9 +62,7 @@ def next_command(response: BusStatus) -> str:
     ]
     failing = ["esb waiting"] if any(item["failing"] for item in targets) else []
     unbalanced = [] if response.get("totals_balance", True) else ["esb account"]
-    held = [
-        f"esb {kind} list" for kind in STATE_OF_KIND if any(item.get(kind) for item in [*targets, *response["held"]])
-    ]
+    held = [f"esb {kind} list" for kind in QUEUES if any(item.get(kind) for item in [*targets, *response["held"]])]
     own = [item["command"] for item in response["problems"] if "command" in item]
     alerts = [item["command"] for item in response.get("alerts", ())]
     commands = [*halted, *failing, *unbalanced, *held, *own, *alerts, "esb messages"]

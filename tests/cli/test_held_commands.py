@@ -1,12 +1,14 @@
-"""`esb dead`, `esb parked`, `esb quarantine` as a person types them at a running bus and at a stopped one."""
+"""`esb held`, `esb dead`, `esb parked`, `esb quarantine` as a person types them at a running and a stopped bus."""
 
 from __future__ import annotations
 
 import json
 import shlex
+from collections import Counter
 from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 from support.command_bus import CommandBus
@@ -71,6 +73,40 @@ def shop(tmp_path: Path) -> Iterator[Shop]:
     made = Shop(tmp_path)
     with made.running():
         yield made
+
+
+@pytest.mark.parametrize("workers", ["1", "2"])
+def test_one_command_finds_and_repairs_all_kinds(tmp_path: Path, workers: str) -> None:
+    shop, fixed = Shop(tmp_path), tmp_path / "fixed.json"
+    with (tmp_path / "routes.toml").open("a") as file:
+        file.write(
+            '[route.picky]\nfrom = { memory = "picky" }\ncases = [{ when = "has(header.x)", to = ["strict"] }]\n'
+        )
+
+    def count_kinds(*words: str) -> dict[str, int]:
+        return Counter(item["kind"] for item in shop.json("held", *words)["groups"] for _ in range(item["count"]))
+
+    with shop.running("--workers", workers):
+        invalid, parked = [shop.send("checked", '{"total": 7}') for _ in range(2)], shop.send("picky", "{}")
+        dead = shop.dead('{"total": 2}', '{"total": 3}')
+        assert count_kinds() == count_kinds("list") == {"dead": 2, "parked": 1, "quarantine": 2}
+        assert count_kinds("--since", "2020-01-01", "--route", "picky") == {"parked": 1}
+        assert shop.call("held", "--headers").stdout.split()[:3] == ["kind", "count", "route"]
+        assert shop.call("held", "--fail-if-any").stderr.endswith("5 items are held\n")
+        with patch("esb.cli.selection._PAGE_SIZE", 1):
+            shown = [item["id"] for item in shop.json("held", "show", "--all")["letters"]]
+        assert sorted(shown) == sorted([*dead, *invalid, parked])
+        assert shop.call("held", "export", invalid[0]).stdout == '{"total": 7}'
+        assert shop.json("held", "waive", invalid[1], "--rule", "body.total", "--why", "agreed")["waived"] == 1
+        block_until(lambda: count_kinds()["dead"] == 3)
+
+    assert shop.call("held", "--route", "picky", "discard", "--all", "--why", "test").exit_code == 2
+    assert count_kinds() == {"dead": 3, "parked": 1, "quarantine": 1}
+    fixed.write_text('{"total": 1}')
+    assert shop.json("held", "edit", invalid[0], str(fixed))["next"] == f"esb held release {invalid[0]}"
+    assert shop.json("held", "release", invalid[0], dead[0])["released"] == 2
+    assert shop.json("held", "discard", "--all", "--why", "test")["discarded"] == 3
+    assert "no selected item is held" in shop.call("held", "show", parked).stderr
 
 
 def test_a_dead_delivery_is_shown_with_all_that_is_known_of_it(shop: Shop) -> None:

@@ -20,7 +20,7 @@ from esb.clock import SystemClock
 from esb.engine.store.startup import _clock_jump
 
 CONFIG = small()
-HELD = ("dead", "parked", "quarantine")
+HELD = ("held", "dead", "parked", "quarantine")
 LOOKING = [
     "account", "acks", "actions", "alerts", "audit export", "audit list", "audit verify", "canary status", "check",
     "compare", "counters", "doctor", "explain ID", "history", "messages", "messages search 4711", "messages show ID",
@@ -29,7 +29,7 @@ LOOKING = [
     "subject export customer=4711", "subject export customer=4711 --unmask --why access", "subject find customer=4711",
     "subject holds", "tables", "tables download x.csv x.xlsx", "tables export copy", "tables history x.csv",
     "tables missing x.csv", "tables review x", "tables show x.csv", "top --once", "topics", "trace ID", "waiting",
-    "waiting replay erp --diff",
+    "waiting replay erp --diff", "held",
     *(f"{kind} {verb}" for kind in HELD for verb in ("export ID", "list", "show ID", "replay --all --diff")),
 ]  # fmt: skip
 CHANGING = [
@@ -42,7 +42,7 @@ CHANGING = [
     "tables replay x.csv x", "tables undo x.csv x", "tables update x.csv x", "tables upload x.csv routes.toml",
     "topics replay x --from 2026-03-01", "waiting now erp", "restore saved",
     *(f"{kind} {verb}" for kind in HELD for verb in ("edit ID routes.toml", "release ID", "discard ID --reason x")),
-    "quarantine waive ID --rule x --why x",
+    "quarantine waive ID --rule x --why x", "held waive ID --rule x --why x",
 ]  # fmt: skip
 WITHOUT_STORE = {
     "catalog", "consent", "contracts", "convert", "docs", "eval", "fmt", "graph", "help", "init", "key", "library",

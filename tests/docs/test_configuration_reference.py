@@ -301,9 +301,10 @@ def test_the_verbs_that_the_page_tells_once_are_the_same() -> None:
     found = [name for name, _ in reference.list_commands()]
     verbs = {
         kind: {name.split()[1] for name in found if name.startswith(f"{kind} ")}
-        for kind in ("dead", "parked", "quarantine")
+        for kind in ("held", "dead", "parked", "quarantine")
     }
     assert verbs["dead"] == verbs["parked"]
+    assert verbs["held"] == verbs["quarantine"]
     assert verbs["quarantine"] - verbs["parked"] == {"waive"}
     assert verbs["parked"] < verbs["quarantine"]
 

@@ -18,7 +18,7 @@ _, MAIN_JOB, MAP_LINES, SECOND, *_ = blocks(ROOT / "README.md")
 
 
 def test_the_second_block_is_the_one_that_the_project_promises() -> None:
-    wanted = "esb init shop\ncd shop\nesb run &\nesb send orders sample.xml\nesb status\nesb dead list\n"
+    wanted = "esb init shop\ncd shop\nesb run &\nesb send orders sample.xml\nesb status\nesb held\n"
     assert SECOND.text == wanted
 
 

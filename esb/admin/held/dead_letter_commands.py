@@ -1,5 +1,5 @@
-"""Commands on deliveries and messages that need attention: the verbs of `esb dead`, `esb parked` and `esb
-quarantine`."""
+"""Commands on deliveries and messages that need attention: the verbs of `esb held`, and of `esb dead`, `esb parked`
+and `esb quarantine`."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ from esb.admin.serializers import (
 from esb.admin.store import dead_letter_queries, dead_letters, replay
 from esb.admin.store.dead_letter_queries import DeadLetterRecord, Selection
 from esb.admin.store.dead_letters import ActionResult, in_whole_batches
-from esb.admin.store.message_queries import HeldQueue
+from esb.admin.store.message_queries import QUEUE_OF_STATE, HeldKind
 from esb.admin.store.newer_values import find_newer, find_outdated, warn_of_newer
 from esb.admin.store.replay import EncodedOutput
 from esb.config.model import Config
@@ -158,6 +158,8 @@ async def list_held(control: ControlBus, request: HeldListRequest) -> HeldList:
     }
     for group in groups:
         shown = group_json(group, redactor)
+        if kind == "held":
+            shown["kind"] = QUEUE_OF_STATE[group.state]
         response["groups"].append({**shown, "answer": answers[group.example]} if group.example in answers else shown)
     for row in rows:
         item: HeldRow = {
@@ -172,7 +174,7 @@ async def list_held(control: ControlBus, request: HeldListRequest) -> HeldList:
 
 
 async def _read_groups(
-    control: ControlBus, kind: HeldQueue, selection: Selection
+    control: ControlBus, kind: HeldKind, selection: Selection
 ) -> Sequence[dead_letter_queries.DeadLetterGroup]:
     """The groups of the selection; none when it has ids."""
     return [] if selection.ids else await control.query(dead_letter_queries.group_dead_letters, kind, selection)
@@ -402,7 +404,7 @@ async def fix_held(control: ControlBus, request: FixRequest) -> Edited:
 
 
 async def _select_rows(
-    control: ControlBus, kind: HeldQueue, selection: Selection
+    control: ControlBus, kind: HeldKind, selection: Selection
 ) -> tuple[Sequence[int], Sequence[int]]:
     """The rows of the selected deliveries and of the selected messages."""
     rows = await control.query(dead_letter_queries.read_dead_letters, kind, selection, limit=MAX_ROWS)

@@ -11,7 +11,7 @@ import msgspec
 from msgspec import Struct
 
 from esb.admin.store.failed_calls import FailedCall, read_failed_calls
-from esb.admin.store.message_queries import IN_ROUTES, QUEUE_STATES, HeldQueue, find_delivery
+from esb.admin.store.message_queries import IN_ROUTES, QUEUE_STATES, HeldKind, HeldQueue, find_delivery
 from esb.config.contracts.waivers import broken_rules
 from esb.engine.store.encryption.sealing import index_of
 from esb.engine.store.encryption.statements import opened
@@ -179,12 +179,17 @@ def count_held_messages(db: sqlite3.Connection) -> dict[str, dict[HeldQueue, int
     return found
 
 
-def group_dead_letters(db: sqlite3.Connection, box: HeldQueue, which: Selection = Selection()) -> list[DeadLetterGroup]:
-    """The dead letters of a queue in groups of similar errors, the largest first."""
+def _list_queues(kind: HeldKind) -> list[HeldQueue]:
+    return [box for box in QUEUE_STATES if kind in (box, "held")]
+
+
+def group_dead_letters(db: sqlite3.Connection, kind: HeldKind, which: Selection = Selection()) -> list[DeadLetterGroup]:
+    """The dead letters of a kind in groups of similar errors, the largest first."""
     read = _read_counted_groups if which.since is None and which.until is None else _count_groups
     db.execute("SAVEPOINT groups")  # a group and its example are read as of one moment
     try:
-        return sorted(read(db, box, which), key=lambda group: (-group.count, group.route, group.target))
+        groups = [group for box in _list_queues(kind) for group in read(db, box, which)]
+        return sorted(groups, key=lambda group: (-group.count, group.route, group.target))
     finally:
         if db.in_transaction:
             db.execute("RELEASE groups")
@@ -264,17 +269,26 @@ def _group(db: sqlite3.Connection, kind: Kind, row: Row) -> DeadLetterGroup:
 
 def read_dead_letters(
     db: sqlite3.Connection,
-    box: HeldQueue,
+    kind: HeldKind,
     which: Selection = Selection(),
     *,
     limit: int = 100,
     after: tuple[int, int] = (0, 0),
 ) -> list[DeadLetter]:
-    """The dead letters of a queue: deliveries, then messages, the oldest first. `after` are the last rows of the page
+    """The dead letters of a kind: deliveries, then messages, the oldest first. `after` are the last rows of the page
     before."""
+    boxes = _list_queues(kind)
     if which.ids:
         found = [item for name in which.ids for item in _read_by_id(db, name)]
-        return [item for item in found if _is_in_queue(item, box) and _is_selected(item, which)]
+        return [item for item in found if any(_is_in_queue(item, box) for box in boxes) and _is_selected(item, which)]
+    # The queues are merged by row, because one cursor serves them all.
+    found = [item for box in boxes for item in _read_queue(db, box, which, limit, after)]
+    return sorted(found, key=lambda item: (item.kind == "message", item.row))[:limit]
+
+
+def _read_queue(
+    db: sqlite3.Connection, box: HeldQueue, which: Selection, limit: int, after: tuple[int, int]
+) -> list[DeadLetter]:
     delivery, message = QUEUE_STATES[box]
     items: list[DeadLetter] = []
     if delivery:

@@ -31,6 +31,11 @@ QUEUE_STATES: Mapping[HeldQueue, tuple[str, str]] = {
     "quarantine": ("", "quarantined"),
 }
 """The states of the deliveries and of the messages in each queue."""
+QUEUE_OF_STATE: Mapping[str, HeldQueue] = {
+    state: queue for queue, states in QUEUE_STATES.items() for state in states if state
+}
+HeldKind = Literal[HeldQueue, "held"]
+"""One queue, or `held` for all of them. Each word is also the name of a command, so a hint can be `esb KIND list`."""
 
 ROUTE_FIGURES = f"""SELECT name, entry, n FROM account_total WHERE book = 'messages' AND entry NOT LIKE 'pruned %'
 UNION ALL SELECT route, 'accepted', -count(*) FROM message WHERE {IS_PROBE} GROUP BY 1

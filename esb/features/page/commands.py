@@ -20,7 +20,7 @@ from esb.cli.connection import BusConfig
 from esb.cli.local_time import current_zone
 from esb.cli.options import config_option, json_option
 from esb.cli.output import CommandError, print_response
-from esb.cli.status_problems import STATE_OF_KIND
+from esb.cli.status_problems import QUEUES
 from esb.cli.terminal import current_user, print_line
 from esb.config.file_paths import LOCAL_ADMIN
 from esb.features.page.figures import Overview, build_overview, has_held
@@ -80,7 +80,7 @@ def _read_overview(config: BusConfig) -> Overview:
         kind: cast("HeldList", call_api(config, "GET", "/held/{kind}", {"kind": kind, "limit": 1, "withhold": "1"}))[
             "groups"
         ]
-        for kind in STATE_OF_KIND
+        for kind in QUEUES
         if has_held(status, kind)
     }
     return build_overview(status, traffic, held, time.time())
@@ -88,10 +88,7 @@ def _read_overview(config: BusConfig) -> Overview:
 
 def render_status_file(file: Path | None, status: BusStatus) -> str:
     """HTML with its style sheet and without scripts."""
-    held = {
-        kind: cast("HeldList", call_api(file, "GET", "/held/{kind}", {"kind": kind}))
-        for kind in ("dead", "parked", "quarantine")
-    }
+    held = {kind: cast("HeldList", call_api(file, "GET", "/held/{kind}", {"kind": kind})) for kind in QUEUES}
     recounted = to_plain(
         {**status, "totals_balance": cast("Accounting", call_api(file, "GET", "/account"))["balanced"]}
     )

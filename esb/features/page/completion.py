@@ -64,7 +64,7 @@ async def _read_counts(visit: Visit) -> dict[str, int]:
         summary = await asyncio.wait_for(visit.get(Summary, "/summary"), COUNTS_TIMEOUT_S)
     except (Refused, TimeoutError):
         return {}
-    return {**{kind: len(names) for kind, names in summary["named"].items()}, **summary["held"]}
+    return {**{kind: len(names) for kind, names in summary["named"].items()}, "held": sum(summary["held"].values())}
 
 
 async def _read_counts_of_features(visit: Visit) -> dict[str, int]:

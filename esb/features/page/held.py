@@ -11,6 +11,7 @@ from esb.admin.api.merge_rules import gaps_of
 from esb.admin.held.dead_letter_commands import Discarded, HeldList, Released, Waived
 from esb.admin.request_parsing import BadRequest
 from esb.admin.serializers import GroupJson
+from esb.admin.store.message_queries import QUEUE_OF_STATE
 from esb.features.page.formats import format_count
 from esb.features.page.held_selection import TITLES, HeldSelection, read_selection
 from esb.features.page.page_part import list_parts
@@ -42,6 +43,7 @@ async def show_held(visit: Visit) -> web.Response:
         causes=len(groups),
         sections=[await part.queue_notice(visit, selection.kind, groups) for part in list_parts() if part.queue_notice],
         items=items,
+        queue_of=QUEUE_OF_STATE,
         total=sum(group["count"] for group in groups) or len(items),
         tabs=[_tab(selection, kind, some) for kind, some in all_groups.items()],
         choices={name: _choices(selection, name, all_groups[selection.kind]) for name in ("route", "target")},
@@ -49,7 +51,8 @@ async def show_held(visit: Visit) -> web.Response:
 
 
 def _tab(selection: HeldSelection, kind: str, groups: list[GroupJson]) -> tuple[str, str, bool, int]:
-    return TITLES[kind], url("/ui/held", kind), kind == selection.kind, sum(group["count"] for group in groups)
+    title = "All" if kind == "held" else TITLES[kind]
+    return title, url("/ui/held", kind), kind == selection.kind, sum(group["count"] for group in groups)
 
 
 def _choices(selection: HeldSelection, name: Literal["route", "target"], groups: list[GroupJson]) -> list[str]:

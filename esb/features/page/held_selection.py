@@ -10,16 +10,22 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.admin.request_parsing import parse_kind, selection_command
+from esb.admin.serializers import GroupJson
 from esb.features.page.rendering import url
 from esb.features.page.time_fields import as_local, with_offset
 from esb.features.page.visit import Visit
 
-TITLES: Final = {"dead": "Dead letters", "quarantine": "Quarantine", "parked": "Parked"}
-_NOUNS: Final = {"dead": "dead letter", "quarantine": "quarantined message", "parked": "parked item"}
+TITLES: Final = {"held": "Held", "dead": "Dead letters", "quarantine": "Quarantine", "parked": "Parked"}
+_NOUNS: Final = {
+    "held": "held item",
+    "dead": "dead letter",
+    "quarantine": "quarantined message",
+    "parked": "parked item",
+}
 
 
 class HeldSelection(Struct, frozen=True):
-    """A queue, and the fields that select in it, named as in the API."""
+    """A queue or all queues, and the fields that select in it, named as in the API."""
 
     kind: str
     fields: Mapping[str, Any]
@@ -52,6 +58,10 @@ class HeldSelection(Struct, frozen=True):
     def with_fields(self, **more: Any) -> HeldSelection:
         return replace(self, fields={name: value for name, value in {**self.fields, **more}.items() if value})
 
+    def of_cause(self, group: GroupJson) -> HeldSelection:
+        """One of the listed causes. It takes the kind along, because two queues can have a cause of the same name."""
+        return replace(self, kind=group.get("kind", self.kind)).with_fields(group=group["group"])
+
     def up_to(self, newest: str | None) -> HeldSelection:
         """The selection without the messages that were accepted after the newest one that the user has seen."""
         if newest is None or "ids" in self.fields or "until" in self.fields:
@@ -77,4 +87,4 @@ async def read_selection(visit: Visit) -> HeldSelection:
     query = visit.request.query
     is_form = visit.request.method == "POST"
     given = await visit.form_lists() if is_form else {name: query.getall(name) for name in query}
-    return parse_held(visit.request.match_info["kind"], given, visit.site.zone())
+    return parse_held(visit.request.match_info.get("kind", "held"), given, visit.site.zone())

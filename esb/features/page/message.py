@@ -25,6 +25,7 @@ from esb.admin.messages.next_steps import class_of_code
 from esb.admin.messages.search import SEARCH_STATES, SearchResult
 from esb.admin.messages.step_view import MAX_BODY_CHARS
 from esb.admin.monitoring.status import BusStatus
+from esb.admin.store.message_queries import QUEUE_OF_STATE
 from esb.engine.store.outbox.early_retries import CIRCUIT_OPEN, RETRY_AFTER
 from esb.engine.store.outbox.file_names import received_name
 from esb.engine.store.records import QUESTION_CLASS
@@ -43,7 +44,6 @@ BODY_SEARCH_S: Final = 86400
 
 MAX_RERUN_BYTES: Final = 256_000
 """The steps of a larger message run again only on request."""
-_QUEUES: Final = {"dead": "dead", "quarantined": "quarantine", "unmatched": "parked", "parked": "parked"}
 
 
 class Event(Struct, frozen=True, kw_only=True):
@@ -212,8 +212,8 @@ async def _render(visit: Visit, unmask: Mapping[str, str | None]) -> web.Respons
         cases=[(case, format_case(case)) for case in message["cases"]],
         decision=format_decision(message["trace"]),
         differing=[] if explained is None else _differing_targets(message, explained),
-        queue=next((_QUEUES[state] for state in states if state in _QUEUES), ""),
-        sections=await read_held_notices(visit, name) if _QUEUES.keys() & states else [],
+        queue=next((QUEUE_OF_STATE[state] for state in states if state in QUEUE_OF_STATE), ""),
+        sections=await read_held_notices(visit, name) if QUEUE_OF_STATE.keys() & states else [],
         is_unmasked=bool(unmask),
         is_masked=any(body and body.get("masked") for body in bodies),
     )

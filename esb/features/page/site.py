@@ -49,6 +49,7 @@ PAGES: Final = (
     Page("POST", "/ui/messages/{id}", message.show_unmasked),
     Page("GET", "/ui/playground", playground.show_playground),
     Page("POST", "/ui/playground", playground.try_message),
+    Page("GET", "/ui/held", held.show_held),
     Page("GET", "/ui/held/{kind}", held.show_held),
     Page("POST", "/ui/held/{kind}/release", held.release),
     Page("POST", "/ui/held/{kind}/discard", held.discard),
@@ -83,11 +84,7 @@ MENU: Final = (
     MenuEntry("Targets", "/ui/targets", "target", rank=25, count=Count("targets")),
     MenuEntry("Flow", "/ui/map", "map", rank=30, endpoint=("GET", "/graph")),
     MenuEntry("Messages", "/ui/messages", "message", rank=40),
-    MenuEntry("Dead letters", "/ui/held/dead", "dead", "Held", rank=10, count=Count("dead", "failing")),
-    MenuEntry(
-        "Quarantine", "/ui/held/quarantine", "quarantine", "Held", rank=20, count=Count("quarantine", "attention")
-    ),
-    MenuEntry("Parked", "/ui/held/parked", "parked", "Held", rank=30, count=Count("parked", "attention")),
+    MenuEntry("Held", "/ui/held", "dead", rank=41, count=Count("held", "attention")),
     MenuEntry("Configuration", "/ui/config", "config", "Change", rank=20, endpoint=("GET", "/config")),
     MenuEntry("Playground", "/ui/playground", "play", "Change", rank=90, endpoint=("POST", "/playground")),
     MenuEntry("System", "/ui/system", "system", "Bus", rank=10, endpoint=("GET", "/system")),

@@ -24,7 +24,7 @@ T = TypeVar("T", bound=Mapping[str, object])
 
 NOTICE_COOKIE: Final = "esb_notice"
 MAX_NOTICES: Final = 200
-MenuGroup = Literal["", "Held", "Change", "Bus"]
+MenuGroup = Literal["", "Change", "Bus"]
 
 
 class Refused(Exception):

@@ -115,7 +115,7 @@ async def _show_running(visit: Visit, kind: str, groups: object) -> Section:
     running = [
         run
         for run in (await visit.get(ReplayList, "/replays"))["replays"]
-        if (run["kind"], run["phase"]) == (kind, "running")
+        if run["phase"] == "running" and run["kind"] in (TITLES if kind == "held" else (kind, "held"))
     ]
     return visit.render_section("replay/running.html", running=running)
 
@@ -130,7 +130,7 @@ PAGE_PART: Final = PagePart(
         Page("POST", "/ui/replays/{name}/stop", stop),
         *changed_pages.PAGES,
     ),
-    menu=[MenuEntry("Replays", "/ui/replays", "replay", "Held")],
+    menu=[MenuEntry("Replays", "/ui/replays", "replay", rank=42)],
     target_section=changed_pages.show_recent,
     queue_notice=_show_running,
     message_actions=lambda visit, message: visit.render_section(

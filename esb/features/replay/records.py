@@ -129,6 +129,8 @@ def is_unchanged(db: sqlite3.Connection, name: str, kind: str) -> bool:
     """Whether a delivery is still in the selected state. A delivered one must not have been sent again since."""
     found = db.execute(_STATE, (find_delivery(db, name),)).fetchone()
     state, is_sent_again = found or (None, False)
+    if kind == "held":
+        return state in ("dead", "parked")
     return state == kind and not (kind == "delivered" and is_sent_again)
 
 

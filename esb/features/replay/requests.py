@@ -4,7 +4,7 @@
 from typing import Literal, Required
 
 from esb.admin.request_types import Action, Held, Limited, Named, Selecting, SelectingAll, Withholding
-from esb.admin.store.message_queries import HeldQueue
+from esb.admin.store.message_queries import HeldKind
 
 
 class PreviewRequest(Held, Limited, Selecting, Withholding, total=False):
@@ -12,7 +12,7 @@ class PreviewRequest(Held, Limited, Selecting, Withholding, total=False):
 
 
 class StartReplayRequest(Named, SelectingAll, Action, total=False):
-    kind: Required[Literal[HeldQueue, "delivered"]]
+    kind: Required[Literal[HeldKind, "delivered"]]
     table: str
     through: str
     rate: str

@@ -36,7 +36,7 @@ WITHOUT_MESSAGES = {
 """Commands that neither read the store nor ask a bus for messages. The log of `run` is read through its formatters."""
 OWN_FILE = {"eval", "convert"}
 """Commands that print a file which the person has given."""
-KINDS = ("dead", "parked", "quarantine")
+KINDS = ("dead", "parked", "quarantine", "held")
 LAST = ("release", "replay", "waive", "discard", "reset", "pause", "drain")
 """Requests that take items away from the others, in their order."""
 WORDS = {

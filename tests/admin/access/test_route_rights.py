@@ -173,6 +173,8 @@ async def test_a_limit_counts_only_the_messages_of_own_routes(bus: PageBus) -> N
     own = await ids_of(bus, "shop")
     assert [item["id"] for item in (await call(bus, "see", "/messages?limit=1"))[1]["messages"]] == own[-1:]
     assert [item["id"] for item in (await call(bus, "see", "/search?limit=1"))[1]["found"]] == own[-1:]
+    groups = (await call(bus, "see", "/held/held"))[1]["groups"]
+    assert [(item["route"], item["kind"]) for item in groups] == [("shop", "quarantine"), ("shop", "dead")]
     assert (await call(bus, "see", "/summary"))[1]["held"] == {"dead": 1, "parked": 0, "quarantine": 1}
     assert [item["name"] for item in (await call(bus, "see", "/status"))[1]["targets"]] == ["archive", "shop-erp"]
 

@@ -122,6 +122,29 @@ async def test_a_cause_is_found_tried_replayed_stopped_and_finished(browser: Bro
         await check_page(tab, "held-replays")
 
 
+async def test_one_entry_lists_all_kinds_and_a_replay_takes_them_all(browser: Browser, tmp_path: Path) -> None:
+    async with open_plant(tmp_path) as bus, open_tab(browser, bus.url) as tab:
+        await order(bus, 1, answer=NO_CURRENCY)
+        await order(bus, 2, total=0)
+        await order(bus, 3, total=5000)
+        await tab.goto("/")
+        await tab.get_by_role("link", name="Held 3").click()
+        await expect(tab.locator(".causes .tag")).to_have_text(["parked", "quarantine", "dead"])
+        await expect(tab.locator(".tabs a")).to_have_text(["All 3", "Dead letters 1", "Quarantine 1", "Parked 1"])
+        await check_page(tab, "held-all")
+        await tab.get_by_role("link", name="order 3").click()
+        await expect(tab.get_by_role("button", name="Waive the rule")).to_be_visible()
+        (tmp_path / "contracts" / "order@2.toml").write_text('[field]\nid = { type = "int" }\n')
+        await bus.harness.apply_config(CONFIG.replace("total > 0", "total >= 0").replace("order@1", "order@2"))
+        await tab.goto("/ui/held")
+        await tab.get_by_text("whatever their cause").click()
+        await tab.get_by_role("link", name="Dry run").click()
+        await tab.get_by_label("Time limit for each step").fill("9d")
+        await press(tab, "Start the replay")
+        await run_until(bus, tab, phase="done")
+        assert sorted(json.loads(body)["order"] for body in bus.harness.targets["erp"].bodies) == [1, 2, 3]
+
+
 async def test_a_fix_changes_only_what_was_typed_and_hidden_values_stay(browser: Browser, tmp_path: Path) -> None:
     body = "\nNr;iban;Kunde\r\n1;DE0212;Müller\n2;DE0313;Weiß </textarea> &amp; x\r".encode("cp1252")
     async with open_plant(tmp_path) as bus, open_tab(browser, bus.url) as tab:

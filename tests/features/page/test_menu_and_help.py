@@ -85,7 +85,7 @@ async def test_the_menu_has_counts_and_only_entries_that_the_person_may_open(bus
         for link in links if user == "vera" else ():
             await read(bus, link.get("href"), user)
     assert menus["edda"] == {"Tables", "Drafts", "Help"}
-    assert menus["vera"] >= {"Routes 2", "Targets 2", "Alerts", "Dead letters 1", "Quarantine 1", "Parked", "Help"}
+    assert menus["vera"] >= {"Routes 2", "Targets 2", "Alerts", "Held 2", "Help"}
     assert menus["paula"] - menus["vera"] == {"Playground"}
 
 
@@ -161,9 +161,10 @@ async def test_a_row_is_corrected_in_fields_on_a_phone(browser: Browser, tmp_pat
         await tab.goto("/ui/targets")
         await tab.get_by_role("button", name="Live").click()
         await expect(tab.locator("#stale")).to_contain_text(re.compile(r"state of 2025-06-15 17:\d\d:\d\d CEST"))
-        await expect(tab.get_by_role("link", name="Quarantine 1")).to_be_hidden()
+        await expect(tab.get_by_role("link", name="Held 2")).to_be_hidden()
         await tab.get_by_role("button", name="Menu").click()
         await check_accessibility(tab)
+        await tab.get_by_role("link", name="Held 2").click()
         await tab.get_by_role("link", name="Quarantine 1").click()
         await tab.wait_for_url("**/quarantine")
         assert await tab.locator("#items .table").evaluate("table => table.scrollWidth <= table.clientWidth")
