@@ -276,9 +276,9 @@ def _explain_broker(row: DeliveryRow, halt: Halt | None) -> WaitReason:
 
 
 def _explain_not_due(row: DeliveryRow, now: float) -> WaitReason:
-    """The wait reason of a delivery before its first attempt and its due time: it was released in a sequence, or the
-    clock was ahead when it was accepted."""
-    why = "not due yet"
+    """The wait reason of a delivery before its first attempt and its due time: it was released in a sequence, it
+    was deferred, or the clock was ahead when it was accepted."""
+    why = f"not due yet: {mask(row.reason)}" if row.reason else "not due yet"
     if row.accepted_at > now:
         why = f"{why}: {_CLOCK_SET_BACK}"
     do = f"esb waiting now {row.target}"

@@ -123,6 +123,7 @@ class Lane:
             tasks.create_task(self.queue.run(), name=f"window {self.name}")
             tasks.create_task(self._apply_opening_hours(), name=f"hours {self.name}")
             tasks.create_task(self.outcomes.outage.run(), name=f"outage {self.name}")
+            tasks.create_task(self.outcomes.outage.release_untried(), name=f"deferred {self.name}")
             for number in range(workers):
                 tasks.create_task(self._work(), name=f"lane {self.name} {number}")
 
@@ -227,6 +228,8 @@ class Lane:
                 if any(row.crashes >= MAX_CRASHES - 1 for row in batch.rows):
                     send = self._send_watched
                 break
+        if outcomes.outage.is_unreachable and outcomes.defer(batch.rows, started):
+            return
         try:
             outcomes.begin(batch.rows)
             if send == self._send_watched:

@@ -1,13 +1,16 @@
 """The default circuit breaker of a target, and the release of its retries when it works again.
 
-This circuit breaker puts off retries only. Each new delivery gets its first attempt, so that bad messages cannot stop a
-target that works. `open_after` replaces it by the one in `flow_control`, which pauses the target.
+This circuit breaker puts off retries. A new delivery gets its first attempt, so that bad messages cannot stop a target
+that works. Only when many failures show that the target is unreachable are deliveries deferred without an attempt.
+`open_after` replaces it by the one in `flow_control`, which pauses the target.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
+import math
+from collections.abc import Sequence
 from functools import partial
 from typing import Final
 
@@ -18,7 +21,7 @@ from esb.engine.delivery.flow_control import FAILURES_BEFORE_WARNING
 from esb.engine.delivery.lane_context import DeliveryQueue, LaneContext
 from esb.engine.store.outbox import early_retries
 from esb.engine.store.records import StoredDelivery
-from esb.errors import StoreError
+from esb.errors import StoreError, Throttled
 
 log = logging.getLogger("esb.delivery")
 
@@ -36,6 +39,13 @@ FIRST_RELEASE_ROWS, MAX_RELEASE_ROWS = 10, 2000
 """Rows that become due in one interval after an outage. The number doubles each time."""
 NOT_CONNECTED: Final = ("D411", "D412", "D413", "D414", "D415")
 """Codes of failures that no message can cause."""
+UNREACHABLE: Final = (*NOT_CONNECTED, Throttled.code)
+UNREACHABLE_AFTER_FAILURES: Final = 100
+"""Failures in a row with these codes, after which deliveries are deferred without an attempt. Fewer cost little."""
+UNREACHABLE_ATTEMPT_INTERVAL_S: Final = 1.0
+"""A due delivery is still tried after this time, so that new messages notice a recovery before the next probe does."""
+MAX_UNTRIED_S: Final = 3600.0
+"""The longest deferral without an attempt. Each costs a write, and a changed retry policy applies only after it."""
 
 
 class OutageMonitor:
@@ -55,20 +65,29 @@ class OutageMonitor:
         self._began_at = self._answered_at = 0.0
         self._recovered_at: float | None = None
         self._changed = asyncio.Event()
+        self._unreachable_failures = 0
+        self._tried_at = 0.0
+        self._release_due = asyncio.Event()
 
     @property
     def has_failed(self) -> bool:
         """Whether an attempt has failed since the target has last accepted or rejected a delivery."""
         return self._failures > 0
 
+    @property
+    def is_unreachable(self) -> bool:
+        """Whether an attempt would fail, whatever its message is."""
+        return self.is_open and self._unreachable_failures >= UNREACHABLE_AFTER_FAILURES
+
     def record_answer(self, now: float) -> None:
         """The target has accepted or rejected a delivery. This ends an outage."""
         self._answered_at = now
-        if not self._failures:
+        if not (self._failures or self._unreachable_failures):
             return
         if self.is_open or (self._failures >= FAILURES_BEFORE_WARNING and now - self._began_at >= MIN_OUTAGE_S):
             self._recovered_at = now
             self._changed.set()
+        self._end_unreachable()
         self.is_open, self._failures = False, 0
         self._failed.clear()
 
@@ -78,6 +97,10 @@ class OutageMonitor:
         if failure.kind == "permanent":
             self.record_answer(now)
             return
+        if failure.code in UNREACHABLE and failure.after is None:
+            self._unreachable_failures, self._tried_at = self._unreachable_failures + 1, now
+        else:
+            self._end_unreachable()
         if row.attempts and row.accepted_at <= self._answered_at and failure.code not in NOT_CONNECTED:
             return
         self._began_at = self._began_at if self._failures else now
@@ -92,6 +115,31 @@ class OutageMonitor:
                 )
                 self.is_open = True
                 self._changed.set()
+
+    def _end_unreachable(self) -> None:
+        if self.is_unreachable:
+            self._release_due.set()
+        self._unreachable_failures = 0
+
+    def record_deferral(self) -> None:
+        """A deferral without an attempt is on disk. The release after a recovery may have come before it."""
+        if not self.is_unreachable:
+            self._release_due.set()
+
+    def untried_until(self, rows: Sequence[StoredDelivery], ages: Sequence[float], now: float) -> float | None:
+        """The time to which these deliveries of an unreachable target wait without an attempt. None: they are tried."""
+        if not self._may_defer or abs(now - self._tried_at) >= UNREACHABLE_ATTEMPT_INTERVAL_S:
+            self._tried_at = now
+            return None
+        until = min(now + MAX_UNTRIED_S, *map(partial(self._end_of_life, now=now), rows, ages))
+        return until if until > now else None
+
+    def _end_of_life(self, row: StoredDelivery, age: float, now: float) -> float:
+        """When the lane must see a delivery again, to let it expire or make it a dead letter."""
+        policy = self._settings.policy_of(row)
+        if policy.transient.attempts != "forever":
+            return now
+        return min(now + min(policy.transient.max_age, policy.throttled.max_age) - age, row.expires or math.inf)
 
     def deferred_until(self, row: StoredDelivery, failure: Failure, age: float, now: float) -> float | None:
         """The time to which the open circuit puts off a retry. None near the end of a delivery's life."""
@@ -157,4 +205,30 @@ class OutageMonitor:
                 return
             self._queue.refresh()
             after, limit = rows[-1], min(2 * limit, MAX_RELEASE_ROWS)
+            await self._clock.sleep(RELEASE_INTERVAL_S)
+
+    async def release_untried(self) -> None:
+        """Makes the deliveries that were deferred without an attempt due in growing steps, whenever the target may be
+        reachable. It need not work: their failures are the only way to tell bad messages from an outage."""
+        if self._store.backlog.has_waiting(self._target):
+            self._release_due.set()  # an earlier lane may have deferred them, for another address or policy
+        while True:
+            await self._release_due.wait()
+            self._release_due.clear()
+            try:
+                await self._release_untried()
+            except StoreError as error:
+                log.warning("target %s: deliveries cannot be brought forward now: %s", self._target, error)
+                self._release_due.set()
+                await self._clock.sleep(PROBE_INTERVAL_S)
+
+    async def _release_untried(self) -> None:
+        limit = FIRST_RELEASE_ROWS
+        while not self.is_unreachable:
+            rows = await self._store.read(early_retries.list_untried, self._target, self._clock.now(), limit)
+            if not rows:
+                return
+            await self._store.write(partial(early_retries.release_untried, rows=rows))
+            self._queue.refresh()
+            limit = min(2 * limit, MAX_RELEASE_ROWS)
             await self._clock.sleep(RELEASE_INTERVAL_S)

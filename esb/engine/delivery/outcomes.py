@@ -52,6 +52,7 @@ WRITE_RETRY_S = 1.0
 """Seconds before a failed commit of an outcome is repeated."""
 
 ENDED_DURING_ATTEMPT = "outcome unknown: the process ended during the delivery"
+DEFERRED = "the target is unreachable (circuit open); the delivery is sent when a probe succeeds"
 
 _UNCOUNTED = NullCounters()
 
@@ -157,6 +158,25 @@ class OutcomeWriter:
             self._park(row, ENDED_DURING_ATTEMPT)
             return False
         return True
+
+    def defer(self, rows: Sequence[StoredDelivery], now: float) -> bool:
+        """Lets deliveries of an unreachable target wait in the store without an attempt. False: they must be tried."""
+        if any(map(self._needs_attempt, rows)):
+            return False
+        ages = [self.policy.age(row.since or row.accepted_at, now) for row in rows]
+        if (until := self.outage.untried_until(rows, ages, now)) is None:
+            return False
+        for row in rows:
+            self.settle(
+                Settlement(delivery=row, state="due", due=until, counts=False, reason=DEFERRED, cause="circuit-open")
+            )
+        return True
+
+    def _needs_attempt(self, row: StoredDelivery) -> bool:
+        """Somebody waits for the result, or a deferral would lose something: the count of crashes, the note of a
+        release or a question, or the id of a batch, which needs all its members due together."""
+        has_history = row.crashes or row.is_released or row.question or row.maybe_received or row.batch
+        return bool(has_history) or self._is_awaited(row) or is_marked(row.headers)
 
     def answered(
         self, rows: Sequence[StoredDelivery], results: Sequence[Receipt | Exception | None], started: float
@@ -489,6 +509,8 @@ class OutcomeWriter:
         self._queue.release_all((row,))
         if settlement.state == "due":
             self._queue.reschedule()
+        if settlement.cause == "circuit-open":
+            self.outage.record_deferral()
         if settled.promoted:
             context.enqueue(settled.promoted)
         if row.is_request:

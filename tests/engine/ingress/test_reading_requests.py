@@ -289,3 +289,18 @@ async def test_each_worker_answers_with_503_or_the_result(tmp_path):
             assert {await call() for _ in range(8)} <= {200, 201}
         assert [await call() for _ in range(8)] == [503] * 8
         assert [item["waiting"] for item in (await bus.ask("/status"))[1]["targets"]] == [0, 0, 0]
+
+
+@each_route
+async def test_a_request_is_sent_also_while_the_backlog_of_its_target_is_deferred(tmp_path, route, monkeypatch):
+    monkeypatch.setattr("esb.engine.delivery.outage.UNREACHABLE_AFTER_FAILURES", 10)
+    async with open_shop(tmp_path, route + '\n[route.bulk]\nfrom = { memory = "bulk" }\nto = ["price"]') as harness:
+        harness.targets["price"].answer("down for 0.5s", FOUND)
+        for _ in range(12):
+            await harness.send("bulk", b"")
+        await harness.settled()
+        assert harness.bus.outbound.lanes["price"].outcomes.outage.is_unreachable
+        reply, seconds = await request(harness)
+        assert reply.status == 503 and seconds < 0.3
+        await harness.advance(0.5)
+        assert (await request(harness))[0].status == 200

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sqlite3
+from collections.abc import Sequence
 from typing import Final
 
 import msgspec
@@ -24,10 +25,15 @@ _FAILED = f"""SELECT d.id FROM delivery d INDEXED BY delivery_tried {_LAST_ATTEM
 AND a.class IN ('transient', 'unknown', 'throttled', 'auth') AND NOT coalesce(instr({_PARAMS}, ?), 0)
 ORDER BY d.id LIMIT ?"""
 _MAKE_DUE = "UPDATE delivery SET due = ? WHERE id = ?"
+_IS_UNTRIED = "state = 'due' AND due IS NOT NULL AND cause = 'circuit-open'"
+_UNTRIED = f"SELECT id FROM delivery WHERE target = ? AND {_IS_UNTRIED} AND due > ? ORDER BY due, id LIMIT ?"
 
 
 def next_deferred(db: sqlite3.Connection, target: str, now: float) -> int | None:
-    """The row that the circuit breaker has put off for the longest time."""
+    """The row that the circuit breaker has put off for the longest time. One that was deferred without an attempt comes
+    first: it would wait much longer, and the others may fail for reasons of their own."""
+    if untried := list_untried(db, target, now, 1):
+        return untried[0]
     found = select_value(db, _DEFERRED, (target, now, _packed(CIRCUIT_OPEN)))
     return None if found is None else int(found)
 
@@ -43,6 +49,16 @@ def release_failed(transaction: Transaction, target: str, until: float, after: i
     rows = [number for (number,) in transaction.db.execute(_FAILED, given)]
     transaction.db.executemany(_MAKE_DUE, [(transaction.now, number) for number in rows])
     return rows
+
+
+def list_untried(db: sqlite3.Connection, target: str, now: float, limit: int) -> list[int]:
+    """The first rows that the circuit breaker has deferred without an attempt."""
+    return [number for (number,) in db.execute(_UNTRIED, (target, now, limit)).fetchall()]
+
+
+def release_untried(transaction: Transaction, rows: Sequence[int]) -> None:
+    """Makes these rows due, unless something else has changed them since they were listed."""
+    transaction.db.executemany(f"{_MAKE_DUE} AND {_IS_UNTRIED}", [(transaction.now, number) for number in rows])
 
 
 def _packed(flag: str) -> bytes:
