@@ -196,6 +196,7 @@ class Conflict(MessageError):
     """The idempotency key was used before with another payload."""
 
     code = "M270"
+    first_row = 0  # in the store, of the message that has the key
     admin_status = 409
 
 

@@ -45,7 +45,10 @@ from esb.plugin.remote_steps import Answer, requested_route
 
 MAX_CHANGES: Final = 50
 """Changed writes that are named for one message."""
-_ORIGINAL: Final = f"SELECT {body_table.content()} FROM message m JOIN body b ON b.id = m.body WHERE m.id = ?"
+_BODIES: Final = [
+    f"SELECT {body_table.content()} FROM message m JOIN body b ON b.id = {column} WHERE m.id = ?"
+    for column in ("m.body", "coalesce(m.edited, m.body)")
+]
 
 ShowDifference = Callable[[Callable[[Mask], list[str]]], list[str]]
 """Returns the lines of a difference, as far as the reader may see them."""
@@ -76,15 +79,15 @@ class ReleasePreview(TypedDict):
 
 
 class StoredRequests(Struct, frozen=True):
-    """A message with its earlier requests, and its messages in called routes by their rows. `original` is its body
-    before any edit."""
+    """A message with its earlier requests, and its messages in called routes by their rows. `bodies` are its own and
+    those of the messages that it corrects, before and after any edit."""
 
     message: OpenMessage
     earlier: Sequence[EarlierRequest]
     called: Mapping[int, StoredRequests]
     is_poison: bool
     sent: Sequence[StoredDelivery]
-    original: bytes | None
+    bodies: Sequence[bytes | None]
 
 
 def read_requests(db: sqlite3.Connection, file: Callable[[str], BodyFile], row: int) -> StoredRequests | None:
@@ -96,9 +99,10 @@ def read_requests(db: sqlite3.Connection, file: Callable[[str], BodyFile], row: 
     rows = [item.called for item in earlier if item.called is not None and not has_succeeded(item, once=False)]
     called = {child: found for child in rows if (found := read_requests(db, file, child))}
     is_poison = select_value(db, "SELECT cause FROM message WHERE id = ?", (row,)) == "poison"
-    return StoredRequests(
-        message, earlier, called, is_poison, read_sent_requests(db, row), select_value(db, _ORIGINAL, (row,))
-    )
+    senders = {row, *(item.sent_by or row for item in earlier)}
+    sent = [request for sender in senders for request in read_sent_requests(db, sender)]
+    bodies = [select_value(db, query, (sender,)) for sender in senders for query in _BODIES]
+    return StoredRequests(message, earlier, called, is_poison, sent, bodies)
 
 
 def preview_release(
@@ -198,12 +202,14 @@ class _Walk:
 
     def _describe_change(self, change: WriteChanged, stored: StoredRequests, mask: Mask) -> list[str]:
         """A request may have a hidden value of the message or of an answer under another name."""
-        if stored.original is None and mask.has_fields:
+        if None in stored.bodies and mask.has_fields:
             return ["not shown: the message is too large to be searched for hidden values"]
         data = read_body(stored.message)
-        for body in (stored.original, data, *(item.body for item in stored.message.recorded.values())):
+        answers = (*stored.earlier, *stored.message.recorded.values())
+        for body in (*stored.bodies, data, *(item.body for item in answers)):
             mask = mask.with_values_of(body)
-        return describe_difference(change, stored.sent, data, self._replanner.tree, mask)
+        sent = [item for item in stored.sent if item.message == (change.earlier.sent_by or stored.message.row)]
+        return describe_difference(change, sent, data, self._replanner.tree, mask)
 
     def _describe_requests(self, turn: RequestTurn, stored: StoredRequests) -> dict[str, Answer]:
         """Returns the last answers of the requests that only read."""

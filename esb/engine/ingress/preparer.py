@@ -18,10 +18,10 @@ from esb.engine.routing.plan_registry import warn_of_blocked_loop
 from esb.engine.routing.planner import Plan, Planner
 from esb.engine.routing.step_runner import DecisionLog, with_first_notes
 from esb.engine.store.outbox.handed_over import KEY_PENDING
-from esb.engine.store.records import Acceptance, MessageOrigin, NewBody
+from esb.engine.store.records import Acceptance, MessageOrigin, NewBody, Original
 from esb.engine.store.sqlite.body_files import MAX_INLINE_BYTES
 from esb.engine.store.sqlite.inflight_journal import MAX_CRASHES, encode_entry
-from esb.errors import Closing, EsbError, Invalid, NotReady, Refusal, StoreError
+from esb.errors import Closing, Conflict, EsbError, Invalid, NotReady, Refusal, StoreError
 from esb.message.ids import new_uid, uid_of_source_id
 from esb.message.message import HOPS_HEADER, REQUEST_HEADER, TOMBSTONE_TYPE, Headers, Message
 from esb.message.passed_headers import header_forms
@@ -163,6 +163,8 @@ class Preparer:
         message = self._build_message(incoming, await self._store.body_rows.read_new(body), now)
         cause = "poison" if error.code == "M295" else ""
         new = self._current_planner().end_with_error(message, body, "source", DecisionLog(), error, cause=cause)
+        if isinstance(error, Conflict):
+            new = replace(new, original=Original(error.first_row, is_conflict=True))
         return Acceptance(
             message=new,
             source_id=incoming.source_id,

@@ -6,8 +6,10 @@ Equal rows are no proof of a repeat. They are therefore parked, and an operator 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+import sqlite3
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
+from itertools import islice
 from typing import TypeVar
 
 from msgspec import Struct
@@ -16,8 +18,9 @@ from msgspec.structs import replace
 from esb.engine.staged.part_reader import MOVED_PARTS, PartReader
 from esb.engine.staged.reader_thread import ReaderThread
 from esb.engine.staged.row_likeness import Rows, as_numbers, is_reformatted, mark_repeats
-from esb.engine.store.records import DuplicatePolicy, NewMessage, file_name
+from esb.engine.store.records import DuplicatePolicy, NewMessage, Original, file_name
 from esb.engine.store.staged import faulty_files
+from esb.engine.store.staged.corrections import has_pruned_writes, has_written
 from esb.engine.store.staged.faulty_files import UNREAD_ROW, FaultyFile, split_digests
 from esb.engine.store.staged.stages import OpenMessage
 from esb.engine.store.store import Store
@@ -35,7 +38,9 @@ MAX_NAMED_ROWS = 10
 class Correction(Struct, frozen=True):
     """How a file corrects the earlier file `name`. `repeated` has a byte for each part, 1 if it came before;
     without `is_exact` they are only alike. With a `doubt` it is unknown which parts are new. `replaced`, `corrects` and
-    `resembles` have the same meaning as in `SplitFile`. The default corrects nothing."""
+    `resembles` have the same meaning as in `SplitFile`. `faults` are the rows in the store of the bad parts that are
+    not corrected yet, and `originals` the row that each new part corrects, if that is known. With `written` the new
+    parts wait for a decision. The default corrects nothing."""
 
     name: str = ""
     repeated: bytes = b""
@@ -44,6 +49,9 @@ class Correction(Struct, frozen=True):
     is_exact: bool = True
     resembles: str = ""
     doubt: str = ""
+    faults: Sequence[int] = ()
+    originals: Mapping[int, int] = {}
+    written: str = ""
 
     def hold_repeats(self, parts: Sequence[NewMessage], policy: DuplicatePolicy) -> list[NewMessage]:
         """The parts, of which the repeated ones are parked or dropped. With a doubt all are parked."""
@@ -54,9 +62,15 @@ class Correction(Struct, frozen=True):
         return [
             new.ended("dropped" if policy == "drop" and self.is_exact else "unmatched", reason, cause)
             if (self.doubt or self._is_repeated(new.part or 0)) and new.state != "dropped"
-            else new
+            else self._with_original(new)
             for new in parts
         ]
+
+    def _with_original(self, new: NewMessage) -> NewMessage:
+        if self.written and new.state != "dropped":
+            return new.ended("unmatched", self.written)
+        row = self.originals.get(new.part or 0)
+        return new if row is None else replace(new, original=Original(row))
 
     def _is_repeated(self, part: int) -> bool:
         return any(self.repeated[part - 1 : part])
@@ -83,7 +97,24 @@ async def find_correction(store: Store, row: OpenMessage, reader: PartReader, th
                 uids.append(uid)
     if not (uids := [uid for uid in uids if uid != row.uid]):
         return Correction()
-    return await _choose(store, uids, await thread.run(reader.read_rows), is_returned=bool(returned))
+    found = await _choose(store, uids, await thread.run(reader.read_rows), is_returned=bool(returned))
+    return await store.read(_guard_writes, found, head if returned else b"") if reader.may_write else found
+
+
+def _guard_writes(db: sqlite3.Connection, found: Correction, returned: bytes) -> Correction:
+    """Lets the new rows wait if a bad row has made a write that its correction cannot inherit. `returned` is the head
+    of a file of returned rows, which the sender may have sorted."""
+    is_pruned = any(has_pruned_writes(db, row) for row in found.faults)
+    if not (is_pruned or any(has_written(db, row) for row in found.faults)):
+        return replace(found, originals={})
+    if found.originals and not is_pruned and faulty_files.is_in_returned_order(db, found.faults, returned):
+        return found
+    why = "their answers are no longer stored" if is_pruned else "it is not known which rows correct them"
+    written = (
+        f"bad rows of {found.name!r} have made writes, and {why}; "
+        "a release of a corrected row makes these writes again, so correct and release the quarantined row instead"
+    )
+    return replace(found, replaced=(), written=written, doubt=found.doubt and f"{found.doubt}; {written}")
 
 
 async def _require_unmoved(store: Store, row: OpenMessage, reader: PartReader, thread: ReaderThread) -> None:
@@ -135,7 +166,8 @@ def _match_by_likeness(file: FaultyFile, rows: Rows) -> Correction | None:
 def _match_with_doubt(file: FaultyFile, rows: Rows) -> Correction | None:
     if file.is_decided or not (_is_changed(file, rows.digests) and _resembles(file, rows)):
         return None
-    return Correction(file.name, is_exact=False, resembles=file.uid, doubt=_describe_doubt(file))
+    faults = [row for row in file.bad.values() if row not in file.handled]
+    return Correction(file.name, is_exact=False, resembles=file.uid, doubt=_describe_doubt(file), faults=faults)
 
 
 def _is_changed(file: FaultyFile, rows: bytes) -> bool:
@@ -192,14 +224,26 @@ def compare(file: FaultyFile, rows: bytes, *, is_returned: bool, by_likeness: bo
     repeated = mark_repeats(before, file.bad, rows)
     fresh, good = repeated.count(0), len(as_numbers(before)) - len(file.bad)
     is_whole = 0 < repeated.count(1) == good and (by_likeness or _is_changed(file, rows))
-    if not is_whole and not (is_returned and fresh == len(repeated) == len(file.bad)):
+    if not is_whole and not (is_returned and len(file.bad) - file.late <= fresh == len(repeated) <= len(file.bad)):
         return None
-    faults = [*file.bad.values(), *([file.row] if file.is_cut_off and is_whole else [])]
+    bad = dict(sorted(islice(file.bad.items(), None if is_whole else fresh)))
+    faults = [*bad.values(), *([file.row] if file.is_cut_off and is_whole else [])]
+    places = [*islice((at for at, mark in enumerate(repeated) if not mark), len(faults) + 1)]
+    is_paired = not is_whole or fresh == len(faults) == 1 or _are_in_place(places, [*bad], len(bad) + good)
+    originals = {at + 1: row for at, row in zip(places, bad.values(), strict=False)} if is_paired else {}
     if fresh == len(faults):
-        places = [at for at, mark in enumerate(repeated) if not mark]
         for at, fault in zip(places, faults, strict=True):
             repeated[at] = fault in file.handled
     elif file.handled:
         repeated = bytearray([1]) * len(repeated)  # it is unknown which fresh rows the operator has sent
     replaced = [fault for fault in faults if fault not in file.handled] if fresh >= len(faults) else []
-    return Correction(file.name, bytes(repeated), replaced, file.uid if is_whole else "")
+    left = [row for row in bad.values() if row not in file.handled]
+    corrects = file.uid if is_whole else ""
+    return Correction(file.name, bytes(repeated), replaced, corrects, faults=left, originals=originals)
+
+
+def _are_in_place(places: Sequence[int], bad: Sequence[int], length: int) -> bool:
+    """Whether the first new rows stand where the bad parts stood in a file of this length. Further rows must follow its
+    end, and a good row: beside a bad row, either could be the correction."""
+    numbers, further = [at + 1 for at in places[: len(bad)]], places[len(bad) :]
+    return numbers == bad and (not further or (further[0] >= length and length not in bad))

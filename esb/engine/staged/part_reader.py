@@ -135,6 +135,7 @@ class PartReader:
         self._about: Mapping[str, Any] = {}
         is_file = bool(file_name(row.source)) and row.made == "source" and PROBE_HEADER not in row.headers
         self.may_have_bad_parts = False  # one that it has planned has ended, or waits at a later stage
+        self.may_write = any(to.may_change for step in planner.route.steps for to in step.request_targets.values())
         self.has_digests = is_file and planner.route.part_once is None and planner.route.rejoin_index() is None
 
     def start(self, skip: int, *, whole: bool = False) -> MessageError | None:

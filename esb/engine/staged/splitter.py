@@ -302,7 +302,8 @@ class Splitter:
             extra = about_message(row, "split.empty")
             log.warning("route %s, message %s: the split found no parts", row.route, row.uid, extra=extra)
         file = _describe_file(planner, row, correction) if reader.has_digests else None
-        if file is not None and (error is not None or await self._has_bad_parts(last, reader)):
+        # A row may be refused after a write when the split is long over, and the body of the file is pruned.
+        if file is not None and (error is not None or reader.may_write or await self._has_bad_parts(last, reader)):
             file = await thread.run(_with_rows, file, reader, last.next_index)
         await self._commit_end(planner, _end_split(replace(last, file=file), error))
 
@@ -415,12 +416,14 @@ def _end_split(last: Progress, error: MessageError | None) -> Progress:
     """The last chunk of a split. After an error the message is quarantined, and the parts before it stay valid."""
     if error is None:
         return replace(last, state="split")
-    if isinstance(error, TooManyBadParts):  # the finding lets an operator waive the limit
-        errors = msgspec.to_builtins(error.errors)
-        trace = pack({**unpack_values(last.message.trace), "errors": errors})
+    # The findings name the cause in an alert, and let an operator waive the limit of bad parts.
+    trace = pack({**unpack_values(last.message.trace), "errors": msgspec.to_builtins(error.errors)})
+    if isinstance(error, TooManyBadParts):
         return replace(last, state="quarantined", reason=describe(error), trace=trace)
     place = f", stopped at {error.place}" if error.place else ""
-    return replace(last, state="quarantined", reason=f"{counted(last.next_index, 'part')} made{place}: {error}")
+    return replace(
+        last, state="quarantined", reason=f"{counted(last.next_index, 'part')} made{place}: {error}", trace=trace
+    )
 
 
 def _describe_file(planner: Planner, row: OpenMessage, correction: Correction) -> SplitFile:

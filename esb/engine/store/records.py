@@ -106,6 +106,14 @@ class NewDelivery(Struct, frozen=True, kw_only=True):
     maybe_sent: bool = False
 
 
+class Original(Struct, frozen=True):
+    """The `row` of the stored message that a new one corrects. With `is_conflict` the new one is held for having the
+    same key, and the original is left as it is."""
+
+    row: int
+    is_conflict: bool = False
+
+
 class NewMessage(Struct, frozen=True, kw_only=True):
     """One message with everything that its plan causes; committed as a whole or not at all.
 
@@ -147,6 +155,7 @@ class NewMessage(Struct, frozen=True, kw_only=True):
     duplicate: DuplicatePolicy = "answer"
     must_be_stored: bool = False
     turn: Turn | None = None
+    original: Original | None = None
 
     def ended(self, state: MessageState, reason: str, cause: Cause = "") -> NewMessage:
         """The message in this state, without anything that its plan causes."""

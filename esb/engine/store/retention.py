@@ -25,7 +25,7 @@ from esb.engine.store.outbox.rows import IS_HELD, keyed_rows, pack, read_params,
 from esb.engine.store.outbox.transaction import Transaction, delete_keyed
 from esb.engine.store.sqlite import cursor_table, uid_index
 from esb.engine.store.sqlite.selects import select_containing, select_rows
-from esb.engine.store.staged import part_keys, topic_events
+from esb.engine.store.staged import corrections, part_keys, topic_events
 from esb.message.delivery_marks import VARIABLES_KEY, without_variables
 from esb.message.topic_names import TOPIC_PREFIX
 
@@ -209,6 +209,7 @@ def delete_bodies(transaction: Transaction, messages: Sequence[int], *, keep_sen
     rows = {"ids": _ids(sorted(bodies))}
     transaction.removed_files += [file for (file,) in transaction.db.execute(_BODY_FILES, rows)]
     transaction.db.execute(f"DELETE FROM body WHERE id IN {_IN_IDS}", rows)
+    corrections.save_pruned_writes(transaction, given["ids"])
     transaction.db.execute(f"DELETE FROM answer WHERE message IN {_IN_IDS}", given)
     transaction.db.execute(f"DELETE FROM event WHERE message IN {_IN_IDS}", given)
     transaction.db.execute(f"UPDATE message SET body = NULL, edited = NULL WHERE id IN {_IN_IDS}", given)

@@ -14,7 +14,8 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any, TypeVar
 
 from esb.clock import Clock
-from esb.engine.store.outbox import engine_queries, idempotency, lifecycle, positions, turns
+from esb.engine.store.journal_chain import OperatorAction
+from esb.engine.store.outbox import engine_queries, idempotency, lifecycle, positions, reentry, turns
 from esb.engine.store.outbox.lifecycle import ConcurrentChange
 from esb.engine.store.outbox.rows import Draft, draft_acceptance
 from esb.engine.store.outbox.transaction import Transaction
@@ -35,6 +36,8 @@ REOPEN_DELAY_S = 1.0
 """Seconds until a connection that could not be opened is tried again, when something is to be written."""
 LOCK_TIMEOUT_S = 10.0
 """Seconds to wait for a locked file before senders are refused."""
+
+_CORRECTION = OperatorAction(what="correct", actor="bus", why="it inherits the requests of an earlier message")
 
 
 class CommitUnknown(Exception):
@@ -244,6 +247,8 @@ class Writer:
                 uid_filter=self.uid_filter,
             )
             made = call(transaction, *arguments)
+            if transaction.originals:
+                reentry.reenter(transaction, [reentry.Correct(*pair) for pair in transaction.originals], _CORRECTION)
             if transaction.reply_notices:
                 replies.deliver_replies(transaction, self.senders)
             if self.has_turns is None or transaction.new_turns:

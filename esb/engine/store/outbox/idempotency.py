@@ -24,7 +24,7 @@ from esb.engine.store.encryption.key_names import stored_name, stored_names
 from esb.engine.store.encryption.sealing import cipher_of, read_stored
 from esb.engine.store.outbox.rows import DELIVERY_CELLS, HELD_STATES, MESSAGE_CELLS, Draft, fingerprint
 from esb.engine.store.outbox.transaction import Transaction
-from esb.engine.store.records import Acceptance, MessageState, NewBody, Stored
+from esb.engine.store.records import Acceptance, MessageState, NewBody, Original, Stored
 from esb.engine.store.sqlite import body_table, cursor_table, uid_index
 from esb.engine.store.sqlite.bulk_insert import MAX_STATEMENT_ROWS, BulkInsert, padded_values, values_clause
 from esb.engine.store.sqlite.selects import Columns, select_value
@@ -320,7 +320,7 @@ def _find_first(
         if first is not None and isinstance(first.outcome, Stored) and first.acceptance is not None:
             is_other = _binds_body(acceptance, name[0]) and first.acceptance.payload != acceptance.payload
             if is_other and not is_same(first.acceptance.message.body):
-                return _conflict(transaction, name)
+                return _conflict(transaction, name, first.outcome.message)
             digest = first.acceptance.payload if name[0] == SOURCE_ID_SCOPE else acceptance.payload
             uid, state, row = first.outcome.uid, first.outcome.state, first.outcome.message
             return Stored(uid=uid, duplicate=True, state=state, message=row, digest=digest)
@@ -329,7 +329,7 @@ def _find_first(
             continue
         is_other = _binds_body(acceptance, name[0]) and found.sha256 != acceptance.payload
         if is_other and not is_same(stored_body(transaction.db, found.message)):
-            return _conflict(transaction, name)
+            return _conflict(transaction, name, found.row)
         digest = found.sha256 if name[0] == SOURCE_ID_SCOPE else acceptance.payload
         return Stored(
             uid=found.message,
@@ -369,6 +369,7 @@ def quarantine_if_reused(transaction: Transaction, item: Draft) -> bool:
     remedy = "release it if it is new; a plugin whose repeats differ must set may_differ"
     reason = f"conflict with another body: message {first.uid} had the same id at the source; {remedy}"
     _end_message(transaction, item, 0, "quarantined", reason, "")
+    item.originals += ((item.messages[0][_ID], Original(first.message, is_conflict=True)),)
     item.outcome = Stored(uid=uid, is_own_message=True, state="quarantined", message=item.messages[0][_ID])
     return True
 
@@ -404,9 +405,11 @@ def _keep_duplicate(transaction: Transaction, item: Draft, first: Stored, accept
     return Stored(uid=own.uid, duplicate=True, is_own_message=True, state=own.state, message=own.id)
 
 
-def _conflict(transaction: Transaction, name: ScopedKey) -> Conflict:
+def _conflict(transaction: Transaction, name: ScopedKey, first: int) -> Conflict:
     key = cipher_of(transaction.db).open_text(name[1])
-    return Conflict(f"the key {key!r:.80} was already used with another payload")
+    error = Conflict(f"the key {key!r:.80} was already used with another payload")
+    error.first_row = first
+    return error
 
 
 def _entry(item: Draft, name: ScopedKey, now: float) -> KeyRow:
@@ -482,6 +485,7 @@ def register_handovers(transaction: Transaction, drafts: Sequence[Draft]) -> Map
                 kind = "duplicate" if same else "conflict with another body"
                 reason = f"{kind}: message {found.message} had the key {once.key!r:.80} first"
                 _end_message(transaction, item, place, state, reason, "duplicate" if same else "")
+                item.originals += () if same else ((item.messages[place][_ID], Original(found.row, is_conflict=True)),)
                 continue
             save_key(transaction, name, once.payload, uid, once.lifetime_s)
     return notes

@@ -1,4 +1,4 @@
-"""The one way back into the outbox: everything that an operator sends again passes `reenter`.
+"""The one way back into the outbox: everything that an operator or a sender repairs passes `reenter`.
 
 A rule for all repairs belongs here. At a caller it would hold only for that command.
 """
@@ -30,11 +30,12 @@ from esb.engine.store.outbox.rows import (
     unpack_values,
 )
 from esb.engine.store.outbox.transaction import Transaction
-from esb.engine.store.records import NewBody, NewDelivery
+from esb.engine.store.records import NewBody, NewDelivery, Original
 from esb.engine.store.sqlite.body_file import BodyFile
 from esb.engine.store.sqlite.selects import Columns, select_value
 from esb.engine.store.staged import inherited
 from esb.engine.store.staged.continuation import plan_again
+from esb.engine.store.staged.corrections import inherit_requests
 from esb.engine.store.staged.edited_bodies import add_edit, correct_message, delete_edit
 from esb.engine.store.staged.final_answers import Choice
 from esb.engine.store.staged.open_messages import stored_messages
@@ -115,7 +116,14 @@ class PlanAgain(Struct, frozen=True):
     is_dropped: bool = False
 
 
-Item = Release | Replay | Update | Edit | PlanAgain
+class Correct(Struct, frozen=True):
+    """A message that a sender has corrected takes the place of its original, and repeats none of its writes."""
+
+    row: int
+    original: Original
+
+
+Item = Correct | Release | Replay | Update | Edit | PlanAgain
 
 
 class FoundDelivery(NamedTuple):
@@ -162,6 +170,8 @@ def _read_message(db: sqlite3.Connection, row: int) -> Any:
 
 
 def _apply(transaction: Transaction, item: Item, due: float, act: OperatorAction) -> str:
+    if isinstance(item, Correct):
+        return _correct(transaction, item, act)
     if isinstance(item, PlanAgain):
         return _plan_again(transaction, item, act)
     if isinstance(item, Edit):
@@ -215,6 +225,14 @@ def _update(transaction: Transaction, found: FoundDelivery, outputs: Sequence[Ou
     _replace_output(transaction, found.row, outputs[0])
     log_action(transaction, act, f"delivery {found.id}")
     return found.id
+
+
+def _correct(transaction: Transaction, item: Correct, act: OperatorAction) -> str:
+    found = _read_message(transaction.db, item.row)
+    if found is None or not inherit_requests(transaction.db, item.row, item.original):
+        return ""
+    log_action(transaction, act, f"message {found.uid}")
+    return str(found.uid)
 
 
 def _plan_again(transaction: Transaction, item: PlanAgain, act: OperatorAction) -> str:

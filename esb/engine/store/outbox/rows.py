@@ -21,6 +21,7 @@ from esb.engine.store.records import (
     NewBody,
     NewDelivery,
     NewMessage,
+    Original,
     Stored,
     StoredDelivery,
     Turn,
@@ -114,6 +115,7 @@ class Draft(Struct, eq=False):
     handover_keys: list[HandoverKey] | None = None
     reply_notices: list[ReplyNotice] | None = None
     turns: list[tuple[int, Turn]] | None = None  # with the numbers of their messages
+    originals: tuple[tuple[int, Original], ...] = ()  # with the numbers of their corrections
     is_ordered: bool = False
     former_order_keys: list[tuple[int, str]] | None = None  # with the numbers of their deliveries
     after: asyncio.Future[Stored] | None = None  # of an earlier draft: when that is not stored, this one is refused
@@ -183,6 +185,8 @@ def add_messages(
                 new.cause,
             )
         )
+        if new.original is not None:
+            draft.originals += ((row, new.original),)
         if new.keys:
             draft.business_keys = _extended(draft.business_keys, keyed_rows(new.keys, row))
         if new.made == "source" and "name" in new.source and (name := received_name(new.source)):

@@ -27,7 +27,7 @@ from esb.engine.store.outbox.rows import (
     read_params,
     unpack_texts,
 )
-from esb.engine.store.records import QUESTION_NOTES, StoredDelivery, Turn
+from esb.engine.store.records import QUESTION_NOTES, Original, StoredDelivery, Turn
 from esb.engine.store.sqlite import body_table, uid_index
 from esb.engine.store.sqlite.bulk_insert import BulkInsert
 from esb.engine.store.sqlite.selects import Columns
@@ -78,6 +78,7 @@ class Transaction:
         "node",
         "now",
         "numbers",
+        "originals",
         "removed_files",
         "reply_notices",
         "sender_replies",
@@ -127,6 +128,7 @@ class Transaction:
         self.has_new_responses = False
         """Whether responses of targets wait to be planned."""
         self.new_turns: list[tuple[int, Turn]] = []
+        self.originals: list[tuple[int, Original]] = []  # with the rows of their corrections
         """Messages that take a place in a line of their route, by row."""
         self.advanced: list[int] = []
         """Messages that have come further, so that a turn may be over."""
@@ -151,6 +153,7 @@ class Transaction:
             bodies += item.bodies
             messages += item.messages
             deliveries += item.deliveries
+            self.originals += item.originals
             if item.file_names or item.business_keys or item.body_files or item.reply_notices or item.turns:
                 self.new_turns += item.turns or ()
                 file_names += item.file_names

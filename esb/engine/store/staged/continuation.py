@@ -127,6 +127,8 @@ def commit_progress(
             transaction.entries.add(entry, progress.joined_rows)
         if progress.file is not None:
             faulty_files.save_file(transaction, progress, progress.file)
+        if progress.message.made == "part" and progress.state == "quarantined":
+            faulty_files.add_late_fault(transaction.db, progress.message)
     return [row for draft in drafts for row in draft.rows]
 
 

@@ -7,6 +7,7 @@ import sqlite3
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from io import BytesIO
+from itertools import pairwise
 from pathlib import Path
 
 import msgspec
@@ -33,7 +34,9 @@ of its folder, the same name first."""
 PIECE_BYTES = 8000
 """A larger file goes on in further entries of the ledger. SQLite reads a whole entry to compare its key, so one of
 megabytes would slow the search for the keys of all routes."""
-_PACKED = "packed"
+_PACKED, _LATE = "packed", "late"
+_CLEAN = "clean"
+"""The state and the origin of a file without a fault so far. In its own origin it would slow every search."""
 Cell = tuple[bytes, bytes]
 """The digests of the meaning and of the format of a cell."""
 
@@ -41,7 +44,7 @@ _BAD = f"""SELECT part, id, reason, trace FROM message m WHERE parent = ? AND ma
 AND NOT {HAS_RECIPIENTS} ORDER BY part"""
 # The key begins with the digest of the first good row, and ends with the name of the file.
 # `sha256` has the line and reason of the first bad row.
-_SAVE = "INSERT OR IGNORE INTO ledger (scope, key, sha256, message, expires) VALUES (?, ?, ?, ?, ?)"
+_SAVE = "INSERT OR IGNORE INTO ledger (scope, key, sha256, message, state, expires) VALUES (?, ?, ?, ?, ?, ?)"
 _OF_ORIGIN = "scope IN (SELECT value FROM json_each(?2))"
 _KEY = opened("l.key")
 _BY_ROW = f"""SELECT l.message FROM json_each(?1) j CROSS JOIN ledger l ON l.{_OF_ORIGIN} AND l.key > j.value || '/'
@@ -58,8 +61,10 @@ WHERE p.id = {ROW_OF_UID} AND m.made = 'part'
 AND m.state NOT IN ('quarantined', 'unmatched', 'dropped') LIMIT 1"""
 _OF_FILE = f"message = ? AND {IS_KEY}"
 _READ = f"SELECT state = 'piece', answer_body FROM ledger WHERE {_OF_FILE}"
+_FIRST_PIECE = f"SELECT state, expires FROM ledger WHERE {_OF_FILE} AND state <> 'piece'"
 _REWRITE = f"UPDATE ledger SET answer_body = ? WHERE {_OF_FILE}"
-_ADD_PIECE = "INSERT INTO ledger (scope, key, message, state, answer_body, expires) VALUES (?, ?, ?, 'piece', ?, ?)"
+_ADD_PIECE = """INSERT OR IGNORE INTO ledger (scope, key, message, state, answer_body, expires)
+VALUES (?, ?, ?, 'piece', ?, ?)"""
 _HANDLED = """SELECT id FROM message WHERE id IN (SELECT value FROM json_each(?))
 AND state NOT IN ('quarantined', 'unmatched', 'dropped')"""
 
@@ -88,6 +93,8 @@ class FaultyFile(Struct, frozen=True):
     """The uid of the last file that was parked because of this one."""
     is_decided: bool = False
     """An operator has released one of its rows."""
+    late: int = 0
+    """How many rows at the end of `bad` have failed after the split. The sender did not get those back."""
 
 
 def split_digests(digests: bytes) -> Iterator[bytes]:
@@ -134,15 +141,12 @@ def save_file(transaction: Transaction, progress: Progress, file: SplitFile) -> 
     if file.resembles and (resembled := read_file(db, file.resembles)) is not None:
         _update(db, msgspec.structs.replace(resembled, resembled_by=message.uid))
     is_cut_off = progress.state == "quarantined"
-    if not file.digests or not (bad or is_cut_off):
+    if not file.digests:
         return
     if is_cut_off and (own := read_file(db, message.uid)) is not None:  # it was released, and broke off again
         longer = msgspec.structs.replace(own, digests=file.digests, likenesses=file.likenesses, cells=file.cells)
         _update(db, msgspec.structs.replace(longer, bad=own.bad | bad, handled=own.handled - {message.row}))
         return
-    scope, entry = _entry_name(origin_of(message)), _entry_name(message.uid)
-    expires = transaction.now + file.lifetime_s
-    first = next((item for part, item in enumerate(split_digests(file.digests), 1) if part not in bad), b"")
     faulty = FaultyFile(
         message.uid,
         message.row,
@@ -155,11 +159,32 @@ def save_file(transaction: Transaction, progress: Progress, file: SplitFile) -> 
         cells=file.cells,
         is_parked=bool(file.resembles),
     )
-    first_bad = db.execute(f"{_BAD} LIMIT 1", (message.row,)).fetchall() if bad else ()
+    _save(db, origin_of(message) if bad or is_cut_off else _CLEAN, faulty, transaction.now + file.lifetime_s)
+
+
+def _save(db: sqlite3.Connection, origin: str, file: FaultyFile, expires: float) -> None:
+    first = next((item for part, item in enumerate(split_digests(file.digests), 1) if part not in file.bad), b"")
+    first_bad = db.execute(f"{_BAD} LIMIT 1", (file.row,)).fetchall() if file.bad else ()
     returned = next((_returned_text(reason, trace) for _, _, reason, trace in first_bad), None)
-    name = stored_name(db, (scope, f"{first.hex()}/{message.uid}{_key_ending(file.name)}"))
-    if db.execute(_SAVE, (*name, returned, entry, expires)).rowcount:
-        _update(db, faulty)
+    name = stored_name(db, (_entry_name(origin), f"{first.hex()}/{file.uid}{_key_ending(file.name)}"))
+    state = _CLEAN if origin == _CLEAN else "open"
+    if db.execute(_SAVE, (*name, returned, _entry_name(file.uid), state, expires)).rowcount:
+        _update(db, file)
+
+
+def add_late_fault(db: sqlite3.Connection, part: OpenMessage) -> None:
+    """Adds a row that was quarantined after the split to its file, if that is remembered. The row is a piece of its
+    own, because rewriting a large file for each refused row would take quadratic time."""
+    uid = part.parent or ""
+    entry = _entry_name(uid)
+    if (found := db.execute(_FIRST_PIECE, (entry,)).fetchone()) is None:
+        return
+    state, expires = found
+    name = stored_name(db, (entry, f"{_LATE}/{part.part}"))
+    db.execute(_ADD_PIECE, (*name, entry, pack((_LATE, part.part, part.row)), expires + 1))
+    if state == _CLEAN and (file := read_file(db, uid)) is not None:
+        db.execute(f"DELETE FROM ledger WHERE {_OF_FILE}", (entry,))
+        _save(db, origin_of(part), file, expires)
 
 
 def _key_ending(name: str) -> str:
@@ -185,20 +210,33 @@ def _update(db: sqlite3.Connection, file: FaultyFile) -> None:
 def _join_pieces(db: sqlite3.Connection, uid: str) -> FaultyFile | None:
     """The file as it was saved. Each further piece names its place, because sealed keys have no order."""
     fields, has_first = defaultdict[str, BytesIO](BytesIO), False
+    late: dict[int, int] = {}
     for is_further, stored in db.execute(_READ, (_entry_name(uid),)):
         field, at, piece = msgspec.msgpack.decode(stored) if is_further else (_PACKED, 0, stored)
         has_first = has_first or not is_further
+        if field == _LATE:
+            late[at] = piece
+            continue
         fields[field].seek(at)
         fields[field].write(piece)
     if not has_first:
         return None
     file = msgspec.msgpack.decode(fields.pop(_PACKED).getvalue(), type=FaultyFile)
-    return msgspec.structs.replace(file, **{field: value.getvalue() for field, value in fields.items()})
+    file = msgspec.structs.replace(file, **{field: value.getvalue() for field, value in fields.items()})
+    bad = file.bad | dict(sorted(late.items()))
+    return msgspec.structs.replace(file, bad=bad, late=file.late + len(bad) - len(file.bad))
 
 
 def has_bad_parts(db: sqlite3.Connection, row: int) -> bool:
     """Whether a part of this message is quarantined."""
     return db.execute(f"{_BAD} LIMIT 1", (row,)).fetchone() is not None
+
+
+def is_in_returned_order(db: sqlite3.Connection, rows: Sequence[int], head: bytes) -> bool:
+    """Whether the lines and reasons of these bad rows stand in this order in the head of a returned file."""
+    query, letters = "SELECT reason, trace FROM message WHERE id = ?", _letters(head)
+    places = [letters.find(_returned_text(*found)) for row in rows for found in db.execute(query, (row,)).fetchall()]
+    return all(a < b for a, b in pairwise(at for at in places if at >= 0))
 
 
 def _file_of(db: sqlite3.Connection, rows: Sequence[int]) -> FaultyFile | None:

@@ -16,7 +16,8 @@ from msgspec.structs import replace
 
 from esb.engine.store.journeys import delivery_id
 from esb.engine.store.outbox.facts import IS_REQUEST, step_of_request
-from esb.engine.store.outbox.rows import pack, read_params
+from esb.engine.store.outbox.rows import HAS_RECIPIENTS, pack, read_params
+from esb.engine.store.sqlite.selects import select_value
 from esb.engine.store.staged.sequential_requests import REQUEST_COLUMNS, AnswerRow, RequestRow, may_have_acted
 from esb.message.delivery_marks import REQUEST_ID_KEY, RepeatChoice
 from esb.plugin.remote_steps import UNDO_PREFIX, Answer, Question, requested_route
@@ -25,6 +26,8 @@ READ_LABEL: Final = "reads"
 """The label of a request that changes nothing."""
 SENDER_STEP: Final = -1
 """The step number under which the answer for the message's own sender is stored."""
+HAS_FAILED: Final = f"m.state <> 'done' AND (m.state <> 'dropped' OR m.cause = 'discarded' OR {HAS_RECIPIENTS})"
+"""The message may need a correction. One that its route has dropped needs none, so its successor asks anew."""
 _ANSWERS: Final = """SELECT message, step, target, about, data, nr, kept FROM answer WHERE message = ?
 ORDER BY step, nr, rowid"""
 _REQUESTS: Final = f"SELECT {REQUEST_COLUMNS} FROM delivery WHERE message = ? AND {IS_REQUEST} ORDER BY nr"
@@ -50,7 +53,8 @@ class Choice(Struct, frozen=True):
 class EarlierRequest(Answer, frozen=True, kw_only=True):
     """A request from before a release, with its answer. `id` is the id that its target got, `nr` the number of its
     delivery. `label` names its step, and is empty in older stores. `called` is the row of the message in a called route
-    that has begun its work. `choice` is that of the last release."""
+    that has begun its work. `choice` is that of the last release. `sent_by` is the row of the message from which it was
+    inherited; without a `target` it stands for all requests that this message has by now."""
 
     target: str = ""
     label: str = ""
@@ -58,6 +62,7 @@ class EarlierRequest(Answer, frozen=True, kw_only=True):
     nr: int = 0
     called: int | None = None
     choice: Choice | None = None
+    sent_by: int | None = None
 
     def with_choice(self, choice: Choice | None) -> EarlierRequest:
         """Only a call keeps the ids of other writes, for its message in the called route."""
@@ -104,7 +109,18 @@ def read_earlier_requests(db: sqlite3.Connection, message: int) -> list[EarlierR
     made = {row: _made(db, row, sent) for row in rows if row.step > SENDER_STEP}
     counted = [row for row in rows if row.step < SENDER_STEP or row.label == READ_LABEL or made.get(row)]
     found = [*filter(None, made.values()), *unmatched_requests(counted)]
-    return [_with_called(db, message, item) for item in found]
+    own = [_with_called(db, item.sent_by or message, item) for item in found if item.target]
+    later = [one for item in found if item.sent_by and not item.target for one in read_inherited(db, item.sent_by)]
+    return [*later, *(item for item in own if all(item.id != one.id for one in later))]
+
+
+def read_inherited(db: sqlite3.Connection, original: int) -> list[EarlierRequest]:
+    """The requests that a correction inherits from this message. A choice was made for other content, and is not."""
+    if select_value(db, f"SELECT 1 FROM message m WHERE id = ? AND {HAS_FAILED}", (original,)) is None:
+        return []
+    return [
+        replace(item, choice=None, sent_by=item.sent_by or original) for item in read_earlier_requests(db, original)
+    ]
 
 
 def _made(
@@ -135,7 +151,8 @@ def _with_called(db: sqlite3.Connection, message: int, item: EarlierRequest) -> 
         return item
     row, state, late = db.execute(_CALLED, (message, route, item.nr)).fetchone() or (None, "", None)
     if late is not None and not item.done:
-        item = replace(_decode(late), about=item.about, target=item.target, label=item.label, id=item.id, nr=item.nr)
+        names = {name: getattr(item, name) for name in ("about", "target", "label", "id", "nr", "sent_by")}
+        item = replace(_decode(late), **names)
     return replace(item, called=row, unsure=state == "open" and not item.done)
 
 
@@ -143,5 +160,11 @@ def keep_earlier_requests(db: sqlite3.Connection, message: int, choice: Choice |
     """Replaces the answers of a released message by its earlier requests."""
     found = [item.with_choice(choice) for item in read_earlier_requests(db, message)]
     db.execute("DELETE FROM answer WHERE message = ?", (message,))
-    rows = [(message, SENDER_STEP - at, item.target, item.about, pack(item)) for at, item in enumerate(found, 1)]
+    add_earlier_requests(db, message, found)
+
+
+def add_earlier_requests(db: sqlite3.Connection, message: int, found: Sequence[EarlierRequest]) -> None:
+    """Saves requests behind the earlier ones that the message has."""
+    lowest = min(select_value(db, "SELECT min(step) FROM answer WHERE message = ?", (message,)) or 0, SENDER_STEP)
+    rows = [(message, lowest - at, item.target, item.about, pack(item)) for at, item in enumerate(found, 1)]
     db.executemany(_KEEP, rows)

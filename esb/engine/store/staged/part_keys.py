@@ -1,7 +1,7 @@
 """The idempotency keys of parts, applied in the transaction of their chunk.
 
-A part that no recipient got does not keep its key: the corrected row takes it, and supersedes that part. Where the
-state of the part does not show this, its entry in the ledger has the state `unsent`.
+A part that no recipient got does not keep its key: the corrected row takes it, supersedes that part, and inherits
+its requests. Where the state of the part does not show this, its entry in the ledger has the state `unsent`.
 """
 
 from __future__ import annotations
@@ -25,15 +25,18 @@ from esb.engine.store.outbox.idempotency import (
 )
 from esb.engine.store.outbox.rows import ENDED_IN_PLANNING, HAS_RECIPIENTS, HELD_STATES
 from esb.engine.store.outbox.transaction import Transaction
-from esb.engine.store.records import MessageState, NewMessage, PartKey, file_name
+from esb.engine.store.records import MessageState, NewMessage, Original, PartKey, file_name
 from esb.engine.store.sqlite.selects import Columns
 from esb.engine.store.sqlite.uid_index import ROW_OF_UID, row_of
+from esb.engine.store.staged.corrections import has_pruned_writes
 from esb.engine.store.staged.stages import Progress
 from esb.message.causes import Cause
 from esb.message.value_rules import SharedKey
 
 _HELD_SCOPE = "held repeat"
 """The scope of the uids of parts that are held because of their key. Their release is the decision to send them."""
+_PRUNED_WRITES = """message {} had this key, and has made writes whose answers are no longer stored; \
+a release makes them again"""
 _UNSENT_STATES = (*HELD_STATES, "dropped")
 _IS_UNSENT = f"m.state IN {_UNSENT_STATES} AND m.cause <> 'duplicate' AND NOT {HAS_RECIPIENTS}"
 _PARTS = "SELECT uid FROM message WHERE parent = ? AND part IS NOT NULL AND made = 'part'"
@@ -110,12 +113,18 @@ class PartKeys:
         # A bad row of a file is returned each time. One that a timer finds in every round is stored once.
         may_retry = self._is_file or not (is_unsent or new.stage)
         if holder is None or holder.is_free or (holder.is_unsent and (may_retry or holder.payload != key.payload)):
+            if holder is not None and has_pruned_writes(self._transaction.db, holder.uid):
+                _mark_held(self._transaction, new.uid, "quarantined")
+                return new.ended("quarantined", _PRUNED_WRITES.format(holder.uid))
             self._take(key, new.uid, holder)
+            new = replace(new, original=Original(holder.row)) if holder and holder.row else new
             if is_unsent:
                 self._unsent.add(new.uid)
             elif self._progress.shares_keys:
                 return replace(new.ended("open", ""), stage=KEY_PENDING)
             return new
+        if holder.payload != key.payload and holder.row:
+            new = replace(new, original=Original(holder.row, is_conflict=True))
         if holder.payload != key.payload and not self._is_file:
             holder = self._find_same_conflict(key, new.uid) or holder
         if holder.payload == key.payload and key.duplicate == "answer":
@@ -135,6 +144,8 @@ class PartKeys:
             return progress
         unplanned = Progress(message=progress.message, keys=progress.keys)
         holder = self._find((self._scope, key.key))
+        if holder is not None and holder.row and (holder.is_unsent or holder.payload != key.payload):
+            self._transaction.originals.append((progress.message.row, Original(holder.row)))
         if holder is not None and not (holder.is_unsent or holder.is_free):
             state, reason, cause = self._end_repeat(key, uid, holder)
             return replace(unplanned, state=state, reason=reason, cause=cause)

@@ -11,9 +11,15 @@ from esb.engine.store.records import NewMessage, StoredDelivery
 from esb.engine.store.staged.continuation import plan_again
 from esb.engine.store.staged.edited_bodies import correct_message
 from esb.engine.store.staged.final_answers import SENDER_STEP, Choice
+from esb.plugin.remote_steps import ROUTE_PREFIX
 
 _CALLED: Final = f"""SELECT state, EXISTS (SELECT 1 FROM answer WHERE message = m.id AND step = {SENDER_STEP})
 FROM message m WHERE id = ? AND part = ? AND body IS NOT NULL"""
+_AWAITED: Final = f"""SELECT d.id FROM message c JOIN delivery d ON d.message = c.parent AND d.nr = c.part
+AND d.target = '{ROUTE_PREFIX}' || c.route WHERE c.id = ? AND c.parent <> ? AND d.ended_at IS NULL"""
+_MOVE: Final = """UPDATE message SET part = :nr, parent = :caller,
+root = (SELECT coalesce(root, id) FROM message WHERE id = :caller) WHERE id = :row"""
+"""A reply goes to the parent, and the caller may be a correction of the message that has made the call."""
 _REFUSED: Final = f"""SELECT id FROM delivery WHERE message = ?
 AND {IS_TO_RECIPIENT} AND ((state IN ('dead', 'expired') AND NOT maybe_sent AND NOT crashes)
 OR (state = 'delivered' AND target = ?))"""
@@ -30,14 +36,18 @@ class ResumedCall(NamedTuple):
     not_found_at: str | None
 
 
-def resume_call(transaction: Transaction, call: ResumedCall, new: NewMessage) -> list[StoredDelivery] | None:
+def resume_call(
+    transaction: Transaction, caller: int, call: ResumedCall, new: NewMessage
+) -> list[StoredDelivery] | None:
     """Lets the stored message answer in the place of the `new` one. Returns the deliveries that its refused ones had
     blocked; None when it is gone, or answers another request."""
     db = transaction.db
     if (found := db.execute(_CALLED, (call.row, call.nr)).fetchone()) is None:
         return None
     state, has_replied = found
-    db.execute("UPDATE message SET part = ? WHERE id = ?", (new.part, call.row))
+    for (request,) in db.execute(_AWAITED, (call.row, caller)).fetchall():  # else that caller would wait for ever
+        transitions.end_call(transaction, request, "dropped", "a correction of this message has taken the call over")
+    db.execute(_MOVE, {"nr": new.part, "caller": caller, "row": call.row})
     if state == "open" or (has_replied and call.not_found_at is None):
         transaction.reply_notices.append((call.row, None, ""))
         return []

@@ -27,7 +27,7 @@ class SplitFile(Struct, frozen=True, kw_only=True):
     """A file whose split has ended. `corrects` is the uid of an earlier file that it repeats as a whole; `replaced` are
     the rows of the quarantined messages that it corrects. `resembles` is the uid of an earlier file because of which
     all its rows are parked. Only a faulty file has `digests`, a short one for each part, and `likenesses` and `cells`,
-    by which its rows are recognised in another format."""
+    by which its rows are recognised in another format. So has a file whose rows may still fail after a write."""
 
     name: str
     lifetime_s: float

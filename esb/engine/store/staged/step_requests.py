@@ -266,9 +266,9 @@ def commit_turns(transaction: Transaction, turns: Sequence[RequestTurn]) -> list
 
 def _resume_calls(transaction: Transaction, turn: RequestTurn, promoted: list[StoredDelivery]) -> Progress:
     """The progress without the messages in whose place earlier ones go on. Adds the deliveries that become due."""
-    made = []
+    caller, made = turn.progress.message.row, []
     for new in turn.progress.made:
-        due = resume_call(transaction, turn.calls[new.uid], new) if new.uid in turn.calls else None
+        due = resume_call(transaction, caller, turn.calls[new.uid], new) if new.uid in turn.calls else None
         promoted += due or []
         made += [new] if due is None else []
     return replace(turn.progress, made=made)
