@@ -20,6 +20,7 @@ CONDITIONS: Final = (
     "down",
     "errors",
     "age",
+    "held",
     "dead",
     "parked",
     "quarantined",
@@ -54,6 +55,7 @@ class AlertSpec(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     errors: Percent | None = None
     over: Duration = Duration(600)
     age: Duration | None = None
+    held: Count | None = None
     dead: Count | None = None
     parked: Count | None = None
     quarantined: Count | None = None

@@ -93,7 +93,7 @@ def check_alerts(config: Config, diagnostics: Diagnostics) -> None:
 
 def _check_called_routes(alert: Alert, config: Config, diagnostics: Diagnostics) -> None:
     """Warns of an alert that waits for the failures of a called route. Only the caller is held for them."""
-    watching = [other.spec for other in config.alerts.values() if other.spec.quarantined]
+    watching = [other.spec for other in config.alerts.values() if other.spec.quarantined or other.spec.held]
     calls = RouteGraph(config.routes, ("call",))
     for caller in (name for name in config.routes if not any(spec.covers_route(name) for spec in watching)):
         for called in calls.following(caller):
@@ -106,10 +106,11 @@ def _check_called_routes(alert: Alert, config: Config, diagnostics: Diagnostics)
 
 def _key_for_failures(spec: AlertSpec, route: RouteSpec) -> str:
     """The condition that would report a failure of the route; "" for none."""
-    if spec.quarantined and spec.covers_route(route.name):
-        return "quarantined"
+    if (spec.held or spec.quarantined) and spec.covers_route(route.name):
+        return "held" if spec.held else "quarantined"
     targets = {to.target for to in route.recipients if to.target is not None}
-    return "dead" if spec.dead and targets and (spec.covers_route(route.name) or targets & set(spec.targets)) else ""
+    key = "held" if spec.held else "dead" if spec.dead else ""
+    return key if targets and (spec.covers_route(route.name) or targets & set(spec.targets)) else ""
 
 
 def _report(place: Place, mistakes: Iterable[Mistake], diagnostics: Diagnostics) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from datetime import datetime, tzinfo
+from math import inf
 from statistics import median
 from typing import Any, Final
 
@@ -20,7 +21,7 @@ from esb.config.policies.alerts import Alert, AlertSpec
 from esb.config.policies.opening_hours import OpeningHours
 from esb.engine.store.outbox.accounting import HOUR_S
 from esb.features.alerts.figures import compared_hours
-from esb.features.alerts.records import Finding, FindingKey, Kind
+from esb.features.alerts.records import HELD_QUEUES, Finding, FindingKey, Kind
 from esb.features.alerts.trends import Trends
 from esb.redaction import printable
 
@@ -28,12 +29,6 @@ MIN_WEEKS: Final = 2
 """Earlier weeks that are needed to know the usual volume of an hour."""
 _ERROR_CODE: Final = re.compile(r"\bD\d{3}\b")
 _CLOSED_HALTS: Final = frozenset({"off", "window"})
-HELD_QUEUES: Final[tuple[tuple[Kind, str], ...]] = (
-    ("dead", "dead"),
-    ("parked", "parked"),
-    ("quarantined", "quarantine"),
-)
-"""Each condition, with its name in the status and in commands."""
 
 
 class Observation(Struct, frozen=True):
@@ -69,6 +64,7 @@ class Symptom(Struct, frozen=True):
     routes: Sequence[str] = ()
     """The affected routes, where the subject does not name them."""
     approvers: Sequence[str] = ()
+    causes: frozenset[str] = frozenset()
 
 
 Result = Symptom | Undecided
@@ -98,6 +94,7 @@ def check_conditions(seen: Observation) -> tuple[list[Finding], set[FindingKey]]
                     command=item.command,
                     page=item.page,
                     approvers=tuple(item.approvers),
+                    causes=item.causes,
                     routes=tuple(item.routes) or _affected_routes(item.subject, alert.spec, seen.config, senders),
                 )
     return list(findings.values()), undecided
@@ -207,16 +204,18 @@ def _check_age(spec: AlertSpec, target: TargetStatus, seen: Observation) -> Iter
 
 
 def _check_held(spec: AlertSpec, scope: str, counts: HeldCounts | TargetStatus, seen: Observation) -> Iterator[Result]:
-    name = counts["name"]
+    name, subject = counts["name"], f"{scope}.{counts['name']}"
+    total = sum(counts.get(word, 0) for _, word in HELD_QUEUES)
     for kind, word in HELD_QUEUES:
         limit, count = getattr(spec, kind), counts.get(word, 0)
-        if limit is not None and count >= limit:
+        if count and (count >= (limit or inf) or total >= (spec.held or inf)):
             noun = "dead letters" if kind == "dead" else f"{kind} {'deliveries' if scope == 'target' else 'messages'}"
             command = f"esb {word} list" + (f" --target {name}" if scope == "target" else "")
             title, page = f"{scope.capitalize()} {name} has {noun}: {count}", f"/ui/held/{word}?{scope}={name}"
-            yield Symptom(f"{scope}.{name}", kind, title, command, page)
-        elif limit is not None and seen.is_partial:
-            yield Undecided(f"{scope}.{name}", kind)
+            own = (item for item in seen.figures["causes"] if (item["subject"], item["condition"]) == (subject, kind))
+            yield Symptom(subject, kind, title, command, page, causes=frozenset(item["id"] for item in own))
+        elif (limit or spec.held) and seen.is_partial:
+            yield Undecided(subject, kind)
 
 
 def _hours_of(alert: Alert, route: str, config: Config) -> OpeningHours | None:

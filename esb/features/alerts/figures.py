@@ -20,8 +20,10 @@ from esb.admin.store import disk_usage
 from esb.admin.store.route_figures import read_volumes
 from esb.config.head import bus_time_zone
 from esb.config.model import Config, TlsOptions
+from esb.config.pseudonyms import build_mask
 from esb.engine.routing.compiled_route import all_steps
 from esb.engine.store.outbox.accounting import HOUR_S
+from esb.features.alerts.causes import HeldCause, read_causes
 from esb.features.alerts.records import read_incidents
 from esb.network.server_tls import not_after
 from esb.network.tls import Tls
@@ -54,6 +56,7 @@ class AlertFigures(TypedDict):
     certificates: list[CertificateEnd]
     disk_full: list[str]
     copies: list[IncidentCopies]
+    causes: list[HeldCause]
 
 
 def compared_hours(now: float, zone: tzinfo) -> list[int]:
@@ -63,12 +66,14 @@ def compared_hours(now: float, zone: tzinfo) -> list[int]:
 
 
 async def read_figures(control: ControlBus, request: NoParameters) -> AlertFigures:
-    """Failed attempts and logins since the start, volumes by hour, certificates, the disk, and the incidents here."""
+    """Failed attempts and logins since the start, volumes by hour, certificates, the disk, the incidents here,
+    and the causes of held items."""
     bus, config, now = control.require_bus(), control.config, control.current_time
     specs = [alert.spec for alert in config.alerts.values()]
     routes = [name for name in config.routes if any(item.volume and item.covers_route(name) for item in specs)]
     volumes = await control.query(read_volumes, routes, compared_hours(now, bus_time_zone(config)))
     has_certificates = any(item.certificate for item in specs)
+    watches_held = any(item.held or item.dead or item.parked or item.quarantined for item in specs)
     incidents = msgspec.json.encode(await read_incidents(control.query)).decode()
     return {
         "failed": [{"name": name, "count": count} for name, count in bus.parts[TrafficMeter].failed_attempts.items()],
@@ -79,6 +84,7 @@ async def read_figures(control: ControlBus, request: NoParameters) -> AlertFigur
         "certificates": await read_certificates(control) if has_certificates else [],
         "disk_full": await _read_disk_full(control, now) if any(item.disk for item in specs) else [],
         "copies": [{"name": bus.store.node, "incidents": incidents}],
+        "causes": await control.query(read_causes, build_mask(config)) if watches_held else [],
     }
 
 

@@ -19,9 +19,15 @@ GIVE_UP_S: Final = 7 * 86400.0
 """Seconds after the end of an incident for which its notifications are still tried."""
 
 
-def date_findings(findings: Iterable[Finding], before: Mapping[FindingKey, Finding], now: float) -> list[Finding]:
-    """The findings with the time since which each holds without a break."""
-    return [replace(item, since=before[item.key].since if item.key in before else now) for item in findings]
+def date_findings(
+    findings: Iterable[Finding], before: Mapping[FindingKey, Finding], now: float, *, is_partial: bool = False
+) -> list[Finding]:
+    """The findings with the time since which each holds without a break. While a member is missing they keep their
+    causes, which would otherwise seem new when it returns."""
+    pairs = [(item, before.get(item.key) or replace(item, since=now)) for item in findings]
+    return [
+        replace(new, since=old.since, causes=new.causes.union(old.causes if is_partial else ())) for new, old in pairs
+    ]
 
 
 def update_incidents(
@@ -77,6 +83,8 @@ def _with_findings(incident: AlertIncident, findings: tuple[Finding, ...], confi
     unsent, waiting = list(incident.unsent), {notice.channel for notice in incident.unsent}
     for channel, first_event, repeat in _list_recipients(findings, config, now):
         event = _due_event(incident.notified.get(channel), first_event, rank, repeat, now)
+        has_new_cause = _list_causes(findings, channel, config) - _list_causes(incident.findings, channel, config)
+        event = "worsened" if has_new_cause and event in (None, "reminder") else event
         if event is not None and channel not in waiting:  # a notification that waits gets the newest text
             waiting.add(channel)
             notified[channel] = Notified(now, rank)
@@ -98,6 +106,14 @@ def _list_recipients(findings: Sequence[Finding], config: Config, now: float) ->
             wanted = config.channels[name].owners
             if not wanted or set(wanted) & set(owners):
                 yield name, event, spec.repeat
+
+
+def _list_causes(findings: Iterable[Finding], channel: str, config: Config) -> set[str]:
+    """The causes of the findings whose alerts have this channel."""
+    own = (
+        item for item in findings if item.alert in config.alerts and channel in config.alerts[item.alert].spec.channels
+    )
+    return {cause for item in own for cause in item.causes}
 
 
 def _due_event(notified: Notified | None, first_event: Event, rank: int, repeat: float, now: float) -> Event | None:

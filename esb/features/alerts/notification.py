@@ -1,19 +1,23 @@
-"""The content of a notification, in the form of each channel. It has names, numbers and error codes, and never a text
-that came from a message or from another system. Pure functions."""
+"""The content of a notification, in the form of each channel. It has numbers, error codes and names, such as those of
+files and fields, and never a value of a message. Pure functions."""
 
 from __future__ import annotations
 
 import html
 from collections.abc import Sequence
 from email.message import EmailMessage
+from operator import itemgetter
 from typing import Any, Final
 
-from msgspec import Struct, to_builtins
+from msgspec import Struct, convert, to_builtins
 
 from esb.admin.api.addresses import page_address
+from esb.admin.messages.waiting_reasons import code_title
 from esb.admin.serializers import format_time
+from esb.admin.store.held_causes import MAX_CAUSES
 from esb.config.model import Config
 from esb.config.person_names import without_provider
+from esb.features.alerts.causes import HeldCause
 from esb.features.alerts.records import AlertIncident, Event, Finding, Notice, list_other_titles
 from esb.redaction import one_line
 
@@ -31,6 +35,22 @@ class RouteContact(Struct, frozen=True):
     runbook: str
 
 
+class NamedCause(Struct, frozen=True):
+    """Held items with one cause, and the file of the newest."""
+
+    count: int
+    condition: str
+    file: str
+    field: str
+    code: str
+
+    def __str__(self) -> str:
+        title = code_title(self.code)
+        code = self.code if title == self.code else f"{self.code} {title}"
+        names = (f"{self.count} {self.condition}", self.file and f"file {self.file}", self.field, code)
+        return ", ".join(filter(None, names))
+
+
 class Notification(Struct, frozen=True, kw_only=True):
     """The body of a webhook. `id` is the same in every attempt."""
 
@@ -42,6 +62,7 @@ class Notification(Struct, frozen=True, kw_only=True):
     severity: str
     title: str
     also: Sequence[str] = ()
+    causes: Sequence[NamedCause] = ()
     reasons: Sequence[str] = ()
     alerts: Sequence[str] = ()
     since: str
@@ -76,12 +97,16 @@ def page_link(config: Config, path: str) -> str:
     return base and base + path
 
 
-def describe_incident(incident: AlertIncident, notice: Notice, config: Config) -> Notification:
-    """The notification with the incident as it is now."""
+def describe_incident(
+    incident: AlertIncident, notice: Notice, config: Config, causes: Sequence[HeldCause] = ()
+) -> Notification:
+    """The notification with the incident as it is now, and with its own among the `causes`, the newest first."""
     leading, findings = incident.leading, (*incident.findings, incident.worst)
     names = dict.fromkeys(name for item in findings for name in item.routes if name in config.routes)
     routes = [config.routes[name] for name in names][:MAX_ROUTES]
     is_end = notice.event == "resolved"
+    own = [item for item in causes if any(item["id"] in finding.causes for finding in incident.findings)]
+    newest = sorted(own, key=itemgetter("last"), reverse=True)[:MAX_CAUSES]
     return Notification(
         id=f"{incident.id}.{notice.channel}.{notice.event}.{notice.at * 1000:.0f}",
         event=notice.event,
@@ -91,6 +116,7 @@ def describe_incident(incident: AlertIncident, notice: Notice, config: Config) -
         severity=leading.severity,
         title=leading.title,
         also=list_other_titles(incident),
+        causes=convert(newest, list[NamedCause]),
         alerts=sorted({item.alert for item in findings}),
         since=format_time(incident.opened),
         resolved=None if incident.resolved is None else format_time(incident.resolved),
@@ -121,6 +147,7 @@ def describe_test(channel: str, config: Config, now: float) -> Notification:
 
 def _list_lines(item: Notification) -> list[str]:
     lines = [f"Also: {title}" for title in item.also]
+    lines += [f"Cause: {cause}" for cause in item.causes]
     lines += [f"Reason: {reason}" for reason in item.reasons]
     lines.append(f"Since: {item.since}")
     lines += [f"Resolved: {item.resolved}"] if item.resolved else []

@@ -13,6 +13,7 @@ from msgspec import Struct
 from esb.admin.control_bus import ControlBus
 from esb.admin.monitoring.status import IncidentJson
 from esb.admin.serializers import ProblemJson, format_time
+from esb.admin.store.message_queries import HeldQueue
 from esb.admin.store_access import Query
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.sqlite import cursor_table
@@ -43,6 +44,12 @@ Kind = Literal[
 `problems`."""
 WORST_FIRST: Final[tuple[Kind, ...]] = get_args(Kind)
 _FAILING: Final = frozenset(WORST_FIRST[: WORST_FIRST.index("few")])
+HELD_QUEUES: Final[tuple[tuple[Kind, HeldQueue], ...]] = (
+    ("dead", "dead"),
+    ("parked", "parked"),
+    ("quarantined", "quarantine"),
+)
+"""Each condition, with its name in the status and in commands."""
 MAX_RESOLVED: Final = 100
 """Resolved incidents that are kept."""
 
@@ -69,7 +76,8 @@ def delete_incidents(transaction: Transaction, ids: Iterable[str]) -> None:
 
 class Finding(Struct, frozen=True, kw_only=True):
     """One condition of one alert that holds for a subject such as `target.erp`. Its texts are esb's own words, names
-    and numbers: they leave the machine. `clear_since` is set while it no longer holds and waits for `resolve_after`."""
+    and numbers: they leave the machine. `clear_since` is set while it no longer holds and waits for `resolve_after`.
+    `causes` are the ids of the causes of its held items."""
 
     alert: str
     subject: str
@@ -79,6 +87,7 @@ class Finding(Struct, frozen=True, kw_only=True):
     page: str = "/"
     routes: tuple[str, ...] = ()
     approvers: tuple[str, ...] = ()
+    causes: frozenset[str] = frozenset()
     since: float = 0.0
     clear_since: float | None = None
 

@@ -8,8 +8,7 @@ from typing import Final
 from esb.admin.api.members import Members
 from esb.admin.endpoints import find_endpoint
 from esb.errors import EsbError
-from esb.features.alerts.conditions import HELD_QUEUES
-from esb.features.alerts.records import AlertIncident
+from esb.features.alerts.records import HELD_QUEUES, AlertIncident
 from esb.plugin.remote_steps import requested_route
 from esb.redaction import one_line
 

@@ -24,6 +24,7 @@ from esb.config.model import Config
 from esb.engine.bus import Bus
 from esb.engine.peers import Disconnected
 from esb.errors import Busy, EsbError, describe
+from esb.features.alerts.causes import HeldCause
 from esb.features.alerts.channels import NotSent, send_notification
 from esb.features.alerts.conditions import Observation, check_conditions
 from esb.features.alerts.lifecycle import after_attempt, date_findings, update_incidents
@@ -93,6 +94,7 @@ class AlertWatcher:
         self._trends = Trends()
         self._findings: dict[FindingKey, Finding] = {}
         self._incidents: dict[str, AlertIncident] = {}
+        self._causes: Sequence[HeldCause] = ()  # no incident stores the names of files, so none needs an erasure
         self._failing_since: float | None = None
 
     async def run(self, released: asyncio.Event) -> None:
@@ -150,8 +152,10 @@ class AlertWatcher:
         config, now = self._bus.config, self._bus.clock.now()
         lacking = self._adopt_copies(figures["copies"])
         self._trends.add(status, figures, now, max((item.spec.over for item in config.alerts.values()), default=0.0))
-        found, undecided = check_conditions(Observation(config, status, figures, self._trends, now))
-        self._findings = {item.key: item for item in date_findings(found, self._findings, now)}
+        seen, self._causes = Observation(config, status, figures, self._trends, now), figures["causes"]
+        found, undecided = check_conditions(seen)
+        dated = date_findings(found, self._findings, now, is_partial=seen.is_partial)
+        self._findings = {item.key: item for item in dated}
         updated = update_incidents(self._incidents.values(), self._findings.values(), undecided, config, now)
         await self._notify(updated, lacking, config)
 
@@ -214,7 +218,10 @@ class AlertWatcher:
                     return
 
     async def _send(self, incident: AlertIncident, notice: Notice, config: Config) -> None:
-        notification, channel = describe_incident(incident, notice, config), config.channels[notice.channel]
+        notification, channel = (
+            describe_incident(incident, notice, config, self._causes),
+            config.channels[notice.channel],
+        )
         if channel.reasons and notice.event != "resolved":
             reasons = await read_refusals(Members(create_control_bus(self._bus)), incident)
             notification = replace(notification, reasons=reasons)

@@ -10,8 +10,8 @@ from typing import Final
 
 from msgspec import Struct, to_builtins
 
+from esb.admin.store.held_causes import MAX_CAUSES, name_cause
 from esb.clock import Clock
-from esb.config.contracts.waivers import broken_rules
 from esb.config.model import Config
 from esb.config.pseudonyms import build_mask
 from esb.engine.store.encryption.sealing import index_of
@@ -20,10 +20,10 @@ from esb.engine.store.outbox.rows import IS_HELD, unpack_values
 from esb.engine.store.staged import inherited
 from esb.engine.store.store import Store
 from esb.errors import EsbError, describe
+from esb.message.masking import Mask
 from esb.message.source_names import receiving_source, source_name
 from esb.plugin.sources import Accept, Incoming
 
-MAX_GROUPS: Final = 50
 IDS_PER_GROUP: Final = 5
 
 _IN = f"""FROM message m INDEXED BY message_held WHERE {IS_HELD}
@@ -31,7 +31,7 @@ AND state = 'quarantined' AND closed_at > :since AND closed_at <= :until"""
 _OF = f"AND source_of({opened(inherited.SOURCE)}, route) IN (SELECT value FROM json_each(:sources))"
 """Comes last in the query, so that it runs only on the rows that are left."""
 _GROUPS = f"""SELECT route, fingerprint, count(*), max({opened("reason")}), max(id) {_IN} {_OF}
-GROUP BY 1, 2 ORDER BY 3 DESC, 1, 2 LIMIT {MAX_GROUPS}"""
+GROUP BY 1, 2 ORDER BY 3 DESC, 1, 2 LIMIT {MAX_CAUSES}"""
 _IDS = f"SELECT uid {_IN} AND route = :route AND fingerprint IS :print {_OF} ORDER BY id LIMIT {IDS_PER_GROUP}"
 
 SETTLE_S: Final = 10.0
@@ -39,25 +39,31 @@ SETTLE_S: Final = 10.0
 
 
 class RejectedGroup(Struct, frozen=True):
-    """Messages of one route that broke one rule ("": none of a contract), and the ids of the first few."""
+    """Messages of one route that broke one rule ("": none of a contract), and the ids of the first few. `file`, `field`
+    and `code` are those of the newest."""
 
     route: str
     rule: str
+    file: str
+    field: str
+    code: str
     reason: str
     count: int
     ids: Sequence[str]
 
 
-def read_rejected(db: sqlite3.Connection, sources: Sequence[str], since: float, until: float) -> list[RejectedGroup]:
+def read_rejected(
+    db: sqlite3.Connection, sources: Sequence[str], since: float, until: float, mask: Mask
+) -> list[RejectedGroup]:
     """Quarantined messages of these sources, grouped by rule, the largest group first."""
     db.create_function("source_of", 2, lambda source, route: receiving_source(unpack_values(source), route))
     given = {"sources": json.dumps(list(sources)), "since": since, "until": until}
     found = []
     for route, mark, count, reason, newest in db.execute(_GROUPS, given).fetchall():
-        [trace] = db.execute("SELECT trace FROM message WHERE id = ?", (newest,)).fetchone()
+        [example] = db.execute("SELECT uid FROM message WHERE id = ?", (newest,)).fetchone()
         ids = [uid for (uid,) in db.execute(_IDS, {**given, "route": route, "print": mark and index_of(db, mark)})]
-        rules = broken_rules(unpack_values(trace))
-        found.append(RejectedGroup(route, rules[0] if rules else "", reason, count, ids))
+        names = name_cause(db, example, mask)
+        found.append(RejectedGroup(route=route, reason=mask.text(reason), count=count, ids=ids, **names))
     return found
 
 
@@ -90,17 +96,15 @@ class SenderDigests:
     async def _send(self, config: Config, sender: str, sources: list[str], until: float) -> None:
         name = f"digest.{sender}"
         since = float(await self._store.sources.checkpoint(name) or 0.0)
-        found = await self._store.query(read_rejected, sources, since, until)
+        found = await self._store.query(read_rejected, sources, since, until, build_mask(config))
         if not found:
             return
-        mask = build_mask(config)
-        groups = [{**to_builtins(item), "reason": mask.text(item.reason)} for item in found]
         digest = {
             "sender": sender,
             "since": _format_time(since) if since else None,
             "until": _format_time(until),
             "count": sum(item.count for item in found),
-            "groups": groups,
+            "groups": to_builtins(found),
         }
         message = Incoming(
             body=json.dumps(digest).encode(),

@@ -102,7 +102,7 @@ class Watched:
 
     async def book(self, *hours: tuple[str, int]) -> None:
         """Messages of orders in the accounting, as if they had been delivered and pruned."""
-        rows = [(int(moment(at) // HOUR), entry, n) for at, n in hours for entry in ("accepted", "done")]
+        rows = [(int(moment(at) // HOUR), entry, n) for at, n in hours for entry in ("accepted", "done", "pruned done")]
         statement = "INSERT INTO account VALUES ('messages', 'orders', ?, ?, ?)"
         await self.bus.store.write(lambda transaction: transaction.db.executemany(statement, rows))
 
@@ -493,3 +493,57 @@ async def test_a_notification_has_the_reason_of_a_refused_request_but_not_of_bad
             await bus.send(Rejected("the period is closed"), body='{"n": 1}')
             (sent,) = await bus.check()
             assert sent["reasons"] == ["0 of 1 answered; erp: the period is closed"]
+
+
+PRICES = """
+[route.rows]
+owner = "shop@example.org"
+from = { memory = "rows" }
+do = [{ read = "csv" }, { split = "rows" }, { map = "price" }, { write = "json" }]
+to = ["shop"]
+[map.price]
+price = 'decimal(body.price)'
+pack = 'int(body.pack)'
+"""
+
+
+async def drop(bus: Watched, name: str, text: str) -> list[Any]:
+    await bus.harness.send("rows", text, about={"name": name, "path": f"in/{name}", "size": len(text)})
+    return await bus.check(1)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("key", ["held", "quarantined"])
+async def test_each_new_cause_is_told_with_file_field_and_code_while_an_old_one_waits(key: str) -> None:
+    async with watched(f"{key} = 1{AT_ONCE}{PRICES}") as bus:
+        (opened,) = await drop(bus, "north.csv", "price,pack\non request,1\n")
+        (cause,) = opened["causes"]
+        assert (cause["file"], cause["field"], cause["code"]) == ("north.csv", "map.price.price", "M259")
+        assert await drop(bus, "east.csv", "price,pack\nask Huber,2\n") == []
+        bus.restart()
+        (worse,) = await drop(bus, "south.csv", "price,pack\n3,Huber\n")
+        assert worse["event"] == "worsened"
+        assert [(item["file"], item["count"]) for item in worse["causes"]] == [("south.csv", 1), ("east.csv", 2)]
+        assert "Huber" not in json.dumps(worse)
+        (broken,) = await drop(bus, "west.csv", "price,price\n1,1\n")
+        assert (broken["causes"][0]["file"], broken["causes"][0]["code"][0]) == ("west.csv", "M")
+        assert await bus.check(HOUR) == []
+
+
+@pytest.mark.slow
+async def test_held_watches_dead_letters_and_hides_a_hidden_value_in_the_name_of_a_file() -> None:
+    async with watched(f"held = 2{AT_ONCE}{PRICES}") as bus:
+        bus.harness.targets["shop"].answer("422", "422")
+        assert await drop(bus, "a.csv", "price,pack\n1,1\n") == []
+        (opened,) = await drop(bus, "for DE02120300000000202051.csv", "price,pack,iban\n1,1,DE02120300000000202051\n")
+        (cause,) = opened["causes"]
+        assert (opened["subject"], cause["condition"], cause["count"], cause["code"][0]) == (
+            "target.shop",
+            "dead",
+            2,
+            "D",
+        )
+        assert cause["file"].startswith("for ")
+        assert "DE0212" not in json.dumps(opened)
+        await bus.discard("dead")
+        assert await bus.events() == ["ops resolved target.shop"]

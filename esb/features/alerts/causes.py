@@ -1,0 +1,46 @@
+"""The causes of held items: the groups that `esb held` lists, with the names that a notification may have."""
+
+from __future__ import annotations
+
+import hashlib
+import sqlite3
+from collections import Counter
+
+from esb.admin.api.merge_rules import Identity, Latest
+from esb.admin.serializers import format_time
+from esb.admin.store.dead_letter_queries import group_dead_letters
+from esb.admin.store.held_causes import MAX_CAUSES, CauseNames, name_cause
+from esb.features.alerts.records import HELD_QUEUES
+from esb.message.masking import Mask
+
+
+class HeldCause(CauseNames):
+    """`id` is a hash, because the name of a group has words of its reason. The names are those of the newest item."""
+
+    id: Identity[str]
+    subject: str
+    condition: str
+    count: int
+    last: Latest[str]
+
+
+def read_causes(db: sqlite3.Connection, mask: Mask) -> list[HeldCause]:
+    """The newest causes of each route and target."""
+    groups = [(kind, group) for kind, queue in HELD_QUEUES for group in group_dead_letters(db, queue)]
+    found: list[HeldCause] = []
+    counts = Counter[str]()
+    for kind, group in sorted(groups, key=lambda item: -item[1].last):
+        subject = f"target.{group.target}" if group.target else f"route.{group.route}"
+        counts[subject] += 1
+        if counts[subject] <= MAX_CAUSES:
+            found.append(
+                {
+                    **name_cause(db, group.example, mask),
+                    "id": hashlib.sha256(f"{kind} {group.fingerprint}".encode(errors="replace")).hexdigest()[:12],
+                    "subject": subject,
+                    "condition": kind,
+                    "count": group.count,
+                    "last": format_time(group.last),
+                }
+            )
+    return found
