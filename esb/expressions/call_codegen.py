@@ -117,7 +117,8 @@ def compile_call(compiler: Compiler, node: Call, function: Function | None) -> s
     if function.counts_size:
         compiler.add_line(f"{compiler.meter()}.charge_size({result})", node)
     if _tests_text(function) and id(node) in compiler.deciding:
-        compiler.add_line(f"if not {result} and has_no_text({arguments[0]}): raise NoValue(0)", node)
+        with compiler.indented(f"if not {result} and has_no_text({arguments[0]}):"):
+            compiler.add_line("raise NoValue(0)", node)
     return result
 
 

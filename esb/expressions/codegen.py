@@ -35,6 +35,7 @@ from esb.expressions.macro_codegen import compile_macro
 from esb.expressions.no_value import NoValue, has_no_text, none_if_absent
 from esb.expressions.number_texts import compile_as_text
 from esb.expressions.operator_types import is_cel_arithmetic, meaning_of_plus
+from esb.expressions.running_part import RUNNING
 from esb.expressions.syntax_tree import (
     Call,
     Constant,
@@ -84,6 +85,7 @@ _NAMESPACE: Final[Mapping[str, Any]] = {
     "ALWAYS_FILLED": frozenset((int, Decimal, bool)),
     **{kind.__name__: kind for kind in (Exception, type, str, int, list, dict, bool, Decimal, Optional)},
     "NONE": NONE,
+    "running": RUNNING,
     "operand_text": operand_text,
     "NEVER_ABSORBED": NEVER_ABSORBED,
 }
@@ -122,6 +124,7 @@ class ExpressionCompiler:
         self.scope = "s"
         self.loop_depth = 0
         self.uses_meter = False
+        self.names_parts = False
         self.changing: frozenset[str] = frozenset()
         """The variables that differ each time that the lines added from now on are run."""
         self._invariants: dict[int, frozenset[str]] = {}
@@ -181,7 +184,10 @@ class ExpressionCompiler:
     # -- lines
 
     def add_line(self, text: str, node: Any = None, base: str = "") -> None:
-        """Adds a line. `node` is the part of the expression that may fail there."""
+        """Adds a line. `node` is the part of the expression that may fail or guess there; a line with a node must be a
+        simple statement."""
+        if node is not None and node.rules is not None and "(" in text:  # only a call can guess
+            text, self.names_parts = f"running.part = {self.constant(node)}; {text}; running.part = None", True
         self._lines.append(Line(" " * self._indent + text, node, base))
 
     def new_name(self, letter: str = "t") -> str:

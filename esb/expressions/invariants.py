@@ -173,7 +173,8 @@ def compile_once(compiler: Compiler, node: Any, variables: frozenset[str], compu
             with compiler.indented("except Exception as e:"):
                 compiler.add_line(f"{entry} = {memo}[{key}] = (Failure(map_error(e, s)), {', '.join(names)})")
     result = compiler.assign(f"{entry}[0]", None)
-    compiler.add_line(f"if type({result}) is Failure: {result}.raise_again()", node)
+    with compiler.indented(f"if type({result}) is Failure:"):
+        compiler.add_line(f"{result}.raise_again()", node)
     return result
 
 

@@ -59,7 +59,8 @@ def compile_as_string(compiler: Compiler, node: Any, name: str) -> str:
     back those that a shape has removed. Returns the name."""
     if is_field(node):
         called = f"{compiler.constant(check_lost_letters)}(s, {item_origin(node, known_origins(compiler))!r})"
-        compiler.add_line(f"if not isinstance({name}, str): {called}", node)
+        with compiler.indented(f"if not isinstance({name}, str):"):
+            compiler.add_line(called, node)
     return name
 
 
@@ -68,5 +69,6 @@ def compile_as_text(compiler: Compiler, node: Any, name: str, maker_of_ids: str 
     if is_field(node):
         names = item_origin(node, known_origins(compiler))
         called = f"{compiler.constant(check_digits)}(s, {compiler.constant(node)}, {names!r}, {name}, {maker_of_ids!r})"
-        compiler.add_line(f"if not isinstance({name}, str): {called}", node)
+        with compiler.indented(f"if not isinstance({name}, str):"):
+            compiler.add_line(called, node)
     return name

@@ -37,9 +37,8 @@ def compile_has(compiler: Compiler, node: Macro) -> str:
     if node.rules is not None:
         has_value = rule_of(node).choose("has", lambda _owner, _field: True, no_value.has_value_in)
         is_filled = ("" if _is_header(select) else f"type({owner}) is dict and ") + _is_filled(f"{owner}[{field}]")
-        compiler.add_line(
-            f"if {found} and not ({is_filled}): {found} = {compiler.constant(has_value)}({owner}, {field})", select
-        )
+        with compiler.indented(f"if {found} and not ({is_filled}):"):
+            compiler.add_line(f"{found} = {compiler.constant(has_value)}({owner}, {field})", select)
     return found
 
 

@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-import inspect
 from collections.abc import Callable, Iterator, Mapping
-from functools import lru_cache
+from functools import lru_cache, partial
 from types import CodeType
 from typing import Any, Final
 
@@ -19,6 +18,7 @@ from esb.expressions.no_value import is_absent
 from esb.expressions.number_texts import check_digits, is_field
 from esb.expressions.operator_types import variable_type
 from esb.expressions.repetition_codegen import item_origin
+from esb.expressions.running_part import run_with_parts
 from esb.expressions.selectors import MATCHES, all_matches, is_selection
 from esb.expressions.syntax_tree import Finding, Index, Macro, Name, Select, Selector, children, field_text, is_new
 from esb.expressions.url_query import AS_PARAMETER, is_parameter, join_filled, parameter_text
@@ -155,20 +155,8 @@ def build_function(
     namespace = compiler.namespace
     errors = ErrorMapper(text, compiler.module_lines, namespace, tree, compiler.functions)
     namespace |= {"budget": budget, "raise_unless_missing": errors.raise_unless_missing, "map_error": errors.map_error}
-    namespace["lines"] = compiler.module_lines
-    return errors, load_function(source, namespace)
-
-
-def find_running_part() -> Any:
-    """The innermost part of an expression that this thread evaluates; None outside of expressions. The line of the
-    generated code shows it. A variable would have to be set by each operator, also when nobody asks."""
-    frame = inspect.currentframe()
-    while frame is not None:
-        lines = frame.f_globals.get("lines") if frame.f_code.co_filename == CODE_FILE_NAME else None
-        if lines is not None and (node := lines[frame.f_lineno - 1].node) is not None and node.rules is not None:
-            return node
-        frame = frame.f_back
-    return None
+    run = load_function(source, namespace)
+    return errors, partial(run_with_parts, run) if compiler.names_parts else run
 
 
 class Program:

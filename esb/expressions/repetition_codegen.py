@@ -259,7 +259,8 @@ def listed(compiler: Compiler, node: Any, *, may_be_absent: bool = True, **use: 
     with compiler.indented("except Exception as e:"):
         offset = 0 if is_named else node.operand.end
         compiler.add_line(f"{name} = absent_list(s, map_error(e, s), {place}, {offset})", node)
-    compiler.add_line(f"if type({name}) is not list: {name} = as_list(s, {name}, {place})", node)
+    with compiler.indented(f"if type({name}) is not list:"):
+        compiler.add_line(f"{name} = as_list(s, {name}, {place})", node)
     return name
 
 
@@ -295,4 +296,5 @@ def refuse_several(compiler: Compiler, owner: Any, name: str, when: str = "True"
     """Adds the check that `body`, if it is the `owner`, is not a body of several messages without this `name`."""
     if isinstance(owner, Name) and origin(owner, known_origins(compiler)) == ("body",):
         known = compiler.constant(compiler.body_fields)
-        compiler.add_line(f"if {when}: refuse_several(s, s['body'], {name}, {known})", owner)
+        with compiler.indented(f"if {when}:"):
+            compiler.add_line(f"refuse_several(s, s['body'], {name}, {known})", owner)

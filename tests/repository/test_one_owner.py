@@ -35,9 +35,9 @@ def test_one_file_computes_with_the_number_of_a_request() -> None:
     assert files_with(comparison, outside=f"{STORE}sqlite/") == [f"{STORE}outbox/facts.py"]
 
 
-def test_only_the_listed_files_search_the_stack() -> None:
+def test_only_the_watchdog_searches_the_stack() -> None:
     walk = r"\b(?:_getframe|_current_frames|currentframe|f_back|walk_stack|extract_stack|inspect\.stack)\b"
-    assert files_with(walk) == ["esb/expressions/program.py", "esb/plugin/watchdog.py"]
+    assert files_with(walk) == ["esb/plugin/watchdog.py"]
 
 
 def test_the_formatter_lays_out_all_but_a_few_tables() -> None:

@@ -16,7 +16,7 @@ from esb.config.sections.option_values import leaves
 from esb.config.sections.waivers import FORMAT_WARNING, GUESS_WARNING
 from esb.config.tools.affected_routes import places_of_route
 from esb.errors import Problem
-from esb.expressions.program import find_running_part
+from esb.expressions.running_part import RUNNING
 from esb.expressions.syntax_tree import Call, Index, Name, Select
 from esb.message.config_format import MAX_NOTES, describe_difference
 from esb.message.guesses import WORK, Guess
@@ -56,7 +56,7 @@ class GuessLines(Struct, frozen=True):
 def add_origin(guess: Guess) -> MadeGuess:
     """Adds the running expression and the running work. Call it while the guess is made."""
     work, text, fields = WORK.get(), guess.place, []
-    if not text and (node := find_running_part()) is not None:
+    if not text and (node := RUNNING.part) is not None:
         text = node.rules.text
         fields = [text[side.start : side.end] for side in _fields_of(node)]
         guess = replace(guess, place=text[node.start : node.end])
