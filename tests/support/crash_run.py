@@ -214,11 +214,14 @@ class CrashRun:
 
     async def _drained(self) -> None:
         """Until nothing waits and no file lies in the folder. What was under way at three deaths waits for a person, who
-        lets it go on (R15)."""
-        deadline = time.monotonic() + self.patience
+        lets it go on (R15). The patience begins again with each progress: after a long run one order key has thousands
+        of deliveries, and they go one by one."""
+        deadline, fewest = time.monotonic() + self.patience, None
         while time.monotonic() < deadline:
             _, status = await self.running_bus.ask("/status")
             waiting = sum(target["waiting"] for target in status["targets"])
+            if fewest is None or waiting < fewest:
+                deadline, fewest = time.monotonic() + self.patience, waiting
             files = [*self.folder.glob("drop/*.csv"), *self.folder.glob("drop/work/*")]
             if waiting == 0 and not files and not self._missing():
                 return

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from datetime import datetime, tzinfo
 from math import inf
 from statistics import median
-from typing import Any, Final
+from typing import Any, Final, cast
 
 from msgspec import Struct
 
@@ -205,9 +205,10 @@ def _check_age(spec: AlertSpec, target: TargetStatus, seen: Observation) -> Iter
 
 def _check_held(spec: AlertSpec, scope: str, counts: HeldCounts | TargetStatus, seen: Observation) -> Iterator[Result]:
     name, subject = counts["name"], f"{scope}.{counts['name']}"
-    total = sum(counts.get(word, 0) for _, word in HELD_QUEUES)
+    held = {word: cast(int, counts.get(word, 0)) for _, word in HELD_QUEUES}
+    total = sum(held.values())
     for kind, word in HELD_QUEUES:
-        limit, count = getattr(spec, kind), counts.get(word, 0)
+        limit, count = getattr(spec, kind), held[word]
         if count and (count >= (limit or inf) or total >= (spec.held or inf)):
             noun = "dead letters" if kind == "dead" else f"{kind} {'deliveries' if scope == 'target' else 'messages'}"
             command = f"esb {word} list" + (f" --target {name}" if scope == "target" else "")
