@@ -306,6 +306,7 @@ class Client(asyncio.Protocol):
 
     def set_reading(self, is_wanted: bool) -> None:
         """While the socket is not read, heartbeats are still sent, but none is expected."""
+        # RabbitMQ still closes a connection that is not read for 30 s, which can happen while the store is full.
         if is_wanted != self._is_reading and self._transport is not None and not self.ended.done():
             self._is_reading = is_wanted
             if is_wanted:
