@@ -204,14 +204,19 @@ class HeldDetailsRequest(Held, Limited, Selecting, Unmasking, total=False):
     body: Flag
 
 
-class ReleaseRequest(Held, SelectingAll, Action, total=False):
-    delivered: bool
-    choice: RepeatChoice
-    writes: list[str]
+class KeepingNewer(TypedDict, total=False):
+    """With `keep_newer` false, held items are sent although they overwrite newer values."""
+
     keep_newer: bool
 
 
-class WaiveRequest(SelectingAll, ActionWithReason):
+class ReleaseRequest(Held, SelectingAll, Action, KeepingNewer, total=False):
+    delivered: bool
+    choice: RepeatChoice
+    writes: list[str]
+
+
+class WaiveRequest(SelectingAll, ActionWithReason, KeepingNewer):
     rule: str
 
 

@@ -18,7 +18,7 @@ from esb.cli.local_time import with_local_times
 from esb.cli.message_names import print_with_names, typed_file
 from esb.cli.options import config_option, json_option, table_options, unmask_option
 from esb.cli.output import CommandError, print_next, print_response
-from esb.cli.release import choice_options, run_release, take_choice
+from esb.cli.release import MAX_NAMED, choice_options, describe_outdated, overwrite_option, run_release, take_choice
 from esb.cli.selection import (
     _describe_none,
     change_fields,
@@ -105,6 +105,8 @@ def list_command(kind: str) -> click.Command:
             print_line(f"{len(found)} of {total}: --limit {total} lists all", err=True)
         elif len(groups) > limit:
             print_line(f"{limit} of {len(groups)} groups: --limit {len(groups)} lists all", err=True)
+        for warning in () if as_json else [item["warning"] for item in found if "warning" in item][:MAX_NAMED]:
+            print_line(f"! {warning}")
         _print_contacts([*groups[:limit], *found], err=True)
         ids = [item["id"] for item in found]
         print_next({"next": next_list_command(kind, {"ids": ids} if single else request, ids)})
@@ -155,15 +157,20 @@ def release_command(kind: str) -> click.Command:
     @click.command("release", epilog=f"Example: esb {kind} release ID")
     @selection_options
     @choice_options
+    @overwrite_option
     @config_option
     @json_option
     @click.pass_context
-    def released(context: click.Context, /, file: Path | None, as_json: bool, **selection: Any) -> None:
+    def released(
+        context: click.Context, /, file: Path | None, as_json: bool, overwrite: bool, **selection: Any
+    ) -> None:
         """Send the items again with the same ID, so that the target still recognizes duplicates. The first 500 are sent
         at once, the others at 100 per second (`esb now TARGET` sends all of them). A message goes on where its route
         has failed: requests that have changed another system are not sent again."""
         choice = take_choice(selection)
-        run_release(file or context.obj, as_json, {"kind": kind, **change_fields(**selection), "choice": choice})
+        run_release(
+            file or context.obj, as_json, {"kind": kind, **change_fields(**selection), "choice": choice}, overwrite
+        )
 
     return released
 
@@ -192,21 +199,36 @@ def waive_command(kind: str) -> click.Command:
     @selection_options
     @click.option("--rule", required=True, help="The rule or the field, as in esb quarantine list.")
     @click.option("--why", "--reason", "why", required=True, help="The reason; it is stored with your name.")
+    @overwrite_option
     @config_option
     @json_option
     @click.pass_context
     def waived(
-        context: click.Context, /, file: Path | None, as_json: bool, rule: str, why: str, **selection: Any
+        context: click.Context,
+        /,
+        file: Path | None,
+        as_json: bool,
+        rule: str,
+        why: str,
+        overwrite: bool,
+        **selection: Any,
     ) -> None:
         """Accept the messages although they break this rule of their contract. All other rules still apply."""
         response: Waived = call_api(
-            file or context.obj, "POST", "/waive", {"rule": rule, "reason": why, **change_fields(**selection)}
+            file or context.obj,
+            "POST",
+            "/waive",
+            {"rule": rule, "reason": why, "keep_newer": False if overwrite else None, **change_fields(**selection)},
         )
         print_response(
             response,
             as_json,
             lambda result: print_line(f"{result['waived']} waived, {result['left']} did not break {rule}"),
         )
+        for item in () if as_json else response.get("held_again", [])[:MAX_NAMED]:
+            print_line(f"! {item['id']} is held again: {item['reason']}")
+        if outdated := response.get("outdated"):
+            raise CommandError(describe_outdated(outdated), 1)
         if not response["waived"]:
             raise CommandError(
                 f"no selected message is quarantined because of {rule}: esb {kind} show lists the rules", 1

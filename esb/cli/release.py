@@ -12,13 +12,14 @@ import click
 from esb.admin.messages.message_words import CHOICE_EFFECTS, describe_changed_writes, describe_write
 from esb.cli.client import call_api
 from esb.cli.output import CommandError, print_next, print_response
-from esb.cli.selection import _describe_none, _print_count, read_dead_letters
+from esb.cli.selection import _describe_none, read_dead_letters
 from esb.cli.status_problems import STATE_OF_KIND
 from esb.cli.terminal import print_line
 
 if TYPE_CHECKING:
     from esb.admin.held.dead_letter_commands import Released
     from esb.admin.held.release_preview import ReleasePreview
+    from esb.admin.held.running_release import HeldAgain
 
 CHOICES: Final = {
     "keep-answers": "For every write that has gone out and would now be different: keep its answer, and send nothing.",
@@ -28,6 +29,8 @@ CHOICES: Final = {
 }
 MAX_NAMED: Final = 20
 IDS_AT_ONCE: Final = 200
+
+overwrite_option = click.option("--overwrite", is_flag=True, help="Also send items that overwrite a newer value.")
 
 
 def choice_options(command: Any) -> Any:
@@ -45,21 +48,25 @@ def take_choice(options: dict[str, Any]) -> str | None:
     return chosen[0] if chosen else None
 
 
-def run_release(file: Path | None, as_json: bool, request: Mapping[str, Any]) -> None:
+def run_release(file: Path | None, as_json: bool, request: Mapping[str, Any], overwrite: bool = False) -> None:
     """Releases the items. Asks at a terminal for those that need a choice; ends with 1 when they stay held, or
     are held again at once."""
     can_ask = os.isatty(0) and not as_json
-    careful: dict[str, Any] = {"keep_newer": True} if can_ask and request["kind"] != "quarantine" else {}
+    careful: dict[str, Any] = {"keep_newer": not overwrite}
     if can_ask and request.get("choice") == "from-start":
         careful["writes"] = []  # none is named yet
     response: Released = call_api(file, "POST", "/held/{kind}/release", {**careful, **request})
     print_response(response, as_json, _print_released)
-    if outdated := response.get("outdated"):
-        _release_outdated(file, request, outdated)
+    outdated, again = response.get("outdated", []), response.get("held_again", [])
+    if outdated and not can_ask:
+        raise CommandError(describe_outdated(outdated), 1)
+    if outdated:
+        again += _release_outdated(file, request, outdated)
     undecided = [item["id"] for item in response.get("undecided", ())]
     if not undecided:
-        if again := response.get("held_again"):
-            raise CommandError(f"{len(again)} {STATE_OF_KIND[request['kind']]} again", 1)
+        if again:
+            states = {STATE_OF_KIND[item.get("kind", request["kind"])] for item in again}
+            raise CommandError(f"{len(again)} {' or '.join(sorted(states))} again", 1)
         if not (response["released"] or outdated) and (request.get("ids") or request.get("group")):
             raise CommandError(_describe_none(request["kind"], request.get("ids")), 1)
         print_next(response)
@@ -71,7 +78,9 @@ def run_release(file: Path | None, as_json: bool, request: Mapping[str, Any]) ->
     chosen = _ask_from_start(previews) if request.get("choice") else _ask_changed(previews)
     if not chosen:
         raise CommandError(f"{len(undecided)} not released", 1)
-    run_release(file, as_json, {"kind": request["kind"], "ids": undecided, "reason": request.get("reason"), **chosen})
+    run_release(
+        file, as_json, {"kind": request["kind"], "ids": undecided, "reason": request.get("reason"), **chosen}, overwrite
+    )
 
 
 def _read_previews(file: Path | None, kind: str, ids: Sequence[str]) -> dict[str, ReleasePreview]:
@@ -103,19 +112,28 @@ def _ask_changed(previews: Mapping[str, ReleasePreview]) -> dict[str, Any]:
     return {"choice": choices[answer], "writes": writes} if answer in choices else {}
 
 
-def _release_outdated(file: Path | None, request: Mapping[str, Any], ids: Sequence[str]) -> None:
+def _release_outdated(file: Path | None, request: Mapping[str, Any], ids: Sequence[str]) -> list[HeldAgain]:
+    """Asks whether newer values are overwritten. Returns the items that are held again."""
     if not click.confirm(f"{len(ids)} not released. Send them, and overwrite the newer values?", err=True):
         raise CommandError(f"{len(ids)} not released: discard them with esb {request['kind']} discard", 1)
+    held: list[HeldAgain] = []
     for start in range(0, len(ids), IDS_AT_ONCE):
         again = {"kind": request["kind"], "ids": ids[start : start + IDS_AT_ONCE], "reason": request.get("reason")}
-        response: Released = call_api(file, "POST", "/held/{kind}/release", again)
-        print_line(f"{response['released']} released")
+        response: Released = call_api(file, "POST", "/held/{kind}/release", {**again, "keep_newer": False})
+        _print_released({**response, "warnings": []})
+        held += response.get("held_again", ())
+    return held
+
+
+def describe_outdated(ids: Sequence[str]) -> str:
+    return f"{len(ids)} left alone because of a newer value: discard them, or insist with --overwrite"
 
 
 def _print_released(response: Released) -> None:
-    if response["released"] or not response.get("held_again"):
-        _print_count("released", response)
-    lines = [f"! {item['id']}: {item['reason']}" for item in response.get("held_again", ())]
+    if response["released"] or not (response.get("held_again") or response.get("outdated")):
+        print_line(f"{response['released']} released")
+    lines = [f"! {warning}" for warning in response.get("warnings", ())]
+    lines += [f"! {item['id']}: {item['reason']}" for item in response.get("held_again", ())]
     lines += [f"repeats the write to {item['target']}: {item['id']}" for item in response.get("repeated", ())]
     lines += [f"keeps the old answer of {item['target']}: {item['id']}" for item in response.get("kept", ())]
     lines += [f"! {item['id']}: {item['reason']}" for item in response.get("undecided", ())]

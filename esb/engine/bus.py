@@ -51,6 +51,7 @@ from esb.engine.standalone import SingleWorker, make_cluster
 from esb.engine.store.config_changes import read_moved_targets
 from esb.engine.store.opening import open_store
 from esb.engine.store.outbox import turns
+from esb.engine.store.outbox.newer_values import NewerValues
 from esb.engine.store.records import StoredDelivery
 from esb.engine.tasks import watched_tasks
 from esb.errors import ConfigError
@@ -124,6 +125,7 @@ class Bus:
             self._stage_context(relay), self.pending_replies, self.replies, slots.planner_choice, self.cluster, staged
         )
         relay.on_staged = self.staged.on_staged
+        store.staged.new_guard = lambda: NewerValues(self.config)
         self.outbound = Outbound(
             store,
             relay,

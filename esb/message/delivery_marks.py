@@ -23,6 +23,9 @@ AMONG_GOOD_KEY: Final = "esb among good rows"
 rejected in a row."""
 FURTHER_KEY: Final = "esb further page"
 """In the `source` of a response that is only one page of a list: the sign of that."""
+RELEASED_KEY: Final = "esb released"
+"""In the `source` of a released message and of all that is made of it: its deliveries must not overwrite newer values.
+A later release has a higher number."""
 
 RepeatChoice = Literal["keep-answers", "send-changed", "from-start"]
 """The choice of an operator for the writes of a released message that have gone out already."""
@@ -42,6 +45,13 @@ def without_variables(source: Mapping[str, Any]) -> Mapping[str, Any]:
     if VARIABLES_KEY not in source:
         return source
     return {name: value for name, value in source.items() if name != VARIABLES_KEY}
+
+
+def source_fields(source: Mapping[str, Any]) -> Mapping[str, Any]:
+    """The `source` of a message as expressions and people see it."""
+    if RELEASED_KEY not in source:
+        return without_variables(source)
+    return {name: value for name, value in source.items() if name not in (RELEASED_KEY, VARIABLES_KEY)}
 
 
 def with_pair(values: Mapping[str, str], pair: str, target: str) -> Mapping[str, str]:

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from esb.errors import MessageError
 from esb.message.config_format import ConfigFormat
-from esb.message.delivery_marks import without_variables
+from esb.message.delivery_marks import source_fields
 from esb.message.exchange import Exchange
 from esb.message.item_scope import BodyScope
 from esb.message.tree import levels_of
@@ -378,7 +378,7 @@ class MessageScope(BodyScope):
         message = self._message
         value: Any
         if name == "source":
-            value = with_caseless_headers(without_variables(message.source))
+            value = with_caseless_headers(source_fields(message.source))
             if mark := message.key_mark:  # the store keeps `source` without types
                 value = {**value, **{key: with_decimal_mark(value[key], mark) for key in _CELLS if key in value}}
         elif name == "local":

@@ -213,12 +213,14 @@ async def test_a_waiting_part_is_parked_while_its_target_has_batch(tmp_path):
         assert shop.numbers() == [1, 2]
 
 
-@pytest.mark.parametrize(("more", "encrypt"), [("", False), ("B,5\nC,6\n", False), ("B,5\nC,6\n", True)])
-async def test_a_release_warns_that_a_later_part_may_have_a_newer_value(tmp_path, more, encrypt):
+@pytest.mark.parametrize(
+    ("more", "encrypt"), [("", False), ("B,5\nC,6\n", False), ("B,5\nC,6\n", True), ("C,6\nD,7\n", False)]
+)
+async def test_a_release_compares_the_keys_of_later_parts(tmp_path, more, encrypt):
     async with open_shop(tmp_path, UPSERT, encrypt=encrypt) as shop:
         await shop.send(f"sku,n\nA,1\nB,-2\n{more}")
         warnings = (await shop.post("/held/{kind}/release", kind="dead", all=True))["warnings"]
-    assert ["may overwrite" in text and "discard" not in text for text in warnings] == [True] * bool(more)
+    assert ["overwrites a newer value" in text for text in warnings] == [True] * ("B" in more)
 
 
 async def test_a_part_is_printed_with_its_failures_and_few_of_its_keys(tmp_path, capsys):

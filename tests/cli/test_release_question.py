@@ -19,7 +19,7 @@ def test_an_outdated_dead_letter_is_sent_only_after_a_yes(
     released = []
 
     def call_api(file: None, method: str, path: str, request: dict[str, Any]) -> dict[str, Any]:
-        if request.get("keep_newer"):
+        if request["keep_newer"]:
             return {"released": 0, "warnings": ["overwrites"], "outdated": ["m.x"], "next": "esb status"}
         released.append(request["ids"])
         return {"released": 1, "warnings": [], "next": "esb status"}

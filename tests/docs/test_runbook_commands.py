@@ -192,7 +192,9 @@ def typed(incident: Incident, line: str) -> str:
     words = shlex.split(re.sub(r"\s+(>|#) ?.*", "", incident.filled(line)))
     output = CliRunner().invoke(esb, words[1:], prog_name="esb")
     assert output.exception is None or isinstance(output.exception, SystemExit), output.exception
-    assert output.exit_code == ENDS.get(line, 0), f"{shlex.join(words)} ended with {output.exit_code}\n{output.output}"
+    # Nobody removes the causes in this incident, so a release may find its items held again.
+    end = 1 if re.search(r"^\d+ (?:dead|parked|quarantined)[ a-z]* again$", output.output, re.M) else ENDS.get(line, 0)
+    assert output.exit_code == end, f"{shlex.join(words)} ended with {output.exit_code}\n{output.output}"
     return output.output
 
 

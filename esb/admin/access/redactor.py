@@ -27,7 +27,7 @@ from esb.engine.routing.masked_text import may_have_renamed_values
 from esb.engine.store.journal_chain import OperatorAction, log_action
 from esb.engine.store.journeys import Journey, read_journey
 from esb.engine.store.outbox.delivery_batches import BATCH_NOTE
-from esb.message.delivery_marks import without_variables
+from esb.message.delivery_marks import source_fields
 from esb.message.masking import MAX_SEARCHED_BYTES, Mask, is_binary, is_packed, searchable_text, spellings_of
 from esb.redaction import HIDDEN, SOURCE_FACTS, Secrets, hide_quoted
 
@@ -249,7 +249,7 @@ class Redactor:
 
     def redact_source(self, source: Mapping[str, Any]) -> Any:
         """Redacts the fields that a source has recorded for a message. Its stored variables are never shown."""
-        fields = without_variables(source)
+        fields = source_fields(source)
         return fields if self.unmasked else self._mask.source(to_plain(fields))
 
     def redact_position(self, values: Mapping[str, str], *, by_name: bool) -> dict[str, str]:

@@ -6,9 +6,9 @@ from __future__ import annotations
 import asyncio
 import base64
 import re
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from functools import partial
-from typing import Annotated, NotRequired, TypedDict
+from typing import Annotated, NotRequired
 
 import msgspec
 from msgspec.structs import replace
@@ -19,9 +19,11 @@ from esb.admin.control_bus import ControlBus
 from esb.admin.held.body_editing import apply_edit, fingerprint
 from esb.admin.held.dead_letter_details import PREVIEW_BYTES, DeadLetterDetails, HeldDetails
 from esb.admin.held.failing_step import replay_to_failure
+from esb.admin.held.outdated_items import find_outdated, list_warnings
 from esb.admin.held.release_preview import WriteJson, find_objection, preview_releases
 from esb.admin.held.row_editing import read_csv_form
-from esb.admin.messages.message_words import describe_held_again, next_list_command
+from esb.admin.held.running_release import RunningRelease, Setbacks, Undecided, in_batches
+from esb.admin.messages.message_words import next_list_command
 from esb.admin.request_parsing import (
     BadRequest,
     NotFound,
@@ -54,24 +56,18 @@ from esb.admin.serializers import (
     group_json,
 )
 from esb.admin.store import dead_letter_queries, dead_letters, replay
-from esb.admin.store.dead_letter_queries import DeadLetterRecord, Selection
-from esb.admin.store.dead_letters import ActionResult, in_whole_batches
+from esb.admin.store.dead_letter_queries import DeadLetter, DeadLetterRecord, Selection
+from esb.admin.store.dead_letters import ActionResult
 from esb.admin.store.message_queries import QUEUE_OF_STATE, HeldKind
-from esb.admin.store.newer_values import find_newer, find_outdated, warn_of_newer
 from esb.admin.store.replay import EncodedOutput
 from esb.config.model import Config
 from esb.config.pseudonyms import contains_pseudonym
 from esb.config.tools.body_encoding import named_encoding
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.journeys import DeliveryRow, list_deliveries
-from esb.engine.store.outbox.reentry import Edit, Item, Output, PlanAgain, Release, Replay, reenter
+from esb.engine.store.outbox.newer_values import NewerValues
+from esb.engine.store.outbox.reentry import Edit, Output, PlanAgain, reenter
 from esb.engine.store.staged.final_answers import Choice
-
-BATCH_ROWS = 200
-"""Rows of one transaction, so that a hundred thousand dead letters do not delay live messages."""
-
-RELEASE_WAIT_S, RELEASE_CHECK_S = 3.0, 0.05
-"""How long a release waits to see whether a message with kept answers fails again, and how often it looks."""
 
 MAX_ROWS = 1_000_000
 """More rows than any store has of one kind."""
@@ -85,6 +81,7 @@ _decode_outputs = msgspec.msgpack.Decoder(list[EncodedOutput]).decode
 
 class HeldRow(DeadLetterJson):
     keys: dict[str, str]
+    warning: NotRequired[str]
 
 
 class HeldList(WithNext):
@@ -102,23 +99,16 @@ class DeliveryList(WithNext):
     deliveries: OldestFirst[DeliveryJson]
 
 
-class Undecided(TypedDict):
-    id: str
-    reason: str
-
-
-class Released(WithNext):
+class Released(WithNext, Setbacks):
     """`undecided` are messages that stay held until a choice is made. `repeated` are the known writes that the
-    choice sends again, `kept` those whose old answers are used. `outdated` are the deliveries that `keep_newer` has
-    left held. `held_again` are messages with kept answers that have failed again, and are not counted."""
+    choice sends again, `kept` those whose old answers are used. An item is not counted if it is held again, or a
+    part of it."""
 
     released: int
     warnings: list[str]
     undecided: NotRequired[list[Undecided]]
     repeated: NotRequired[list[WriteJson]]
     kept: NotRequired[list[WriteJson]]
-    outdated: NotRequired[list[str]]
-    held_again: NotRequired[list[Undecided]]
 
 
 class Resent(WithNext):
@@ -127,7 +117,7 @@ class Resent(WithNext):
     replayed: dict[str, str]
 
 
-class Waived(WithNext):
+class Waived(WithNext, Setbacks):
     waived: int
     left: int
 
@@ -142,7 +132,7 @@ class Edited(WithNext):
 
 async def list_held(control: ControlBus, request: HeldListRequest) -> HeldList:
     """Dead, parked or quarantined items: groups by reason with their counts, then one row for each item.
-    `answers` adds the responses of the targets."""
+    `answers` adds the responses of the targets, and a `warning` where a newer value has passed an item."""
     kind, selection = request["kind"], parse_selection(request)
     groups, redactor = await _read_groups(control, kind, selection), masking_redactor(control.config, request)
     rows = await control.query(dead_letter_queries.read_dead_letters, kind, selection, limit=parse_limit(request, 100))
@@ -150,6 +140,7 @@ async def list_held(control: ControlBus, request: HeldListRequest) -> HeldList:
     names = {*examples, *(item.id for item in rows)} if request.get("answers") else set()
     answers = {name: await details_reader(control).read_answer(name, redactor) for name in names}
     keys = await control.query(dead_letter_queries.read_keys, [item.uid for item in rows])
+    outdated = await find_outdated(control, rows) if request.get("answers") else {}
     response: HeldList = {
         "groups": [],
         "deliveries": [],
@@ -168,6 +159,8 @@ async def list_held(control: ControlBus, request: HeldListRequest) -> HeldList:
         }
         if row.kind == "delivery" and row.id in answers:
             item["answer"] = answers[row.id]
+        if row.id in outdated:
+            item["warning"] = outdated[row.id].warning
         response["deliveries" if row.kind == "delivery" else "messages"].append(item)
     _add_contacts(control.config, [*response["groups"], *response["deliveries"], *response["messages"]])
     return response
@@ -193,10 +186,9 @@ async def show_held(control: ControlBus, request: HeldDetailsRequest) -> HeldPag
     cut = None if request.get("body") else PREVIEW_BYTES
     items = [await details_reader(control).describe(item, cut, redactor) for item in rows]
     _add_contacts(control.config, items)
-    shown = [item.row for item in rows if item.kind == "delivery"]
-    newer = await control.query(find_newer, control.config, shown)
+    outdated = await find_outdated(control, rows)
     for details in items:
-        details["warning"] = newer.get(details["id"], "")
+        details["warning"] = outdated[details["id"]].warning if details["id"] in outdated else ""
     read_redactor = details_reader(control).read_redactor
     redactors = {item.row: await read_redactor(item.id, redactor) for item in rows if item.kind == "message"}
     for message, preview in await preview_releases(control, list(redactors), redactors):
@@ -210,40 +202,34 @@ async def release_held(control: ControlBus, request: ReleaseRequest) -> Released
     """Releases items: deliveries with the same id, while messages are planned again. A target does not get a
     message again that it has, unless `delivered` is set; then the delivery gets a new id. The first 500 are due at
     once, the others at 100 a second. A message does not repeat its writes, unless `choice` says so. With
-    `writes` the choice covers only those with these ids. With `keep_newer` a delivery stays held if it would
-    overwrite a newer value."""
+    `writes` the choice covers only those with these ids. An item stays held if it would overwrite a newer
+    value, unless `keep_newer` is false."""
     kind, selection, action = request["kind"], parse_required_selection(request), parse_action(request, "release")
-    deliveries, messages = await _select_rows(control, kind, selection)
+    deliveries, messages = await _select_letters(control, kind, selection)
     delivered = await _select_delivered(control, selection) if request.get("delivered") else []
-    count, warnings = 0, await control.query(warn_of_newer, control.config, [*deliveries, *delivered])
-    outdated = await control.query(find_outdated, control.config, deliveries) if request.get("keep_newer") else {}
-    for rows in await control.query(in_whole_batches, [row for row in deliveries if row not in outdated], BATCH_ROWS):
-        count += len(await _reenter(control, [Release(row) for row in rows], replace(action, ahead=count)))
-    for rows in _in_batches(delivered):
-        count += len(await _reenter(control, [Replay(row) for row in rows], replace(action, ahead=count)))
-    response: Released = {"released": count, "warnings": warnings, "next": "esb status"}
-    if outdated:
-        response["outdated"] = [old for old, _ in outdated.values()]
     named, name = request.get("writes"), request.get("choice")
     choice = Choice(name, None if named is None else frozenset(named)) if name else None
+    release = await RunningRelease.begin(control, request, action)
     keeping: dict[str, list[WriteJson]] = {}
-    for rows in _in_batches(messages):
-        keeping |= await _release_messages(control, rows, action, choice, response)
-    control.wake_lanes(None)
+    await release.send_deliveries([item.row for item in deliveries], delivered)
+    response: Released = {"released": 0, "warnings": [], "next": "esb status"}
+    for some in in_batches(messages):
+        keeping |= await _release_messages(release, await release.leave_needless(some), choice, response)
     if keeping:
         response["kept"] = [item for writes in keeping.values() for item in writes]
-    if keeping and control.bus is not None and (again := await _find_held_again(control, request, keeping)):
-        response["held_again"], response["released"] = again, response["released"] - len(again)
+    again, count = await release.find_held_again(keeping)
+    response["released"], response["warnings"] = release.count - count, list_warnings(release.passed)
+    release.report(response, again)
     return response
 
 
 async def _release_messages(
-    control: ControlBus, rows: Sequence[int], action: OperatorAction, choice: Choice | None, response: Released
+    release: RunningRelease, rows: Sequence[int], choice: Choice | None, response: Released
 ) -> dict[str, list[WriteJson]]:
-    """Releases the messages that need no other choice, and adds the result to the response. Returns the writes whose
+    """Releases the messages that need no other choice, and adds the others to the response. Returns the writes whose
     answers are kept, by the ids of their messages."""
     undecided, keeping = set(), {}
-    for message, preview in await preview_releases(control, rows):
+    for message, preview in await preview_releases(release.control, rows):
         changed = {item["id"] for item in preview["changed"]}
         if reason := find_objection(preview, choice):
             undecided.add(message.row)
@@ -257,26 +243,8 @@ async def _release_messages(
             keeping[message.uid] = kept
     if choice is not None and choice.name == "from-start":
         choice = Choice(choice.name)  # the preview lists no call that has failed, and that starts anew too
-    decided = [PlanAgain(row, choice) for row in rows if row not in undecided]
-    response["released"] += len(await _reenter(control, decided, action))
+    await release.send([PlanAgain(row, choice) for row in rows if row not in undecided])
     return keeping
-
-
-async def _find_held_again(
-    control: ControlBus, request: ReleaseRequest, keeping: Mapping[str, Sequence[WriteJson]]
-) -> list[Undecided]:
-    """Waits briefly for the steps of released messages, and returns those that have failed again. A kept answer may be
-    the cause, and then no further release would help. The reasons have no values, since a release needs no right to
-    see payloads."""
-    deadline = asyncio.get_running_loop().time() + RELEASE_WAIT_S
-    while await control.query(dead_letter_queries.has_open_steps, list(keeping)):
-        if asyncio.get_running_loop().time() > deadline:
-            break
-        await asyncio.sleep(RELEASE_CHECK_S)
-    selection, redactor = Selection(ids=tuple(keeping)), masking_redactor(control.config, {"withhold": "1"})
-    rows = await control.query(dead_letter_queries.read_dead_letters, request["kind"], selection, limit=MAX_ROWS)
-    letters = [dead_letter_json(row, redactor) for row in rows if row.kind == "message" and row.id in keeping]
-    return [{"id": item["id"], "reason": describe_held_again(item["reason"], keeping[item["id"]])} for item in letters]
 
 
 async def _select_delivered(control: ControlBus, selection: Selection) -> Sequence[int]:
@@ -293,10 +261,13 @@ async def _select_delivered(control: ControlBus, selection: Selection) -> Sequen
 
 async def resend_deliveries(control: ControlBus, request: OutputsRequest) -> Resent:
     """Sends deliveries again: unchanged where the text is empty, else with the given output. The response has their
-    new ids. A target gets a delivery that it has only if it was delivered before."""
+    new ids. A target gets a delivery that it has only if it was delivered before. A held one that would overwrite a
+    newer value is left out."""
     action = parse_action(request, "replay")
     outputs = {name: await write_outputs(control, parse_outputs(text)) for name, text in request["deliveries"].items()}
-    new_ids = await control.access.commit(partial(replay.resend_outputs, wanted=outputs, act=action))
+    new_ids = await control.access.commit(
+        partial(replay.resend_outputs, wanted=outputs, act=action, guard=NewerValues(control.config))
+    )
     control.wake_lanes(None)
     return {"replayed": new_ids, "next": "esb status"}
 
@@ -338,12 +309,14 @@ async def waive_rule(control: ControlBus, request: WaiveRequest) -> Waived:
     selection, action, rule = parse_required_selection(request), parse_action(request, "waive"), request["rule"]
     if not action.why:
         raise BadRequest("a waiver needs a reason")
-    _, messages = await _select_rows(control, "quarantine", selection)
-    count = 0
-    for rows in _in_batches(messages):
-        count += len(await _reenter(control, [PlanAgain(row, waived=rule) for row in rows], action))
-    control.wake_lanes(None)
-    return {"waived": count, "left": len(messages) - count, "next": "esb quarantine list"}
+    _, messages = await _select_letters(control, "quarantine", selection)
+    release = await RunningRelease.begin(control, request, action)
+    for some in in_batches(messages):
+        await release.send([PlanAgain(row, waived=rule) for row in await release.leave_needless(some)])
+    response: Waived = {"waived": release.count, "left": len(messages) - release.count, "next": "esb quarantine list"}
+    release.report(response, (await release.find_held_again({}))[0])
+    response["left"] -= len(response.get("outdated", ()))
+    return response
 
 
 async def discard_held(control: ControlBus, request: DiscardRequest) -> Discarded:
@@ -379,7 +352,8 @@ async def _replace_body(control: ControlBus, request: EditRequest | FixRequest, 
     for is_message, numbers in ((False, deliveries), (True, messages)):
         for number in numbers:
             # Each row gets a copy of the body, because a later edit deletes the file of the one it replaces.
-            await _reenter(control, [Edit(number, await control.access.bodies.write(body), is_message)], action)
+            edit = Edit(number, await control.access.bodies.write(body), is_message)
+            await control.access.commit(partial(reenter, items=[edit], act=action))
     return {"edited": len(deliveries) + len(messages), "next": f"esb {kind} release {name}"}
 
 
@@ -407,18 +381,15 @@ async def _select_rows(
     control: ControlBus, kind: HeldKind, selection: Selection
 ) -> tuple[Sequence[int], Sequence[int]]:
     """The rows of the selected deliveries and of the selected messages."""
+    deliveries, messages = await _select_letters(control, kind, selection)
+    return [item.row for item in deliveries], [item.row for item in messages]
+
+
+async def _select_letters(
+    control: ControlBus, kind: HeldKind, selection: Selection
+) -> tuple[list[DeadLetter], list[DeadLetter]]:
     rows = await control.query(dead_letter_queries.read_dead_letters, kind, selection, limit=MAX_ROWS)
-    deliveries = [item.row for item in rows if item.kind == "delivery"]
-    return deliveries, [item.row for item in rows if item.kind == "message"]
-
-
-def _in_batches(rows: Sequence[int]) -> list[list[int]]:
-    return [list(rows[start : start + BATCH_ROWS]) for start in range(0, len(rows), BATCH_ROWS)]
-
-
-async def _reenter(control: ControlBus, items: Sequence[Item], action: OperatorAction) -> list[str]:
-    """Commits the items together, and returns the ids of those that were not left alone."""
-    return [ids for ids in await control.access.commit(partial(reenter, items=items, act=action)) if ids]
+    return [item for item in rows if item.kind == "delivery"], [item for item in rows if item.kind == "message"]
 
 
 async def _apply_in_batches(
@@ -429,7 +400,7 @@ async def _apply_in_batches(
 ) -> ActionResult:
     """Runs the change in transactions of limited size."""
     acted = ActionResult()
-    for rows in _in_batches(numbers):
+    for rows in in_batches(numbers):
         acted += await control.access.commit(partial(change, rows=rows, act=action))
     return acted
 

@@ -54,7 +54,8 @@ _PARENT: Final = "SELECT parent FROM message WHERE id = ? AND made IN ('route', 
 class DeliveryTrial(Struct, frozen=True, kw_only=True):
     """One delivery, and the `outputs` that would be sent in its place. `failure` is the reason why it failed, "" when
     it was delivered. A message that ended in planning has no `target`. `edited_body` is the body after an operator's
-    edit. With `is_partial` the steps that have made its message of another one did not run again."""
+    edit. With `is_partial` the steps that have made its message of another one did not run again. With `has_more` a
+    message would cause more than its outputs."""
 
     id: str
     route: str
@@ -68,6 +69,7 @@ class DeliveryTrial(Struct, frozen=True, kw_only=True):
     edited_body: bytes | None = None
     is_partial: bool = False
     unchanged_rows: tuple[int, ...] = ()
+    has_more: bool = False
 
 
 class StoredItem(Struct, frozen=True):
@@ -224,7 +226,8 @@ def _message_trial(letter: DeadLetter, result: ReplanResult, mask: Mask) -> Deli
     details += [mask.text(f"a part is {plan.state}: {plan.reason}") for plan in plans if plan.state in FAILED_STATES][
         :3
     ]
-    return replace(_new_trial(letter, mask, "passes", tuple(details)), outputs=outputs)
+    has_more = any(plan.cut or plan.state not in ("open", "done", "split", "dropped") for plan in plans)
+    return replace(_new_trial(letter, mask, "passes", tuple(details)), outputs=outputs, has_more=has_more)
 
 
 def _with_requests(

@@ -7,7 +7,6 @@ import sqlite3
 from collections.abc import Mapping, Sequence
 from typing import Any, Literal
 
-import msgspec
 from msgspec import Struct
 
 from esb.admin.store.failed_calls import FailedCall, read_failed_calls
@@ -30,7 +29,7 @@ from esb.engine.store.journeys import (
 from esb.engine.store.outbox.rows import ENDED_IN_PLANNING, IS_HELD, Row, read_params, unpack_values
 from esb.engine.store.sqlite import body_table
 from esb.engine.store.sqlite.selects import Columns, select_value
-from esb.engine.store.sqlite.uid_index import ROW_OF_UID, ROWS_OF_UIDS
+from esb.engine.store.sqlite.uid_index import ROW_OF_UID
 from esb.message.causes import Cause
 
 Kind = Literal["delivery", "message"]
@@ -454,9 +453,3 @@ def count_held_deliveries(db: sqlite3.Connection) -> list[tuple[str, str, str, i
     return db.execute(
         "SELECT route, target, state, sum(n) FROM held_group WHERE target <> '' GROUP BY 1, 2, 3"
     ).fetchall()
-
-
-def has_open_steps(db: sqlite3.Connection, uids: Sequence[str]) -> bool:
-    """Whether one of these messages has steps still to run."""
-    query = f"SELECT 1 FROM message WHERE id IN {ROWS_OF_UIDS} AND stage <> '' AND state = 'open' LIMIT 1"
-    return db.execute(query, (msgspec.json.encode(uids).decode(),)).fetchone() is not None

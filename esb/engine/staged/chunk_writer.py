@@ -15,6 +15,7 @@ from esb.engine.staged.stage_context import (
     work_id,
 )
 from esb.engine.store.staged.stages import Progress
+from esb.message.delivery_marks import RELEASED_KEY
 from esb.message.message import PROBE_HEADER
 
 
@@ -42,7 +43,8 @@ class ChunkWriter:
     async def commit_parts(self, planner: Planner, progress: Progress) -> None:
         """Commits a chunk of a split. Raises StoreError."""
         row, store = progress.message, self._context.store
-        if keeps_all_parts(planner.spec) or not store.unsaved.is_allowed:
+        # The guard for newer values is in the commit, so the parts of a released message are not sent before it.
+        if keeps_all_parts(planner.spec) or not store.unsaved.is_allowed or RELEASED_KEY in row.source:
             await self.commit(progress)
             return
         progress = replace(progress, keeps_all_parts=False)

@@ -31,13 +31,12 @@ class _Row(Struct, frozen=True):
     line: int
 
 
-def join_rows(route: CompiledRoute, plans: Sequence[NewMessage]) -> list[NewMessage]:
+def join_rows(route: CompiledRoute, plans: Sequence[NewMessage], each_alone: bool = False) -> list[NewMessage]:
     """The parts for these planned rows, in the order of their first rows. A row that has ended stays alone."""
     if not plans or PROBE_HEADER in plans[0].headers:
         return list(plans)
-    parts = [
-        _join(rows) if len(rows) > 1 else _with_line(_alone(route, rows[0]), rows[0]) for rows in _group(route, plans)
-    ]
+    groups = [[_read_row(new)[0]] for new in plans] if each_alone else _group(route, plans)
+    parts = [_join(rows) if len(rows) > 1 else _with_line(_alone(route, rows[0]), rows[0]) for rows in groups]
     return [with_any_key(route, part) for part in parts]
 
 

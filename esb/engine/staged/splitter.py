@@ -331,7 +331,8 @@ class Splitter:
                     message=row, made=made, next_index=done + len(made), has_part_keys=route.part_once is not None
                 )
                 if route.row_targets:
-                    parts = await thread.run(join_rows, route, made)
+                    # An outdated row would hold back all rows of its part.
+                    parts = await thread.run(join_rows, route, made, await context.store.staged.is_passed(row))
                     chunk = replace(chunk, made=parts, joined_rows=len(made) - len(parts))
                 if finished or error is not None:
                     return chunk, error

@@ -9,6 +9,7 @@ from aiohttp import web
 
 from esb.admin.api.merge_rules import gaps_of
 from esb.admin.held.dead_letter_commands import Discarded, HeldList, Released, Waived
+from esb.admin.held.running_release import HeldAgain
 from esb.admin.request_parsing import BadRequest
 from esb.admin.serializers import GroupJson
 from esb.admin.store.message_queries import QUEUE_OF_STATE
@@ -60,7 +61,10 @@ def _choices(selection: HeldSelection, name: Literal["route", "target"], groups:
 
 
 async def release(visit: Visit) -> web.Response:
-    selection = await read_selection(visit)
+    return await release_selection(visit, await read_selection(visit))
+
+
+async def release_selection(visit: Visit, selection: HeldSelection) -> web.Response:
     form, writes = await visit.form(), (await visit.form_lists()).get("writes")
     choice = form.get("choice") or None
     fields = {**_change(selection), "choice": choice, "writes": writes, "keep_newer": not form.get("overwrite")}
@@ -72,8 +76,7 @@ async def release(visit: Visit) -> web.Response:
         text = f"{found['released']} released, {len(undecided)} not: a request that has gone out would be different."
         return visit.redirect(url("/ui/held", selection.kind, "item", undecided[0]["id"]), Notice("attention", text))
     if again := found.get("held_again"):
-        text = f"{len(again)} failed again, {found['released']} went on. {again[0]['id']}: {again[0]['reason']}."
-        return visit.redirect(url("/ui/held", selection.kind, "item", again[0]["id"]), Notice("attention", text))
+        return _show_held_again(visit, again, f"{len(again)} failed again, {found['released']} went on.")
     return _report(
         visit, selection, found, "released", selection.command("release") + (f" --{choice}" if choice else "")
     )
@@ -89,9 +92,25 @@ async def waive(visit: Visit) -> web.Response:
     selection, form = await read_selection(visit), await visit.form()
     fields = {name: value for name, value in _change(selection).items() if name != "kind"}
     found = await visit.post(
-        Waived, "/waive", **fields, rule=form.get("rule", ""), reason=form.get("reason", "").strip()
+        Waived,
+        "/waive",
+        **fields,
+        rule=form.get("rule", ""),
+        reason=form.get("reason", "").strip(),
     )
+    if outdated := found.get("outdated"):
+        text = f"{found['waived']} waived, {len(outdated)} not: they would overwrite a newer value."
+        return visit.redirect(url("/ui/held", selection.kind, "item", outdated[0]), Notice("attention", text))
+    if again := found.get("held_again"):
+        return _show_held_again(
+            visit, again, f"{format_count(found['waived'], selection.noun)} waived, {len(again)} held again."
+        )
     return _report(visit, selection, found, "waived", "")
+
+
+def _show_held_again(visit: Visit, again: list[HeldAgain], text: str) -> web.Response:
+    notice = Notice("attention", f"{text} {again[0]['id']}: {again[0]['reason']}.")
+    return visit.redirect(url("/ui/held", again[0]["kind"], "item", again[0]["id"]), notice)
 
 
 def _change(selection: HeldSelection) -> dict[str, Any]:

@@ -14,6 +14,7 @@ from esb.admin.held.dead_letter_details import HeldDetails
 from esb.admin.held.row_editing import BadRow, find_bad_row
 from esb.admin.request_parsing import BadRequest
 from esb.admin.serializers import BodyJson, body_bytes
+from esb.features.page.held import release_selection
 from esb.features.page.held_selection import parse_held
 from esb.features.page.page_part import read_held_notices
 from esb.features.page.rendering import url
@@ -43,6 +44,7 @@ async def unmask(visit: Visit) -> web.Response:
 
 
 async def fix(visit: Visit) -> web.Response:
+    """Saves the typed body. The buttons that release post this form too, so that they send what the person sees."""
     form, (kind, name) = await visit.form(), _item_of(visit)
     if "text" not in form:
         raise BadRequest("the form has no text")
@@ -53,6 +55,8 @@ async def fix(visit: Visit) -> web.Response:
         )
     except Refused as error:
         return await _render(visit, refusal=error, typed=typed)
+    if form.get("release") or form.get("overwrite"):
+        return await release_selection(visit, parse_held(kind, {"ids": [name]}))
     saved = Notice("ok", "The body is saved, and the original is kept. Nothing is sent until you release it.")
     unchanged = Notice("info", "The stored body has this text already: nothing was changed.")
     address = url("/ui/held", kind, "item", name, saved=1 if found["edited"] else None)

@@ -145,7 +145,10 @@ def print_progress(run: ReplayJson | ReplayResult) -> None:
     if run["had"]:
         print_line(f"{run['had']} not sent: the target already has them, or they were released or discarded")
     if run.get("skipped"):
-        print_line(f"{run['skipped']} not sent: they would fail in planning, need a choice, or cannot be planned again")
+        why = "they would fail in planning, need a choice, or cannot be planned again"
+        print_line(
+            f"{run['skipped']} not sent" + ("" if run.get("phase") == "done" and run.get("note") else f": {why}")
+        )
     if run.get("note"):
         print_line(f"! {printable(run['note'])}")
     names = read_names(typed_file(), [item["id"] for item in (*run["failed"], *run["open"])])

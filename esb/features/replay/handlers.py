@@ -17,6 +17,8 @@ from esb.admin.control_bus import ControlBus
 from esb.admin.held.dead_letter_commands import MAX_ROWS
 from esb.admin.held.dead_letter_details import PREVIEW_BYTES
 from esb.admin.held.failed_deliveries import DeliveryTrial, try_items
+from esb.admin.held.outdated_items import list_warnings, read_outdated, read_warnings
+from esb.admin.held.running_release import keeps_newer
 from esb.admin.messages.step_view import OutputJson
 from esb.admin.messages.waiting_reasons import HaltJson
 from esb.admin.request_parsing import (
@@ -32,8 +34,8 @@ from esb.admin.request_parsing import (
 )
 from esb.admin.request_types import Named, NoParameters, Withholding
 from esb.admin.serializers import WithNext, format_time
-from esb.admin.store.newer_values import read_warnings
 from esb.engine.bus import Bus
+from esb.engine.store.outbox.newer_values import NewerValues
 from esb.features.replay import records
 from esb.features.replay.defaults import DEFAULT_RATE, DEFAULT_WAIT
 from esb.features.replay.job import BATCH_ITEMS, Pace, ReplayJob, open_planning, read_halts
@@ -140,6 +142,8 @@ async def preview_replay(control: ControlBus, request: PreviewRequest) -> Replay
     redactor, limit = masking_redactor(control.config, request), parse_limit(request, 20)
     trials: list[DeliveryTrial] = []
     shown: list[TrialDetails] = []
+    guard = NewerValues(control.config)
+    outdated = await control.query(read_outdated, control.config, items)
     async with open_planning(control, through) as planning:
         for start in range(0, min(len(items), MAX_TRIED), BATCH_ITEMS):
             batch = await try_items(control, planning, items[start : start + BATCH_ITEMS])
@@ -147,6 +151,7 @@ async def preview_replay(control: ControlBus, request: PreviewRequest) -> Replay
                 await describe_trial(control, item, redactor, request, request["kind"])
                 for item in batch[: limit - len(shown)]
             ]
+            outdated += await control.query(read_outdated, control.config, (), batch, guard)
             trials += [replace(item, outputs=tuple(replace(out, body=b"") for out in item.outputs)) for item in batch]
     ready = [item for item in trials if is_sent(item, request["kind"])]
     return {
@@ -156,7 +161,7 @@ async def preview_replay(control: ControlBus, request: PreviewRequest) -> Replay
         "tried": len(trials),
         "ready": len(ready),
         "replaces_edits": count_replaced_edits(ready, through),
-        "warnings": await control.query(read_warnings, control.config, items),
+        "warnings": list_warnings(outdated),
         "counts": count_verdicts(trials),
         "deliveries": shown,
         "halts": [{"name": name, **halt} for name, halt in (await read_halts(control, ready)).items()],
@@ -190,7 +195,8 @@ async def describe_trial(
 
 
 async def start_replay(control: ControlBus, request: StartReplayRequest) -> ReplayStarted:
-    """Starts a replay and returns at once. A second request with the same name starts nothing."""
+    """Starts a replay and returns at once. A second request with the same name starts nothing. A held item stays
+    held if it would overwrite a newer value, unless `keep_newer` is false."""
     bus, name, through = control.require_bus(), request["name"], request.get("through") or "now"
     if not _NAME.fullmatch(name):
         raise BadRequest("the name of a replay has 1 to 64 letters, digits and hyphens")
@@ -220,7 +226,10 @@ async def start_replay(control: ControlBus, request: StartReplayRequest) -> Repl
         selected=len(items),
     )
     pace = Pace(rate.per_second * _share(bus, len(items), parse_integer(request.get("total"))), float(wait))
-    job, warnings = ReplayJob(control, run, items, pace), await control.query(read_warnings, bus.config, items)
+    job, warnings = (
+        ReplayJob(control, run, items, pace, keeps_newer(request)),
+        await control.query(read_warnings, bus.config, items),
+    )
     if len(items) > 0 and await control.access.commit(partial(records.begin_run, run=run)):
         bus.tasks.start(job.run(), name=f"replay {name}")
     return {"name": name, "next": command, "selected": len(items), "warnings": warnings}

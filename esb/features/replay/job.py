@@ -22,12 +22,14 @@ from esb.admin.control_bus import ControlBus
 from esb.admin.endpoints import find_endpoint
 from esb.admin.held.dead_letter_commands import write_outputs
 from esb.admin.held.failed_deliveries import DeliveryTrial, Planning, try_items
+from esb.admin.held.outdated_items import read_outdated
 from esb.admin.held.replayed_rows import without_rows
 from esb.admin.messages.waiting_reasons import HaltJson, halt_json, last_error_text
 from esb.admin.store import config_history, message_queries
 from esb.admin.store.dead_letters import read_maybe_sent
 from esb.admin.store.replay import Selected
 from esb.engine.store.journeys import DeliveryRow, list_deliveries, read_journey
+from esb.engine.store.outbox.newer_values import NewerValues
 from esb.engine.store.outbox.rows import HELD_STATES
 from esb.errors import EsbError, describe
 from esb.features.replay import records
@@ -89,12 +91,16 @@ class _Ended(Exception):
 class ReplayJob:
     """The work of one store for one replay."""
 
-    def __init__(self, control: ControlBus, run: ReplayRun, items: Sequence[Selected], pace: Pace) -> None:
+    def __init__(
+        self, control: ControlBus, run: ReplayRun, items: Sequence[Selected], pace: Pace, keeps_newer: bool = True
+    ) -> None:
         self._control = control
         self._bus = control.require_bus()
         self._run = run
         self._items = items
         self._pace = pace
+        # A delivered item is sent again on purpose, and gets only a warning.
+        self._guard = NewerValues(control.config) if keeps_newer and run.kind != "delivered" else None
         self._configuration = self._bus.config.stable_hash
 
     async def run(self) -> None:
@@ -107,6 +113,8 @@ class ReplayJob:
         except Exception as error:
             log.warning("replay %s: %s", self._run.name, describe(error), exc_info=not isinstance(error, EsbError))
             end = _Ended("halted", describe(error))
+        if self._guard and (count := len(self._guard.left_alone)) and not end.note:
+            end.note = f"{count} not sent because of a newer value: discard them, or replay them with --overwrite"
         while not await self._save_end(end):
             await self._bus.clock.sleep(SAVE_RETRY_S)
 
@@ -166,6 +174,11 @@ class ReplayJob:
         ready = list(filter(sends, await try_items(control, planning, items)))
         if "changed" in self._run.selection and self._run.kind == "delivered":
             ready = [replace(item, outputs=without_rows(item.outputs, item.unchanged_rows)) for item in ready]
+        if self._guard is not None:  # this also reads the newer values before the transaction
+            outdated = await control.query(read_outdated, self._bus.config, items, ready, self._guard)
+            needless = {item.id for item in outdated if item.is_needless} & {it.id for it in ready if not it.target}
+            self._guard.left_alone += needless
+            ready = [item for item in ready if item.id not in needless]
         for name, halt in (await read_halts(control, ready)).items():
             raise _Ended("halted", f"{name} accepts nothing now, {halt['why']}")
         deliveries = {
@@ -175,7 +188,9 @@ class ReplayJob:
         }
         messages, skipped = [item.id for item in ready if not item.target], len(items) - len(ready)
         sent = await control.access.commit(
-            lambda transaction: records.send_step(transaction, self._run.name, deliveries, messages, skipped)
+            lambda transaction: records.send_step(
+                transaction, self._run.name, deliveries, messages, skipped, self._guard
+            )
         )
         if sent is None:
             raise _Ended("stopped")

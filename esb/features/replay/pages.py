@@ -41,6 +41,7 @@ async def send_again(visit: Visit) -> web.Response:
         content = "the same" if trial["verdict"] == "same" else "new"
         text = f"The message is sent to {trial['target']} again, with {content} content."
     text += "".join(f" It waits, because {halt['name']} accepts nothing now, {halt['why']}." for halt in halts)
+    text += "".join(f" Warning: {warning}." for warning in response["warnings"])
     line = command("messages", "replay", name, "--through", through, reason and "--why", reason)
     return visit.redirect(address, Notice("attention" if halts else "ok", text, line, "\n".join(trial["details"])))
 
@@ -78,7 +79,14 @@ async def start(visit: Visit) -> web.Response:
     fields = {name: form.get(name) for name in ("name", "through", "rate", "wait", "reason", "configuration", "total")}
     is_filter = bool(selection.fields) and "ids" not in selection.fields
     try:
-        found = await visit.post(ReplayStarted, "/replays", **selection.parameters, **fields, all=is_filter)
+        found = await visit.post(
+            ReplayStarted,
+            "/replays",
+            **selection.parameters,
+            **fields,
+            all=is_filter,
+            keep_newer=False if form.get("overwrite") else None,
+        )
     except Refused as error:
         return await _render_dry_run(visit, selection, form, error)
     missing = "; ".join(

@@ -21,8 +21,8 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.admin.changes.waiting_report import REPLACED, count_findings
+from esb.admin.held.outdated_items import read_warnings
 from esb.admin.request_parsing import BadRequest, parse_selection
-from esb.admin.store.newer_values import read_warnings
 from esb.cli.bus_config import load_reachable_config
 from esb.cli.client import call_api, record_view
 from esb.cli.config_files import load_config
@@ -77,6 +77,7 @@ class ReplayOptions(Struct, frozen=True):
     rate: str
     wait: str
     why: str
+    overwrite: bool = False
 
 
 def run_replay(
@@ -118,8 +119,8 @@ def run_replay(
         response["next"] = f"esb waiting --target {request['target']}"
     else:
         _check_halts(file, ready)
-        if ready and request["kind"] != "delivered" and not as_json:
-            _confirm_overwriting(request["kind"], warnings)
+        if ready and request["kind"] != "delivered" and not (as_json or options.overwrite):
+            options = replace(options, overwrite=_confirm_overwriting(request["kind"], warnings))
         response |= _send(file, request, ready, options)
         more = " --first-time" if request["kind"] == "delivered" and not (only_changed or request["first_time"]) else ""
         more += "" if options.rate == DEFAULT_RATE else f" --rate {shlex.quote(options.rate)}"
@@ -133,14 +134,15 @@ def run_replay(
     _check_outcome(response)
 
 
-def _confirm_overwriting(kind: str, warnings: Sequence[str]) -> None:
-    """Asks at a terminal before a newer value is overwritten. Ends with 1 after a no."""
+def _confirm_overwriting(kind: str, warnings: Sequence[str]) -> bool:
+    """Asks at a terminal whether newer values are overwritten. Ends with 1 after a no."""
     if not (warnings and os.isatty(0)):
-        return
+        return False
     for text in warnings:
         print_line(f"! {text}")
     if not click.confirm("Replay, and overwrite the newer values?", err=True):
         raise CommandError(f"nothing was sent: discard these with esb {kind} discard, then replay the others", 1)
+    return True
 
 
 def _next_after_diff(
@@ -161,6 +163,8 @@ def _check_outcome(response: ReplayResult) -> None:
         raise CommandError("the replay stopped because outcomes are missing: deliveries already sent continue", 1)
     if response.get("phase", "done") != "done":
         raise CommandError(f"the replay is {response['phase']}: {response['left']} were not sent", 1)
+    if cast("Mapping[str, Any]", response).get("note"):
+        raise CommandError("the replay has left outdated items alone", 1)
 
 
 def _check_halts(file: Path | None, items: Sequence[DeliveryTrial]) -> None:
@@ -219,13 +223,14 @@ async def _try_stores(
             with open_reader(store, seconds=600.0) as reader:
                 unstored += reader.query(count_unstored, request)
                 items = reader.query(select_items, request, limit)
-                warnings += reader.query(read_warnings, running, items)
+                first = len(trials)
                 rows = [(item.row, item.is_message) for item in items]
                 for start in range(0, len(rows), BATCH_SIZE):
                     batch = rows[start : start + BATCH_SIZE]
                     stored = (item for row in batch for item in reader.query(read_stored, store, [row]))
                     found = await planning.try_all(stored, replanner, build_mask(config), running)
                     trials += map(_without_unsent_body, found) if request.get("changed") else found
+                warnings += reader.query(read_warnings, running, items, trials[first:])
     return trials, unstored, warnings
 
 
@@ -264,6 +269,7 @@ def _send(
         "wait": options.wait,
         "reason": options.why,
         "first_time": None,
+        "keep_newer": False if options.overwrite else None,
     }
     config, _ = load_reachable_config(file)
     selected = (

@@ -17,6 +17,7 @@ from msgspec.structs import replace
 from esb.admin.store.message_queries import find_delivery
 from esb.admin.store.replay import resend_outputs
 from esb.engine.store.journal_chain import OperatorAction, log_action
+from esb.engine.store.outbox.newer_values import NewerValues
 from esb.engine.store.outbox.reentry import Output, PlanAgain, reenter
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.sqlite import cursor_table
@@ -108,6 +109,7 @@ def send_step(
     deliveries: Mapping[str, Sequence[Output]],
     messages: Sequence[str],
     skipped: int,
+    guard: NewerValues | None = None,
 ) -> list[str] | None:
     """Sends deliveries, releases messages, and counts them. Returns the ids to wait for; None when the replay is over,
     and nothing is sent."""
@@ -115,12 +117,15 @@ def send_step(
     if run is None or run.phase != "running":
         return None
     wanted = {item: outputs for item, outputs in deliveries.items() if is_unchanged(transaction.db, item, run.kind)}
-    sent = list(resend_outputs(transaction, wanted, run.action).values())
+    before = len(guard.left_alone) if guard else 0
+    sent = list(resend_outputs(transaction, wanted, run.action, guard=guard).values())
+    outdated = len(guard.left_alone) - before if guard else 0
     held = [PlanAgain(row) for uid in messages if (row := find_row(transaction.db, uid)) is not None]
-    sent += filter(None, reenter(transaction, held, run.action))
-    had = len(deliveries) + len(messages) - len(sent)
+    sent += filter(None, reenter(transaction, held, run.action, guard))
+    had = len(deliveries) + len(messages) - len(sent) - outdated
     _save(
-        transaction, replace(run, replayed=run.replayed + len(sent), had=run.had + had, skipped=run.skipped + skipped)
+        transaction,
+        replace(run, replayed=run.replayed + len(sent), had=run.had + had, skipped=run.skipped + skipped + outdated),
     )
     return sent
 

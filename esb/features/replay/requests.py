@@ -3,7 +3,7 @@
 # No postponed annotations: a TypedDict would not see `Required` in them.
 from typing import Literal, Required
 
-from esb.admin.request_types import Action, Held, Limited, Named, Selecting, SelectingAll, Withholding
+from esb.admin.request_types import Action, Held, KeepingNewer, Limited, Named, Selecting, SelectingAll, Withholding
 from esb.admin.store.message_queries import HeldKind
 
 
@@ -11,7 +11,7 @@ class PreviewRequest(Held, Limited, Selecting, Withholding, total=False):
     through: str
 
 
-class StartReplayRequest(Named, SelectingAll, Action, total=False):
+class StartReplayRequest(Named, SelectingAll, Action, KeepingNewer, total=False):
     kind: Required[Literal[HeldKind, "delivered"]]
     table: str
     through: str

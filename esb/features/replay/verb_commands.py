@@ -17,7 +17,7 @@ from esb.cli.connection import BusConfig
 from esb.cli.local_time import with_local_times
 from esb.cli.options import config_option, json_option
 from esb.cli.output import CommandError, print_next, print_response
-from esb.cli.release import choice_options, run_release, take_choice
+from esb.cli.release import choice_options, overwrite_option, run_release, take_choice
 from esb.cli.selection import change_fields, require_selection, selection_fields, selection_options
 from esb.cli.status_problems import STATE_OF_KIND
 from esb.cli.terminal import print_line
@@ -206,6 +206,7 @@ def replay_command(kind: str) -> click.Command:
         "--delivered", is_flag=True, help="Also send delivered items again, with a new number added to the ID."
     )
     @choice_options
+    @overwrite_option
     @replay_options
     @click.option("--why", "--reason", "why", default="", help="The reason; stored in the journal of actions.")
     @config_option
@@ -217,6 +218,7 @@ def replay_command(kind: str) -> click.Command:
         file: Path | None,
         as_json: bool,
         delivered: bool,
+        overwrite: bool,
         through: str | None,
         diff: bool,
         rate: str,
@@ -249,10 +251,10 @@ def replay_command(kind: str) -> click.Command:
 
             require_selection(selection)
             request = {"kind": kind, **selection_fields(**selection)}
-            options = ReplayOptions(through or ("now" if diff else "sent"), diff, rate, wait, why)
+            options = ReplayOptions(through or ("now" if diff else "sent"), diff, rate, wait, why, overwrite)
             run_replay(file or context.obj, request, options, as_json, selection_command(request, "replay"))
             return
         request = {"kind": kind, **change_fields(**selection), "delivered": delivered or None, "reason": why or None}
-        run_release(file or context.obj, as_json, {**request, "choice": choice})
+        run_release(file or context.obj, as_json, {**request, "choice": choice}, overwrite)
 
     return replayed

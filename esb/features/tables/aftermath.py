@@ -86,9 +86,11 @@ async def finish_change(control: ControlBus, change: TableChange, before: Replan
         async for kind, letter, _ in examine_held(control, of_routes(table.routes), examine, only_messages=True):
             found[kind].append(letter.id)
         for kind, ids in found.items():
-            count += (await release_held(control, {"kind": kind, "ids": ids, "actor": actor, "reason": why}))[
-                "released"
-            ]
+            done = await release_held(control, {"kind": kind, "ids": ids, "actor": actor, "reason": why})
+            count += done["released"]
+            warnings += [f"not released: {text}" for text in done["warnings"]]
+            if again := done.get("held_again"):
+                warnings.append(f"{len(again)} held again, such as {again[0]['id']}: {again[0]['reason']}")
     except EsbError as error:
         return [], [f"the table is applied, but waiting and held messages may not have its rows: {error}"]
     released = counted(count, "message that lacked a row was", "messages that lacked a row were")

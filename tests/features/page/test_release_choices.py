@@ -73,3 +73,19 @@ async def test_a_release_of_many_leaves_an_outdated_dead_letter_to_its_own_page(
         await bus.client.post("/ui/held/dead/release", data={**form, "overwrite": "1"})
         await bus.harness.settled()
         assert out.bodies == [b"new", b"old"]
+
+
+async def test_release_it_saves_the_typed_correction_first(tmp_path: Path) -> None:
+    async with open_page_bus(tmp_path, CONFIG.partition("do = ")[0] + 'do = [{ read = "json" }]\nto = ["out"]') as bus:
+        bus.harness.targets["out"].answer("400", "400")
+        await bus.harness.send("r", "1")
+        await bus.harness.settled()
+        address = f"/ui/held/dead/item/{bus.harness.targets['out'].received[0].id}"
+        for text, notice in (("2", "1 failed again, 0 went on"), ("3", "1 dead letter released")):
+            page = await bus.text(address)
+            assert 'id="fix-text"' in page
+            assert 'form="fix-text" name="release" value="1"' in page
+            form = dict(re.findall(r'name="(csrf\w*|base)" value="([^"]*)"', page))
+            response = await bus.client.post(f"{address}/fix", data={**form, "text": text, "release": "1"})
+            assert notice in await response.text()
+        assert bus.harness.targets["out"].bodies == [b"3"]

@@ -18,6 +18,7 @@ from esb.engine.store.journal_chain import OperatorAction, log_action
 from esb.engine.store.journeys import delivery_id
 from esb.engine.store.outbox import ordering, transitions
 from esb.engine.store.outbox.facts import is_request
+from esb.engine.store.outbox.newer_values import NewerValues
 from esb.engine.store.outbox.rows import (
     ENDED_IN_PLANNING,
     HELD_STATES,
@@ -40,6 +41,7 @@ from esb.engine.store.staged.edited_bodies import add_edit, correct_message, del
 from esb.engine.store.staged.final_answers import Choice
 from esb.engine.store.staged.open_messages import stored_messages
 from esb.errors import StoreError
+from esb.message.delivery_marks import RELEASED_KEY
 from esb.message.joined_rows import has_joined_rows, with_rows
 
 IMMEDIATE_DELIVERIES = 500
@@ -147,17 +149,38 @@ class FoundDelivery(NamedTuple):
         return self.state in ("dead", "parked")
 
 
-def reenter(transaction: Transaction, items: Sequence[Item], act: OperatorAction) -> list[str]:
+def reenter(
+    transaction: Transaction, items: Sequence[Item], act: OperatorAction, guard: NewerValues | None = None
+) -> list[str]:
     """Applies the items in their order, and writes the log of actions. Returns the present ids of each, separated by
-    spaces; "" for one that was left alone. Raises StoreError when a body is deleted, or an item cannot be edited."""
+    spaces; "" for one that was left alone. Raises StoreError when a body is deleted, or an item cannot be edited.
+
+    With a `guard` no held item overwrites a newer value. Without one the operator insists."""
+    guard = guard if guard and guard.targets else None
+    rows = [it.row for it in items if isinstance(it, Release) or (isinstance(it, Replay) and not _moves(it.outputs))]
+    outdated = guard.find(transaction.db, rows) if guard else {}
+    release = transaction.numbers.next_delivery() if guard and any(isinstance(it, PlanAgain) for it in items) else 0
     sent: list[str] = []
     place = act.ahead + 1
     for item in items:
         # A hundred thousand released deliveries must not delay new ones.
         due = transaction.now + max(0, place - IMMEDIATE_DELIVERIES) / DELIVERIES_PER_S
-        sent.append(_apply(transaction, item, due, act))
+        if isinstance(item, PlanAgain):
+            sent.append(_plan_again(transaction, item, act, release))
+        elif guard and item.row in outdated and (found := read_delivery(transaction.db, item.row)) and found.is_held:
+            guard.left_alone.append(found.id)
+            sent.append("")
+        else:
+            sent.append(_apply(transaction, item, due, act))
         place += bool(sent[-1])
+    if guard:
+        guard.hold_outdated(transaction, [])
     return sent
+
+
+def _moves(outputs: Sequence[Output]) -> bool:
+    """Whether these outputs go to other targets."""
+    return bool(outputs and outputs[0].target)
 
 
 def read_delivery(db: sqlite3.Connection, row: int) -> FoundDelivery | None:
@@ -169,11 +192,11 @@ def _read_message(db: sqlite3.Connection, row: int) -> Any:
     return _MESSAGE.read(db.execute(f"SELECT {_MESSAGE} FROM message m WHERE id = ?", (row,)).fetchone())
 
 
-def _apply(transaction: Transaction, item: Item, due: float, act: OperatorAction) -> str:
+def _apply(
+    transaction: Transaction, item: Release | Replay | Update | Edit | Correct, due: float, act: OperatorAction
+) -> str:
     if isinstance(item, Correct):
         return _correct(transaction, item, act)
-    if isinstance(item, PlanAgain):
-        return _plan_again(transaction, item, act)
     if isinstance(item, Edit):
         return (_edit_message if item.is_message else _edit_delivery)(transaction, item, act)
     if (found := read_delivery(transaction.db, item.row)) is None:
@@ -194,7 +217,7 @@ def _release(transaction: Transaction, found: FoundDelivery, due: float, act: Op
 def _replay(
     transaction: Transaction, found: FoundDelivery, outputs: Sequence[Output], due: float, act: OperatorAction
 ) -> str:
-    if outputs and outputs[0].target:
+    if _moves(outputs):
         return _redirect(transaction, found, outputs, act) if found.is_held else ""
     if found.state == "delivered" and not is_request(found.nr):  # no message waits for a second answer
         found = _add_round(transaction, found, due, act)
@@ -220,7 +243,7 @@ def _add_round(transaction: Transaction, found: FoundDelivery, due: float, act: 
 def _update(transaction: Transaction, found: FoundDelivery, outputs: Sequence[Output], act: OperatorAction) -> str:
     if not select_value(transaction.db, _FREE, (found.row,)):
         return ""
-    if outputs[0].target:
+    if _moves(outputs):
         return _redirect(transaction, found, outputs, act)
     _replace_output(transaction, found.row, outputs[0])
     log_action(transaction, act, f"delivery {found.id}")
@@ -235,16 +258,21 @@ def _correct(transaction: Transaction, item: Correct, act: OperatorAction) -> st
     return str(found.uid)
 
 
-def _plan_again(transaction: Transaction, item: PlanAgain, act: OperatorAction) -> str:
+def _plan_again(transaction: Transaction, item: PlanAgain, act: OperatorAction, release: int) -> str:
+    """`release` is the number for RELEASED_KEY; 0 where newer values may be overwritten."""
     found = _read_message(transaction.db, item.row)
     if found is None or not (found.state == "dropped" if item.is_dropped else found.is_held):
         return ""
+    stored = unpack_values(found.packed_source)
+    source = {name: value for name, value in stored.items() if name != RELEASED_KEY}
+    if release:
+        source[RELEASED_KEY] = release
     if (rule := item.waived) is not None:
         if rule not in broken_rules(unpack_values(found.trace)):
             return ""
-        source = dict(unpack_values(found.packed_source))
         before = [waiver for waiver in source.get(WAIVED_KEY, ()) if waiver["rule"] != rule]
         source[WAIVED_KEY] = [*before, {"rule": rule, "by": act.actor, "why": act.why}]
+    if source != stored:
         inherited.copy_to_parts(transaction.db, item.row, "source")
         transaction.db.execute("UPDATE message SET source = ? WHERE id = ?", (pack(source), item.row))
     if found.content is None:
@@ -319,10 +347,12 @@ def _redirect(transaction: Transaction, found: FoundDelivery, outputs: Sequence[
     add_deliveries(draft, message, made, row, 0, NewBody(), transaction.numbers, transaction.now)
     ordering.assign_places(transaction.db, [draft])
     transaction.insert([draft], {row: message.accepted_at})
+    transaction.add_repaired(draft)
     for item in outputs:
         if earlier := known.get((item.target, item.nr)):
             _replace_output(transaction, earlier, item)
             transitions.revive_delivery(transaction, earlier, item.due, item.expires, item.order_key)
+            transaction.repaired.append(earlier)
     reason = f"replayed to {', '.join(item.target for item in outputs)}"
     transitions.end_delivery(transaction, found.row, "superseded", reason, "replayed")
     log_action(transaction, act, f"delivery {found.id}")

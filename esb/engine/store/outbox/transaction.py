@@ -80,6 +80,7 @@ class Transaction:
         "numbers",
         "originals",
         "removed_files",
+        "repaired",
         "reply_notices",
         "sender_replies",
         "uid_filter",
@@ -136,6 +137,8 @@ class Transaction:
         """Whether other messages than these may have ended."""
         self.begun_stages: set[str] = set()
         """The stages of messages whose turn has come."""
+        self.repaired: list[int] = []
+        """New deliveries of old messages, for `NewerValues.hold_outdated`."""
 
     def is_expired(self, expires: float) -> bool:
         """Whether a time has passed. Nothing expires while the clock is unconfirmed."""
@@ -166,6 +169,10 @@ class Transaction:
         self._insert(bodies, messages, deliveries)
         _FILE_NAME.insert(self.db, file_names)
         _KEYED.insert(self.db, business_keys)
+
+    def add_repaired(self, draft: Draft) -> None:
+        """Has the deliveries of this draft checked for newer values."""
+        self.repaired += [row[_DELIVERY_ID] for row in draft.deliveries if row[_DELIVERY_STATE] in WAITING_STATES]
 
     def _count_messages(self, messages: Sequence[Row], hours: dict[int, int]) -> None:
         """Adds messages to the accounting, and their hours to `hours`."""

@@ -23,6 +23,7 @@ from esb.engine.store.staged.continuation import commit_progress, draft_parts
 from esb.engine.store.staged.open_messages import read_staged
 from esb.engine.store.staged.stages import OpenMessage, Progress
 from esb.message.causes import Cause
+from esb.message.delivery_marks import RELEASED_KEY
 
 MAX_LOST_PARTS = 1000
 """Parts that never reached their group and are reported one by one."""
@@ -142,6 +143,8 @@ def _add_message(transaction: Transaction, parent: int, new: NewMessage) -> list
     idempotency.register_handovers(transaction, [chunk])
     ordering.assign_places(transaction.db, [chunk])
     transaction.insert([chunk])
+    if RELEASED_KEY in new.source:
+        transaction.add_repaired(chunk)
     return chunk.rows
 
 

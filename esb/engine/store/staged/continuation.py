@@ -33,6 +33,7 @@ from esb.engine.store.sqlite.uid_index import ROWS_OF_UIDS
 from esb.engine.store.staged import faulty_files, final_answers, inherited, part_keys
 from esb.engine.store.staged.stages import Progress
 from esb.errors import StoreError, counted
+from esb.message.delivery_marks import RELEASED_KEY
 from esb.message.joined_rows import JOINED_ENTRY, ROWS_BOOK
 
 _PARENTS = f"""SELECT m.id, m.parts, m.stage, m.state, m.root, coalesce(m.edited, m.body), b.size, b.media,
@@ -111,6 +112,8 @@ def commit_progress(
     notes = idempotency.register_handovers(transaction, drafts)
     ordering.assign_places(transaction.db, drafts)
     for chunk in chunks:
+        if RELEASED_KEY in chunk.progress.message.source:
+            transaction.add_repaired(chunk.draft)
         if chunk.progress.next_index:
             inherited.mark_inherited(transaction.db, chunk.progress.message.row, chunk.draft)
     transaction.insert(drafts, {progress.message.row: progress.message.accepted_at for progress in changes})

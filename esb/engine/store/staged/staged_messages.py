@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import asyncio
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, Final
 
 from msgspec.structs import replace
 
 from esb.clock import Clock
 from esb.engine.store.body_rows import BodyRows, has_large_bodies
+from esb.engine.store.outbox.newer_values import NewerValues
 from esb.engine.store.outbox.rows import RowNumbers
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.reader import Readers
@@ -20,6 +23,13 @@ from esb.engine.store.staged.failed_calls import supersede_failures
 from esb.engine.store.staged.open_messages import open_messages, rejected_parts
 from esb.engine.store.staged.stages import OpenMessage, Progress
 from esb.engine.store.writer import Writer
+from esb.message.delivery_marks import RELEASED_KEY
+
+GUARD_LIFETIME_S: Final = 60.0
+"""How long the keys that a guard has read stay in memory."""
+
+Origin = tuple[int, Mapping[str, Any]]
+"""The row of a message that gets deliveries or parts, and their `source`."""
 
 
 class StagedMessages:
@@ -34,6 +44,9 @@ class StagedMessages:
         self._body_rows = body_rows
         self._numbers = numbers
         self._clock = clock
+        self.new_guard: Callable[[], NewerValues] | None = None
+        """Makes a guard for the running configuration. The bus sets it."""
+        self._guards: dict[int, tuple[NewerValues, bool]] = {}
 
     async def open_messages(self, limit: int, after: int = 0) -> list[OpenMessage]:
         """Messages whose planning is not finished, in order."""
@@ -48,8 +61,9 @@ class StagedMessages:
         StoreError."""
         ready = await self._prepare_progress(progress)
         drafted = draft_ahead(ready, self._numbers, self._clock.now())
-        return await self._writer.enqueue_transaction(
-            lambda transaction: commit_progress(transaction, [ready], drafted)
+        return await self._commit(
+            lambda transaction: commit_progress(transaction, [ready], drafted),
+            [(ready.message.row, ready.message.source)],
         )
 
     async def _prepare_progress(self, progress: Progress) -> Progress:
@@ -73,11 +87,42 @@ class StagedMessages:
             due = step_requests.commit_turns(transaction, ready)
             return due + [row for turn in ready for row in supersede_failures(transaction, turn.progress)]
 
-        return await self._writer.enqueue_transaction(commit)
+        return await self._commit(commit, [(it.progress.message.row, it.progress.message.source) for it in ready])
 
     async def save_aggregation(self, change: AggregationCommit) -> list[StoredDelivery]:
         """Commits the results of stateful steps; returns the deliveries that are due."""
         prepared = [await self._prepare_progress(progress) for progress in change.progress]
         made = [(parent, await self._body_rows.write_message(new)) for parent, new in change.made]
         ready = replace(change, progress=prepared, made=made)
-        return await self._writer.enqueue_transaction(lambda transaction: aggregates.commit(transaction, ready))
+        origins = [(item.message.row, item.message.source) for item in prepared]
+        origins += [(parent, new.source) for parent, new in made]
+        return await self._commit(lambda transaction: aggregates.commit(transaction, ready), origins)
+
+    async def is_passed(self, message: OpenMessage) -> bool:
+        """Whether this is a released message, and later values have gone to a target that overwrites."""
+        found = await self._open_guard([(message.row, message.source)])
+        return found is not None and found[1]
+
+    async def _commit(
+        self, change: Callable[[Transaction], list[StoredDelivery]], origins: Sequence[Origin]
+    ) -> list[StoredDelivery]:
+        """Commits the change. Deliveries of released messages pass the guard for newer values in the same commit."""
+        if (found := await self._open_guard(origins)) is None:
+            return await self._writer.enqueue_transaction(change)
+        return await self._writer.enqueue_transaction(
+            lambda transaction: found[0].hold_outdated(transaction, change(transaction))
+        )
+
+    async def _open_guard(self, origins: Sequence[Origin]) -> tuple[NewerValues, bool] | None:
+        """The guard for the released ones among these messages, and whether it has found later values. The messages
+        of one release share it, because its first reading is long. A later release may have revived a newer value."""
+        released = [(source[RELEASED_KEY], row) for row, source in origins if RELEASED_KEY in source]
+        if not released or self.new_guard is None:
+            return None
+        number, _ = max(released)
+        if (found := self._guards.get(number)) is None:
+            guard = self.new_guard()
+            found = guard, await self._readers.read(guard.has_later, min(row for _, row in released))
+            self._guards = {number: found}
+            asyncio.get_running_loop().call_later(GUARD_LIFETIME_S, self._guards.clear)
+        return found

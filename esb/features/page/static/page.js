@@ -26,6 +26,18 @@ document.addEventListener("submit", ({ target }) => {
   if (target.matches('[action="/logout"]')) indexedDB.deleteDatabase("esb-workbench");
 });
 
+// A typed correction: the buttons that release post the form in which it was typed, and leaving without it asks first.
+
+const corrected = new Set();
+
+document.addEventListener("input", ({ target: { form, name } }) => {
+  if (!form?.matches("#fix-row, #fix-text") || name === "reason") return;
+  corrected.add(form);
+  for (const button of document.querySelectorAll('button[form^="fix-"]')) button.setAttribute("form", form.id);
+});
+document.addEventListener("submit", ({ target }) => corrected.delete(target));
+addEventListener("beforeunload", (event) => corrected.size && event.preventDefault());
+
 // Commands
 
 function quoteWord(word) {

@@ -1,0 +1,65 @@
+"""Tells which held items a newer value has passed, before anything is sent."""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Sequence
+from typing import Final
+
+from esb.admin.control_bus import ControlBus
+from esb.admin.held.failed_deliveries import DeliveryTrial, Planning, try_items
+from esb.admin.store.dead_letter_queries import DeadLetter
+from esb.admin.store.replay import Selected
+from esb.config.model import Config
+from esb.engine.store.outbox.newer_values import NewerValues, Outdated
+from esb.engine.store.sqlite.uid_index import find_row
+
+MAX_NAMED: Final = 5
+"""Items that get a warning of their own; the others are counted."""
+MAX_TRIED_BYTES: Final = 1_000_000
+"""A larger message is not planned for a list. Its deliveries are checked when they are made."""
+
+
+async def find_outdated(
+    control: ControlBus, letters: Sequence[DeadLetter], guard: NewerValues | None = None
+) -> dict[str, Outdated]:
+    """The outdated ones among these items, by their ids. The keys of a message are known only while the bus runs, and
+    if it passes its route now."""
+    own, trials = guard or NewerValues(control.config, is_single_use=True), list[DeliveryTrial]()
+    messages = [Selected(it.row, True) for it in letters if it.kind == "message" and it.size <= MAX_TRIED_BYTES]
+    if messages and own.targets and control.bus is not None:
+        trials = await try_items(control, Planning(control.config, control.bus.registry), messages)
+    items = [Selected(item.row) for item in letters if item.kind == "delivery"]
+    return {item.id: item for item in await control.query(read_outdated, control.config, items, trials, guard)}
+
+
+def read_outdated(
+    db: sqlite3.Connection,
+    config: Config,
+    items: Sequence[Selected],
+    trials: Sequence[DeliveryTrial] = (),
+    guard: NewerValues | None = None,
+) -> list[Outdated]:
+    """The outdated ones among the deliveries in `items`, and the messages in `trials`."""
+    rows = [item.row for item in items if not item.is_message]
+    plans = {
+        row: (trial.id, [(output.target, output.order_key, output.body) for output in trial.outputs])
+        for trial in trials
+        if not trial.target and (row := find_row(db, trial.id))
+    }
+    unfinished = {trial.id for trial in trials if trial.has_more}
+    found = (guard or NewerValues(config, is_single_use=True)).find(db, rows).values()
+    planned = (guard or NewerValues(config, is_single_use=True)).find_planned(db, plans)
+    return [*found, *(item._replace(is_needless=False) if item.id in unfinished else item for item in planned)]
+
+
+def list_warnings(outdated: Sequence[Outdated]) -> list[str]:
+    warnings, more = [item.warning for item in outdated[:MAX_NAMED]], len(outdated) - MAX_NAMED
+    return warnings if more <= 0 else [*warnings, f"{more} more overwrite a newer value of their key"]
+
+
+def read_warnings(
+    db: sqlite3.Connection, config: Config, items: Sequence[Selected], trials: Sequence[DeliveryTrial] = ()
+) -> list[str]:
+    """The warnings for a replay."""
+    return list_warnings(read_outdated(db, config, items, trials))

@@ -1,0 +1,122 @@
+"""One release or waiver: it sends the items through `reenter`, and finds out what has become of them."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping, Sequence
+from functools import partial
+from itertools import compress
+from typing import TypedDict, TypeVar
+
+from msgspec.structs import replace
+
+from esb.admin.access.redactor import masking_redactor
+from esb.admin.control_bus import ControlBus
+from esb.admin.held.outdated_items import find_outdated
+from esb.admin.held.release_preview import WriteJson
+from esb.admin.messages.message_words import describe_held_again
+from esb.admin.messages.waiting_reasons import halt_json
+from esb.admin.request_types import KeepingNewer
+from esb.admin.serializers import dead_letter_json
+from esb.admin.store import released_items
+from esb.admin.store.dead_letter_queries import DeadLetter
+from esb.admin.store.dead_letters import in_whole_batches
+from esb.admin.store.message_queries import QUEUE_OF_STATE
+from esb.admin.store.released_items import Watched
+from esb.engine.store.journal_chain import OperatorAction
+from esb.engine.store.outbox.newer_values import NewerValues, Outdated, sort_by_age
+from esb.engine.store.outbox.reentry import Item, PlanAgain, Release, Replay, reenter
+
+T = TypeVar("T")
+
+BATCH_ROWS = 200
+"""Rows of one transaction, so that a hundred thousand dead letters do not delay live messages."""
+
+RELEASE_WAIT_S, RELEASE_CHECK_S = 3.0, 0.05
+"""How long a release waits to see whether an item is held again, and how often it looks."""
+
+
+class Undecided(TypedDict):
+    id: str
+    reason: str
+
+
+class HeldAgain(Undecided):
+    kind: str
+
+
+class Setbacks(TypedDict, total=False):
+    """`outdated` stay held because of a newer value. `held_again` have failed again within seconds."""
+
+    outdated: list[str]
+    held_again: list[HeldAgain]
+
+
+class RunningRelease:
+    """One release or waiver, and what has become of its items. `passed` are those that a newer value has passed."""
+
+    def __init__(self, control: ControlBus, is_careful: bool, action: OperatorAction, watched: Watched) -> None:
+        self.control, self.count, self.passed = control, 0, list[Outdated]()
+        self._keeps_newer, self._action, self._watched = is_careful, action, watched
+        self._guard = NewerValues(control.config)
+
+    @classmethod
+    async def begin(cls, control: ControlBus, request: KeepingNewer, action: OperatorAction) -> RunningRelease:
+        return cls(control, keeps_newer(request), action, await control.query(released_items.begin_watch))
+
+    async def send(self, items: Sequence[Item]) -> None:
+        """Commits the items together."""
+        action, guard = replace(self._action, ahead=self.count), self._guard if self._keeps_newer else None
+        sent = await self.control.access.commit(partial(reenter, items=items, act=action, guard=guard))
+        for item in compress(items, sent):
+            (self._watched.messages if isinstance(item, PlanAgain) else self._watched.deliveries).append(item.row)
+            self.count += 1
+
+    async def send_deliveries(self, held: Sequence[int], delivered: Sequence[int]) -> None:
+        self.passed += (await self.control.query(self._guard.find, [*held, *delivered])).values()
+        held = await self.control.query(sort_by_age, held) if self._guard.targets else held
+        for rows in await self.control.query(in_whole_batches, held, BATCH_ROWS):
+            await self.send([Release(row) for row in rows])
+        for some in in_batches(delivered):
+            await self.send([Replay(row) for row in some])
+
+    async def leave_needless(self, messages: Sequence[DeadLetter]) -> list[int]:
+        """The rows of the messages that have anything to send but outdated values."""
+        found = await find_outdated(self.control, messages, self._guard)
+        needless = {name: item for name, item in found.items() if item.is_needless}
+        self.passed += (needless if self._keeps_newer else found).values()
+        self._guard.left_alone += needless if self._keeps_newer else ()
+        return [item.row for item in messages if not (self._keeps_newer and item.id in needless)]
+
+    async def find_held_again(self, keeping: Mapping[str, Sequence[WriteJson]]) -> tuple[list[HeldAgain], int]:
+        """Waits briefly for the first outcomes. Returns the items that are held again, and to how many released ones
+        they belong. The reasons have no values, since a release needs no right to see payloads."""
+        control, deadline = self.control, asyncio.get_running_loop().time() + RELEASE_WAIT_S
+        control.wake_lanes(None)
+        halted = [name for name, halt in (await control.backlog.read_halts()).items() if halt_json(name, halt)]
+        while control.bus is not None and asyncio.get_running_loop().time() < deadline:
+            if not await control.query(released_items.is_under_way, self._watched, control.current_time, halted):
+                break
+            await asyncio.sleep(RELEASE_CHECK_S)
+        letters, count = await control.query(released_items.read_held_again, self._watched)
+        redactor, again = masking_redactor(control.config, {"withhold": "1"}), list[HeldAgain]()
+        for item in letters:
+            reason = dead_letter_json(item, redactor)["reason"]
+            reason = describe_held_again(reason, keeping[item.id]) if item.id in keeping else reason
+            again.append({"id": item.id, "kind": QUEUE_OF_STATE[item.state], "reason": reason})
+        return again, count
+
+    def report(self, response: Setbacks, again: list[HeldAgain]) -> None:
+        if self._guard.left_alone:
+            response["outdated"] = self._guard.left_alone
+        if again:
+            response["held_again"] = again
+
+
+def keeps_newer(request: KeepingNewer) -> bool:
+    """Whether newer values stay: they do unless the operator insists."""
+    return request.get("keep_newer") is not False
+
+
+def in_batches(rows: Sequence[T]) -> list[list[T]]:
+    return [list(rows[start : start + BATCH_ROWS]) for start in range(0, len(rows), BATCH_ROWS)]

@@ -1,0 +1,229 @@
+"""The guard for newer values: finds deliveries that would overwrite a newer value of their key.
+
+A held delivery is checked when it is sent again. A held message has none yet, and its keys may come from requests or
+from a million rows. So its release only marks it, and its deliveries are checked in the commit that makes them.
+"""
+
+from __future__ import annotations
+
+import json
+import sqlite3
+import sys
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from functools import cache
+from itertools import accumulate
+from typing import Any, Final, NamedTuple
+
+import msgspec
+
+from esb.config.model import Config
+from esb.config.sections.overwrites import find_overwritten
+from esb.engine.store.encryption.sealing import cipher_of
+from esb.engine.store.journeys import delivery_id
+from esb.engine.store.outbox import ordering, transitions
+from esb.engine.store.outbox.facts import IS_NO_SLIP, IS_TO_RECIPIENT
+from esb.engine.store.outbox.transaction import Transaction, read_deliveries
+from esb.engine.store.records import StoredDelivery
+from esb.engine.store.sqlite.body_table import file_of
+from esb.engine.store.sqlite.selects import Columns
+from esb.errors import StoreError
+from esb.message.joined_rows import ANY_KEY, DeliveryRows
+from esb.plugin.registry import is_shipped_file
+
+LATE_ROWS: Final = 2000
+"""Deliveries before the newest that are read again: numbers are given out before the commit, so a lower one may come
+later."""
+_EVERY_KEY: Final = ""
+_NO_KEY: Final = "\0"
+"""The key of a write that overwrites nothing: no delivery has it."""
+
+_CELLS: Final = Columns("d.id, d.target, d.nr, d.round, d.state, d.order_key, d.message, m.uid, m.parent, m.part")
+_FROM: Final = f"SELECT {_CELLS} FROM delivery d JOIN message m ON m.id = d.message"
+_LISTED: Final = "IN (SELECT value FROM json_each(?))"
+_KEYED: Final = f"d.target {_LISTED} AND d.{IS_NO_SLIP} AND d.{IS_TO_RECIPIENT}"
+_OLD: Final = f"{_FROM} WHERE d.id {_LISTED} AND {_KEYED} AND (d.line IS NULL OR ?) ORDER BY d.id"
+_NEW: Final = f"""{_FROM} WHERE {{}} AND {_KEYED} AND (? OR d.order_key {_LISTED})
+AND (d.state IN ('due', 'forwarded', 'delivered') OR d.maybe_sent OR d.line IS NOT NULL)"""
+"""A held delivery in a line counts too: an old value would stand behind it."""
+
+Age = tuple[int, ...]
+"""The row of the message that came in, then the numbers of the parts. The row of a delivery or of a part would not do:
+a release makes new rows for old values."""
+_decode_rows = msgspec.json.Decoder(list[msgspec.Raw]).decode
+
+
+class Value(NamedTuple):
+    """One write to a target. `key` is its order key, or ANY_KEY where it is not known."""
+
+    target: str
+    key: str
+    age: Age
+
+
+class Outdated(NamedTuple):
+    """An item, and the delivery of a newer value. Without `is_sure` a key is not known. With `is_needless` all values
+    of a held item are outdated."""
+
+    id: str
+    newer: str
+    is_sure: bool
+    is_needless: bool
+
+    @property
+    def warning(self) -> str:
+        if not self.is_sure:
+            return f"sending {self.id} may overwrite a newer value: later rows were sent, whose keys are not known"
+        advice = "; discard it to keep that value" if self.is_needless else ""
+        return f"sending {self.id} overwrites a newer value of its key, that of {self.newer}{advice}"
+
+
+class NewerValues:
+    """The newest value of each key at the targets that overwrite. No index has the keys of ended deliveries, so the
+    first question reads all later ones: ask it outside a transaction. Further questions read only what is new.
+
+    With `is_single_use` it reads only the keys of the first question."""
+
+    def __init__(self, config: Config, *, is_single_use: bool = False) -> None:
+        keys = {name: find_overwritten(config, target) for name, target in config.targets.items()}
+        self.targets = [name for name, key in keys.items() if key]
+        self.left_alone: list[str] = []
+        """The ids of the deliveries that `reenter` has not sent."""
+        # Code of others may run only on the event loop.
+        self._row_keys: Mapping[str, Callable[[bytes], str | None]] = {
+            name: key
+            for name, target in config.targets.items()
+            if callable(key := target.overwrites) and is_shipped_file(getattr(key, "__module__", ""))
+        }
+        self._is_single_use = is_single_use
+        self._newest: dict[tuple[str, str], tuple[Age, int]] = {}
+        self._seen: set[int] = set()
+        self._since, self._last = sys.maxsize, 0
+
+    def find(self, db: sqlite3.Connection, rows: Sequence[int], *, are_new: bool = False) -> dict[int, Outdated]:
+        """The outdated ones among these deliveries. One that has kept its place in its line is before the newer
+        values, unless it has only just got that place (`are_new`)."""
+        found = list(map(_CELLS.read, db.execute(_OLD, (json.dumps(rows), json.dumps(self.targets), are_new))))
+        age_of, outdated = _age_reader(db), dict[int, Outdated]()
+        values = {item.id: self._read_values(db, item, age_of) for item in found}
+        # New deliveries are judged in their order: a newer value behind them in the line is no obstacle.
+        self._seen.update(values if are_new else ())
+        self._read_later(db, [value for some in values.values() for value in some])
+        for item in found:
+            if judged := self._judge(db, _name(item), values[item.id], item.state != "delivered"):
+                outdated[item.id] = judged
+            elif are_new:
+                self._note(item.id, values[item.id])
+        return outdated
+
+    def find_planned(
+        self, db: sqlite3.Connection, plans: Mapping[int, tuple[str, Sequence[tuple[str, str | None, bytes]]]]
+    ) -> list[Outdated]:
+        """The outdated ones among held messages. `plans` has, by the row of each, its id and the target, key and body
+        of each delivery that it would get."""
+        age_of, values = _age_reader(db), dict[str, list[Value]]()
+        for row, (uid, outputs) in plans.items():
+            age = (*age_of(row), sys.maxsize)  # its own parts are not newer
+            values[uid] = [
+                Value(target, found, age)
+                for target, key, body in outputs
+                for found in (self._divide(target, body) if key == ANY_KEY else [key or _NO_KEY])
+            ]
+        self._read_later(db, [value for some in values.values() for value in some if value.target in self.targets])
+        return [found for uid, some in values.items() if (found := self._judge(db, uid, some, True))]
+
+    def has_later(self, db: sqlite3.Connection, message: int) -> bool:
+        """Whether a target that overwrites has a value that came in after this message."""
+        values = [Value(target, ANY_KEY, (*_age_reader(db)(message), sys.maxsize)) for target in self.targets]
+        self._read_later(db, values)
+        return self._judge(db, "", values, True) is not None
+
+    def hold_outdated(self, transaction: Transaction, due: list[StoredDelivery]) -> list[StoredDelivery]:
+        """Makes a dead letter of each outdated delivery that this transaction has made of an old message. Returns the
+        deliveries that are `due` then."""
+        outdated = self.find(transaction.db, transaction.repaired, are_new=True)
+        for row, item in outdated.items():
+            reason = f"outdated: it {'would' if item.is_sure else 'may'} overwrite a newer value, that of {item.newer}"
+            due = [*due, *transitions.hold_back(transaction, row, reason)]
+        return [item for item in due if item.row not in outdated]
+
+    def _judge(self, db: sqlite3.Connection, name: str, values: Sequence[Value], is_held: bool) -> Outdated | None:
+        sure = [row for it in values if it.key not in (ANY_KEY, _NO_KEY) and (row := self._find_newer(it, it.key))]
+        unsure = (
+            self._find_newer(it, _EVERY_KEY if it.key == ANY_KEY else ANY_KEY) for it in values if it.key != _NO_KEY
+        )
+        if not (row := sure[0] if sure else next(filter(None, unsure), 0)):
+            return None
+        newer = _CELLS.read(db.execute(f"{_FROM} WHERE d.id = ?", (row,)).fetchone())
+        is_needless = is_held and len(sure) == len(values)
+        return None if newer is None else Outdated(name, _name(newer), bool(sure), is_needless)
+
+    def _find_newer(self, value: Value, key: str) -> int:
+        age, row = self._newest.get((value.target, key), ((), 0))
+        return row if age > value.age else 0
+
+    def _read_later(self, db: sqlite3.Connection, values: Sequence[Value]) -> None:
+        """Reads the deliveries that may be newer than these values."""
+        if not values:
+            return
+        since, keys, age_of = min(value.age[0] for value in values), {value.key for value in values}, _age_reader(db)
+        where, start = ("d.message >= ?", since) if since < self._since else ("d.id > ?", self._last - LATE_ROWS)
+        self._since, self._last = min(since, self._since), ordering.last_row(db)
+        forms = [form for key in (*keys, ANY_KEY) for form in cipher_of(db).index_forms(key)]
+        wanted = not self._is_single_use or ANY_KEY in keys, json.dumps(forms)
+        for item in map(_CELLS.read, db.execute(_NEW.format(where), (start, json.dumps(self.targets), *wanted))):
+            if item.id not in self._seen:
+                self._seen.add(item.id)
+                self._note(item.id, self._read_values(db, item, age_of))
+
+    def _note(self, row: int, values: Sequence[Value]) -> None:
+        for target, key, age in values:
+            for place in ((target, key), (target, _EVERY_KEY)):
+                self._newest[place] = max((age, row), self._newest.get(place, ((), 0)))
+
+    def _read_values(self, db: sqlite3.Connection, item: Any, age_of: Callable[[int], Age]) -> list[Value]:
+        age = _age(age_of, item.message, item.parent, item.part)
+        if item.order_key != ANY_KEY:
+            return [Value(item.target, item.order_key, age)]
+        (stored,) = read_deliveries(db, (item.id,))
+        body, rows = stored.content or b"", DeliveryRows.of(stored.values)
+        with suppress(StoreError, OSError):  # without its body the keys stay unknown
+            body = body if stored.body_file is None else file_of(db, stored.body_file).read()
+        keys = self._divide(item.target, body)
+        if rows is None or rows.layout is None or len(keys) != len(rows.index_steps):
+            return [Value(item.target, key, age) for key in keys]
+        numbers = list(accumulate(rows.index_steps))
+        return [Value(item.target, keys[at], (*age[:-1], numbers[at])) for at in rows.sent_places()]
+
+    def _divide(self, target: str, body: bytes) -> list[str]:
+        """The key of each row in a body that shares its line with all other bodies of many rows."""
+        if (key_of := self._row_keys.get(target)) is None:
+            return [ANY_KEY]
+        try:
+            rows = list(map(bytes, _decode_rows(body)))
+        except (ValueError, RecursionError):
+            rows = [body]
+        return [_NO_KEY if (key := key_of(row)) is None else f"={key}" for row in rows]
+
+
+def sort_by_age(db: sqlite3.Connection, rows: Sequence[int]) -> list[int]:
+    """These deliveries, the oldest value first."""
+    age_of, found = _age_reader(db), map(_CELLS.read, db.execute(f"{_FROM} WHERE d.id {_LISTED}", (json.dumps(rows),)))
+    return [it.id for it in sorted(found, key=lambda it: (_age(age_of, it.message, it.parent, it.part), it.id))]
+
+
+def _name(item: Any) -> str:
+    return delivery_id(item.uid, item.target, item.nr, item.round)
+
+
+def _age(age_of: Callable[[int], Age], row: int, parent: int | None, part: int | None) -> Age:
+    return (row,) if parent is None else age_of(parent) if part is None else (*age_of(parent), part)
+
+
+def _age_reader(db: sqlite3.Connection) -> Callable[[int], Age]:
+    @cache
+    def age_of(row: int) -> Age:
+        found = db.execute("SELECT parent, part FROM message WHERE id = ?", (row,)).fetchone()
+        return _age(age_of, row, *(found or (None, None)))
+
+    return age_of
