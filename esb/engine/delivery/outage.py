@@ -131,15 +131,17 @@ class OutageMonitor:
         if not self._may_defer or abs(now - self._tried_at) >= UNREACHABLE_ATTEMPT_INTERVAL_S:
             self._tried_at = now
             return None
-        until = min(now + MAX_UNTRIED_S, *map(partial(self._end_of_life, now=now), rows, ages))
+        until = min(now + MAX_UNTRIED_S, *map(partial(self._latest_attempt, now=now), rows, ages))
         return until if until > now else None
 
-    def _end_of_life(self, row: StoredDelivery, age: float, now: float) -> float:
-        """When the lane must see a delivery again, to let it expire or make it a dead letter."""
+    def _latest_attempt(self, row: StoredDelivery, age: float, now: float) -> float:
+        """When the lane must see a delivery again, to let it expire or make it a dead letter, or for its first
+        attempt: a 503 may be meant for one tenant only, and the probes would need days to get past its messages."""
         policy = self._settings.policy_of(row)
         if policy.transient.attempts != "forever":
             return now
-        return min(now + min(policy.transient.max_age, policy.throttled.max_age) - age, row.expires or math.inf)
+        max_age = min(policy.transient.max_age, policy.throttled.max_age, math.inf if row.attempts else MAX_UNTRIED_S)
+        return min(now + max_age - age, row.expires or math.inf)
 
     def deferred_until(self, row: StoredDelivery, failure: Failure, age: float, now: float) -> float | None:
         """The time to which the open circuit puts off a retry. None near the end of a delivery's life."""

@@ -146,3 +146,27 @@ async def test_a_deferred_delivery_says_why_it_waits_and_arrives_after_a_restart
     async with open_config_harness(config, registry, tmp_path, clock=bus.clock, doubles=bus.targets) as bus:
         await bus.advance(12)
         assert len(bus.targets["erp"].taken) == BACKLOG
+
+
+@pytest.mark.slow
+async def test_a_message_behind_many_that_get_503_has_its_attempt_in_time(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("esb.engine.delivery.outage.MAX_UNTRIED_S", 20.0)
+    async with open_harness(config_text()) as bus:
+        erp = bus.targets["erp"]
+        erp.answer(*[lambda delivery: "503" if delivery.content == b"busy" else "ok"] * 1000)
+        await fill(bus, body=b"busy")
+        await fill(bus, 1, b"other")
+        await bus.advance(21)
+        assert len(erp.taken) == 1
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("target", ['order_by = "{header.key}"', 'batch = { count = 2, wait = "1s" }'])
+async def test_lines_and_batches_arrive_after_the_outage_without_a_new_message(target: str) -> None:
+    async with open_harness(config_text(target, 'cap = "20s",').partition("[route.asks]")[0]) as bus:
+        bus.targets["erp"].answer("down for 5s")
+        await bus.bus.inbound.acceptor_for_bus("r", "r").many(
+            [Incoming(body=b"{}", headers={"key": str(number % 60)}) for number in range(BACKLOG)]
+        )
+        await bus.advance(25)
+        assert await count_states(bus) == {"delivered": BACKLOG}
