@@ -21,7 +21,7 @@ from esb.engine.staged.row_likeness import Rows, as_numbers, is_reformatted, mar
 from esb.engine.store.records import DuplicatePolicy, NewMessage, Original, file_name
 from esb.engine.store.staged import faulty_files
 from esb.engine.store.staged.corrections import has_pruned_writes, has_written
-from esb.engine.store.staged.faulty_files import UNREAD_ROW, FaultyFile, split_digests
+from esb.engine.store.staged.faulty_files import UNREAD_ROW, FaultyFile, is_in_returned_order, split_digests
 from esb.engine.store.staged.stages import OpenMessage
 from esb.engine.store.store import Store
 from esb.errors import MessageError
@@ -107,7 +107,9 @@ def _guard_writes(db: sqlite3.Connection, found: Correction, returned: bytes) ->
     is_pruned = any(has_pruned_writes(db, row) for row in found.faults)
     if not (is_pruned or any(has_written(db, row) for row in found.faults)):
         return replace(found, originals={})
-    if found.originals and not is_pruned and faulty_files.is_in_returned_order(db, found.faults, returned):
+    rows, is_whole = found.originals.values(), len(returned) < SAMPLE_BYTES
+    is_in_order = not returned or len(rows) == 1 or is_in_returned_order(db, rows, returned, is_whole=is_whole)
+    if rows and is_in_order and not is_pruned:
         return found
     why = "their answers are no longer stored" if is_pruned else "it is not known which rows correct them"
     written = (
@@ -153,7 +155,7 @@ async def _choose(store: Store, uids: Sequence[str], rows: Rows, *, is_returned:
 
 def _match_exactly(file: FaultyFile, rows: Rows, *, is_returned: bool) -> Correction | None:
     found = compare(file, rows.digests, is_returned=is_returned)
-    return None if found is None else replace(found, is_exact=not file.is_parked)
+    return None if found is None else replace(found, is_exact=found.is_exact and not file.is_parked)
 
 
 def _match_by_likeness(file: FaultyFile, rows: Rows) -> Correction | None:
@@ -226,10 +228,12 @@ def compare(file: FaultyFile, rows: bytes, *, is_returned: bool, by_likeness: bo
     is_whole = 0 < repeated.count(1) == good and (by_likeness or _is_changed(file, rows))
     if not is_whole and not (is_returned and len(file.bad) - file.late <= fresh == len(repeated) <= len(file.bad)):
         return None
-    bad = dict(sorted(islice(file.bad.items(), None if is_whole else fresh)))
+    lacks_late_rows = not is_whole and fresh in (1, len(file.bad) - file.late)  # the first row has found the file
+    bad = dict(sorted(islice(file.bad.items(), fresh if lacks_late_rows else None)))
     faults = [*bad.values(), *([file.row] if file.is_cut_off and is_whole else [])]
     places = [*islice((at for at, mark in enumerate(repeated) if not mark), len(faults) + 1)]
-    is_paired = not is_whole or fresh == len(faults) == 1 or _are_in_place(places, [*bad], len(bad) + good)
+    is_in_place = is_whole and _are_in_place(places, [*bad], len(bad) + good)
+    is_paired = is_in_place or (fresh == len(faults) and (fresh == 1 or not is_whole))
     originals = {at + 1: row for at, row in zip(places, bad.values(), strict=False)} if is_paired else {}
     if fresh == len(faults):
         for at, fault in zip(places, faults, strict=True):
@@ -238,8 +242,8 @@ def compare(file: FaultyFile, rows: bytes, *, is_returned: bool, by_likeness: bo
         repeated = bytearray([1]) * len(repeated)  # it is unknown which fresh rows the operator has sent
     replaced = [fault for fault in faults if fault not in file.handled] if fresh >= len(faults) else []
     left = [row for row in bad.values() if row not in file.handled]
-    corrects = file.uid if is_whole else ""
-    return Correction(file.name, bytes(repeated), replaced, corrects, faults=left, originals=originals)
+    corrects, is_exact = file.uid if is_whole else "", is_whole or is_paired
+    return Correction(file.name, bytes(repeated), replaced, corrects, is_exact, faults=left, originals=originals)
 
 
 def _are_in_place(places: Sequence[int], bad: Sequence[int], length: int) -> bool:

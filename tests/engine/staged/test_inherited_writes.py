@@ -10,6 +10,7 @@ from support.message_outcomes import balanced
 
 from esb.admin.control_bus import create_control_bus
 from esb.admin.held.dead_letter_commands import discard_held, release_held, show_held
+from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.retention import delete_bodies
 from esb.engine.store.sqlite.uid_index import find_row
 from esb.plugin.sources import Incoming
@@ -186,3 +187,63 @@ async def test_the_release_of_a_message_with_the_key_of_a_held_one_keeps_its_wri
         await bus.advance(120)
         await release_newest(bus)
         assert (len({item.id for item in bus.targets["create"].received}), sent(bus)) == (1, "a")
+
+
+async def test_a_new_message_with_the_source_id_of_a_held_one_makes_its_own_writes() -> None:
+    steps = '{ read = "json" }, ' + WRITES.replace("{body.id}", "next number")
+    async with open_harness(CONFIG.replace("STEPS", steps)) as bus:
+        script(bus, "422")
+        for name in "ab":
+            message = Incoming(body=json.dumps({"id": name, "terms": name}).encode(), source_id="1", can_reject=False)
+            await bus.bus.inbound.acceptor_for_bus("r", "r").many([message])
+            await bus.advance(1)
+        await release_newest(bus)
+        assert (len(bus.targets["create"].received), sent(bus)) == (2, "b")
+
+
+@pytest.mark.parametrize("returned", ["ac", "acd"], ids=["some rows", "one is another row"])
+async def test_a_returned_row_does_not_take_the_place_of_a_row_that_is_missing(returned: str) -> None:
+    async with open_harness(config_text("")) as bus:
+        script(bus, "422", "422")
+        await drop(bus, "a,x,no", "b,x,1", "c,x,1")
+        why = dict(zip("abc", (reason.replace('"', "") for reason in await reasons(bus)), strict=True))
+        rows = [f'{name},y,1,{"abcd".index(name) + 2},"{why.get(name, "")}"' for name in returned]
+        await drop(bus, *rows, head="id,terms,n,line,reason")
+        assert (created(bus), sent(bus), len(await reasons(bus))) == ("bc", "", 3)
+        assert "which rows correct them" in str(await reasons(bus, "parked"))
+
+
+async def test_a_row_that_waits_for_pruned_writes_keeps_its_key() -> None:
+    async with open_harness(config_text(ONCE)) as bus:
+        name = await refuse_one(bus)
+        (held,) = await held_items.found(bus.bus.store, "quarantine")
+        await discard_held(create_control_bus(bus.bus), {"kind": "quarantine", "all": True, "reason": "comes again"})
+        await bus.bus.store.write(lambda work: delete_bodies(work, [find_row(work.db, held.id)]))
+        for _ in range(2):
+            await drop(bus, *corrected(name))
+            (reason,) = await reasons(bus)
+            assert "no longer stored" in reason
+        await release_newest(bus)
+        await drop(bus, *corrected(name))
+        assert (sent(bus), await reasons(bus)) == ("abc", [])
+
+
+async def test_a_file_that_broke_off_is_still_known_after_an_operator_has_repaired_it() -> None:
+    async with open_harness(config_text("")) as bus:
+        script(bus)
+        await drop(bus, "a,x,1", "b,x,1", 'c,"x,1')
+        (held,) = await held_items.found(bus.bus.store, "quarantine")
+        await held_items.edit(bus.bus.store, held.id, b"id,terms,n\na,x,1\nb,x,1\nc,x,1\n", OperatorAction(what="edit"))
+        await release_newest(bus)
+        assert created(bus) == "abc"
+        await drop(bus, "a,x,1", "b,x,1", "c,x,1")
+        assert (created(bus), len(await reasons(bus, "parked"))) == ("abc", 3)
+
+
+async def test_the_first_returned_row_is_known_when_it_comes_alone() -> None:
+    async with open_harness(config_text("")) as bus:
+        script(bus, "422", "422")
+        await drop(bus, "a,x,1", "b,x,1")
+        reason = (await reasons(bus))[0].replace('"', "")
+        await drop(bus, f'a,y,1,2,"{reason}"', head="id,terms,n,line,reason")
+        assert (created(bus), sent(bus), len(await reasons(bus))) == ("ab", "a", 1)

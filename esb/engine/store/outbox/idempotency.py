@@ -345,7 +345,7 @@ def _find_first(
 def quarantine_if_reused(transaction: Transaction, item: Draft) -> bool:
     """Takes back the outcome of a duplicate whose source message id was known with another body. It may be a new
     message or a changed repeat, so it needs attention. It gets an id that has its digest, by which its own repeat is
-    recognised, and must be registered again."""
+    recognised, and must be registered again. It inherits no requests, because its release says that it is new."""
     acceptance, first = item.acceptance, item.outcome
     if acceptance is None or acceptance.source_id is None or acceptance.may_differ:
         return False
@@ -369,7 +369,6 @@ def quarantine_if_reused(transaction: Transaction, item: Draft) -> bool:
     remedy = "release it if it is new; a plugin whose repeats differ must set may_differ"
     reason = f"conflict with another body: message {first.uid} had the same id at the source; {remedy}"
     _end_message(transaction, item, 0, "quarantined", reason, "")
-    item.originals += ((item.messages[0][_ID], Original(first.message, is_conflict=True)),)
     item.outcome = Stored(uid=uid, is_own_message=True, state="quarantined", message=item.messages[0][_ID])
     return True
 

@@ -49,4 +49,9 @@ def save_pruned_writes(transaction: Transaction, rows: str | bytes) -> None:
     """Notes which failed parts have made writes, before the answers of these rows (a JSON array) are pruned."""
     for row, uid in transaction.db.execute(_WITH_REQUESTS, (rows,)).fetchall():
         for name in (str(row), uid) if has_written(transaction.db, row) else ():
-            save_key(transaction, (_PRUNED_SCOPE, name), b"", uid, SOURCE_ID_LIFETIME_S)
+            mark_pruned_writes(transaction, name, uid)
+
+
+def mark_pruned_writes(transaction: Transaction, name: str, uid: str) -> None:
+    """Notes that a correction of the part `uid` cannot inherit its writes. `name` is its row or its uid."""
+    save_key(transaction, (_PRUNED_SCOPE, name), b"", uid, SOURCE_ID_LIFETIME_S)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 import sqlite3
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from io import BytesIO
 from itertools import pairwise
 from pathlib import Path
@@ -143,7 +143,8 @@ def save_file(transaction: Transaction, progress: Progress, file: SplitFile) -> 
     is_cut_off = progress.state == "quarantined"
     if not file.digests:
         return
-    if is_cut_off and (own := read_file(db, message.uid)) is not None:  # it was released, and broke off again
+    # It was released after it broke off. Saved as a clean file, it would not be found when its sender corrects it too.
+    if (is_cut_off or not bad) and (own := read_file(db, message.uid)) is not None:
         longer = msgspec.structs.replace(own, digests=file.digests, likenesses=file.likenesses, cells=file.cells)
         _update(db, msgspec.structs.replace(longer, bad=own.bad | bad, handled=own.handled - {message.row}))
         return
@@ -232,11 +233,13 @@ def has_bad_parts(db: sqlite3.Connection, row: int) -> bool:
     return db.execute(f"{_BAD} LIMIT 1", (row,)).fetchone() is not None
 
 
-def is_in_returned_order(db: sqlite3.Connection, rows: Sequence[int], head: bytes) -> bool:
-    """Whether the lines and reasons of these bad rows stand in this order in the head of a returned file."""
+def is_in_returned_order(db: sqlite3.Connection, rows: Iterable[int], head: bytes, *, is_whole: bool) -> bool:
+    """Whether the lines and reasons of these bad rows stand in this order in the head of a returned file. Only the last
+    ones may be missing, and only if the head is not the whole file."""
     query, letters = "SELECT reason, trace FROM message WHERE id = ?", _letters(head)
     places = [letters.find(_returned_text(*found)) for row in rows for found in db.execute(query, (row,)).fetchall()]
-    return all(a < b for a, b in pairwise(at for at in places if at >= 0))
+    seen = places if is_whole else places[: sum(at >= 0 for at in places)]
+    return all(a < b for a, b in pairwise([-1, *seen]))
 
 
 def _file_of(db: sqlite3.Connection, rows: Sequence[int]) -> FaultyFile | None:

@@ -28,7 +28,7 @@ from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import MessageState, NewMessage, Original, PartKey, file_name
 from esb.engine.store.sqlite.selects import Columns
 from esb.engine.store.sqlite.uid_index import ROW_OF_UID, row_of
-from esb.engine.store.staged.corrections import has_pruned_writes
+from esb.engine.store.staged.corrections import has_pruned_writes, mark_pruned_writes
 from esb.engine.store.staged.stages import Progress
 from esb.message.causes import Cause
 from esb.message.value_rules import SharedKey
@@ -113,11 +113,13 @@ class PartKeys:
         # A bad row of a file is returned each time. One that a timer finds in every round is stored once.
         may_retry = self._is_file or not (is_unsent or new.stage)
         if holder is None or holder.is_free or (holder.is_unsent and (may_retry or holder.payload != key.payload)):
-            if holder is not None and has_pruned_writes(self._transaction.db, holder.uid):
-                _mark_held(self._transaction, new.uid, "quarantined")
-                return new.ended("quarantined", _PRUNED_WRITES.format(holder.uid))
             self._take(key, new.uid, holder)
             new = replace(new, original=Original(holder.row)) if holder and holder.row else new
+            if holder is not None and has_pruned_writes(self._transaction.db, holder.uid):
+                # It takes the key with the mark, or else each repeat would wait too, even after its release.
+                mark_pruned_writes(self._transaction, new.uid, new.uid)
+                _mark_held(self._transaction, new.uid, "quarantined")
+                return new.ended("quarantined", _PRUNED_WRITES.format(holder.uid))
             if is_unsent:
                 self._unsent.add(new.uid)
             elif self._progress.shares_keys:
