@@ -14,7 +14,7 @@ from support.paths import ROOT
 
 pytestmark = pytest.mark.slow
 
-_, MAIN_JOB, MAP_LINES, SECOND, *_ = blocks(ROOT / "README.md")
+_, _, MAIN_JOB, MAP_LINES, SECOND, *_ = blocks(ROOT / "README.md")
 
 
 def test_the_second_block_is_the_one_that_the_project_promises() -> None:

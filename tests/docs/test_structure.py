@@ -56,10 +56,10 @@ def test_no_page_calls_the_configuration_or_a_contract_a_table() -> None:
     assert found == [("glossary.md", "TOML table")]
 
 
-def test_the_readme_shows_the_commands_and_the_main_job_on_its_first_screen_and_then_the_picture() -> None:
+def test_the_readme_shows_the_commands_and_a_configuration_on_its_first_screen_and_then_the_picture() -> None:
     text = (ROOT / "README.md").read_text()
     screen = "\n".join(text.splitlines()[:25])
-    wanted = ("pip install .", "make demo", "make test", "esb new map", "esb run")
+    wanted = ("pip install .", "make demo", "make test", "esb run", "[route.orders]")
     assert [part for part in wanted if part not in screen] == []
     assert "(docs/web-page.png)" in text.partition("\n## ")[0]
     assert (DOCS / "web-page.png").stat().st_size < 100_000

@@ -115,7 +115,7 @@ class Incident:
         if kind == "release" or "--target NAME" in line:
             known["NAME"] = "erp"
         if "ID" in words:
-            known["ID"] = self.an_id(kind)
+            known["ID"] = self.an_id("dead" if kind == "held" else kind)
         return " ".join(known.get(word, word) for word in words) if known.keys() & set(words) else line
 
     def an_id(self, kind: str) -> str:
