@@ -37,6 +37,7 @@ ENDS = {
     "esb sources reset orders --offset latest": 2,
     'esb sources reset orders --time "2026-03-01 02:10"': 2,
     "esb sources reset orders --partition orders-3 --offset 1200": 2,
+    "esb sources reset ROUTE --set start=VALUE": 2,
     "esb restore SRC": 3,
     "esb dead list --fail-if-any": 1,
     "esb test --coverage --fail-under 80": 1,
