@@ -38,6 +38,7 @@ ENDS = {
     'esb sources reset orders --time "2026-03-01 02:10"': 2,
     "esb sources reset orders --partition orders-3 --offset 1200": 2,
     "esb sources reset ROUTE --set start=VALUE": 2,
+    **{f"esb sources reset orders --set start={at}": 2 for at in ("2026-03-01T02:10:07Z", 1200, "earliest", "latest")},
     "esb restore SRC": 3,
     "esb dead list --fail-if-any": 1,
     "esb test --coverage --fail-under 80": 1,
