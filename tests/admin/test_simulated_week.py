@@ -1,0 +1,60 @@
+"""Weeks of traffic, faults and repairs, drawn by a seed. `tests/support/week` has the lists and the model.
+
+A failure prints the actions of its week. The seed is in the name of the test, and gives the same actions again; only
+the commit at which a kill comes can differ, since threads decide what shares a commit."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+from support.week.actions import ACTIONS, clear_up
+from support.week.kinds import PAIRS
+from support.week.world import World
+
+pytestmark = pytest.mark.slow
+
+DAYS, ACTIONS_A_DAY = 7, 5
+NIGHT_S = 20 * 3600
+"""The whole week stays within the seven days for which esb keeps keys and bodies, and retries."""
+ROUNDS = 50
+"""A round has one week for each pair of a source and a target."""
+SEEDS_IN_CI = {*range(0, len(PAIRS), 2), 48}
+"""Each source and each target, and a week in which a row is corrected after it has made a write."""
+
+
+def week(seed: int):
+    source, target = PAIRS[seed % len(PAIRS)]
+    marks = [] if seed in SEEDS_IN_CI else [pytest.mark.soak]
+    return pytest.param(source, target, seed, id=f"{source.name}-{target.name}-seed{seed:04}", marks=marks)
+
+
+async def live_week(world: World) -> None:
+    # With the same weights for all weeks, a rare action would hardly ever meet another rare one.
+    weights = [weight * world.random.choice([0.2, 1, 1, 3]) for weight in ACTIONS.values()]
+    for day in range(1, DAYS + 1):
+        for action in world.random.choices([*ACTIONS], weights, k=ACTIONS_A_DAY):
+            world.log.append(f"day {day}: {action.__name__}")
+            await action(world)
+            await world.check()
+        await world.wait(NIGHT_S)
+    world.log.append("the operator clears up")
+    await clear_up(world)
+    await world.check()
+    world.judge.check_end(world.system.writes())
+    assert (await world.get("/account"))["balanced"]
+
+
+@pytest.mark.parametrize(("source", "target", "seed"), [week(seed) for seed in range(ROUNDS * len(PAIRS))])
+async def test_after_a_week_of_repairs_nothing_is_lost_repeated_or_outdated_r13_r14_r19_r21(
+    source, target, seed: int, tmp_path: Path
+) -> None:
+    world = World(tmp_path, source, target, seed)
+    try:
+        await world.start()
+        await live_week(world)
+    except Exception as error:
+        error.add_note("\n".join([f"seed {seed}: {source.name} to {target.name}", *world.log]))
+        raise
+    finally:
+        await world.stop()

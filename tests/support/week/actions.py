@@ -1,0 +1,271 @@
+"""All that can happen in a week: traffic, faults and repairs. An action that finds nothing to do does nothing.
+
+The operator is careful but knows only what esb says: they heed each warning, and never ask the judge what to do."""
+
+from __future__ import annotations
+
+import base64
+import re
+from collections.abc import Sequence
+from contextlib import suppress
+
+from support.week.judge import Row, Write, find_ids
+from support.week.kinds import BAD_QTY
+from support.week.systems import PLACES, REFUSED_TERMS
+from support.week.world import Item, World
+
+from esb.admin.request_parsing import BadRequest
+from esb.engine.store.journeys import list_deliveries
+
+SKUS = ("A", "B", "C")
+_UNKNOWN_CODE = re.compile(r"new\d+")
+
+
+# Traffic and faults
+
+
+def _new_rows(world: World, bad_share: float) -> list[Row]:
+    rows, random = [], world.random
+    for at in range(random.randint(2, 5) if world.source.split else 1):
+        number = len(world.judge.rows) + at
+        row = Row(f"row{number:03}", random.choice(SKUS))
+        faults = [row._replace(qty=BAD_QTY), row._replace(code=f"new{number}"), row._replace(terms=REFUSED_TERMS)]
+        rows.append(random.choice(faults) if random.random() < bad_share else row)
+    return rows
+
+
+async def send(world: World) -> None:
+    await world.send(_new_rows(world, 0))
+
+
+async def send_bad_data(world: World) -> None:
+    await world.send(_new_rows(world, 0.4 if world.source.split else 1))
+
+
+async def begin_or_end_refusal(world: World) -> None:
+    world.log.append(f"  refuses {(sku := world.random.choice([*SKUS, '', '']))!r}")
+    world.system.refuse(sku)
+
+
+async def begin_or_end_outage(world: World) -> None:
+    world.system.set_down(not world.system.is_down)
+    await world.wait(600)
+
+
+async def lose_response(world: World) -> None:
+    world.system.lose_response(lambda write: world.excuse([write], "R16: its response was lost"))
+
+
+async def change_map(world: World) -> None:
+    await world.apply(world.settings._replace(is_lenient=not world.settings.is_lenient))
+
+
+async def kill(world: World) -> None:
+    action = world.random.choice([send, send, send_bad_data, release, replay, edit, add_row, discard])
+    world.log.append(f"  during {action.__name__}")
+    async with world.killed(world.random.randint(0, 4)):
+        await action(world)
+
+
+# Repairs by the operator
+
+
+async def _choose(world: World) -> list[Item]:
+    """One held item, or all of its kind."""
+    if not (items := await world.held()):
+        return []
+    chosen = world.random.choice(items)
+    return [item for item in items if item.kind == chosen.kind] if world.random.random() < 0.3 else [chosen]
+
+
+def _mend(text: str) -> str:
+    return _UNKNOWN_CODE.sub("B", text.replace(BAD_QTY, "1").replace(REFUSED_TERMS, "net"))
+
+
+async def _discard(world: World, item: Item) -> None:
+    world.log.append(f"  {item}")
+    await world.post("/held/{kind}/discard", kind=item.kind, ids=[item.id])
+
+
+async def _release(world: World, items: Sequence[Item], **options: object) -> None:
+    world.log += [f"  {item}" for item in items]
+    request = {"kind": items[0].kind, "ids": [item.id for item in items], "keep_newer": True} | options
+    response = await world.post("/held/{kind}/release", **request)
+    if undecided := [one["id"] for one in response.get("undecided", ())]:
+        await _release(world, [item for item in items if item.id in undecided], **options, choice="keep-answers")
+    for item in items:
+        if item.id in response.get("outdated", ()):
+            await _discard(world, item)
+
+
+async def _edit(world: World, item: Item) -> None:
+    if (body := _mend(item.body)) != item.body:
+        await world.post("/held/{kind}/edit", kind=item.kind, id=item.id, body=base64.b64encode(body.encode()).decode())
+
+
+async def _replay(world: World, items: Sequence[Item], through: str) -> None:
+    world.log += [f"  {item}" for item in items]
+    name, ids = f"replay-{len(world.log)}", [item.id for item in items]
+    await world.post("/replays", name=name, kind=items[0].kind, ids=ids, through=through, wait="1s")
+    while (await world.get("/replays/{name}", name=name))["phase"] == "running":
+        await world.wait(1)
+
+
+async def release(world: World) -> None:
+    if items := await _choose(world):
+        await _release(world, items)
+
+
+async def edit(world: World) -> None:
+    for item in (await _choose(world))[:1]:
+        await _edit(world, item)
+        await _release(world, [item])
+
+
+async def insist(world: World) -> None:
+    for item in (await _choose(world))[:1]:
+        world.judge.insisted.add(item.row)
+        await _edit(world, item)
+        await _release(world, [item], keep_newer=False)
+
+
+async def replay(world: World) -> None:
+    if items := await _choose(world):
+        await _replay(world, items, world.random.choice(["now", "now", "sent"]))
+
+
+async def redirect(world: World) -> None:
+    """The route gets the other target. Later replays take dead letters there; waiting deliveries may follow at once."""
+    old = world.settings.to
+    await world.apply(world.settings._replace(to=next(name for name in PLACES if name != old)))
+    if world.random.random() < 0.5:
+        await world.post("/waiting/update", target=old)
+    if world.random.random() < 0.5 and (dead := [item for item in await world.held() if item.kind == "dead"]):
+        await _replay(world, dead, "now")
+
+
+async def discard(world: World) -> None:
+    for item in (await _choose(world))[:1]:
+        world.judge.given_up.add(item.row)
+        await _discard(world, item)
+
+
+async def add_row(world: World) -> None:
+    """The button "Add this row". The change of the table releases the messages that lacked the row."""
+    known = _UNKNOWN_CODE.findall((world.folder / "lookups/plants.csv").read_text())
+    codes = [code for item in await world.held() for code in _UNKNOWN_CODE.findall(item.body) if code not in known]
+    if codes:
+        edits = [{"op": "put", "cells": {"code": world.random.choice(codes), "plant": "Kiel"}}]
+        draft = (await world.post("/tables/edit", table="plants.csv", edits=edits))["draft"]
+        await world.post("/tables/apply", draft=draft["id"], revision=draft["revision"])
+
+
+async def send_again(world: World) -> None:
+    rows = await world.harness.bus.store.query(list_deliveries, state="delivered", limit=1000)
+    if not (delivered := [row.id for row in rows if row.target in PLACES]):
+        return
+    request = {"id": world.random.choice(delivered), "through": world.random.choice(["now", "sent"])}
+    with suppress(BadRequest):  # it was sent again already, or its route no longer makes it
+        trial = await world.post("/send-again", dry=True, **request)
+        if not any("newer value" in warning for warning in trial["warnings"]):
+            ids = {id for output in trial["trial"]["outputs"] for id in find_ids(output["body"]["text"])}
+            await world.post("/send-again", **request)
+            world.judge.allow_repeat([Write("shop", id) for id in ids], "R13: a replay has a new id")
+
+
+# Repairs by the sender
+
+
+async def _find_correctable(world: World) -> list[Row]:
+    """The held rows with bad data that their sender would correct."""
+    rows = []
+    for item in await world.held():
+        row = world.judge.rows[item.row]
+        # A sender who has sent a newer value of the key does not send the old one again.
+        is_current = not world.judge.has_newer(row.id, world.judge.rows)
+        if _mend_row(row) != row and is_current and not _is_correction_unrecognised(world, item):
+            rows.append(row)
+    return rows
+
+
+def _is_correction_unrecognised(world: World, item: Item) -> bool:
+    """A known gap: a row that a target refuses does not make its file faulty. Without `once` the corrected file is not
+    recognised, and its other rows are written again. Remove this rule when that is mended."""
+    return not (item.is_message or world.source.has_once)
+
+
+def _mend_row(row: Row) -> Row:
+    return Row(*map(_mend, row))
+
+
+async def correct_row(world: World) -> None:
+    """Only `once` tells esb that a row which comes alone corrects an earlier one."""
+    if world.source.has_once and (rows := await _find_correctable(world)):
+        await _send_correction(world, [_mend_row(world.random.choice(rows))])
+
+
+async def correct_file(world: World) -> None:
+    if world.source.split and (rows := await _find_correctable(world)):
+        chosen = world.random.choice(rows)
+        file = max((sent for sent in world.sent if chosen in sent), key=len)
+        latest = [world.judge.rows[row.id] for row in file]
+        await _send_correction(world, [_mend_row(row) if row in rows else row for row in latest])
+
+
+async def _send_correction(world: World, rows: Sequence[Row]) -> None:
+    """Sends the rows, and decides what esb leaves to the operator, as the manual of `split` says."""
+    corrected = {row.id for row in rows if row != world.judge.rows[row.id]}
+    before = await world.held()
+    await world.send(rows)
+    await world.harness.settled()
+    for item in await world.held():
+        if item in before:
+            continue
+        is_doubt = item.reason.startswith(("possible duplicate", "conflict"))
+        if is_doubt and item.row in corrected:
+            for old in before:
+                if old.row == item.row:
+                    await _discard(world, old)
+            await _release(world, [item])
+        elif is_doubt or item.reason.startswith(("duplicate", "corrected by", "bad rows of")):
+            await _discard(world, item)
+
+
+ACTIONS = {
+    send: 5,
+    send_bad_data: 6,
+    begin_or_end_refusal: 1,
+    begin_or_end_outage: 1,
+    lose_response: 1,
+    change_map: 1,
+    kill: 2,
+    release: 2,
+    edit: 2,
+    insist: 1,
+    replay: 2,
+    redirect: 1,
+    discard: 1,
+    add_row: 2,
+    send_again: 1,
+    correct_row: 2,
+    correct_file: 2,
+}
+"""Each action with its usual weight."""
+
+
+async def clear_up(world: World) -> None:
+    """The end of the week: the systems work, and the operator repairs all that is held."""
+    world.system.refuse("")
+    if world.system.is_down:
+        world.system.set_down(False)
+    for _ in range(10):
+        await world.wait(600)
+        items = await world.held()
+        if not items and await world.harness.run_until_done(600) and not await world.held():
+            return
+        world.random.shuffle(items)
+        for item in items:
+            await _edit(world, item)
+            await _release(world, [item])
+            await world.check()
+    raise AssertionError(f"no repair ends these items: {await world.held()}")

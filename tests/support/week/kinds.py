@@ -1,0 +1,115 @@
+"""The kinds of source and of target, and the configuration that joins two of them."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Sequence
+from functools import partial
+from pathlib import Path
+from typing import NamedTuple
+
+from support.week.judge import Row
+from support.week.systems import PLACES, REFUSED_TERMS, Api, Database, Folder, System
+
+BAD_QTY = "many"
+
+
+class Source(NamedTuple):
+    name: str
+    split: str = ""
+    """The keys of the step that splits a file. Without one, each message is a row."""
+    has_once: bool = False
+    has_size: bool = False
+
+    def encode(self, rows: Sequence[Row]) -> bytes:
+        if self.split:
+            return "".join(",".join(row) + "\n" for row in (Row._fields, *rows)).encode()
+        return json.dumps(rows[0]._asdict()).encode()
+
+
+class Target(NamedTuple):
+    name: str
+    options: str
+    """`NAME` stands for the name of the target."""
+    system: Callable[[Path], System]
+    overwrites: bool = False
+    knows_repeats: bool = False
+    """The target recognises a delivery that it has, so not even a kill may repeat a write."""
+    takes_parts: bool = True
+    is_chain: bool = False
+
+    @property
+    def steps(self) -> tuple[str, ...]:
+        return ("create", "confirm", "shop") if self.is_chain else ("shop",)
+
+
+SOURCES = (
+    Source("messages"),
+    Source("rows", 'split = "rows"'),
+    Source("size", 'split = "rows", size = 3', has_size=True),
+    Source("once", 'split = "rows", once = "{body.id}"', has_once=True),
+)
+
+_TABLE = 'sql = "sqlite:///shop.db"\ntable = "NAME"\n'
+_POST = 'http = "POST http://127.0.0.1:1/NAME"\nid_header = "Idempotency-Key"'
+_PUT = 'http = "PUT http://127.0.0.1:1/NAME/{body.sku}"'
+TARGETS = (
+    Target("insert", _TABLE, Database),
+    Target("insert-id", _TABLE + 'id_column = "delivery"', partial(Database, unique="delivery"), knows_repeats=True),
+    Target("upsert", _TABLE + 'upsert = "sku"', partial(Database, unique="sku"), overwrites=True),
+    Target("put", _PUT, partial(Api, is_put=True), overwrites=True, takes_parts=False),
+    Target("append", 'file = "out"\nname = "NAME.jsonl"\nappend = true', Folder, knows_repeats=True),
+    Target("chain", _POST, Api, knows_repeats=True, takes_parts=False, is_chain=True),
+    Target("chain-put", _PUT, partial(Api, is_put=True), overwrites=True, takes_parts=False, is_chain=True),
+)
+
+PAIRS = [(source, target) for source in SOURCES for target in TARGETS if target.takes_parts or not source.has_size]
+"""All that `esb check` allows (E993)."""
+
+
+class Settings(NamedTuple):
+    """The part of the configuration that changes during a week. A lenient map mends bad data."""
+
+    to: str = PLACES[0]
+    is_lenient: bool = False
+    parks_unknown: bool = False
+
+
+def config_text(source: Source, target: Target, settings: Settings) -> str:
+    qty, terms = "body.qty", "body.terms"
+    if settings.is_lenient:
+        qty, terms = f"{qty} == '{BAD_QTY}' ? '1' : {qty}", f"{terms} == '{REFUSED_TERMS}' ? 'net' : {terms}"
+    split, order = source.split, ""
+    if target.is_chain and target.overwrites:  # R14: a row with faster answers would overtake
+        split = split and split + ', order_by = "{body.sku}"'
+        order = 'when_stuck = "skip"' + ("" if split else '\norder_by = "{body.sku}"')
+    steps = ['{ read = "csv" }', f"{{ {split} }}"] if split else ['{ read = "json" }']
+    targets = dict.fromkeys(PLACES, target.options)
+    if target.is_chain:
+        for name, more in (("create", ""), ("confirm", f", 'terms': {terms}")):
+            targets[name] = _POST
+            steps.append(f"""{{ enrich = "{name}", with = "{{ {{'id': body.id{more}}} }}", into = "local.{name}" }}""")
+    sections = "\n".join(f"[target.{name}]\n{options.replace('NAME', name)}" for name, options in targets.items())
+    return f"""esb = 2
+[defaults]
+owner = "ops"
+retry = "usual"
+[retry.usual]
+{'unknown = { as = "park" }' if settings.parks_unknown else ""}
+[lookup.plants]
+csv = "plants.csv"
+key = "code"
+value = "plant"
+[map.row]
+id = "body.id"
+sku = "body.sku"
+qty = "int({qty})"
+plant = 'lookup("plants", body.code)'
+terms = "{terms}"
+{sections}
+[route.rows]
+from = {{ file = "in" }}
+do = [{", ".join(steps)}, {{ map = "row" }}, {{ write = "json" }}]
+to = ["{settings.to}"]
+{order}
+"""

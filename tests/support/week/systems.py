@@ -1,0 +1,140 @@
+"""The systems behind the targets. Each lists its writes, and can be down or refuse rows.
+
+Tables and files are real, because their adapters make a repeat harmless, and because a double never gets a part of
+many rows."""
+
+from __future__ import annotations
+
+import json
+import sqlite3
+from collections.abc import Callable
+from contextlib import closing
+from pathlib import Path
+
+from support.week.judge import Write, find_ids
+
+from esb import Delivery
+from esb.errors import MaybeSent, Rejected, Unavailable
+from esb.plugin.targets import Reply
+from esb.testing.harness import Double
+
+PLACES = ("shop", "spare")
+"""The route sends to one of these targets. A change of the configuration chooses the other."""
+REFUSED_TERMS = "never"
+
+
+class System:
+    """`memory` is the state that is not in a file. A kill takes it back together with the files."""
+
+    def __init__(self, folder: Path) -> None:
+        self.folder = folder
+        self.is_down = False
+        self.memory: list[tuple[str, Write]] = []
+        self.doubles: dict[str, Double] = {}
+
+    def writes(self) -> list[Write]:
+        raise NotImplementedError
+
+    def set_down(self, is_down: bool) -> None:
+        self.is_down = is_down
+
+    def refuse(self, sku: str) -> None:
+        """Refuses the rows of this key from now on, in place of the key before. A file refuses nothing."""
+
+    def lose_response(self, on_lost: Callable[[Write], None]) -> None:
+        """The next write takes effect without a response. That needs a network."""
+
+
+class Database(System):
+    def __init__(self, folder: Path, unique: str = "") -> None:
+        super().__init__(folder)
+        self._run("CREATE TABLE log (target, id); CREATE TABLE refused (sku); INSERT INTO refused VALUES ('')")
+        for name in PLACES:
+            self._run(
+                f"CREATE TABLE {name} (id TEXT, sku TEXT, qty INTEGER, plant TEXT, terms TEXT, delivery TEXT"
+                f"{f', UNIQUE ({unique})' if unique else ''})"
+            )
+            for event in ("INSERT", "UPDATE"):
+                self._run(f"""CREATE TRIGGER {name}_{event} AFTER {event} ON {name} BEGIN
+                SELECT RAISE(ABORT, 'refused') WHERE new.terms = '{REFUSED_TERMS}' OR new.sku IN refused;
+                INSERT INTO log VALUES ('{name}', new.id); END""")
+
+    def _run(self, script: str) -> None:
+        with closing(sqlite3.connect(self.folder / "shop.db")) as db:
+            db.executescript(script)
+
+    def writes(self) -> list[Write]:
+        with closing(sqlite3.connect(self.folder / "shop.db")) as db:
+            return [Write(*row) for row in db.execute("SELECT target, id FROM log ORDER BY rowid")]
+
+    def set_down(self, is_down: bool) -> None:
+        super().set_down(is_down)
+        for name in PLACES:
+            old, new = (name, f"{name}_away") if is_down else (f"{name}_away", name)
+            self._run(f"ALTER TABLE {old} RENAME TO {new}")
+
+    def refuse(self, sku: str) -> None:
+        self._run(f"UPDATE refused SET sku = '{sku}'")
+
+
+class Folder(System):
+    def __init__(self, folder: Path) -> None:
+        super().__init__(folder)
+        (folder / "out").mkdir()
+
+    def writes(self) -> list[Write]:
+        files = sorted((self.folder / ("away" if self.is_down else "out")).glob("[!.]*.jsonl"))
+        return [Write(file.stem, id) for file in files for id in find_ids(file.read_text())]
+
+    def set_down(self, is_down: bool) -> None:
+        super().set_down(is_down)
+        out, away = self.folder / "out", self.folder / "away"
+        if is_down:
+            out.rename(away)
+            out.touch()  # the target would make a missing folder again
+        else:
+            out.unlink()
+            away.rename(out)
+
+
+class Api(System):
+    """It ignores a request whose delivery id it has had. With `is_put` the targets in PLACES get no ids."""
+
+    def __init__(self, folder: Path, is_put: bool = False) -> None:
+        super().__init__(folder)
+        self._is_put, self._refused = is_put, ""
+        self._on_lost: Callable[[Write], None] | None = None
+        self.doubles = {name: _Endpoint(name, self) for name in ("create", "confirm", *PLACES)}
+
+    def writes(self) -> list[Write]:
+        return [write for _, write in self.memory]
+
+    def refuse(self, sku: str) -> None:
+        self._refused = sku
+
+    def lose_response(self, on_lost: Callable[[Write], None]) -> None:
+        self._on_lost = on_lost
+
+    def respond(self, target: str, delivery_id: str, row: dict[str, str]) -> Reply:
+        if self.is_down:
+            raise Unavailable("connection refused", code="D411")
+        if (self._is_put and target in PLACES) or delivery_id not in dict(self.memory):
+            if row.get("terms") == REFUSED_TERMS or row.get("sku") == self._refused:
+                raise Rejected("status 422")
+            self.memory.append((delivery_id, write := Write(target, row["id"])))
+            if on_lost := self._on_lost:
+                self._on_lost = None
+                on_lost(write)
+                raise MaybeSent("no answer in time")
+        return Reply(status=200, body=b"{}", media_type="application/json")
+
+
+class _Endpoint(Double):
+    def __init__(self, name: str, api: Api) -> None:
+        super().__init__(name)
+        self._api = api
+
+    async def deliver(self, delivery: Delivery):
+        row = json.loads(await delivery.body())
+        self.answer(lambda _: self._api.respond(self.name, delivery.id, row))
+        return await super().deliver(delivery)

@@ -1,0 +1,178 @@
+"""The bus of a week with all that is around it: its folder, its senders, the other systems and the admin API."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager
+from pathlib import Path
+from random import Random
+from typing import Any, NamedTuple
+
+from support.week.judge import Judge, Row, Write, find_ids
+from support.week.kinds import Settings, Source, Target, config_text
+from support.week.systems import PLACES
+
+from esb.admin.changes.applying import begin
+from esb.admin.control_bus import create_control_bus
+from esb.admin.endpoints import find_endpoint
+from esb.admin.store.config_history import requested_plan
+from esb.cli.run import _select_config
+from esb.clock import VirtualClock
+from esb.config.loader import load
+from esb.config.locations import save_last_good
+from esb.engine.store.outbox.rules import find_broken_rules
+from esb.features.tables.changes import restore_stored
+from esb.testing.harness import open_config_harness, write_config
+
+
+class Item(NamedTuple):
+    """A held item as the operator sees it. `row` is the id of its row, and `body` what a release would send."""
+
+    row: str
+    kind: str
+    is_message: bool
+    body: str
+    reason: str
+    id: str
+
+
+class World:
+    def __init__(self, folder: Path, source: Source, target: Target, seed: int) -> None:
+        self.folder, self.source, self.target = folder, source, target
+        self.random, self.clock = Random(seed), VirtualClock()
+        self.system, self.judge = target.system(folder), Judge(target.steps, target.overwrites)
+        self.settings = Settings(parks_unknown=self.random.random() < 0.5)
+        self.sent: list[Sequence[Row]] = []
+        """The rows of each message, in the order of sending."""
+        self.log: list[str] = []
+        self._running = AsyncExitStack()
+        write_config(folder, config_text(source, target, self.settings), {"lookups/plants.csv": "code,plant\nB,Bonn\n"})
+
+    async def start(self) -> None:
+        """Starts as `esb run` does."""
+        restore_stored(self.folder / "var")
+        config, registry, _ = _select_config(self.folder / "routes.toml", False)
+        doubles = self.system.doubles
+        self.harness = await self._running.enter_async_context(
+            open_config_harness(
+                config, registry, self.folder, clock=self.clock, real=() if doubles else PLACES, doubles=doubles
+            )
+        )
+        await begin(self.harness.bus)
+        save_last_good(self.harness.bus.config)
+        self._control = create_control_bus(self.harness.bus)
+
+    async def stop(self) -> None:
+        await self._running.aclose()
+
+    async def wait(self, seconds: float) -> None:
+        """One jump of the clock. `advance` would stop at each of the hundreds of retries in an outage."""
+        await self.harness.settled()
+        self.clock.advance(seconds)
+        await self.harness.settled()
+
+    async def send(self, rows: Sequence[Row]) -> None:
+        self.log.append(f"  send {'; '.join(' '.join(row) for row in rows)}")
+        self.sent.append(rows)
+        self.judge.rows |= {row.id: row for row in rows}
+        await self._hand_over(len(self.sent) - 1)
+
+    async def _hand_over(self, number: int) -> None:
+        body, name = self.source.encode(self.sent[number]), f"{number}.txt"
+        about = {"name": name, "path": f"in/{name}", "size": len(body), "sha256": hashlib.sha256(body).hexdigest()}
+        await self.harness.send("rows", body, about=about, source_id=name)
+
+    async def get(self, path: str, **request: Any) -> Any:
+        return await find_endpoint("GET", path).handler(self._control, request)
+
+    async def post(self, path: str, **request: Any) -> Any:
+        self.log.append(f"  POST {path} {request}")
+        response = await find_endpoint("POST", path).handler(self._control, {"reason": "repair", **request})
+        self.log.append(f"    {response!s:.400}")
+        await self.harness.settled()
+        return response
+
+    async def apply(self, settings: Settings) -> None:
+        self.log.append(f"  {settings}")
+        self.settings, bus = settings, self.harness.bus
+        bus.config.file.write_text(config_text(self.source, self.target, settings))
+        await self.post("/apply", plan=requested_plan(bus.config, load(bus.config.file, bus.registry), {}).hash)
+
+    async def held(self) -> list[Item]:
+        """In the order of their rows, because ids differ from run to run."""
+        items = []
+        for kind in ("dead", "parked", "quarantine"):
+            for found in (await self.get("/held/{kind}/show", kind=kind, limit=1000))["letters"]:
+                is_message = not found["target"]
+                body = (found["edited"] or (None if is_message else found["failing"]) or found["original"])["text"]
+                items.append(Item(find_ids(body)[0], kind, is_message, body, found["reason"], found["id"]))
+        return sorted(items)
+
+    def excuse(self, writes: Sequence[Write], rule: str) -> None:
+        """Lets these writes repeat by this rule, unless their target can recognise a repeat."""
+        if not self.target.knows_repeats:
+            self.judge.allow_repeat([write for write in writes if write.target in PLACES], rule)
+
+    async def check(self) -> None:
+        await self.harness.settled()
+        assert await self.harness.bus.store.read(find_broken_rules) == []
+        self.judge.check(self.system.writes())
+
+    @asynccontextmanager
+    async def killed(self, commits: int) -> AsyncIterator[None]:
+        """Kills the bus just before the next commit after so many, or at the end of the block, and starts it again.
+
+        A bus in this process cannot be killed. So it runs on, and then all is put back as it was at that moment: the
+        database of the commit before, and the other files and the systems as they had become since."""
+        listeners, written, sent = self.harness.bus.store.listeners, len(self.system.writes()), len(self.sent)
+        on_counted, databases, moments = listeners.on_counted, [self._read_files(_is_store)], []
+
+        def note_commit(entries: Any) -> None:
+            if len(databases) <= commits:
+                databases.append(self._read_files(_is_store))
+            elif not moments:
+                moments.append((self._read_files(lambda file: not _is_store(file)), [*self.system.memory]))
+            on_counted(entries)
+
+        listeners.on_counted = note_commit
+        yield
+        await self.harness.settled()
+        files, memory = moments[0] if moments else (self._read_files(lambda file: not _is_store(file)), None)
+        files |= databases[-1]
+        await self.stop()
+        self._restore(files)
+        self.system.memory = self.system.memory if memory is None else memory
+        self.log.append(f"  killed after {len(databases) - 1} commits")
+        self.excuse(self.system.writes()[written:], "R13: its outcome was not on disk at a kill")
+        await self.start()
+        for number in range(sent, len(self.sent)):  # R2: a source repeats what it could not acknowledge
+            await self._hand_over(number)
+
+    def _list_files(self) -> list[Path]:
+        return [file for file in self.folder.rglob("*") if file.is_file() and file.name != "reserve"]
+
+    def _read_files(self, is_wanted: Callable[[Path], bool]) -> dict[Path, bytes]:
+        """Reads until two readings agree, because the threads of targets go on writing."""
+        last = None
+        while True:
+            try:
+                files = {file: file.read_bytes() for file in self._list_files() if is_wanted(file)}
+            except FileNotFoundError:
+                continue
+            if files == last:
+                return files
+            last = files
+
+    def _restore(self, files: dict[Path, bytes]) -> None:
+        """Writes in place: a store with other inodes would count as a restored backup."""
+        for file in {*self._list_files()} - files.keys():
+            file.unlink()
+        for file, content in files.items():
+            if not file.name.endswith("-shm"):
+                file.parent.mkdir(parents=True, exist_ok=True)
+                file.write_bytes(content)
+
+
+def _is_store(file: Path) -> bool:
+    return file.name in ("esb.db", "esb.db-wal")
