@@ -18,7 +18,7 @@ from esb.cli.local_time import with_local_times
 from esb.cli.message_names import print_with_names, typed_file
 from esb.cli.options import config_option, json_option, table_options, unmask_option
 from esb.cli.output import CommandError, print_next, print_response
-from esb.cli.release import MAX_NAMED, choice_options, describe_outdated, overwrite_option, run_release, take_choice
+from esb.cli.release import MAX_NAMED, check_setbacks, choice_options, overwrite_option, run_release, take_choice
 from esb.cli.selection import (
     _describe_none,
     change_fields,
@@ -227,8 +227,9 @@ def waive_command(kind: str) -> click.Command:
         )
         for item in () if as_json else response.get("held_again", [])[:MAX_NAMED]:
             print_line(f"! {item['id']} is held again: {item['reason']}")
-        if outdated := response.get("outdated"):
-            raise CommandError(describe_outdated(outdated), 1)
+        # A message that breaks a further rule waits for the next waiver, which a script may give.
+        failed = [item for item in response.get("held_again", ()) if item["kind"] != "quarantine"]
+        check_setbacks(kind, failed, response.get("outdated", []))
         if not response["waived"]:
             raise CommandError(
                 f"no selected message is quarantined because of {rule}: esb {kind} show lists the rules", 1

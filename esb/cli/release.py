@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -57,16 +57,14 @@ def run_release(file: Path | None, as_json: bool, request: Mapping[str, Any], ov
         careful["writes"] = []  # none is named yet
     response: Released = call_api(file, "POST", "/held/{kind}/release", {**careful, **request})
     print_response(response, as_json, _print_released)
-    outdated, again = response.get("outdated", []), response.get("held_again", [])
+    outdated, responses = response.get("outdated", []), [response]
     if outdated and not can_ask:
-        raise CommandError(describe_outdated(outdated), 1)
+        check_setbacks(request["kind"], response.get("held_again", []), outdated)
     if outdated:
-        again += _release_outdated(file, request, outdated)
-    undecided = [item["id"] for item in response.get("undecided", ())]
+        responses += _release_outdated(file, {**careful, **request}, outdated)
+    undecided = [item["id"] for one in responses for item in one.get("undecided", ())]
     if not undecided:
-        if again:
-            states = {STATE_OF_KIND[item.get("kind", request["kind"])] for item in again}
-            raise CommandError(f"{len(again)} {' or '.join(sorted(states))} again", 1)
+        check_setbacks(request["kind"], [item for one in responses for item in one.get("held_again", ())], [])
         if not (response["released"] or outdated) and (request.get("ids") or request.get("group")):
             raise CommandError(_describe_none(request["kind"], request.get("ids")), 1)
         print_next(response)
@@ -112,21 +110,26 @@ def _ask_changed(previews: Mapping[str, ReleasePreview]) -> dict[str, Any]:
     return {"choice": choices[answer], "writes": writes} if answer in choices else {}
 
 
-def _release_outdated(file: Path | None, request: Mapping[str, Any], ids: Sequence[str]) -> list[HeldAgain]:
-    """Asks whether newer values are overwritten. Returns the items that are held again."""
+def _release_outdated(file: Path | None, request: Mapping[str, Any], ids: Sequence[str]) -> Iterator[Released]:
+    """Asks whether newer values are overwritten, and releases these items with the choice of the request."""
     if not click.confirm(f"{len(ids)} not released. Send them, and overwrite the newer values?", err=True):
         raise CommandError(f"{len(ids)} not released: discard them with esb {request['kind']} discard", 1)
-    held: list[HeldAgain] = []
+    same = {name: request.get(name) for name in ("kind", "reason", "choice", "writes")}
     for start in range(0, len(ids), IDS_AT_ONCE):
-        again = {"kind": request["kind"], "ids": ids[start : start + IDS_AT_ONCE], "reason": request.get("reason")}
-        response: Released = call_api(file, "POST", "/held/{kind}/release", {**again, "keep_newer": False})
+        again = {**same, "ids": ids[start : start + IDS_AT_ONCE], "keep_newer": False}
+        response: Released = call_api(file, "POST", "/held/{kind}/release", again)
         _print_released({**response, "warnings": []})
-        held += response.get("held_again", ())
-    return held
+        yield response
 
 
-def describe_outdated(ids: Sequence[str]) -> str:
-    return f"{len(ids)} left alone because of a newer value: discard them, or insist with --overwrite"
+def check_setbacks(kind: str, again: Sequence[HeldAgain], outdated: Sequence[str]) -> None:
+    """Ends with 1 if items are held again, or were left alone because of a newer value."""
+    states = sorted({STATE_OF_KIND[item.get("kind", kind)] for item in again})
+    texts = [f"{len(again)} {' or '.join(states)} again"] if again else []
+    if outdated:
+        texts.append(f"{len(outdated)} left alone because of a newer value: discard them, or insist with --overwrite")
+    if texts:
+        raise CommandError("; ".join(texts), 1)
 
 
 def _print_released(response: Released) -> None:

@@ -97,7 +97,8 @@ def test_one_command_finds_and_repairs_all_kinds(tmp_path: Path, workers: str) -
             shown = [item["id"] for item in shop.json("held", "show", "--all")["letters"]]
         assert sorted(shown) == sorted([*dead, *invalid, parked])
         assert shop.call("held", "export", invalid[0]).stdout == '{"total": 7}'
-        assert shop.json("held", "waive", invalid[1], "--rule", "body.total", "--why", "agreed")["waived"] == 1
+        waived = shop.call("held", "waive", invalid[1], "--rule", "body.total", "--why", "agreed")
+        assert (waived.exit_code, waived.stdout[:8], waived.stderr) == (1, "1 waived", "1 dead again\n")
         block_until(lambda: count_kinds()["dead"] == 3)
 
     assert shop.call("held", "--route", "picky", "discard", "--all", "--why", "test").exit_code == 2

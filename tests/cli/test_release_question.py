@@ -86,3 +86,31 @@ def test_a_message_that_is_quarantined_again_is_not_called_released(monkeypatch:
     assert "! m: it has kept an answer" in result.output
     assert "1 quarantined again" in result.output
     assert "released" not in result.output
+
+
+OUTDATED = {"released": 0, "outdated": ["m"], "next": "esb status"}
+
+
+def test_the_flag_overwrite_insists_and_the_last_line_counts_all_that_stay(monkeypatch: pytest.MonkeyPatch) -> None:
+    def call_api(file: None, method: str, path: str, request: dict[str, Any]) -> dict[str, Any]:
+        again = [{"id": "n", "kind": "dead", "reason": "refused"}]
+        return {**OUTDATED, "held_again": again} if request["keep_newer"] else {"released": 1, "next": "esb status"}
+
+    monkeypatch.setattr(release, "call_api", call_api)
+    result = CliRunner().invoke(esb, ["held", "release", "--all"])
+    assert (result.exit_code, result.stderr[:26]) == (1, "1 dead again; 1 left alone")
+    assert CliRunner().invoke(esb, ["held", "release", "--all", "--overwrite"]).exit_code == 0
+
+
+def test_a_yes_to_overwriting_keeps_the_choice_and_may_need_another(monkeypatch: pytest.MonkeyPatch) -> None:
+    choices = []
+
+    def call_api(file: None, method: str, path: str, request: dict[str, Any]) -> dict[str, Any]:
+        choices.append(request.get("choice"))
+        return OUTDATED if request["keep_newer"] else {"released": 0, "undecided": [{"id": "m", "reason": "differs"}]}
+
+    monkeypatch.setattr(release, "call_api", call_api)
+    monkeypatch.setattr(release, "_read_previews", lambda *given: {})
+    monkeypatch.setattr(release.os, "isatty", lambda number: True)
+    result = CliRunner().invoke(esb, ["quarantine", "release", "m", "--keep-answers"], input="y\nn\n")
+    assert (result.exit_code, choices) == (1, ["keep-answers"] * 2)

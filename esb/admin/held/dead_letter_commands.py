@@ -19,7 +19,7 @@ from esb.admin.control_bus import ControlBus
 from esb.admin.held.body_editing import apply_edit, fingerprint
 from esb.admin.held.dead_letter_details import PREVIEW_BYTES, DeadLetterDetails, HeldDetails
 from esb.admin.held.failing_step import replay_to_failure
-from esb.admin.held.outdated_items import find_outdated, list_warnings
+from esb.admin.held.outdated_items import LIST_DEPTH, find_outdated
 from esb.admin.held.release_preview import WriteJson, find_objection, preview_releases
 from esb.admin.held.row_editing import read_csv_form
 from esb.admin.held.running_release import RunningRelease, Setbacks, Undecided, in_batches
@@ -140,7 +140,9 @@ async def list_held(control: ControlBus, request: HeldListRequest) -> HeldList:
     names = {*examples, *(item.id for item in rows)} if request.get("answers") else set()
     answers = {name: await details_reader(control).read_answer(name, redactor) for name in names}
     keys = await control.query(dead_letter_queries.read_keys, [item.uid for item in rows])
-    outdated = await find_outdated(control, rows) if request.get("answers") else {}
+    outdated = (
+        await find_outdated(control, rows, NewerValues(control.config, LIST_DEPTH)) if request.get("answers") else {}
+    )
     response: HeldList = {
         "groups": [],
         "deliveries": [],
@@ -218,7 +220,7 @@ async def release_held(control: ControlBus, request: ReleaseRequest) -> Released
     if keeping:
         response["kept"] = [item for writes in keeping.values() for item in writes]
     again, count = await release.find_held_again(keeping)
-    response["released"], response["warnings"] = release.count - count, list_warnings(release.passed)
+    response["released"], response["warnings"] = release.count - count, release.list_warnings()
     release.report(response, again)
     return response
 

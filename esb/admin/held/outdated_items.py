@@ -9,6 +9,7 @@ from typing import Final
 from esb.admin.control_bus import ControlBus
 from esb.admin.held.failed_deliveries import DeliveryTrial, Planning, try_items
 from esb.admin.store.dead_letter_queries import DeadLetter
+from esb.admin.store.message_queries import find_delivery
 from esb.admin.store.replay import Selected
 from esb.config.model import Config
 from esb.engine.store.outbox.newer_values import NewerValues, Outdated
@@ -18,6 +19,8 @@ MAX_NAMED: Final = 5
 """Items that get a warning of their own; the others are counted."""
 MAX_TRIED_BYTES: Final = 1_000_000
 """A larger message is not planned for a list. Its deliveries are checked when they are made."""
+LIST_DEPTH: Final = 100_000
+"""A list looks for newer values only in that many messages or rows, so that it stays quick."""
 
 
 async def find_outdated(
@@ -25,7 +28,7 @@ async def find_outdated(
 ) -> dict[str, Outdated]:
     """The outdated ones among these items, by their ids. The keys of a message are known only while the bus runs, and
     if it passes its route now."""
-    own, trials = guard or NewerValues(control.config, is_single_use=True), list[DeliveryTrial]()
+    own, trials = guard or NewerValues(control.config), list[DeliveryTrial]()
     messages = [Selected(it.row, True) for it in letters if it.kind == "message" and it.size <= MAX_TRIED_BYTES]
     if messages and own.targets and control.bus is not None:
         trials = await try_items(control, Planning(control.config, control.bus.registry), messages)
@@ -48,8 +51,14 @@ def read_outdated(
         if not trial.target and (row := find_row(db, trial.id))
     }
     unfinished = {trial.id for trial in trials if trial.has_more}
-    found = (guard or NewerValues(config, is_single_use=True)).find(db, rows).values()
-    planned = (guard or NewerValues(config, is_single_use=True)).find_planned(db, plans)
+    keys = {
+        row: key
+        for trial in trials
+        if trial.target and trial.outputs and not trial.outputs[0].target
+        if (key := trial.outputs[0].order_key) and (row := find_delivery(db, trial.id))
+    }
+    found = (guard or NewerValues(config)).find(db, rows, new_keys=keys).values()
+    planned = (guard or NewerValues(config)).find_planned(db, plans)
     return [*found, *(item._replace(is_needless=False) if item.id in unfinished else item for item in planned)]
 
 

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from esb.admin.access.redactor import masking_redactor
 from esb.admin.control_bus import ControlBus
-from esb.admin.held.outdated_items import find_outdated
+from esb.admin.held.outdated_items import find_outdated, list_warnings
 from esb.admin.held.release_preview import WriteJson
 from esb.admin.messages.message_words import describe_held_again
 from esb.admin.messages.waiting_reasons import halt_json
@@ -53,10 +53,10 @@ class Setbacks(TypedDict, total=False):
 
 
 class RunningRelease:
-    """One release or waiver, and what has become of its items. `passed` are those that a newer value has passed."""
+    """One release or waiver, and what has become of its items."""
 
     def __init__(self, control: ControlBus, is_careful: bool, action: OperatorAction, watched: Watched) -> None:
-        self.control, self.count, self.passed = control, 0, list[Outdated]()
+        self.control, self.count, self._passed = control, 0, list[Outdated]()
         self._keeps_newer, self._action, self._watched = is_careful, action, watched
         self._guard = NewerValues(control.config)
 
@@ -73,7 +73,7 @@ class RunningRelease:
             self.count += 1
 
     async def send_deliveries(self, held: Sequence[int], delivered: Sequence[int]) -> None:
-        self.passed += (await self.control.query(self._guard.find, [*held, *delivered])).values()
+        self._passed += (await self.control.query(self._guard.find, [*held, *delivered])).values()
         held = await self.control.query(sort_by_age, held) if self._guard.targets else held
         for rows in await self.control.query(in_whole_batches, held, BATCH_ROWS):
             await self.send([Release(row) for row in rows])
@@ -84,7 +84,7 @@ class RunningRelease:
         """The rows of the messages that have anything to send but outdated values."""
         found = await find_outdated(self.control, messages, self._guard)
         needless = {name: item for name, item in found.items() if item.is_needless}
-        self.passed += (needless if self._keeps_newer else found).values()
+        self._passed += (needless if self._keeps_newer else found).values()
         self._guard.left_alone += needless if self._keeps_newer else ()
         return [item.row for item in messages if not (self._keeps_newer and item.id in needless)]
 
@@ -105,6 +105,10 @@ class RunningRelease:
             reason = describe_held_again(reason, keeping[item.id]) if item.id in keeping else reason
             again.append({"id": item.id, "kind": QUEUE_OF_STATE[item.state], "reason": reason})
         return again, count
+
+    def list_warnings(self) -> list[str]:
+        """Names the items that a newer value has passed. One that was sent anyway cannot be discarded any more."""
+        return list_warnings([item if self._keeps_newer else item._replace(is_needless=False) for item in self._passed])
 
     def report(self, response: Setbacks, again: list[HeldAgain]) -> None:
         if self._guard.left_alone:

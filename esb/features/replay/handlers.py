@@ -35,7 +35,7 @@ from esb.admin.request_parsing import (
 from esb.admin.request_types import Named, NoParameters, Withholding
 from esb.admin.serializers import WithNext, format_time
 from esb.engine.bus import Bus
-from esb.engine.store.outbox.newer_values import NewerValues
+from esb.engine.store.outbox.newer_values import NewerValues, Outdated
 from esb.features.replay import records
 from esb.features.replay.defaults import DEFAULT_RATE, DEFAULT_WAIT
 from esb.features.replay.job import BATCH_ITEMS, Pace, ReplayJob, open_planning, read_halts
@@ -142,8 +142,7 @@ async def preview_replay(control: ControlBus, request: PreviewRequest) -> Replay
     redactor, limit = masking_redactor(control.config, request), parse_limit(request, 20)
     trials: list[DeliveryTrial] = []
     shown: list[TrialDetails] = []
-    guard = NewerValues(control.config)
-    outdated = await control.query(read_outdated, control.config, items)
+    guard, outdated = NewerValues(control.config), list[Outdated]()
     async with open_planning(control, through) as planning:
         for start in range(0, min(len(items), MAX_TRIED), BATCH_ITEMS):
             batch = await try_items(control, planning, items[start : start + BATCH_ITEMS])
@@ -153,6 +152,7 @@ async def preview_replay(control: ControlBus, request: PreviewRequest) -> Replay
             ]
             outdated += await control.query(read_outdated, control.config, (), batch, guard)
             trials += [replace(item, outputs=tuple(replace(out, body=b"") for out in item.outputs)) for item in batch]
+    outdated += await control.query(read_outdated, control.config, items, [item for item in trials if item.target])
     ready = [item for item in trials if is_sent(item, request["kind"])]
     return {
         "selected": len(items),

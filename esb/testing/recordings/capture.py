@@ -22,6 +22,7 @@ from esb.engine.store.sqlite import body_table
 from esb.engine.store.sqlite.body_files import BodyFiles
 from esb.engine.store.sqlite.locations import find_stores
 from esb.errors import DecodeError, MessageError
+from esb.message.delivery_marks import source_fields
 from esb.message.message import Decoded
 from esb.plugin.codecs import Codec
 from esb.plugin.members import CodecMembers
@@ -99,7 +100,7 @@ def _read_received(
             for name, value in item.headers.items()
             if not is_login_header(name) and name not in _OF_ONE_REQUEST and not name.startswith("esb-")
         }
-        source = {name: value for name, value in item.source.items() if value is not None}
+        source = {name: value for name, value in source_fields(item.source).items() if value is not None}
         if body is not None:
             recorded = Recorded(body=body, media_type=item.media, headers=headers, source=source)
             found.append((item.message.accepted_at, recorded))

@@ -12,6 +12,7 @@ from typing import Any
 
 import pytest
 from playwright.async_api import Browser, Page, expect
+from support import held_items
 from support.page_bus import PageBus, check_accessibility, open_page_bus, open_tab, take_screenshots
 from support.users import USERS, bearer
 
@@ -286,3 +287,43 @@ async def test_new_letters_in_an_ascii_body_get_the_encoding_of_its_route(
         (letter,) = (await (await bus.client.get(f"/held/{kind}/show")).json())["letters"]
     assert "Body (cp1252)" in page
     assert body_bytes(letter["edited"]).split() == [b"id", b"M\xfcller"]
+
+
+PRICES = """esb = 2
+[defaults]
+owner = "Sales IT"
+[target.erp]
+http = "PUT http://127.0.0.1:9/prices/{body.sku}"
+[map.price]
+sku = "body.sku"
+n = "int(body.n)"
+[route.orders]
+from = { memory = "orders" }
+do = [{ read = "csv" }, { split = "rows" }, { map = "price" }, { write = "json" }]
+to = ["erp"]
+"""
+
+
+async def test_the_buttons_that_release_send_what_is_typed(browser: Browser, tmp_path: Path) -> None:
+    async with open_page_bus(tmp_path, PRICES) as bus, open_tab(browser, bus.url) as tab:
+        for price in ("x", "14"):
+            await send(bus, "orders", f"sku,n\nB,{price}\n")
+        [item] = await held_items.found(bus.harness.bus.store, "quarantine")
+        await tab.goto(f"/ui/held/quarantine/item/{item.id}")
+        price, notice = tab.locator('[name="cell"]').last, tab.locator("#notice")
+        await price.fill("y")
+        await press(tab, "Release it")
+        await expect(notice).to_contain_text("1 failed again, 0 went on")
+        await expect(price).to_have_value("y")
+
+        await tab.get_by_text("Edit it as text").click()
+        await tab.locator("#fix-text textarea").fill("sku,n\nB,10\n")
+        await press(tab, "Release it")
+        await expect(notice).to_contain_text("would overwrite a newer value")
+        await expect(price).to_have_value("10")
+
+        await price.fill("11")
+        await press(tab, "Overwrite the newer value")
+        await expect(notice).to_contain_text("released")
+        await bus.harness.settled()
+        assert [json.loads(body)["n"] for body in bus.harness.targets["erp"].bodies] == [14, 11]

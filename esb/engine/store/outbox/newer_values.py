@@ -26,7 +26,7 @@ from esb.engine.store.outbox.facts import IS_NO_SLIP, IS_TO_RECIPIENT
 from esb.engine.store.outbox.transaction import Transaction, read_deliveries
 from esb.engine.store.records import StoredDelivery
 from esb.engine.store.sqlite.body_table import file_of
-from esb.engine.store.sqlite.selects import Columns
+from esb.engine.store.sqlite.selects import Columns, select_value
 from esb.errors import StoreError
 from esb.message.joined_rows import ANY_KEY, DeliveryRows
 from esb.plugin.registry import is_shipped_file
@@ -38,14 +38,17 @@ _EVERY_KEY: Final = ""
 _NO_KEY: Final = "\0"
 """The key of a write that overwrites nothing: no delivery has it."""
 
-_CELLS: Final = Columns("d.id, d.target, d.nr, d.round, d.state, d.order_key, d.message, m.uid, m.parent, m.part")
+_CELLS: Final = Columns(
+    "d.id, d.target, d.nr, d.round, d.state, d.order_key, d.edited, d.message, m.uid, m.parent, m.part"
+)
 _FROM: Final = f"SELECT {_CELLS} FROM delivery d JOIN message m ON m.id = d.message"
 _LISTED: Final = "IN (SELECT value FROM json_each(?))"
 _KEYED: Final = f"d.target {_LISTED} AND d.{IS_NO_SLIP} AND d.{IS_TO_RECIPIENT}"
 _OLD: Final = f"{_FROM} WHERE d.id {_LISTED} AND {_KEYED} AND (d.line IS NULL OR ?) ORDER BY d.id"
-_NEW: Final = f"""{_FROM} WHERE {{}} AND {_KEYED} AND (? OR d.order_key {_LISTED})
+_NEW: Final = f"""{_FROM} WHERE {{}} AND {_KEYED} AND (? OR d.edited IS NOT NULL OR d.order_key {_LISTED})
 AND (d.state IN ('due', 'forwarded', 'delivered') OR d.maybe_sent OR d.line IS NOT NULL)"""
 """A held delivery in a line counts too: an old value would stand behind it."""
+_LAST_MESSAGE: Final = "SELECT coalesce(max(id), 0) FROM message"
 
 Age = tuple[int, ...]
 """The row of the message that came in, then the numbers of the parts. The row of a delivery or of a part would not do:
@@ -80,11 +83,12 @@ class Outdated(NamedTuple):
 
 class NewerValues:
     """The newest value of each key at the targets that overwrite. No index has the keys of ended deliveries, so the
-    first question reads all later ones: ask it outside a transaction. Further questions read only what is new.
+    first question looks through all later ones for its keys, and the first with further keys reads them all: ask both
+    outside a transaction. Other questions read only what is new.
 
-    With `is_single_use` it reads only the keys of the first question."""
+    With `depth` it reads at most that many of the last messages, and that many keys. So it may miss a newer value."""
 
-    def __init__(self, config: Config, *, is_single_use: bool = False) -> None:
+    def __init__(self, config: Config, depth: int = sys.maxsize) -> None:
         keys = {name: find_overwritten(config, target) for name, target in config.targets.items()}
         self.targets = [name for name, key in keys.items() if key]
         self.left_alone: list[str] = []
@@ -95,17 +99,21 @@ class NewerValues:
             for name, target in config.targets.items()
             if callable(key := target.overwrites) and is_shipped_file(getattr(key, "__module__", ""))
         }
-        self._is_single_use = is_single_use
+        self._depth = depth
+        self._keys: set[str] = set()
+        """The keys that are read; with ANY_KEY all are."""
         self._newest: dict[tuple[str, str], tuple[Age, int]] = {}
         self._seen: set[int] = set()
         self._since, self._last = sys.maxsize, 0
 
-    def find(self, db: sqlite3.Connection, rows: Sequence[int], *, are_new: bool = False) -> dict[int, Outdated]:
+    def find(
+        self, db: sqlite3.Connection, rows: Sequence[int], *, are_new: bool = False, new_keys: Mapping[int, str] = {}
+    ) -> dict[int, Outdated]:
         """The outdated ones among these deliveries. One that has kept its place in its line is before the newer
-        values, unless it has only just got that place (`are_new`)."""
+        values, unless it has only just got that place (`are_new`). `new_keys` has the keys that a replay gives them."""
         found = list(map(_CELLS.read, db.execute(_OLD, (json.dumps(rows), json.dumps(self.targets), are_new))))
         age_of, outdated = _age_reader(db), dict[int, Outdated]()
-        values = {item.id: self._read_values(db, item, age_of) for item in found}
+        values = {item.id: self._read_values(db, item, age_of, new_keys.get(item.id)) for item in found}
         # New deliveries are judged in their order: a newer value behind them in the line is no obstacle.
         self._seen.update(values if are_new else ())
         self._read_later(db, [value for some in values.values() for value in some])
@@ -167,11 +175,18 @@ class NewerValues:
         if not values:
             return
         since, keys, age_of = min(value.age[0] for value in values), {value.key for value in values}, _age_reader(db)
+        since = max(since, select_value(db, _LAST_MESSAGE) - self._depth)
+        if not self._keys:
+            self._keys = keys
+        elif ANY_KEY not in self._keys and not keys <= self._keys:
+            self._keys, since, self._since = {ANY_KEY}, min(since, self._since), sys.maxsize
         where, start = ("d.message >= ?", since) if since < self._since else ("d.id > ?", self._last - LATE_ROWS)
         self._since, self._last = min(since, self._since), ordering.last_row(db)
-        forms = [form for key in (*keys, ANY_KEY) for form in cipher_of(db).index_forms(key)]
-        wanted = not self._is_single_use or ANY_KEY in keys, json.dumps(forms)
+        forms = [form for key in (*self._keys, ANY_KEY) for form in cipher_of(db).index_forms(key)]
+        wanted = ANY_KEY in self._keys, json.dumps(forms)
         for item in map(_CELLS.read, db.execute(_NEW.format(where), (start, json.dumps(self.targets), *wanted))):
+            if len(self._newest) > self._depth:
+                break
             if item.id not in self._seen:
                 self._seen.add(item.id)
                 self._note(item.id, self._read_values(db, item, age_of))
@@ -181,15 +196,20 @@ class NewerValues:
             for place in ((target, key), (target, _EVERY_KEY)):
                 self._newest[place] = max((age, row), self._newest.get(place, ((), 0)))
 
-    def _read_values(self, db: sqlite3.Connection, item: Any, age_of: Callable[[int], Age]) -> list[Value]:
+    def _read_values(
+        self, db: sqlite3.Connection, item: Any, age_of: Callable[[int], Age], new_key: str | None = None
+    ) -> list[Value]:
         age = _age(age_of, item.message, item.parent, item.part)
-        if item.order_key != ANY_KEY:
-            return [Value(item.target, item.order_key, age)]
+        if item.order_key != ANY_KEY and (new_key or item.edited is None):
+            return [Value(item.target, new_key or item.order_key, age)]
         (stored,) = read_deliveries(db, (item.id,))
         body, rows = stored.content or b"", DeliveryRows.of(stored.values)
         with suppress(StoreError, OSError):  # without its body the keys stay unknown
             body = body if stored.body_file is None else file_of(db, stored.body_file).read()
         keys = self._divide(item.target, body)
+        if item.order_key != ANY_KEY:  # an edit may change the key in the body, but leaves the order key as it is
+            is_known = len(keys) == 1 and keys[0] not in (ANY_KEY, _NO_KEY)
+            return [Value(item.target, keys[0] if is_known else item.order_key, age)]
         if rows is None or rows.layout is None or len(keys) != len(rows.index_steps):
             return [Value(item.target, key, age) for key in keys]
         numbers = list(accumulate(rows.index_steps))

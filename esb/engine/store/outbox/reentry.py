@@ -158,7 +158,8 @@ def reenter(
     With a `guard` no held item overwrites a newer value. Without one the operator insists."""
     guard = guard if guard and guard.targets else None
     rows = [it.row for it in items if isinstance(it, Release) or (isinstance(it, Replay) and not _moves(it.outputs))]
-    outdated = guard.find(transaction.db, rows) if guard else {}
+    keys = {it.row: key for it in items if isinstance(it, Replay) and it.outputs and (key := it.outputs[0].order_key)}
+    outdated = guard.find(transaction.db, rows, new_keys=keys) if guard else {}
     release = transaction.numbers.next_delivery() if guard and any(isinstance(it, PlanAgain) for it in items) else 0
     sent: list[str] = []
     place = act.ahead + 1
@@ -278,7 +279,7 @@ def _plan_again(transaction: Transaction, item: PlanAgain, act: OperatorAction, 
     if found.content is None:
         raise StoreError(f"the body of message {found.uid} is deleted")
     plan_again(transaction, item.row, item.choice)
-    why = ": ".join(filter(None, (item.choice and item.choice.name, item.waived, act.why)))
+    why = ": ".join(filter(None, (item.choice.name if item.choice else None, item.waived, act.why)))
     log_action(transaction, replace(act, why=why), f"message {found.uid}")
     return str(found.uid)
 
