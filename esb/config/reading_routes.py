@@ -43,7 +43,7 @@ def find_reading(config: Config, route: RouteSpec) -> ReadingRoute:
         return ReadingRoute()
     reached = RouteGraph(config.routes, ONWARD_EDGES).reached([route.name])
     awaited = {replies[0].target, *(other.call_reply.target for other in reached)}
-    # What the steps before the first request do is stored with the message, and outlives it.
+    # The effects of steps before the first request are stored with the message, and outlive it.
     later = [*dropwhile(lambda step: not step.callees, steps_before_delivery(route, config.targets))]
     later += [step for other in reached[1:] for step in steps_before_delivery(other, config.targets)]
     if any(_has_effect(config, step) for step in later) or not all(_only_reads(config, at, awaited) for at in reached):

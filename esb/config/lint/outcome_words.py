@@ -85,13 +85,10 @@ def _find_doubt(miss: Any, step: StepSpec, config: Config) -> tuple[str, str] | 
     if word is None or (is_table and not is_outcome({word: reason})):
         return None
     if is_table:
-        why = reason if " " in reason else _REASON
+        why = reason if len(reason.split()) > 1 else _REASON
         key = "bad" if _is_row({word: reason}, step, config) else "miss"
         return f'{{ {text} = "{reason}" }}', f'{key} = {{ {word} = "{why}" }}'
     if word == "reply":
         return f'"{text}"', 'miss = "reply 404"'
-    return f'"{text}"', f'miss = "{word}"' if word in (
-        "error",
-        "null",
-        "park",
-    ) else f'miss = {{ {word} = "{_REASON}" }}'
+    is_plain = word in ("error", "null", "park")
+    return f'"{text}"', f'miss = "{word}"' if is_plain else f'miss = {{ {word} = "{_REASON}" }}'

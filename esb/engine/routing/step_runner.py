@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import logging
-import re
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Any, Generic, TypeVar
@@ -24,7 +23,7 @@ from esb.engine.routing.masked_text import mask_for, masked_error
 from esb.engine.routing.previews import PASSED_STEPS
 from esb.engine.routing.route_reads import PointKey
 from esb.engine.store.records import BusinessKeys, MessageState, NewBody, NewDelivery, NewMessage, Turn
-from esb.errors import Invalid, MessageError, NotReady, Problem, StepTimeout, describe
+from esb.errors import Invalid, MessageError, MissingField, NotReady, Problem, StepTimeout, describe
 from esb.expressions.key_template import KeyTemplate, former_text
 from esb.message.guesses import WORK, Work
 from esb.message.joined_rows import PartRows
@@ -56,7 +55,6 @@ _SEVERITY_OUTCOMES: Mapping[str, OutcomeSpec] = {
 }
 """The outcome of a finding by the severity that its contract declares. The outcomes below are ordered by severity."""
 _OUTCOME_ORDER = ("note", "drop", "park", "quarantine", "dead", "reply")
-_LACKS_PARAMETER = re.compile(r"\bsource\.query\S* is missing")
 _ONLY_MESSAGES = frozenset({Message}).issuperset
 
 
@@ -476,7 +474,7 @@ class StepRunner:
         outcome = outcome or self._route.spec.bad
         if error.is_unanswered and outcome.kind in ("drop", "reply"):
             outcome = OutcomeSpec("quarantine")
-        elif outcome.kind == "quarantine" and self._route.reading.is_declared and _LACKS_PARAMETER.search(str(error)):
+        elif outcome.kind == "quarantine" and self._route.reading.is_declared and _lacks_parameter(error):
             outcome = parse_outcome("reply 400")  # such a request is not kept, and only its caller can correct it
         if outcome.kind == "reply":
             return Invalid(outcome.reason or str(error), code=error.code, errors=error.errors, status=outcome.status)
@@ -531,6 +529,16 @@ def _stopped(message: Message, reason: str, error: StepTimeout) -> PlanEnded:
     extra = about_message(message, "step.stopped", error.code)
     log.warning("route %s, message %s is quarantined: %s", message.route, message.uid, reason, extra=extra)
     return PlanEnded("quarantined", reason, error.errors)
+
+
+def _lacks_parameter(error: BaseException | None) -> bool:
+    """Whether an expression has read a query parameter that the request does not have. A map raises an error of its
+    own, whose place is its field."""
+    while isinstance(error, MessageError) and error.code == MissingField.code:
+        if error.place.startswith("source.query"):
+            return True
+        error = error.__cause__
+    return False
 
 
 def _protects(step: CompiledStep) -> bool:

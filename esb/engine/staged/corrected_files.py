@@ -247,7 +247,7 @@ def compare(file: FaultyFile, rows: bytes, *, is_returned: bool, by_likeness: bo
 
 
 def _are_in_place(places: Sequence[int], bad: Sequence[int], length: int) -> bool:
-    """Whether the first new rows stand where the bad parts stood in a file of this length. Further rows must follow its
+    """Whether the first new rows are where the bad parts were in a file of this length. Further rows must follow its
     end, and a good row: beside a bad row, either could be the correction."""
     numbers, further = [at + 1 for at in places[: len(bad)]], places[len(bad) :]
     return numbers == bad and (not further or (further[0] >= length and length not in bad))

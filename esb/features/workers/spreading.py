@@ -24,7 +24,7 @@ def spread_over_workers(acceptor: Acceptor) -> ClosableAccept:
 
 
 class Spreader:
-    """Stands in front of an `Acceptor`, and has its methods. It forwards the messages of other workers, and leaves out
+    """Wraps an `Acceptor`, and has its methods. It forwards the messages of other workers, and leaves out
     those that another worker has stored already."""
 
     def __init__(self, acceptor: Acceptor) -> None:

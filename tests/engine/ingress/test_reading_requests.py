@@ -15,6 +15,7 @@ from support.waiting import until
 from esb import Reply, Unavailable
 from esb.config.loader import load, load_with_warnings
 from esb.engine.delivery.flow_control import Pause
+from esb.errors import Invalid
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import open_config_harness, write_config
 
@@ -195,6 +196,14 @@ async def test_a_request_that_only_reads_needs_no_body_where_others_have_one(tmp
     async with open_shop(tmp_path, f'{OWN}do = [{{ read = "json" }}, {ENRICH}, {REPLY}]') as harness:
         harness.targets["price"].answer(FOUND)
         assert (await request(harness))[0].body == FOUND.body
+
+
+async def test_a_query_parameter_that_a_map_lacks_gives_400(tmp_path):
+    route = ROUTES["enrich"].replace(",POST", "").replace(ENRICH, f'{{ map = "asked" }}, {ENRICH}')
+    async with open_shop(tmp_path, f"{route}\n[map.asked]\nsku = 'source.query.sku'\n") as harness:
+        with pytest.raises(Invalid) as refused:
+            await harness.send("price", b"", about={"method": "GET", "query": {}})
+        assert refused.value.status == 400
 
 
 @pytest.mark.parametrize("key", ['"{source.query.sku}"', "{ sku = 'source.query.sku' }"])

@@ -70,6 +70,7 @@ def test_a_later_connection_finds_a_standby_or_a_clone(found: Mark, verdict: str
     assert judge_later(mark(6), 5, found) == verdict
 
 
+@pytest.mark.damages_store
 async def test_a_mark_counts_groups_parked_deliveries_unplanned_messages_and_the_journal(tmp_path: Path) -> None:
     async with node(tmp_path, "embedded", GROUPS, "plant") as one:
         store = one.bus.store
@@ -103,6 +104,7 @@ class OneRecord:
         self.record = body
 
 
+@pytest.mark.damages_store
 async def test_an_encrypted_mark_shows_only_its_number_to_a_node_without_the_key(tmp_path: Path) -> None:
     broker = OneRecord()
     async with opened(tmp_path / "a") as store, opened(tmp_path / "b") as other:

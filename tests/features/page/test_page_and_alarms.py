@@ -106,6 +106,7 @@ async def test_page_and_metrics_report_workers_that_are_not_up(plant: Harness, t
         assert 'esb_problem{worker="1",component="worker"} 1.0' in await text_of(client, "/metrics")
 
 
+@pytest.mark.damages_store
 async def test_totals_that_do_not_balance_are_a_problem(plant: Harness, client: Any) -> None:
     await plant.bus.store.write(lambda transaction: transaction.entries.add_delivery("erp", 0.0, "planned"))
     assert "The accounting does NOT balance" in await text_of(client, "/")

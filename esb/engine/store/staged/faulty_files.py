@@ -234,7 +234,7 @@ def has_bad_parts(db: sqlite3.Connection, row: int) -> bool:
 
 
 def is_in_returned_order(db: sqlite3.Connection, rows: Iterable[int], head: bytes, *, is_whole: bool) -> bool:
-    """Whether the lines and reasons of these bad rows stand in this order in the head of a returned file. Only the last
+    """Whether the lines and reasons of these bad rows are in this order in the head of a returned file. Only the last
     ones may be missing, and only if the head is not the whole file."""
     query, letters = "SELECT reason, trace FROM message WHERE id = ?", _letters(head)
     places = [letters.find(_returned_text(*found)) for row in rows for found in db.execute(query, (row,)).fetchall()]
