@@ -8,7 +8,7 @@ import base64
 import re
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
-from typing import Annotated, NotRequired
+from typing import Annotated, NotRequired, cast
 
 import msgspec
 from msgspec.structs import replace
@@ -155,10 +155,8 @@ async def list_held(control: ControlBus, request: HeldListRequest) -> HeldList:
             shown["kind"] = QUEUE_OF_STATE[group.state]
         response["groups"].append({**shown, "answer": answers[group.example]} if group.example in answers else shown)
     for row in rows:
-        item: HeldRow = {
-            **dead_letter_json(row, redactor),
-            "keys": redactor.redact_keys(row.route, keys.get(row.uid, {})),
-        }
+        item = cast(HeldRow, dead_letter_json(row, redactor))
+        item["keys"] = redactor.redact_keys(row.route, keys.get(row.uid, {}))
         if row.kind == "delivery" and row.id in answers:
             item["answer"] = answers[row.id]
         if row.id in outdated:
