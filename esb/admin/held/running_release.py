@@ -23,6 +23,7 @@ from esb.admin.store.dead_letter_queries import DeadLetter
 from esb.admin.store.dead_letters import in_whole_batches
 from esb.admin.store.message_queries import QUEUE_OF_STATE
 from esb.admin.store.released_items import Watched
+from esb.config.route_graph import ALL_EDGES, DIRECT_EDGES, RouteGraph
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.outbox.newer_values import NewerValues, Outdated, sort_by_age
 from esb.engine.store.outbox.reentry import Item, PlanAgain, Release, Replay, reenter
@@ -58,7 +59,7 @@ class RunningRelease:
     def __init__(self, control: ControlBus, is_careful: bool, action: OperatorAction, watched: Watched) -> None:
         self.control, self.count, self._passed = control, 0, list[Outdated]()
         self._keeps_newer, self._action, self._watched = is_careful, action, watched
-        self._guard = NewerValues(control.config)
+        self._guard, self._routes = NewerValues(control.config), set[str]()
 
     @classmethod
     async def begin(cls, control: ControlBus, request: KeepingNewer, action: OperatorAction) -> RunningRelease:
@@ -82,6 +83,7 @@ class RunningRelease:
 
     async def leave_needless(self, messages: Sequence[DeadLetter]) -> list[int]:
         """The rows of the messages that have anything to send but outdated values."""
+        self._routes.update(item.route for item in messages)
         found = await find_outdated(self.control, messages, self._guard)
         needless = {name: item for name, item in found.items() if item.is_needless}
         self._passed += (needless if self._keeps_newer else found).values()
@@ -108,7 +110,19 @@ class RunningRelease:
 
     def list_warnings(self) -> list[str]:
         """Names the items that a newer value has passed. One that was sent anyway cannot be discarded any more."""
-        return list_warnings([item if self._keeps_newer else item._replace(is_needless=False) for item in self._passed])
+        passed = [item if self._keeps_newer else item._replace(is_needless=False) for item in self._passed]
+        return [*list_warnings(passed), *self._warn_of_topics()]
+
+    def _warn_of_topics(self) -> list[str]:
+        """A subscriber takes each event as a new message, so the guard cannot see how old its value is."""
+        routes = self.control.config.routes
+        direct = RouteGraph(routes, DIRECT_EDGES).paths(self._routes)
+        behind = [route for route in RouteGraph(routes, ALL_EDGES).reached(self._routes) if route.name not in direct]
+        targets = {to.name for route in behind for to in route.recipients}.intersection(self._guard.targets)
+        return [
+            f"a released message may overwrite a newer value at {name}: esb does not compare values behind a topic"
+            for name in sorted(targets)
+        ]
 
     def report(self, response: Setbacks, again: list[HeldAgain]) -> None:
         if self._guard.left_alone:
