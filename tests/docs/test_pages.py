@@ -78,8 +78,8 @@ def test_every_job_is_listed_and_every_command_has_its_page() -> None:
     assert [name for name in COMMANDS if name not in text] == []
 
 
-def test_every_rule_that_a_test_may_name_stands_on_the_page_of_guarantees() -> None:
-    text = (ROOT / "docs" / "concepts" / "guarantees.md").read_text()
+def test_every_rule_that_a_test_may_name_stands_on_the_page_of_delivery_rules() -> None:
+    text = (ROOT / "docs" / "concepts" / "delivery-rules.md").read_text()
     told = {int(number) for number in re.findall(r"\bR(\d+)\b", text)}
     for first, last in re.findall(r"\bR(\d+) to R(\d+)\b", text):
         told |= set(range(int(first), int(last)))
