@@ -203,7 +203,8 @@ async def release_held(control: ControlBus, request: ReleaseRequest) -> Released
     message again that it has, unless `delivered` is set; then the delivery gets a new id. The first 500 are due at
     once, the others at 100 a second. A message does not repeat its writes, unless `choice` says so. With
     `writes` the choice covers only those with these ids. An item stays held if it would overwrite a newer
-    value, unless `keep_newer` is false."""
+    value, unless `keep_newer` is false. Without that field the kinds `dead` and `parked` send such a delivery, and
+    warn."""
     kind, selection, action = request["kind"], parse_required_selection(request), parse_action(request, "release")
     deliveries, messages = await _select_letters(control, kind, selection)
     delivered = await _select_delivered(control, selection) if request.get("delivered") else []
@@ -211,7 +212,9 @@ async def release_held(control: ControlBus, request: ReleaseRequest) -> Released
     choice = Choice(name, None if named is None else frozenset(named)) if name else None
     release = await RunningRelease.begin(control, request, action)
     keeping: dict[str, list[WriteJson]] = {}
-    await release.send_deliveries([item.row for item in deliveries], delivered)
+    # Scripts rely on this, and it is right for some: the messages of one key need not be values of one record.
+    only_warns = kind in ("dead", "parked") and request.get("keep_newer") is None
+    await release.send_deliveries([item.row for item in deliveries], delivered, only_warns=only_warns)
     response: Released = {"released": 0, "warnings": [], "next": "esb status"}
     for some in in_batches(messages):
         keeping |= await _release_messages(release, await release.leave_needless(some), choice, response)

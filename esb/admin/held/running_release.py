@@ -65,19 +65,21 @@ class RunningRelease:
     async def begin(cls, control: ControlBus, request: KeepingNewer, action: OperatorAction) -> RunningRelease:
         return cls(control, keeps_newer(request), action, await control.query(released_items.begin_watch))
 
-    async def send(self, items: Sequence[Item]) -> None:
+    async def send(self, items: Sequence[Item], *, only_warns: bool = False) -> None:
         """Commits the items together."""
-        action, guard = replace(self._action, ahead=self.count), self._guard if self._keeps_newer else None
+        guard = self._guard if self._keeps_newer and not only_warns else None
+        action = replace(self._action, ahead=self.count)
         sent = await self.control.access.commit(partial(reenter, items=items, act=action, guard=guard))
         for item in compress(items, sent):
             (self._watched.messages if isinstance(item, PlanAgain) else self._watched.deliveries).append(item.row)
             self.count += 1
 
-    async def send_deliveries(self, held: Sequence[int], delivered: Sequence[int]) -> None:
-        self._passed += (await self.control.query(self._guard.find, [*held, *delivered])).values()
+    async def send_deliveries(self, held: Sequence[int], delivered: Sequence[int], *, only_warns: bool) -> None:
+        passed = (await self.control.query(self._guard.find, [*held, *delivered])).values()
+        self._passed += [item._replace(is_needless=False) if only_warns else item for item in passed]
         held = await self.control.query(sort_by_age, held) if self._guard.targets else held
         for rows in await self.control.query(in_whole_batches, held, BATCH_ROWS):
-            await self.send([Release(row) for row in rows])
+            await self.send([Release(row) for row in rows], only_warns=only_warns)
         for some in in_batches(delivered):
             await self.send([Replay(row) for row in some])
 

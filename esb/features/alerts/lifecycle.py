@@ -81,9 +81,12 @@ def _with_findings(incident: AlertIncident, findings: tuple[Finding, ...], confi
     rank = findings[0].rank
     notified = {name: replace(item, rank=rank) for name, item in incident.notified.items()}
     unsent, waiting = list(incident.unsent), {notice.channel for notice in incident.unsent}
+    # An earlier version has stored its findings without causes, and has told of their items already.
+    unnamed = {item.key for item in incident.findings if not item.causes}
+    comparable = [item for item in findings if item.key not in unnamed]
     for channel, first_event, repeat in _list_recipients(findings, config, now):
         event = _due_event(incident.notified.get(channel), first_event, rank, repeat, now)
-        has_new_cause = _list_causes(findings, channel, config) - _list_causes(incident.findings, channel, config)
+        has_new_cause = _list_causes(comparable, channel, config) - _list_causes(incident.findings, channel, config)
         event = "worsened" if has_new_cause and event in (None, "reminder") else event
         if event is not None and channel not in waiting:  # a notification that waits gets the newest text
             waiting.add(channel)

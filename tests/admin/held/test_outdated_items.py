@@ -114,7 +114,7 @@ async def test_of_a_released_file_only_the_outdated_rows_are_held_back(tmp_path,
         [again] = response["held_again"]
         assert (response["released"], again["kind"], again["reason"][:8]) == (0, "dead", "outdated")
         assert shop.prices() == {"A": 2, "B": 14}
-        assert (await shop.release(kind="dead"))["outdated"] == [again["id"]]
+        assert (await shop.release(kind="held"))["outdated"] == [again["id"]]
         await shop.release(kind="dead", keep_newer=False)
         assert shop.prices() == {"A": 2, "B": 10}
 
@@ -181,7 +181,7 @@ async def test_an_edited_dead_letter_has_the_key_of_its_new_body(tmp_path):
         await shop.send("Z,-1")
         await shop.send("B,14")
         await shop.correct(b'{"sku": "B", "n": 10}', kind="dead")
-        assert len((await shop.release(kind="dead")).get("outdated", ())) == 1
+        assert len((await shop.release(kind="held")).get("outdated", ())) == 1
         assert shop.prices() == {"B": 14}
 
 
@@ -190,7 +190,7 @@ async def test_a_value_that_an_edit_has_moved_to_a_key_is_kept(tmp_path):
         await shop.send("B,x")
         await shop.send("Z,-1")
         await shop.correct(b'{"sku": "B", "n": 14}', kind="dead")
-        await shop.release(kind="dead")
+        await shop.release(kind="held")
         await shop.correct(row("B", 10))
         await shop.release()
         assert shop.prices() == {"B": 14}
@@ -266,7 +266,7 @@ async def test_a_release_of_a_dead_letter_reads_no_other_keys(tmp_path):
         await shop.send("B,-1")
         await shop.send("A,1 B,2 C,3")
         with patch.object(NewerValues, "_note", autospec=True, side_effect=NewerValues._note) as note:
-            assert len((await shop.release(kind="dead"))["outdated"]) == 1
+            assert len((await shop.release(kind="held"))["outdated"]) == 1
         assert note.call_count == 1
 
 
@@ -276,7 +276,7 @@ async def test_a_list_reads_only_the_last_messages_and_a_release_all(tmp_path, m
         await shop.send("B,-1")
         await shop.send("B,2 A,1 C,3 D,4")
         assert "warning" not in (await list_held(shop.control, {"kind": "dead", "answers": "1"}))["deliveries"][0]
-        assert len((await shop.release(kind="dead"))["outdated"]) == 1
+        assert len((await shop.release(kind="held"))["outdated"]) == 1
 
 
 async def test_a_release_warns_that_values_behind_a_topic_are_not_compared(tmp_path):

@@ -193,7 +193,9 @@ async def test_the_view_and_the_release_of_a_dead_letter_warn_of_a_newer_value(e
         old, _, new = (item.id for item in bus.targets["x"].received)
         warning = f"sending {old} overwrites a newer value of its key, that of {new}; discard it to keep that value"
         assert [item["warning"] for item in (await show_held(control, request))["letters"]] == [warning, ""]
-        assert (await release_held(control, request))["warnings"] == [warning]
+        assert (await release_held(control, {"kind": "held", "ids": [old]}))["outdated"] == [old]
+        response = await release_held(control, request)  # a script that was written for 0.5
+        assert (response["released"], response["warnings"]) == (2, [warning.partition(";")[0]])
 
 
 async def test_a_careful_release_keeps_the_dead_letters_that_would_overwrite_a_newer_value() -> None:
