@@ -17,7 +17,7 @@ from esb.admin.plain_values import to_plain as to_plain
 from esb.admin.store import dead_letter_queries
 from esb.engine.store.journeys import AttemptRow, DeliveryRow, MessageRow
 from esb.engine.store.records import QUESTION_CLASS
-from esb.message.joined_rows import read_part_rows
+from esb.message.joined_rows import UNSTORED_KEY, read_part_rows
 
 
 class TextRedactor(Protocol):
@@ -287,7 +287,7 @@ def decode_decision(trace: bytes) -> dict[str, object]:
     fields = msgspec.msgpack.decode(trace) if trace else {}
     if rows := read_part_rows(trace):
         fields["rows"] = len(rows.index_steps)
-    return {name: to_plain(value) for name, value in fields.items() if name != "leaves"}
+    return {name: to_plain(value) for name, value in fields.items() if name not in ("leaves", UNSTORED_KEY)}
 
 
 def to_text(value: Any) -> str:

@@ -10,7 +10,15 @@ from typing import TYPE_CHECKING, Any, cast
 
 import click
 
-from esb.admin.messages.message_words import MADE_WORDS, format_case, format_decision, format_failure, left_out_parts
+from esb.admin.messages.message_words import (
+    MADE_WORDS,
+    format_case,
+    format_decision,
+    format_failure,
+    format_place,
+    format_rows,
+    left_out_parts,
+)
 from esb.cli.cli_part import add_verbs
 from esb.cli.client import call_api
 from esb.cli.message_names import read_message
@@ -174,8 +182,8 @@ def print_message(response: MessageDetails) -> None:
         print_line(f"left out: {part}")
     if response["waits"] is not None:
         print_line(format_wait(response["waits"]))
-    if response["parts"]:
-        print_line(f"parts: {' '.join(f'{state}={n}' for state, n in response['parts'].items())}")
+    if rows := format_rows(response):
+        print_line(f"rows: {rows}")
     if response["trace"]:
         print_line(f"decision: {format_decision(response['trace'])}")
     print_cases(response["cases"])
@@ -263,7 +271,8 @@ def _print_journeys(response: Trace) -> None:
 
 def _print_journey(item: TracedMessage) -> None:
     print_line(f"{item['id']}  {item['route']}  {item['state']}  {item['reason']}".rstrip())
-    origin = f", {MADE_WORDS[item['made']]} {item['parent']}" if item["parent"] else ""
+    place = format_place(item["trace"]) if item["made"] == "part" else ""
+    origin = f", {f'{place} of' if place else MADE_WORDS[item['made']]} {item['parent']}" if item["parent"] else ""
     source = f" from {printable(str(item['source']['name']))}" if item["source"].get("name") else ""
     print_line(f"{item['accepted']}  received{source} by node {item['node']}, {item['size']} bytes{origin}")
     for part in left_out_parts(item):
@@ -276,8 +285,8 @@ def _print_journey(item: TracedMessage) -> None:
     for row in item["deliveries"]:
         _print_delivery(row, has_rows="rows" in item["trace"])
         print_sent(row)
-    if item["parts"]:
-        print_line(f"split into parts: {' '.join(f'{state}={n}' for state, n in item['parts'].items())}")
+    if rows := format_rows(item):
+        print_line(f"rows: {rows}")
     for child in item["handed"]:
         how = "request to" if child["made"] == "call" else "passed to"
         print_line(f"{child['accepted']}  {how} {child['route']}: {child['id']}  {child['state']}")

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
+from esb.admin.messages.message_words import format_waiting
 from esb.admin.monitoring.backlog_forecast import PaceJson, forecast_end
 from esb.admin.monitoring.incidents import restore_reasons
 from esb.cli.bus_config import find_bus
@@ -86,7 +87,7 @@ def _print_status(response: BusStatus) -> None:
         [
             item["name"],
             item["delivered"],
-            item["waiting"],
+            format_waiting(item),
             item["parked"],
             item["dead"],
             format_age(item["oldest"]) if item["oldest"] and is_interactive() else item["oldest"],

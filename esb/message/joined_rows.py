@@ -22,6 +22,8 @@ ANY_KEY: Final = "=*"
 ROWS_BOOK: Final = "rows"
 JOINED_ENTRY: Final = "joined"
 """Beside the accounting: the rows of a route less the messages that hold them."""
+UNSTORED_KEY: Final = "unstored"
+"""In the decision log of a split message: how many rows were only counted, as delivered and as duplicates."""
 _FIRST_LINE: Final = re.compile(rb"[^\n]*\n")
 
 

@@ -230,7 +230,7 @@ async def test_a_part_is_printed_with_its_failures_and_few_of_its_keys(tmp_path,
     commands._print_journeys(trace)
     assert "49 rows; 1 more failed" in capsys.readouterr().out
     commands.print_message(trace["journeys"][-1])
-    assert "A9 and 40 more\ndecision: part 1 (line 2); rows 50\n" in capsys.readouterr().out
+    assert "A9 and 40 more\ndecision: 50 rows from line 2\n" in capsys.readouterr().out
 
 
 async def test_shares_of_failures_count_rows(tmp_path):

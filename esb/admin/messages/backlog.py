@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from time import time
 from typing import Any, NotRequired, TypedDict
 
@@ -27,6 +27,7 @@ from esb.admin.store import message_queries, waiting_queries
 from esb.admin.store_access import StoreAccess
 from esb.config.head import bus_time_zone
 from esb.config.model import Config
+from esb.config.sections.part_keys import part_size
 from esb.engine.bus import Bus
 from esb.engine.delivery.flow_control import BY_OPENING_HOURS
 from esb.engine.store.journeys import DeliveryRow, MessageRow
@@ -44,7 +45,13 @@ class WaitingMessage(MessageJson):
     waits: WaitJson | None
 
 
-class TargetBacklog(TypedDict):
+class WaitingRows(TypedDict):
+    """The backlog in rows, for a target of a split with `size`. There one delivery has many rows."""
+
+    waiting_rows: NotRequired[int]
+
+
+class TargetBacklog(WaitingRows):
     """`next` is the time of the next attempt. The optional fields are the wait reason of the oldest delivery."""
 
     target: Identity[str]
@@ -132,10 +139,22 @@ class Backlog:
         backlog: TargetBacklog = {
             "target": item.target,
             "waiting": item.waiting,
+            **(await self.count_waiting_rows([item])).get(item.target, WaitingRows()),
             "next": self._next_attempt(item, halts),
             "pace": self.measure_pace(item.target, halts.get(item.target)),
         }
         return backlog if waits is None else {**backlog, **waits}
+
+    async def count_waiting_rows(self, figures: Iterable[message_queries.TargetFigures]) -> dict[str, WaitingRows]:
+        """The backlog in rows of those targets to which a split with `size` sends."""
+        routes = [route for route in self._config.routes.values() if part_size(route) > 1]
+        names = {item.name for route in routes for item in route.recipients}
+        found: dict[str, WaitingRows] = {}
+        for item in figures:
+            if item.target in names:
+                joined = await self._query(waiting_queries.count_joined_rows, item.target) if item.waiting else 0
+                found[item.target] = {"waiting_rows": item.waiting + joined}
+        return found
 
     def measure_pace(self, target: str, halt: Halt | None) -> PaceJson:
         """The basis of the estimate for a backlog."""

@@ -25,6 +25,7 @@ from esb.admin.serializers import (
 )
 from esb.admin.store import message_queries
 from esb.admin.store.message_queries import StoredSent, read_sent_records
+from esb.admin.store.row_account import RowAccount, count_rows
 from esb.admin.store_access import StoreAccess
 from esb.config.model import Config
 from esb.config.writes import request_may_change
@@ -124,6 +125,7 @@ class MessageDetails(WaitingMessage, WithNext):
     cases: list[DecidedCase]
     parent: str | None
     parts: dict[str, int]
+    rows: NotRequired[RowAccount]
     handed: list[MessageJson]
     edited: bool
     edits: list[MessageEdit]
@@ -209,6 +211,8 @@ async def describe_message(
         "waits": await control.backlog.message_wait(journey.message),
         "next": journey_next_step(journey),
     }
+    if rows := await control.query(count_rows, journey.message.uid):
+        response["rows"] = rows
     if not with_body:
         return response
     shown = await redactor.redact_body(body, journey.media, cut)

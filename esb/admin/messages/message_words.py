@@ -6,6 +6,8 @@ import shlex
 from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
+from esb.errors import counted
+from esb.message.joined_rows import name_row
 from esb.redaction import one_line, printable
 
 if TYPE_CHECKING:
@@ -29,7 +31,7 @@ MADE_WORDS = {
 }
 """Words for each way in which a message is made from another one."""
 
-_DECISION_DETAILS = ("part", "carry", "raw_json", "leaves", "types")
+_DECISION_DETAILS = ("part", "rows", "carry", "raw_json", "leaves", "types")
 """Decisions that are not printed, or are printed in another form."""
 MAX_QUERY_CHARS: Final = 500
 
@@ -69,16 +71,38 @@ def format_case(case: DecidedCase) -> str:
     return f"{case['missing']} is missing" if case["missing"] else ", ".join(leaves) or "otherwise"
 
 
+def format_rows(message: MessageDetails) -> str:
+    """The account of a split message: `5 read, 4 delivered, 0 waiting, 1 held, 0 dropped`; "" for any other."""
+    if (rows := message.get("rows")) is None:
+        return ""
+    pruned = f", {rows['pruned']} no longer stored" if rows["pruned"] else ""
+    return (
+        f"{rows['read']} read, {rows['delivered']} delivered, {rows['waiting']} waiting, {rows['held']} held, "
+        f"{rows['dropped']} dropped{pruned}{'' if rows['read_to_end'] else '; not read to the end'}"
+    )
+
+
+def format_waiting(target: Mapping[str, Any]) -> int | str:
+    """The backlog of a target for a table: `2345 rows` where deliveries have many rows, else their number."""
+    return counted(rows, "row") if (rows := target.get("waiting_rows")) else int(target["waiting"])
+
+
+def format_place(trace: Mapping[str, Any]) -> str:
+    """The place in the split message: `line 5`, or `50 rows from line 2`; "" for a message that is no part."""
+    if not trace.get("part"):
+        return ""
+    index, _, _, line = trace["part"]
+    return f"{trace['rows']} rows from {name_row(index, line)}" if trace.get("rows") else name_row(index, line)
+
+
 def format_decision(trace: Mapping[str, Any]) -> str:
-    """The decisions in words: `row 3 (line 5): qty is not a number (M259)`. Empty values are left out."""
-    index, _, _, line = trace.get("part") or (None, None, None, None)
-    position = [] if index is None else [f"part {index}{'' if line is None else f' (line {line})'}"]
+    """The decisions in words: `line 5; qty is not a number (M259)`. Empty values are left out."""
     others = [
         f"{'' if name == 'errors' else f'{name} '}{printable(_format_value(value))}"
         for name, value in _non_empty(trace)
         if name not in _DECISION_DETAILS
     ]
-    return "; ".join([*position, *others])
+    return "; ".join(filter(None, (format_place(trace), *others)))
 
 
 def _format_value(value: Any) -> str:

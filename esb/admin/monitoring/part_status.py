@@ -11,6 +11,7 @@ from msgspec import Struct
 
 from esb.admin.api.merge_rules import Earliest, Identity, Latest
 from esb.admin.control_bus import ControlBus
+from esb.admin.messages.backlog import WaitingRows
 from esb.admin.messages.waiting_reasons import Halt, HaltJson, halt_json, last_error_text
 from esb.admin.monitoring.backlog_forecast import PaceJson
 from esb.admin.serializers import format_time
@@ -98,7 +99,7 @@ class TargetFailures(TypedDict):
     failing: str
 
 
-class TargetStatus(TargetCounts, TargetFailures):
+class TargetStatus(TargetCounts, TargetFailures, WaitingRows):
     halt: HaltJson | None
     pace: PaceJson | None
 
@@ -111,16 +112,19 @@ class StoredFigures(Struct, frozen=True):
     pauses: Mapping[tuple[str, str], str]
     retries: Mapping[str, tuple[int, AttemptRow | None]]
     halts: Mapping[str, Halt]
+    rows: Mapping[str, WaitingRows]
 
 
 async def read_stored_figures(control: ControlBus) -> StoredFigures:
     """Reads the figures that the routes and the targets of one status share."""
+    targets = await control.query(message_queries.targets)
     return StoredFigures(
-        {item.target: item for item in await control.query(message_queries.targets)},
+        {item.target: item for item in targets},
         {item.route: item for item in await control.query(message_queries.routes)},
         {(item.scope, item.name): item.reason for item in await control.query(read_pauses)},
         await control.query(waiting_queries.retrying),
         await control.backlog.read_halts(),
+        await control.backlog.count_waiting_rows(targets),
     )
 
 
@@ -174,6 +178,7 @@ def list_targets(control: ControlBus, stored: StoredFigures) -> list[TargetStatu
         {
             **_target_figures(control, name, stored),
             **_failure_status(control, name, stored),
+            **stored.rows.get(name, WaitingRows()),
             "halt": halt_json(name, stored.halts.get(name)),
             "pace": control.backlog.measure_pace(name, stored.halts.get(name)) if name in waiting else None,
         }

@@ -19,6 +19,17 @@ from esb.engine.store.journeys import (
     read_attempts,
 )
 from esb.engine.store.outbox import ordering, turns
+from esb.engine.store.outbox.rows import read_params
+from esb.message.joined_rows import DeliveryRows
+
+_DUE_PARAMS = """SELECT params FROM delivery WHERE target = ?1 AND state = 'due' AND due IS NOT NULL UNION ALL
+SELECT params FROM delivery WHERE target = ?1 AND line IS NOT NULL AND +state = 'due' AND due IS NULL"""
+
+
+def count_joined_rows(db: sqlite3.Connection, target: str) -> int:
+    """The rows that are due for a target, less the deliveries that hold them."""
+    found = (DeliveryRows.of(read_params(params).values) for (params,) in db.execute(_DUE_PARAMS, (target,)))
+    return sum(len(rows.sent_places()) - 1 for rows in found if rows is not None)
 
 
 def open_deliveries(

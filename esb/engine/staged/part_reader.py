@@ -85,7 +85,7 @@ class BadParts:
 
     def error(self) -> TooManyBadParts:
         more = ", ..." if self.bad > _NAMED_PARTS else ""
-        counts = f"{self.bad} of {self.total} parts are invalid ({self.bad / self.total:.1%})"
+        counts = f"{self.bad} of {self.total} rows are invalid ({self.bad / self.total:.1%})"
         text = f"held back whole by {MAX_BAD}: {counts}: {', '.join(self._named)}{more}"
         text = "; ".join([text, *list(dict.fromkeys(self._findings))[:_NAMED_FINDINGS]])
         return TooManyBadParts(text, errors=[Problem(TooManyBadParts.code, f"{RULE_PREFIX}{MAX_BAD}")])

@@ -205,7 +205,7 @@ class Splitter:
             is_split = Stage.parse(row.stage).kind == "split"
             planner = await self._context.find_planner(row.route, row.config_hash) if is_split else None
             if planner is not None and row.parts_done and not self._holds_shared_keys(planner):
-                hint = f"{row.parts_done} parts are made already: release it, a new message would make them again"
+                hint = f"{row.parts_done} rows are passed on already: release it, a new message would repeat them"
                 progress = replace(progress, reason=f"{reason}; {hint}")
             await (self._commit(progress) if planner is None else self._commit_end(planner, progress))
             self.notify(row.uid)
@@ -423,7 +423,7 @@ def _end_split(last: Progress, error: MessageError | None) -> Progress:
         return replace(last, state="quarantined", reason=describe(error), trace=trace)
     place = f", stopped at {error.place}" if error.place else ""
     return replace(
-        last, state="quarantined", reason=f"{counted(last.next_index, 'part')} made{place}: {error}", trace=trace
+        last, state="quarantined", reason=f"{counted(last.next_index, 'row')} passed on{place}: {error}", trace=trace
     )
 
 

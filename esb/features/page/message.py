@@ -18,6 +18,8 @@ from esb.admin.messages.message_words import (
     format_decision,
     format_failure,
     format_outcome,
+    format_place,
+    format_rows,
     left_out_parts,
     single_hit,
 )
@@ -77,8 +79,8 @@ def _message_events(item: TracedMessage) -> Iterator[Event]:
     if item["waits"] is not None:
         yield Event(at=None, tone="waiting", title="Waits", detail=item["waits"]["why"], **place)
     if item["closed"] and (item["reason"] or item["parts"] or not (item["deliveries"] or item["handed"])):
-        parts = ", ".join(f"{count} {state}" for state, count in item["parts"].items())
-        detail = "; ".join(filter(None, (parts and f"parts: {parts}", item["reason"])))
+        rows = format_rows(item)
+        detail = "; ".join(filter(None, (rows and f"rows: {rows}", item["reason"])))
         tone = _TONES.get(item["state"], "attention")
         yield Event(at=to_seconds(item["closed"]), tone=tone, title=item["state"].capitalize(), detail=detail, **place)
     for delivery in item["deliveries"]:
@@ -94,7 +96,7 @@ def _message_events(item: TracedMessage) -> Iterator[Event]:
 
 def _origin(item: TracedMessage) -> str:
     if item["made"] == "part":
-        return f"Part {item['part']}"
+        return (format_place(item["trace"]) or f"row {item['part']}").capitalize()
     if item["made"] == "route":
         return "Passed on to the route"
     if item["made"] != "source":
@@ -204,6 +206,7 @@ async def _render(visit: Visit, unmask: Mapping[str, str | None]) -> web.Respons
         message=message,
         actions=[part.message_actions(visit, message) for part in list_parts() if part.message_actions],
         journeys=journeys,
+        rows=format_rows(message),
         events=list_events(journeys),
         explained=explained,
         why_not=why_not,

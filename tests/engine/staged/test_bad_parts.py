@@ -55,7 +55,7 @@ async def test_a_held_file_names_its_rows_and_goes_on_when_the_limit_is_waived()
         await bus.settled()
         state = await bus.bus.store.read(message_state, uid)
         assert (state.state, state.parts) == ("quarantined", 0)
-        assert "3 of 10 parts are invalid (30.0%): line 9 (body.Amount), line 10 (" in state.reason
+        assert "3 of 10 rows are invalid (30.0%): line 9 (body.Amount), line 10 (" in state.reason
         request = {"rule": "max_bad", "ids": [uid], "actor": "ann", "reason": "agreed"}
         assert (await waive_rule(control_of(bus), request))["waived"] == 1
         await bus.settled()

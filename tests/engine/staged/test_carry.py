@@ -126,7 +126,7 @@ async def test_a_sum_of_the_parts_needs_a_body_within_max_size() -> None:
 async def test_parts_before_a_break_are_sent_only_if_their_values_are_known(carry: str, sent: list[str]) -> None:
     *found, reason = await values('"xml"', "<O><No>A</No><L>1</L><L>2</L><L>", "body.O.L", carry)
     assert found == sent
-    assert reason.startswith(f"{len(sent)} parts made")
+    assert reason.startswith(f"{len(sent)} rows passed on")
 
 
 async def test_the_last_of_two_keys_counts_in_a_stream_too() -> None:

@@ -82,7 +82,7 @@ async def test_delivered_parts_are_counted_and_not_stored(tmp_path, is_encrypted
         journey = await drop(bus)
         assert sent(bus) == IDS
         assert (journey.message.state, journey.parts) == ("split", {})
-        assert journey.message.reason == "25 of 25 parts are delivered and not kept"
+        assert journey.message.reason == "25 of 25 rows are delivered and not kept"
         await check_accounting(bus)
 
 

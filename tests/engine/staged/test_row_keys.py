@@ -120,7 +120,7 @@ async def test_known_rows_are_not_stored_again_however_they_are_written() -> Non
         await drop(bus, CORRECTED + "1,5\n")
         await drop(bus, '"n","id"\r\n"5","1"\r\n6,2\r\n')
         newest, *others = await bus.bus.store.query(message_queries.messages)
-        assert (sent(bus), len(others), newest.reason) == ("123", 4, "2 of 2 parts are duplicates")
+        assert (sent(bus), len(others), newest.reason) == ("123", 4, "2 of 2 rows are duplicates")
 
 
 @pytest.mark.slow
@@ -281,7 +281,7 @@ async def test_no_empty_message_is_gathered_from_known_rows() -> None:
         await drop(bus, CORRECTED)
         await drop(bus, CORRECTED)
         assert gathered(bus) == ["123"]
-        assert (await bus.bus.store.query(message_queries.messages))[0].reason == "3 of 3 parts are duplicates"
+        assert (await bus.bus.store.query(message_queries.messages))[0].reason == "3 of 3 rows are duplicates"
 
 
 @pytest.mark.slow

@@ -11,6 +11,9 @@ from support.bus_process import BusProcess, typed
 from support.servers.databases import PASSWORD, stopped_postgresql
 from support.waiting import until
 
+from esb.admin.store.row_account import count_rows
+from esb.engine.store.sqlite.open_checks import connect_read_only
+
 pytestmark = pytest.mark.postgres
 
 CONFIG = """
@@ -156,5 +159,9 @@ async def test_each_row_is_in_the_table_once_or_waits_with_its_reason_r13(tmp_pa
             load.measure()
             print(f"{rows} rows: peaks of {load.peaks_mb} MB, processor times of {load.processor_s} s")
             check_waiting_rows(load, lines)
+            ((uid,),) = load.query("SELECT uid FROM message WHERE state = 'split'")
+            with closing(connect_read_only(bus.folder / "var" / "esb.db")) as db:
+                account, bad = count_rows(db, uid), sum(n % PERIOD in BAD_PIECES for n in lines)
+            assert (account["read"], account["delivered"], account["held"]) == (rows, rows - bad, bad)
         check_table(server, lines)
     assert max(load.peaks_mb) < MAX_MEMORY_MB

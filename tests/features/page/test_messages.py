@@ -207,4 +207,5 @@ async def test_a_row_of_a_file_is_found_and_leads_to_its_file(tmp_path: Path) ->
         uid = await send(bus, rows, "eil.csv")
         row, file = await bus.text("/ui/messages?q=111"), await bus.text("/ui/messages?q=eil.csv")
     assert [text in row for text in ("<h1>order 111", f"/ui/messages/{uid}", "Body after step", IBAN)] == [1, 1, 1, 0]
-    assert [text in file for text in ("<h1>eil.csv", "10 of 12 parts", "a different result", IBAN)] == [1, 1, 0, 0]
+    assert [text in file for text in ("<h1>eil.csv", "Only some", "a different result", IBAN)] == [1, 1, 0, 0]
+    assert ("12 read, " in file, "Line 2" in file) == (True, True)

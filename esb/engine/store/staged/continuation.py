@@ -25,6 +25,7 @@ from esb.engine.store.outbox.rows import (
     keyed_rows,
     pack,
     unpack_keys,
+    unpack_values,
 )
 from esb.engine.store.outbox.transaction import Transaction, delete_keyed
 from esb.engine.store.records import NewBody, NewDelivery, NewMessage, StoredDelivery
@@ -34,7 +35,7 @@ from esb.engine.store.staged import faulty_files, final_answers, inherited, part
 from esb.engine.store.staged.stages import Progress
 from esb.errors import StoreError, counted
 from esb.message.delivery_marks import RELEASED_KEY
-from esb.message.joined_rows import JOINED_ENTRY, ROWS_BOOK
+from esb.message.joined_rows import JOINED_ENTRY, ROWS_BOOK, UNSTORED_KEY
 
 _PARENTS = f"""SELECT m.id, m.parts, m.stage, m.state, m.root, coalesce(m.edited, m.body), b.size, b.media,
 {body_table.content()}, m.trace FROM message m LEFT JOIN body b ON b.id = coalesce(m.edited, m.body)
@@ -185,7 +186,7 @@ def _message_cells(transaction: Transaction, chunk: Chunk, notes: Mapping[int, s
     mark = fingerprint(reason) if progress.state in HELD_STATES else None
     made = max(parent.parts, progress.next_index)
     repairs.count_repairs(transaction.entries, message.route, message.accepted_at, progress.trace, parent.trace or b"")
-    trace = parent.trace if progress.trace is None else progress.trace or None
+    trace = _next_trace(progress, parent)
     closed = None if after == "open" else transaction.now
     if after != "open":
         transaction.entries.add_message(message.route, message.accepted_at, after)
@@ -194,6 +195,19 @@ def _message_cells(transaction: Transaction, chunk: Chunk, notes: Mapping[int, s
         transaction.reply_notices.append((message.row, progress.answer, ""))
     facts = progress.cause, progress.gathered_into
     return progress.stage, after, reason, made, trace, left, worst, mark, closed, *facts, message.row
+
+
+def _next_trace(progress: Progress, parent: Parent) -> bytes | None:
+    """The decision log of a message. It counts the rows that are not stored, also across a release: later nothing
+    else tells them from pruned ones."""
+    trace = parent.trace if progress.trace is None else progress.trace or None
+    if not (parent.parts or progress.next_index):
+        return trace
+    stored = [new.made for new in progress.made].count("part") + progress.joined_rows
+    delivered, duplicates = unpack_values(parent.trace).get(UNSTORED_KEY, (0, 0))
+    delivered += len(progress.delivered)
+    duplicates += max(0, progress.next_index - parent.parts - stored - len(progress.delivered))
+    return pack({**unpack_values(trace), UNSTORED_KEY: (delivered, duplicates)}) if delivered or duplicates else trace
 
 
 def _save_new_plan(db: sqlite3.Connection, progress: Progress) -> None:

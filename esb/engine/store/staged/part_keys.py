@@ -228,7 +228,7 @@ def change_held(transaction: Transaction, row: int, state: MessageState, reason:
 
 
 def describe_unstored(transaction: Transaction, whole: int, parts: int, fate: str) -> str:
-    """The reason of a split message: how many of its parts were not stored."""
+    """The reason of a split message: how many of its rows were not stored."""
     query = "SELECT count(*) FROM message WHERE parent = ? AND part IS NOT NULL AND made = 'part'"
     missing = parts - transaction.db.execute(query, (whole,)).fetchone()[0]
-    return f"{missing} of {parts} parts are {fate}" if missing > 0 else ""
+    return f"{missing} of {parts} rows are {fate}" if missing > 0 else ""

@@ -1,0 +1,106 @@
+"""The account of a split message: how many of its rows were read, and where each of them is now. Never writes."""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Iterator, Mapping, Sequence
+from enum import IntEnum
+from itertools import accumulate
+from typing import Final, TypedDict
+
+from esb.engine.store.outbox.facts import IS_TO_RECIPIENT, Stage
+from esb.engine.store.outbox.rows import read_params, unpack_values
+from esb.engine.store.sqlite.selects import Columns
+from esb.engine.store.sqlite.uid_index import ROW_OF_UID
+from esb.message.joined_rows import UNSTORED_KEY, DeliveryRows
+
+
+class RowAccount(TypedDict):
+    """The other numbers add up to `read`. The store no longer knows the end of a `pruned` row. Without `read_to_end`
+    the message may have more rows."""
+
+    read: int
+    delivered: int
+    waiting: int
+    held: int
+    dropped: int
+    pruned: int
+    read_to_end: bool
+
+
+class _Fate(IntEnum):
+    """The highest fate among its messages and deliveries counts for a row. `ENDED` and `SKIPPED` give way to a
+    delivery, because a message that was passed on or replaced leaves the result to another one."""
+
+    UNKNOWN = 0
+    ENDED = 1
+    SKIPPED = 2
+    DELIVERED = 3
+    GIVEN_UP = 4
+    WAITING = 5
+    HELD = 6
+
+
+_OF_MESSAGE: Final[Mapping[str, _Fate]] = {
+    **dict.fromkeys(("done", "split", "gathered"), _Fate.ENDED),
+    **dict.fromkeys(("dropped", "expired", "superseded"), _Fate.SKIPPED),
+    **dict.fromkeys(("quarantined", "unmatched", "dead"), _Fate.HELD),
+    "open": _Fate.WAITING,
+}
+_OF_DELIVERY: Final[Mapping[str, _Fate]] = {
+    **dict.fromkeys(("dropped", "expired"), _Fate.GIVEN_UP),
+    **dict.fromkeys(("due", "forwarded"), _Fate.WAITING),
+    **dict.fromkeys(("dead", "parked"), _Fate.HELD),
+    "delivered": _Fate.DELIVERED,
+    "superseded": _Fate.SKIPPED,
+}
+_WHOLE: Final = Columns("id, state, stage, reason, parts, trace")
+_MEMBER: Final = Columns("""family.part, m.state, d.state AS delivery_state, d.round, d.params,
+iif(m.state = 'gathered', (SELECT gathered_into FROM message_facts f WHERE f.id = m.id), '') AS gathered_into""")
+_FAMILY: Final = f"""WITH RECURSIVE family (id, part) AS (SELECT id, part FROM message WHERE %s UNION ALL
+SELECT c.id, family.part FROM family JOIN message c ON c.parent = family.id AND c.made IN ('part', 'route', 'replay'))
+SELECT {_MEMBER} FROM family CROSS JOIN message m ON m.id = family.id
+LEFT JOIN delivery d ON d.message = m.id AND (d.{IS_TO_RECIPIENT} OR d.state = 'parked')"""
+_OF_PARTS: Final = _FAMILY % "parent = ? AND made = 'part'"
+_OF_GROUP: Final = _FAMILY % f"id = {ROW_OF_UID}"
+
+
+def count_rows(db: sqlite3.Connection, uid: str) -> RowAccount | None:
+    """The account of a message; None if it was not split. Reads each stored part once."""
+    whole = _WHOLE.read(db.execute(f"SELECT {_WHOLE} FROM message WHERE id = {ROW_OF_UID}", (uid,)).fetchone())
+    if whole is None or not (whole.parts or whole.state == "split"):
+        return None
+    fates = bytearray(whole.parts)
+    for numbers, fate in _list_fates(db, _OF_PARTS, whole.id, uid, {}):
+        for number in numbers:
+            if number <= whole.parts:  # else the split has gone on since the first query
+                fates[number - 1] = max(fates[number - 1], fate)
+    delivered, duplicates = unpack_values(whole.trace).get(UNSTORED_KEY, (0, 0))
+    return {
+        "read": whole.parts,
+        "delivered": fates.count(_Fate.ENDED) + fates.count(_Fate.DELIVERED) + delivered,
+        "waiting": fates.count(_Fate.WAITING),
+        "held": fates.count(_Fate.HELD),
+        "dropped": fates.count(_Fate.SKIPPED) + fates.count(_Fate.GIVEN_UP) + duplicates,
+        "pruned": fates.count(_Fate.UNKNOWN) - delivered - duplicates,
+        "read_to_end": whole.state == "split" or (Stage.parse(whole.stage).kind == "parts" and not whole.reason),
+    }
+
+
+def _list_fates(
+    db: sqlite3.Connection, query: str, start: int | str, whole: str, groups: dict[str, _Fate]
+) -> Iterator[tuple[Sequence[int], _Fate]]:
+    """The numbers of rows with a fate, for each message and delivery that was made of them. `groups` remembers the
+    fates of gathered messages."""
+    for member in map(_MEMBER.read, db.execute(query, (start,))):
+        fate = _OF_DELIVERY.get(member.delivery_state, _Fate.UNKNOWN)
+        if member.round and fate is _Fate.GIVEN_UP:  # an earlier round has delivered it
+            fate = _Fate.SKIPPED
+        if (group := member.gathered_into) and group not in groups:
+            groups[group] = max((it for _, it in _list_fates(db, _OF_GROUP, group, whole, groups)), default=fate)
+        rows = DeliveryRows.of(read_params(member.params).values)
+        if rows is not None and rows.layout is not None and rows.whole == whole:
+            numbers = list(accumulate(rows.index_steps))
+            yield [numbers[at] for at in rows.sent_places()], fate
+        else:
+            yield [member.part], max(fate, _OF_MESSAGE[member.state], groups.get(group, fate))
