@@ -59,7 +59,7 @@ YIELDING_KEYS: Final[Mapping[str, frozenset[str]]] = {
 
 Trait = Literal[
     "subscription", "files", "http", "ordered", "line", "texts", "rows", "lists", "elements", "inferred columns",
-    "null cells", "own days", "own numbers", "no days",
+    "null cells", "own days", "own numbers", "no days", "accumulates",
     "own names", "packed", "internal", "login", "appends", "confirms", "delimited", "record", "waits", "callers",
     "guarded", "repeats", "reply headers", "pages", "reads", "writes", "transactions", "passes requests", "no body",
 ]  # fmt: skip
@@ -90,6 +90,7 @@ TRAITS: Final[Mapping[Trait, str]] = {
     "`deliver_pipelined` gets all that are ready, whatever the `concurrency`",
     "confirms": "trusted targets: like `appends`, unless the target has a `concurrency` of its own",
     "transactions": "targets: commits each delivery alone, so `esb check` asks for `batch` behind a split",
+    "accumulates": "targets: the new value of a key may depend on its old one, so a repeated row is not harmless",
     "internal": "targets: uses only the store of the bus, so tests run it in place of a double",
     "delimited": "codecs: reads lines of cells, with the options and defaults of `csv`, so the page shows a bad row as "
     "fields",

@@ -52,6 +52,14 @@ def find_overwritten(config: Config, target: TargetSpec) -> OverwrittenKey | Non
     return None if target.only_reads else next((key for key in keys if key is not None), None)
 
 
+def takes_repeats(config: Config, target: TargetSpec) -> bool:
+    """Whether a delivery that comes again leaves the target as it is. In a group that must hold for each member."""
+    if target.members:
+        return all(name in config.targets and takes_repeats(config, config.targets[name]) for name in target.members)
+    key = _own_key(target)
+    return key is not None and not may_name_many(key) and "accumulates" not in target.traits
+
+
 def _own_key(target: TargetSpec) -> OverwrittenKey | None:
     """No message overwrites another one at an address with its own id."""
     key = None if target.only_reads or not target.component.overwrites else target.component.overwrites(target.options)

@@ -31,6 +31,7 @@ from esb.config.model import (
 )
 from esb.config.reading_routes import ReadingRoute, find_reading
 from esb.config.route_graph import DIRECT_EDGES, RouteGraph
+from esb.config.sections.overwrites import takes_repeats
 from esb.config.sections.part_keys import has_order, is_streamed, mentions_body, part_keys, part_once, part_order
 from esb.config.sections.topics import local_subscriptions
 from esb.config.sections.unavailable import steps_before_delivery
@@ -150,6 +151,8 @@ class CompiledTarget(Struct, frozen=True, kw_only=True):
     former_overwrite_key: FindKey | None = None
     has_key_in_body: bool = False
     takes_rows: bool = False
+    takes_repeats: bool = False
+    """It overwrites by a key, so a repeated row changes nothing."""
 
 
 class CompiledRecipients(Struct, frozen=True, kw_only=True):
@@ -245,6 +248,12 @@ class CompiledRoute(Struct, frozen=True, kw_only=True, dict=True):
     def mask(self) -> Mask:
         """Hides the route's hidden fields."""
         return Mask(hidden_fields(self))
+
+    @cached_property
+    def only_overwrites(self) -> bool:
+        """Whether all recipients and taps are targets that overwrite by a key."""
+        targets = [None if to.response else to.target for to in _all_recipients(self.cases, self.always)]
+        return bool(targets) and all(it is not None and it.takes_repeats for it in (*targets, *self.taps.values()))
 
     @cached_property
     def row_targets(self) -> Mapping[str, CompiledTarget]:
@@ -503,6 +512,7 @@ class RouteCompiler:
                 ),
                 has_key_in_body=callable(spec.overwrites),
                 takes_rows="rows" in spec.traits,
+                takes_repeats=takes_repeats(self._config, spec),
             )
         return self._targets[spec.name]
 

@@ -79,11 +79,7 @@ class Correction(Struct, frozen=True):
 async def find_correction(store: Store, row: OpenMessage, reader: PartReader, thread: ReaderThread) -> Correction:
     """Compares a file with the faulty files of its folder. Raises MessageError when it is one of them, and an edit has
     moved the parts that are made already."""
-    if not reader.has_digests:
-        return Correction()
-    origin = faulty_files.origin_of(row)
-    if not await store.read(faulty_files.has_files, origin):
-        return Correction()
+    origin = faulty_files.origin_of(row.route, row.source)
     if row.parts_done:
         await _require_unmoved(store, row, reader, thread)
     head, sample = await thread.run(lambda: (reader.read_head(SAMPLE_BYTES), reader.read_rows(SAMPLE_ROWS)))
@@ -148,9 +144,20 @@ async def _choose(store: Store, uids: Sequence[str], rows: Rows, *, is_returned:
         ways += [partial(_match_by_likeness, rows=rows), partial(_match_with_doubt, rows=rows)]
     for way in ways:
         for uid in uids:
-            if (found := await _examine(store, uid, way)) is not None:
+            if (found := await _examine(store, uid, partial(_guard_shared, way=way))) is not None:
                 return found
     return Correction()
+
+
+def _guard_shared(file: FaultyFile, way: Callable[[FaultyFile], Correction | None]) -> Correction | None:
+    """Lets the new rows wait if a row that one target has refused has gone to others."""
+    if (found := way(file)) is None or file.shared.isdisjoint(found.faults):
+        return found
+    written = (
+        f"bad rows of {file.name!r} have further recipients than the target that has refused them; "
+        "a release of a corrected row sends it to all, so correct and release the dead letter instead"
+    )
+    return replace(found, replaced=(), written=written, doubt=found.doubt and f"{found.doubt}; {written}")
 
 
 def _match_exactly(file: FaultyFile, rows: Rows, *, is_returned: bool) -> Correction | None:

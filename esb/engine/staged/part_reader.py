@@ -136,7 +136,8 @@ class PartReader:
         is_file = bool(file_name(row.source)) and row.made == "source" and PROBE_HEADER not in row.headers
         self.may_have_bad_parts = False  # one that it has planned has ended, or waits at a later stage
         self.may_write = any(to.may_change for step in planner.route.steps for to in step.request_targets.values())
-        self.has_digests = is_file and planner.route.part_once is None and planner.route.rejoin_index() is None
+        may_double = planner.route.part_once is None and (self.may_write or not planner.route.only_overwrites)
+        self.has_digests = is_file and may_double and planner.route.rejoin_index() is None
 
     def start(self, skip: int, *, whole: bool = False) -> MessageError | None:
         """Opens the body and skips the parts that are made already. Returns the error of a body that cannot be used.

@@ -5,9 +5,10 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 from collections import Counter, defaultdict
 from collections.abc import Callable
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from functools import partial
 from typing import Final
 
@@ -293,7 +294,7 @@ class Splitter:
             with self._context.track(row, RESUMING if done else 0):
                 if (fault := await thread.run(reader.start, done, whole=whole)) is not None:
                     raise fault
-                correction = await find_correction(self._context.store, row, reader, thread)
+                correction = await self._find_correction(planner, row, reader, thread)
         except MessageError as unreadable:
             await self._commit_end(planner, _end_split(Progress(message=row, next_index=done), unreadable))
             return
@@ -306,6 +307,32 @@ class Splitter:
         if file is not None and (error is not None or reader.may_write or await self._has_bad_parts(last, reader)):
             file = await thread.run(_with_rows, file, reader, last.next_index)
         await self._commit_end(planner, _end_split(replace(last, file=file), error))
+
+    async def _find_correction(
+        self, planner: Planner, row: OpenMessage, reader: PartReader, thread: ReaderThread
+    ) -> Correction:
+        """Compares a file with the faulty files of its folder, if there are any."""
+        store, origin = self._context.store, faulty_files.origin_of(row.route, row.source)
+        if not (reader.has_digests and await store.read(faulty_files.has_files, origin)):
+            return Correction()
+        for uid in await store.read(faulty_files.find_unread, origin):
+            earlier = await store.staged.find(uid)
+            if earlier is None or not earlier.stage:  # else its split goes on
+                await store.staged.save_digests(origin, uid, await self._read_earlier(planner, earlier, row.stage))
+        return await find_correction(store, row, reader, thread)
+
+    async def _read_earlier(self, planner: Planner, earlier: OpenMessage | None, stage: str) -> SplitFile:
+        """The digests of a stored file whose rows were refused after its split; none when it is too old."""
+        age_s = math.inf if earlier is None else self._context.clock.now() - earlier.accepted_at
+        file = SplitFile(name="", lifetime_s=float(planner.spec.once_for) - age_s)
+        if earlier is None or file.lifetime_s <= 0:
+            return file
+        if earlier.body is not None or earlier.body_file is not None:
+            reader = PartReader(planner, replace(earlier, stage=stage), self._context.json, self._context.watchdog)
+            # A damaged earlier file must not stop the new one.
+            with suppress(BodyDamaged, FileNotFoundError), ReaderThread(reader.close) as thread:
+                return await thread.run(_with_rows, file, reader, earlier.parts_done)
+        return replace(file, digests=faulty_files.UNREAD_ROW * earlier.parts_done)
 
     async def _commit_chunks(
         self, planner: Planner, row: OpenMessage, reader: PartReader, thread: ReaderThread, correction: Correction

@@ -24,7 +24,7 @@ from esb_plugins.adapters.sql.options import (
     warnings_of,
     writes,
 )
-from esb_plugins.adapters.sql.row_keys import has_unknown_key, overwrites
+from esb_plugins.adapters.sql.row_keys import accumulates, has_unknown_key, overwrites
 from msgspec.structs import astuple
 
 from esb import Component, Context, Location, Reach, Remote, Sample, Script, Source, SourcePeer, Target, Trait, hook
@@ -116,6 +116,8 @@ def _traits(options: SqlTarget) -> list[Trait]:
     if only_reads(options):
         return ["reads"]
     traits: list[Trait] = ["transactions", "writes"] if writes(options) else ["transactions"]
+    if accumulates(options):
+        traits.append("accumulates")
     return [*traits, "ordered"] if has_unknown_key(options) else traits
 
 

@@ -9,13 +9,14 @@ import msgspec
 from esb_plugins.adapters.sql.address import kind_of
 from esb_plugins.adapters.sql.options import SqlTarget, names_of
 from esb_plugins.adapters.sql.statement_columns import change_of, key_parameters
-from esb_plugins.adapters.sql.statements import bind_names
+from esb_plugins.adapters.sql.statements import bind_names, tokens_of
 from msgspec import Struct
 
 from esb import key_of
 
 ANY_ROWS: Final = "*"
 """The key of all bodies that are not one row. A delivery has one key, and two lists may have a row in common."""
+_COMBINING: Final = frozenset(("+", "-", "*", "/", "|", "^", "CONCAT", "CONCAT_WS", "ARRAY_APPEND"))
 _decode_row: Final = msgspec.json.Decoder(dict[str, Any], float_hook=Decimal).decode
 
 
@@ -57,6 +58,13 @@ def _table(options: SqlTarget) -> str:
 def has_unknown_key(options: SqlTarget) -> bool:
     """Whether the statement overwrites rows, and does not show by which key."""
     return _statement_key(options) == ()
+
+
+def accumulates(options: SqlTarget) -> bool:
+    """Whether a statement that overwrites may build on the old value, as `SET qty = qty + :qty` does."""
+    if options.statement is None or not _statement_key(options) or (kind := kind_of(options.sql)) is None:
+        return False
+    return not _COMBINING.isdisjoint(map(str.upper, tokens_of(options.statement, kind)))
 
 
 def _statement_key(options: SqlTarget) -> tuple[str, ...] | None:

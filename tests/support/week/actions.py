@@ -183,15 +183,9 @@ async def _find_correctable(world: World) -> list[Row]:
         row = world.judge.rows[item.row]
         # A sender who has sent a newer value of the key does not send the old one again.
         is_current = not world.judge.has_newer(row.id, world.judge.rows)
-        if _mend_row(row) != row and is_current and not _is_correction_unrecognised(world, item):
+        if _mend_row(row) != row and is_current:
             rows.append(row)
     return rows
-
-
-def _is_correction_unrecognised(world: World, item: Item) -> bool:
-    """A known gap: a row that a target refuses does not make its file faulty. Without `once` the corrected file is not
-    recognised, and its other rows are written again. Remove this rule when that is mended."""
-    return not (item.is_message or world.source.has_once)
 
 
 def _mend_row(row: Row) -> Row:
@@ -205,7 +199,9 @@ async def correct_row(world: World) -> None:
 
 
 async def correct_file(world: World) -> None:
-    if world.source.split and (rows := await _find_correctable(world)):
+    """Where all targets overwrite, a file is the newest list, and corrects nothing. `send` brings such a list."""
+    is_newest_list = world.target.overwrites and not (world.target.is_chain or world.source.has_once)
+    if world.source.split and not is_newest_list and (rows := await _find_correctable(world)):
         chosen = world.random.choice(rows)
         file = max((sent for sent in world.sent if chosen in sent), key=len)
         latest = [world.judge.rows[row.id] for row in file]

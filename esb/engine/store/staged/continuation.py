@@ -132,7 +132,7 @@ def commit_progress(
         if progress.file is not None:
             faulty_files.save_file(transaction, progress, progress.file)
         if progress.message.made == "part" and progress.state == "quarantined":
-            faulty_files.add_late_fault(transaction.db, progress.message)
+            faulty_files.add_late_fault(transaction, progress.message.row)
     return [row for draft in drafts for row in draft.rows]
 
 

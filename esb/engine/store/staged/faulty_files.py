@@ -5,10 +5,11 @@ from __future__ import annotations
 import re
 import sqlite3
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from io import BytesIO
 from itertools import pairwise
 from pathlib import Path
+from typing import Any
 
 import msgspec
 from msgspec import Struct
@@ -16,13 +17,17 @@ from msgspec import Struct
 from esb.engine.store.encryption.key_names import scope_forms, stored_name
 from esb.engine.store.encryption.sealing import cipher_of
 from esb.engine.store.encryption.statements import opened
+from esb.engine.store.outbox.facts import IS_TO_RECIPIENT, is_request
 from esb.engine.store.outbox.idempotency import IS_KEY
-from esb.engine.store.outbox.rows import HAS_RECIPIENTS, pack, part_line
+from esb.engine.store.outbox.rows import HAS_RECIPIENTS, fingerprint, pack, part_line, unpack_values
 from esb.engine.store.outbox.transaction import Transaction
+from esb.engine.store.records import StoredDelivery, file_name
 from esb.engine.store.sqlite.selects import select_value
 from esb.engine.store.sqlite.uid_index import ROW_OF_UID
+from esb.engine.store.staged import inherited
 from esb.engine.store.staged.part_keys import change_held
-from esb.engine.store.staged.stages import OpenMessage, Progress, SplitFile
+from esb.engine.store.staged.stages import Progress, SplitFile
+from esb.message.joined_rows import DeliveryRows
 
 DIGEST_BYTES = 8
 """Length of the digest of one row."""
@@ -34,7 +39,11 @@ of its folder, the same name first."""
 PIECE_BYTES = 8000
 """A larger file goes on in further entries of the ledger. SQLite reads a whole entry to compare its key, so one of
 megabytes would slow the search for the keys of all routes."""
-_PACKED, _LATE = "packed", "late"
+UNREAD_LIFETIME_S = 90 * 86400.0
+"""How long a late fault waits for the next file of its folder. Only then is the `once_for` of its route known."""
+_PACKED, _LATE, _SHARED = "packed", "late", "shared"
+_UNREAD = "unread"
+"""The state of a file whose first fault came after its split. It has no digests until the next file needs them."""
 _CLEAN = "clean"
 """The state and the origin of a file without a fault so far. In its own origin it would slow every search."""
 Cell = tuple[bytes, bytes]
@@ -66,7 +75,16 @@ _REWRITE = f"UPDATE ledger SET answer_body = ? WHERE {_OF_FILE}"
 _ADD_PIECE = """INSERT OR IGNORE INTO ledger (scope, key, message, state, answer_body, expires)
 VALUES (?, ?, ?, 'piece', ?, ?)"""
 _HANDLED = """SELECT id FROM message WHERE id IN (SELECT value FROM json_each(?))
-AND state NOT IN ('quarantined', 'unmatched', 'dropped')"""
+AND state NOT IN ('quarantined', 'unmatched', 'dropped', 'dead')"""
+_FILE_OF_PART = f"""SELECT part.part, m.id, m.uid, m.route, {inherited.SOURCE} FROM message part
+JOIN message m ON m.id = part.parent WHERE part.id = ? AND m.made = 'source'"""
+_IS_SHARED = f"""SELECT 1 FROM delivery WHERE message = ?1 AND id <> ?2 AND {IS_TO_RECIPIENT} AND state <> 'superseded'
+UNION ALL SELECT 1 FROM message WHERE parent = ?1 AND made IN ('route', 'event') LIMIT 1"""
+_UNREAD_FILES = f"SELECT message FROM ledger WHERE scope IN (SELECT value FROM json_each(?)) AND state = '{_UNREAD}'"
+_MARK_DEAD = (
+    f"""UPDATE delivery SET error = ?, fingerprint = ?
+WHERE message = ? AND {IS_TO_RECIPIENT} AND state = 'dead'"""
+)
 
 
 class FaultyFile(Struct, frozen=True):
@@ -95,6 +113,8 @@ class FaultyFile(Struct, frozen=True):
     """An operator has released one of its rows."""
     late: int = 0
     """How many rows at the end of `bad` have failed after the split. The sender did not get those back."""
+    shared: frozenset[int] = frozenset()
+    """The rows that one target has refused, and that have other recipients."""
 
 
 def split_digests(digests: bytes) -> Iterator[bytes]:
@@ -102,9 +122,9 @@ def split_digests(digests: bytes) -> Iterator[bytes]:
     return (digests[at : at + DIGEST_BYTES] for at in range(0, len(digests), DIGEST_BYTES))
 
 
-def origin_of(message: OpenMessage) -> str:
+def origin_of(route: str, source: Mapping[str, Any]) -> str:
     """The route and the folder of a file. A file in another folder is of another sender, and corrects nothing."""
-    return f"{message.route}:{Path(str(message.source.get('path', '/'))).absolute().parent}"
+    return f"{route}:{Path(str(source.get('path', '/'))).absolute().parent}"
 
 
 def _letters(text: bytes) -> bytes:
@@ -124,12 +144,14 @@ def _entry_name(name: str) -> str:
 
 
 def save_file(transaction: Transaction, progress: Progress, file: SplitFile) -> None:
-    """Parks the quarantined messages that this file corrects, and remembers the file if it has faults itself."""
+    """Marks the bad rows that this file corrects, and remembers the file if it has faults itself."""
     db, message = transaction.db, progress.message
     if not (file.digests or file.replaced or file.corrects or file.resembles):
         return
     for row in file.replaced:
-        change_held(transaction, row, "unmatched", f"corrected by the file {file.name!r}: discard it")
+        reason = f"corrected by the file {file.name!r}: discard it"
+        change_held(transaction, row, "unmatched", reason)
+        db.execute(_MARK_DEAD, (reason, fingerprint(reason), row))
     bad = {part: row for part, row, _, _ in db.execute(_BAD, (message.row,))}
     earlier: dict[int, int] = {}
     if not file.corrects and (original := _file_of(db, file.replaced)) is not None:
@@ -137,14 +159,15 @@ def save_file(transaction: Transaction, progress: Progress, file: SplitFile) -> 
     if not (file.corrects and bad):
         _save_handled(db, list(set(file.replaced).difference(earlier.values())))
     if file.corrects:
-        db.execute(f"DELETE FROM ledger WHERE {_OF_FILE}", (_entry_name(file.corrects),))
+        _forget(db, file.corrects)
     if file.resembles and (resembled := read_file(db, file.resembles)) is not None:
         _update(db, msgspec.structs.replace(resembled, resembled_by=message.uid))
     is_cut_off = progress.state == "quarantined"
     if not file.digests:
         return
+    own = read_file(db, message.uid)
     # It was released after it broke off. Saved as a clean file, it would not be found when its sender corrects it too.
-    if (is_cut_off or not bad) and (own := read_file(db, message.uid)) is not None:
+    if (is_cut_off or not bad) and own is not None and own.digests:
         longer = msgspec.structs.replace(own, digests=file.digests, likenesses=file.likenesses, cells=file.cells)
         _update(db, msgspec.structs.replace(longer, bad=own.bad | bad, handled=own.handled - {message.row}))
         return
@@ -160,7 +183,16 @@ def save_file(transaction: Transaction, progress: Progress, file: SplitFile) -> 
         cells=file.cells,
         is_parked=bool(file.resembles),
     )
-    _save(db, origin_of(message) if bad or is_cut_off else _CLEAN, faulty, transaction.now + file.lifetime_s)
+    if own is not None and not own.digests:  # rows were refused while the split went on
+        _forget(db, own.uid)
+        late = len(own.bad.keys() - bad.keys())
+        faulty = msgspec.structs.replace(faulty, bad=bad | own.bad, late=late, shared=own.shared)
+    origin = origin_of(message.route, message.source) if faulty.bad or is_cut_off else _CLEAN
+    _save(db, origin, faulty, transaction.now + file.lifetime_s)
+
+
+def _forget(db: sqlite3.Connection, uid: str) -> None:
+    db.execute(f"DELETE FROM ledger WHERE {_OF_FILE}", (_entry_name(uid),))
 
 
 def _save(db: sqlite3.Connection, origin: str, file: FaultyFile, expires: float) -> None:
@@ -168,24 +200,55 @@ def _save(db: sqlite3.Connection, origin: str, file: FaultyFile, expires: float)
     first_bad = db.execute(f"{_BAD} LIMIT 1", (file.row,)).fetchall() if file.bad else ()
     returned = next((_returned_text(reason, trace) for _, _, reason, trace in first_bad), None)
     name = stored_name(db, (_entry_name(origin), f"{first.hex()}/{file.uid}{_key_ending(file.name)}"))
-    state = _CLEAN if origin == _CLEAN else "open"
+    state = _CLEAN if origin == _CLEAN else "open" if file.digests else _UNREAD
     if db.execute(_SAVE, (*name, returned, _entry_name(file.uid), state, expires)).rowcount:
         _update(db, file)
 
 
-def add_late_fault(db: sqlite3.Connection, part: OpenMessage) -> None:
-    """Adds a row that was quarantined after the split to its file, if that is remembered. The row is a piece of its
-    own, because rewriting a large file for each refused row would take quadratic time."""
-    uid = part.parent or ""
-    entry = _entry_name(uid)
-    if (found := db.execute(_FIRST_PIECE, (entry,)).fetchone()) is None:
+def add_refusal(transaction: Transaction, delivery: StoredDelivery) -> None:
+    """Adds the row that a target has refused to the bad rows of its file."""
+    rows = DeliveryRows.of(delivery.values)
+    if delivery.made != "part" or is_request(delivery.nr) or (rows is not None and rows.layout is not None):
         return
-    state, expires = found
-    name = stored_name(db, (entry, f"{_LATE}/{part.part}"))
-    db.execute(_ADD_PIECE, (*name, entry, pack((_LATE, part.part, part.row)), expires + 1))
+    has_others = select_value(transaction.db, _IS_SHARED, (delivery.message, delivery.row)) is not None
+    add_late_fault(transaction, delivery.message, is_shared=has_others or bool(rows and rows.others))
+
+
+def add_late_fault(transaction: Transaction, row: int, *, is_shared: bool = False) -> None:
+    """Adds a part that a step or a target has refused after the split to its file. The part is a piece of its own,
+    because rewriting a large file for each refused row would take quadratic time."""
+    db = transaction.db
+    if (whole := db.execute(_FILE_OF_PART, (row,)).fetchone()) is None:
+        return
+    part, whole_row, uid, route, packed = whole
+    source, entry = unpack_values(packed), _entry_name(uid)
+    if not file_name(source):
+        return
+    origin, found = origin_of(route, source), db.execute(_FIRST_PIECE, (entry,)).fetchone()
+    state, expires = found or (_UNREAD, transaction.now + UNREAD_LIFETIME_S)
+    if found is None:
+        _save(db, origin, FaultyFile(uid, whole_row, file_name(source), b"", {}, is_cut_off=False), expires)
+    name = stored_name(db, (entry, f"{_LATE}/{part}"))
+    db.execute(_ADD_PIECE, (*name, entry, pack((_SHARED if is_shared else _LATE, part, row)), expires + 1))
     if state == _CLEAN and (file := read_file(db, uid)) is not None:
-        db.execute(f"DELETE FROM ledger WHERE {_OF_FILE}", (entry,))
-        _save(db, origin_of(part), file, expires)
+        _forget(db, uid)
+        _save(db, origin, file, expires)
+
+
+def find_unread(db: sqlite3.Connection, origin: str) -> list[str]:
+    """The uids of the faulty files that have no digests yet."""
+    return [entry.removeprefix(_entry_name("")) for (entry,) in db.execute(_UNREAD_FILES, (_scopes(db, origin),))]
+
+
+def save_digests(transaction: Transaction, origin: str, uid: str, rows: SplitFile) -> None:
+    """Gives such a file its digests. Without any it is forgotten."""
+    db = transaction.db
+    if (file := read_file(db, uid)) is None or file.digests:
+        return
+    _forget(db, uid)
+    if rows.digests:
+        file = msgspec.structs.replace(file, digests=rows.digests, likenesses=rows.likenesses, cells=rows.cells)
+        _save(db, origin, file, transaction.now + rows.lifetime_s)
 
 
 def _key_ending(name: str) -> str:
@@ -211,12 +274,12 @@ def _update(db: sqlite3.Connection, file: FaultyFile) -> None:
 def _join_pieces(db: sqlite3.Connection, uid: str) -> FaultyFile | None:
     """The file as it was saved. Each further piece names its place, because sealed keys have no order."""
     fields, has_first = defaultdict[str, BytesIO](BytesIO), False
-    late: dict[int, int] = {}
+    late: dict[str, dict[int, int]] = {_LATE: {}, _SHARED: {}}
     for is_further, stored in db.execute(_READ, (_entry_name(uid),)):
         field, at, piece = msgspec.msgpack.decode(stored) if is_further else (_PACKED, 0, stored)
         has_first = has_first or not is_further
-        if field == _LATE:
-            late[at] = piece
+        if field in late:
+            late[field][at] = piece
             continue
         fields[field].seek(at)
         fields[field].write(piece)
@@ -224,8 +287,9 @@ def _join_pieces(db: sqlite3.Connection, uid: str) -> FaultyFile | None:
         return None
     file = msgspec.msgpack.decode(fields.pop(_PACKED).getvalue(), type=FaultyFile)
     file = msgspec.structs.replace(file, **{field: value.getvalue() for field, value in fields.items()})
-    bad = file.bad | dict(sorted(late.items()))
-    return msgspec.structs.replace(file, bad=bad, late=file.late + len(bad) - len(file.bad))
+    bad = file.bad | dict(sorted((late[_LATE] | late[_SHARED]).items()))
+    shared = file.shared.union(late[_SHARED].values())
+    return msgspec.structs.replace(file, bad=bad, late=file.late + len(bad) - len(file.bad), shared=shared)
 
 
 def has_bad_parts(db: sqlite3.Connection, row: int) -> bool:

@@ -16,12 +16,12 @@ from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.reader import Readers
 from esb.engine.store.records import StoredDelivery
 from esb.engine.store.sqlite.body_files import MAX_INLINE_BYTES, BodyFiles
-from esb.engine.store.staged import aggregates, step_requests
+from esb.engine.store.staged import aggregates, faulty_files, step_requests
 from esb.engine.store.staged.aggregates import AggregationCommit
 from esb.engine.store.staged.continuation import commit_progress, draft_ahead
 from esb.engine.store.staged.failed_calls import supersede_failures
-from esb.engine.store.staged.open_messages import open_messages, rejected_parts
-from esb.engine.store.staged.stages import OpenMessage, Progress
+from esb.engine.store.staged.open_messages import message_with_answers, open_messages, rejected_parts
+from esb.engine.store.staged.stages import OpenMessage, Progress, SplitFile
 from esb.engine.store.writer import Writer
 from esb.message.delivery_marks import RELEASED_KEY
 
@@ -55,6 +55,14 @@ class StagedMessages:
     async def rejected_parts(self, uid: str) -> list[tuple[int | None, bytes, str]]:
         """The quarantined parts of a message, in order: line, raw document, reason."""
         return await self._readers.read(rejected_parts, uid, self._files.read)
+
+    async def find(self, uid: str) -> OpenMessage | None:
+        """A stored message with its body, if that is not pruned."""
+        return await self._readers.read(message_with_answers, uid, self._files.file)
+
+    async def save_digests(self, origin: str, uid: str, rows: SplitFile) -> None:
+        """Commits the digests of a file whose rows were refused after its split."""
+        await self._writer.enqueue_transaction(lambda it: faulty_files.save_digests(it, origin, uid, rows))
 
     async def save_progress(self, progress: Progress) -> list[StoredDelivery]:
         """Commits one chunk of a message's planning as a whole; returns the deliveries that are due. Raises

@@ -1,0 +1,127 @@
+"""A row that a target refuses makes its file faulty, and a target that overwrites takes each list whole."""
+
+import sqlite3
+from contextlib import asynccontextmanager, closing
+
+import pytest
+from support import held_items
+from support.encryption import encrypting
+
+from esb.admin.control_bus import create_control_bus
+from esb.admin.endpoints import find_endpoint
+from esb.engine.store.outbox.accounting import check_accounting_now
+from esb.testing.harness import open_harness
+
+CONFIG = """
+esb = 2
+[bus]
+[defaults]
+owner = "tests@example.org"
+[target.db]
+sql = "sqlite:///shop.db"
+table = "stock"
+[target.copy]
+sql = "sqlite:///shop.db"
+table = "copy"
+[map.row]
+sku = 'body.sku'
+n = 'int(body.n)'
+[route.stock]
+from = { memory = "stock" }
+do = [{ read = "csv" }, { split = "rows" }, { map = "row" }, { write = "json" }]
+to = ["db"]
+"""
+TABLES = """CREATE TABLE stock (sku TEXT, n INTEGER CHECK (n >= 0)); CREATE TABLE copy (sku TEXT, n INTEGER);
+CREATE TABLE latest (sku TEXT PRIMARY KEY, n INTEGER CHECK (n >= 0))"""
+SIZE = ('"rows"', '"rows", size = 50')
+UPSERT = ('table = "stock"', 'table = "latest"\nupsert = "sku"')
+BOTH = ('["db"]', '["db", "copy"]')
+STATEMENT = 'statement = "INSERT INTO latest (sku, n) VALUES (:sku, :n) ON CONFLICT (sku) DO UPDATE SET n = {}"'
+with_and_without_size = pytest.mark.parametrize("size", [(), (SIZE,)], ids=["plain", "size"])
+
+
+class Shop:
+    def __init__(self, harness, folder):
+        self.harness, self.folder = harness, folder
+
+    async def load(self, *numbers):
+        text = "sku,n\n" + "".join(f"A{at},{n}\n" for at, n in enumerate(numbers))
+        await self.harness.send("stock", text, about={"name": "a.csv", "path": "in/a.csv", "size": len(text)})
+        await self.harness.settled()
+        await self.harness.advance(2)
+
+    async def reasons(self, kind):
+        return [item.reason for item in await held_items.found(self.harness.bus.store, kind)]
+
+    def numbers(self, table="stock"):
+        with closing(sqlite3.connect(self.folder / "shop.db")) as db:
+            return sorted(n for (n,) in db.execute(f"SELECT n FROM {table}"))
+
+
+@asynccontextmanager
+async def open_shop(folder, *changes, encrypt=False):
+    with closing(sqlite3.connect(folder / "shop.db")) as db:
+        db.executescript(TABLES)
+    text = encrypting(CONFIG, folder) if encrypt else CONFIG
+    for old, new in changes:
+        text = text.replace(old, new)
+    async with open_harness(text, folder=folder, real=["db", "copy"]) as harness:
+        yield Shop(harness, folder)
+        assert (await harness.bus.store.query(check_accounting_now)).balanced
+
+
+@with_and_without_size
+@pytest.mark.parametrize(("fourth", "encrypt"), [(4, False), ("many", False), (4, True)])
+async def test_the_correction_of_a_refused_row_repeats_no_other_row(tmp_path, size, fourth, encrypt):
+    async with open_shop(tmp_path, *size, encrypt=encrypt) as shop:
+        await shop.load(1, -2, 3, fourth, 5)
+        await shop.load(1, 2, 3, 4, 5)
+        assert shop.numbers() == [1, 2, 3, 4, 5]
+        assert await shop.reasons("dead") == ["corrected by the file 'a.csv': discard it"]
+
+
+@with_and_without_size
+async def test_a_correction_is_recognised_after_a_discard_and_after_a_second_refusal(tmp_path, size):
+    async with open_shop(tmp_path, *size) as shop:
+        await shop.load(1, -2, 3)
+        request = {"kind": "dead", "all": True, "actor": "ada", "reason": "the sender corrects it"}
+        await find_endpoint("POST", "/held/{kind}/discard").handler(create_control_bus(shop.harness.bus), request)
+        assert await shop.reasons("dead") == []
+        await shop.load(1, -22, 3)
+        await shop.load(1, 2, 3)
+        assert shop.numbers() == [1, 2, 3]
+
+
+async def test_a_refusal_is_forgotten_after_once_for(tmp_path):
+    async with open_shop(tmp_path, ("to = ", 'once_for = "1s"\nto = ')) as shop:
+        await shop.load(1, -2, 3)
+        await shop.load(1, 2, 3)
+        assert shop.numbers() == [1, 1, 2, 3, 3]
+
+
+@with_and_without_size
+async def test_a_correction_waits_if_another_target_has_the_refused_row(tmp_path, size):
+    async with open_shop(tmp_path, BOTH, *size) as shop:
+        await shop.load(1, -2, 3)
+        await shop.load(1, 2, 3)
+        assert (shop.numbers(), shop.numbers("copy")) == ([1, 3], [-2, 1, 3])
+        assert sum("release the dead letter instead" in reason for reason in await shop.reasons("parked")) == 1
+
+
+@pytest.mark.parametrize(
+    ("changes", "is_loaded"),
+    [
+        ([UPSERT], True),
+        ([UPSERT, SIZE], True),
+        ([(UPSERT[0], UPSERT[1] + '\norder_by = "all"')], True),
+        ([(UPSERT[0], STATEMENT.format("excluded.n"))], True),
+        ([(UPSERT[0], STATEMENT.format("n + excluded.n"))], False),
+        ([UPSERT, BOTH], False),
+    ],
+)
+async def test_the_next_list_is_loaded_where_every_target_overwrites(tmp_path, changes, is_loaded):
+    async with open_shop(tmp_path, *changes) as shop:
+        await shop.load(1, "many", 3, 4, 5)
+        await shop.load(1, 2, 3, 4, 55)
+        assert shop.numbers("latest") == ([1, 2, 3, 4, 55] if is_loaded else [1, 3, 4, 5])
+        assert len(await shop.reasons("parked")) == (0 if is_loaded else 5)
