@@ -38,6 +38,7 @@ from esb.engine.store.outbox.facts import Stage
 from esb.engine.store.outbox.rows import pack, unpack_values
 from esb.engine.store.records import NewMessage, file_name
 from esb.engine.store.staged import faulty_files
+from esb.engine.store.staged.open_messages import find_untried_part
 from esb.engine.store.staged.stages import OpenMessage, Progress, SplitFile, stages_of
 from esb.errors import BodyDamaged, MessageError, NotReady, StoreError, counted, describe
 from esb.message.causes import Cause
@@ -56,6 +57,10 @@ MAX_CONCURRENT = 4
 
 ORDER_WAIT_S = 0.2
 """The longest wait for the earlier messages of a route. Then the other routes go first."""
+
+REFUSAL_WAIT_S, REFUSAL_POLL_S = 5.0, 0.02
+"""How long after its split a file waits for the first attempts of its rows. A longer wait would let a slow target
+stop the source."""
 
 PAGE_MESSAGES = 16
 """Messages that are read from the store at a time."""
@@ -252,11 +257,23 @@ class Splitter:
             self._planning_waiters[uid].remove(future)
         if state is None:
             return PlanResult(state="done")
+        if state.parts:
+            await self._wait_for_refusals(uid)
         rejected = tuple(await store.staged.rejected_parts(uid)) if state.parts else ()
         if rejected and any(planner.route.unwraps for planner in self._context.current_planners(state.route)):
             rejected = (UNWRAPPED_ROWS,)
         final = "open" if state.has_recipients and state.state == "quarantined" else state.state
         return PlanResult(state=final, reason=state.reason, parts=state.parts, rejected=rejected)
+
+    async def _wait_for_refusals(self, uid: str) -> None:
+        """Waits a little for the targets, so that the rows which they refuse go back with the other bad rows."""
+        loop = asyncio.get_running_loop()
+        deadline = loop.time() + REFUSAL_WAIT_S  # the clock of the bus may stand still
+        part: int | None = 0
+        while part is not None and loop.time() < deadline:
+            now = self._context.clock.now()
+            part = await self._context.store.read(find_untried_part, uid, part, now - REFUSAL_WAIT_S, now)
+            await asyncio.sleep(0 if part is None else REFUSAL_POLL_S)
 
     async def _replan(self, planner: Planner, row: OpenMessage) -> None:
         """Plans a released message again from its bytes."""

@@ -4,6 +4,7 @@ import sqlite3
 from contextlib import asynccontextmanager, closing
 
 import pytest
+from esb_plugins.file_kit.rejected_files import format_rejected
 from support import held_items
 from support.encryption import encrypting
 
@@ -44,11 +45,16 @@ class Shop:
     def __init__(self, harness, folder):
         self.harness, self.folder = harness, folder
 
+    async def send(self, text):
+        return await self.harness.send("stock", text, about={"name": "a.csv", "path": "in/a.csv", "size": len(text)})
+
     async def load(self, *numbers):
-        text = "sku,n\n" + "".join(f"A{at},{n}\n" for at, n in enumerate(numbers))
-        await self.harness.send("stock", text, about={"name": "a.csv", "path": "in/a.csv", "size": len(text)})
+        await self.send("sku,n\n" + "".join(f"A{at},{n}\n" for at, n in enumerate(numbers)))
         await self.harness.settled()
         await self.harness.advance(2)
+
+    async def returned(self, uid):
+        return (await self.harness.bus.staged.wait_planned(uid)).rejected
 
     async def reasons(self, kind):
         return [item.reason for item in await held_items.found(self.harness.bus.store, kind)]
@@ -125,3 +131,25 @@ async def test_the_next_list_is_loaded_where_every_target_overwrites(tmp_path, c
         await shop.load(1, 2, 3, 4, 55)
         assert shop.numbers("latest") == ([1, 2, 3, 4, 55] if is_loaded else [1, 3, 4, 5])
         assert len(await shop.reasons("parked")) == (0 if is_loaded else 5)
+
+
+@with_and_without_size
+@pytest.mark.parametrize(("fourth", "returned"), [(4, ["A1"]), ("many", ["A1", "A3"])])
+async def test_a_refused_row_is_returned_and_its_returned_correction_is_recognised(tmp_path, size, fourth, returned):
+    async with open_shop(tmp_path, *size) as shop:
+        accepted = await shop.send(f"sku,n\nA0,1\nA1,-2\nA2,3\nA3,{fourth}\n")
+        text = format_rejected(await shop.returned(accepted.id)).decode()
+        assert [line[:2] for line in text.splitlines()[1:]] == returned
+        assert "CHECK constraint" in text
+        await shop.send(text.replace("A1,-2", "A1,2").replace("A3,many", "A3,4"))
+        await shop.harness.settled()
+        assert shop.numbers() == [1, 2, 3, 4]
+        assert await shop.reasons("dead") == ["corrected by the file 'a.csv': discard it"]
+
+
+@with_and_without_size
+async def test_a_row_that_another_target_has_is_not_returned(tmp_path, size):
+    async with open_shop(tmp_path, BOTH, *size) as shop:
+        accepted = await shop.send("sku,n\nA0,1\nA1,-2\n")
+        assert not await shop.returned(accepted.id)
+        assert len(await shop.reasons("dead")) == 1

@@ -9,7 +9,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from io import BytesIO
 from itertools import pairwise
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 import msgspec
 from msgspec import Struct
@@ -49,6 +49,10 @@ _CLEAN = "clean"
 Cell = tuple[bytes, bytes]
 """The digests of the meaning and of the format of a cell."""
 
+REASON: Final = f"""coalesce((SELECT error FROM delivery WHERE message = m.id AND {IS_TO_RECIPIENT} AND state = 'dead'),
+m.reason)"""
+"""Why a step or a target has refused the part `m`."""
+_REASON_AND_TRACE = f"SELECT {REASON}, m.trace FROM message m WHERE m.id = ?"
 _BAD = f"""SELECT part, id, reason, trace FROM message m WHERE parent = ? AND made = 'part' AND +state = 'quarantined'
 AND NOT {HAS_RECIPIENTS} ORDER BY part"""
 # The key begins with the digest of the first good row, and ends with the name of the file.
@@ -81,10 +85,8 @@ JOIN message m ON m.id = part.parent WHERE part.id = ? AND m.made = 'source'"""
 _IS_SHARED = f"""SELECT 1 FROM delivery WHERE message = ?1 AND id <> ?2 AND {IS_TO_RECIPIENT} AND state <> 'superseded'
 UNION ALL SELECT 1 FROM message WHERE parent = ?1 AND made IN ('route', 'event') LIMIT 1"""
 _UNREAD_FILES = f"SELECT message FROM ledger WHERE scope IN (SELECT value FROM json_each(?)) AND state = '{_UNREAD}'"
-_MARK_DEAD = (
-    f"""UPDATE delivery SET error = ?, fingerprint = ?
+_MARK_DEAD = f"""UPDATE delivery SET error = ?, cause = '', fingerprint = ?
 WHERE message = ? AND {IS_TO_RECIPIENT} AND state = 'dead'"""
-)
 
 
 class FaultyFile(Struct, frozen=True):
@@ -112,9 +114,11 @@ class FaultyFile(Struct, frozen=True):
     is_decided: bool = False
     """An operator has released one of its rows."""
     late: int = 0
-    """How many rows at the end of `bad` have failed after the split. The sender did not get those back."""
+    """How many rows at the end of `bad` have failed after the split. The sender may not have got those back."""
     shared: frozenset[int] = frozenset()
     """The rows that one target has refused, and that have other recipients."""
+    returned: bytes = b""
+    """The line and the reason of the first late fault, by which its returned row is found."""
 
 
 def split_digests(digests: bytes) -> Iterator[bytes]:
@@ -186,7 +190,7 @@ def save_file(transaction: Transaction, progress: Progress, file: SplitFile) -> 
     if own is not None and not own.digests:  # rows were refused while the split went on
         _forget(db, own.uid)
         late = len(own.bad.keys() - bad.keys())
-        faulty = msgspec.structs.replace(faulty, bad=bad | own.bad, late=late, shared=own.shared)
+        faulty = msgspec.structs.replace(faulty, bad=bad | own.bad, late=late, shared=own.shared, returned=own.returned)
     origin = origin_of(message.route, message.source) if faulty.bad or is_cut_off else _CLEAN
     _save(db, origin, faulty, transaction.now + file.lifetime_s)
 
@@ -198,7 +202,7 @@ def _forget(db: sqlite3.Connection, uid: str) -> None:
 def _save(db: sqlite3.Connection, origin: str, file: FaultyFile, expires: float) -> None:
     first = next((item for part, item in enumerate(split_digests(file.digests), 1) if part not in file.bad), b"")
     first_bad = db.execute(f"{_BAD} LIMIT 1", (file.row,)).fetchall() if file.bad else ()
-    returned = next((_returned_text(reason, trace) for _, _, reason, trace in first_bad), None)
+    returned = next((_returned_text(reason, trace) for _, _, reason, trace in first_bad), file.returned or None)
     name = stored_name(db, (_entry_name(origin), f"{first.hex()}/{file.uid}{_key_ending(file.name)}"))
     state = _CLEAN if origin == _CLEAN else "open" if file.digests else _UNREAD
     if db.execute(_SAVE, (*name, returned, _entry_name(file.uid), state, expires)).rowcount:
@@ -226,13 +230,14 @@ def add_late_fault(transaction: Transaction, row: int, *, is_shared: bool = Fals
         return
     origin, found = origin_of(route, source), db.execute(_FIRST_PIECE, (entry,)).fetchone()
     state, expires = found or (_UNREAD, transaction.now + UNREAD_LIFETIME_S)
+    returned = _returned_text(*db.execute(_REASON_AND_TRACE, (row,)).fetchone())
     if found is None:
-        _save(db, origin, FaultyFile(uid, whole_row, file_name(source), b"", {}, is_cut_off=False), expires)
+        _save(db, origin, FaultyFile(uid, whole_row, file_name(source), b"", {}, False, returned=returned), expires)
     name = stored_name(db, (entry, f"{_LATE}/{part}"))
     db.execute(_ADD_PIECE, (*name, entry, pack((_SHARED if is_shared else _LATE, part, row)), expires + 1))
     if state == _CLEAN and (file := read_file(db, uid)) is not None:
         _forget(db, uid)
-        _save(db, origin, file, expires)
+        _save(db, origin, msgspec.structs.replace(file, returned=returned), expires)
 
 
 def find_unread(db: sqlite3.Connection, origin: str) -> list[str]:
@@ -300,7 +305,7 @@ def has_bad_parts(db: sqlite3.Connection, row: int) -> bool:
 def is_in_returned_order(db: sqlite3.Connection, rows: Iterable[int], head: bytes, *, is_whole: bool) -> bool:
     """Whether the lines and reasons of these bad rows are in this order in the head of a returned file. Only the last
     ones may be missing, and only if the head is not the whole file."""
-    query, letters = "SELECT reason, trace FROM message WHERE id = ?", _letters(head)
+    query, letters = _REASON_AND_TRACE, _letters(head)
     places = [letters.find(_returned_text(*found)) for row in rows for found in db.execute(query, (row,)).fetchall()]
     seen = places if is_whole else places[: sum(at >= 0 for at in places)]
     return all(a < b for a, b in pairwise([-1, *seen]))

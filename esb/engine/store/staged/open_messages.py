@@ -10,13 +10,14 @@ import msgspec
 from msgspec.structs import replace
 
 from esb.engine.store.outbox.accounting import IS_PROBE
-from esb.engine.store.outbox.facts import IS_NOT_IN_TURN, PLAN_AGAIN, Stage, StageKind, is_at_step
+from esb.engine.store.outbox.facts import IS_NOT_IN_TURN, IS_TO_RECIPIENT, PLAN_AGAIN, Stage, StageKind, is_at_step
 from esb.engine.store.outbox.rows import HAS_RECIPIENTS, Row, part_line, unpack_texts, unpack_values
+from esb.engine.store.records import file_name
 from esb.engine.store.sqlite import body_table
 from esb.engine.store.sqlite.body_file import BodyFile
-from esb.engine.store.sqlite.selects import Columns
-from esb.engine.store.sqlite.uid_index import ROW_OF_UID, find_row
-from esb.engine.store.staged import inherited
+from esb.engine.store.sqlite.selects import Columns, select_value
+from esb.engine.store.sqlite.uid_index import find_row
+from esb.engine.store.staged import faulty_files, inherited
 from esb.engine.store.staged.stages import OpenMessage
 from esb.engine.store.staged.step_requests import read_answers, read_recorded_answers
 from esb.plugin.remote_steps import Answer
@@ -37,11 +38,15 @@ _STAGED = f"{_ACTIVE} AND m.stage GLOB ? AND m.id > ? ORDER BY m.id LIMIT ?"
 _BY_ROWS = f"{_PLANNED} WHERE m.id IN (SELECT value FROM json_each(?)) ORDER BY m.id DESC"
 _NEWEST = f"""SELECT id, route, accepted_at FROM message WHERE made = 'source'
 AND NOT ({IS_PROBE}) AND id > ? ORDER BY id DESC LIMIT ?"""
-_REJECTED = f"""SELECT m.id, m.trace, {body_table.content()}, b.sha256, m.reason FROM message p
-JOIN message m ON m.parent = p.id LEFT JOIN body b ON b.id = m.body WHERE p.id = {ROW_OF_UID} AND m.made = 'part'
-AND m.state = 'quarantined' AND NOT {HAS_RECIPIENTS} ORDER BY m.part"""
-_COUNT_REJECTED = f"""SELECT count(*) FROM message p JOIN message m ON m.parent = p.id WHERE p.id = {ROW_OF_UID}
-AND m.made = 'part' AND m.state = 'quarantined' AND NOT {HAS_RECIPIENTS}"""
+_IS_REJECTED = f"""m.parent = ?1 AND m.made = 'part' AND ((m.state = 'quarantined' AND NOT {HAS_RECIPIENTS})
+OR (m.state = 'dead' AND m.id IN (SELECT value FROM json_each(?2))))"""
+_REJECTED = f"""SELECT m.id, m.trace, {body_table.content()}, b.sha256, {faulty_files.REASON} FROM message m
+LEFT JOIN body b ON b.id = m.body WHERE {_IS_REJECTED} ORDER BY m.part"""
+_COUNT_REJECTED = f"SELECT count(*) FROM message m WHERE {_IS_REJECTED}"
+_SPLIT_SINCE = f"SELECT m.id, {inherited.SOURCE} FROM message m WHERE m.id = ? AND m.closed_at >= ?"
+_UNTRIED = f"""SELECT m.part FROM message m WHERE m.parent = ? AND m.part >= ? AND +m.state = 'open'
+AND EXISTS (SELECT 1 FROM delivery d WHERE d.message = m.id AND d.{IS_TO_RECIPIENT} AND +d.state = 'due'
+AND d.attempts = 0 AND coalesce(d.due, 0) <= ?) ORDER BY m.part LIMIT 1"""
 
 
 MAX_REJECTED_PARTS = 200_000
@@ -127,6 +132,15 @@ def _open_message(
     )
 
 
+def find_untried_part(db: sqlite3.Connection, uid: str, first: int, since: float, now: float) -> int | None:
+    """The first part from this number on that is due for its first attempt, in a file that was split since then."""
+    row, source = db.execute(_SPLIT_SINCE, (find_row(db, uid), since)).fetchone() or (None, None)
+    if not file_name(unpack_values(source)):
+        return None
+    part: int | None = select_value(db, _UNTRIED, (row, first, now))
+    return part
+
+
 def rejected_parts(
     db: sqlite3.Connection, uid: str, read: Callable[[str, bytes | None], bytes]
 ) -> list[tuple[int | None, bytes, str]]:
@@ -134,15 +148,16 @@ def rejected_parts(
 
     They are held in memory, so there are MAX_REJECTED_PARTS at most; one more entry then says how many are left out.
     """
-    rows = db.execute(f"{_REJECTED} LIMIT ?", (uid, MAX_REJECTED_PARTS))
+    faulty = faulty_files.read_file(db, uid)
+    refused = [] if faulty is None else [row for row in faulty.bad.values() if row not in faulty.shared]
+    given = find_row(db, uid), msgspec.json.encode(refused).decode()
+    rows = db.execute(f"{_REJECTED} LIMIT ?3", (*given, MAX_REJECTED_PARTS))
     found = [
         (part_line(trace), data if data is not None else read(file, sha256) if file is not None else b"", reason)
         for _, trace, data, file, sha256, reason in rows
     ]
     more = (
-        db.execute(_COUNT_REJECTED, (uid,)).fetchone()[0] - MAX_REJECTED_PARTS
-        if len(found) == MAX_REJECTED_PARTS
-        else 0
+        db.execute(_COUNT_REJECTED, given).fetchone()[0] - MAX_REJECTED_PARTS if len(found) == MAX_REJECTED_PARTS else 0
     )
     if more > 0:
         found.append((None, b"", f"and {more} more, which are not in this file: esb quarantine export"))

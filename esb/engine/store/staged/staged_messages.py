@@ -53,7 +53,7 @@ class StagedMessages:
         return await self._readers.read(open_messages, limit, after, self._files.file)
 
     async def rejected_parts(self, uid: str) -> list[tuple[int | None, bytes, str]]:
-        """The quarantined parts of a message, in order: line, raw document, reason."""
+        """The parts of a message that no target gets, in order: line, raw document, reason."""
         return await self._readers.read(rejected_parts, uid, self._files.read)
 
     async def find(self, uid: str) -> OpenMessage | None:
