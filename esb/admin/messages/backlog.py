@@ -139,11 +139,11 @@ class Backlog:
         backlog: TargetBacklog = {
             "target": item.target,
             "waiting": item.waiting,
-            **(await self.count_waiting_rows([item])).get(item.target, WaitingRows()),
             "next": self._next_attempt(item, halts),
             "pace": self.measure_pace(item.target, halts.get(item.target)),
         }
-        return backlog if waits is None else {**backlog, **waits}
+        rows = (await self.count_waiting_rows([item])).get(item.target, WaitingRows())
+        return {**backlog, **rows} if waits is None else {**backlog, **rows, **waits}
 
     async def count_waiting_rows(self, figures: Iterable[message_queries.TargetFigures]) -> dict[str, WaitingRows]:
         """The backlog in rows of those targets to which a split with `size` sends."""

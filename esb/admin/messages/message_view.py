@@ -116,7 +116,11 @@ class DeliveryDetails(WaitingDelivery):
     writes: NotRequired[bool]
 
 
-class MessageDetails(WaitingMessage, WithNext):
+class WithRows(TypedDict):
+    rows: NotRequired[RowAccount]
+
+
+class MessageDetails(WaitingMessage, WithRows, WithNext):
     caller: str
     headers: dict[str, str]
     source: dict[str, object]
@@ -125,7 +129,6 @@ class MessageDetails(WaitingMessage, WithNext):
     cases: list[DecidedCase]
     parent: str | None
     parts: dict[str, int]
-    rows: NotRequired[RowAccount]
     handed: list[MessageJson]
     edited: bool
     edits: list[MessageEdit]
@@ -186,6 +189,7 @@ async def describe_message(
     body = await control.access.read_shown(journey.body, journey.body_file, cut, redactor.searched_bytes)
     redactor = await redactor.with_stored(control.access, journey, body)
     sent = await control.query(read_sent_records, journey.message.row)
+    rows = await control.query(count_rows, journey.message.uid)
     response: MessageDetails = {
         **message_json(journey.message, redactor),
         "caller": journey.caller,
@@ -196,6 +200,7 @@ async def describe_message(
         "cases": to_plain(await control.past_configs.recall_cases(journey)),
         "parent": journey.parent,
         "parts": dict(journey.parts),
+        **(WithRows(rows=rows) if rows else WithRows()),
         "handed": [message_json(row, redactor) for row in journey.handed],
         "edited": journey.edited is not None,
         "edits": await _list_edits(control, journey),
@@ -211,8 +216,6 @@ async def describe_message(
         "waits": await control.backlog.message_wait(journey.message),
         "next": journey_next_step(journey),
     }
-    if rows := await control.query(count_rows, journey.message.uid):
-        response["rows"] = rows
     if not with_body:
         return response
     shown = await redactor.redact_body(body, journey.media, cut)
