@@ -172,6 +172,7 @@ class Bus:
             enqueue=relay.enqueue,
             send_unsaved=self._send_unsaved,
             wait_for_lanes=relay.wait_for_room,
+            sends_at_once=self._sends_at_once,
             planning_wakeup=asyncio.Event(),
             aggregation_wakeup=asyncio.Event(),
             request_wakeup=asyncio.Event(),
@@ -216,6 +217,10 @@ class Bus:
             choose_planner=self.slots.planner_choice.choose_planner,
             send_unsaved=self._send_unsaved,
         )
+
+    def _sends_at_once(self, target: str) -> bool:
+        lane, health = self.outbound.lanes.get(target), self.services.healths.get(f"target.{target}")
+        return lane is not None and lane.sends_at_once and (health is None or health.state != "down")
 
     def _send_unsaved(self, rows: Sequence[StoredDelivery]) -> bool:
         """A trial reads the outcomes of messages from the store. Without a working store nothing could be counted."""

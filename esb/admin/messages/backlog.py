@@ -36,6 +36,9 @@ from esb.engine.store.pause_table import read_pauses
 from esb.engine.store.records import StoredPause
 from esb.engine.store.staged.aggregates import read_open_groups
 
+MAX_COUNTED_DELIVERIES = 2500
+"""Counting rows reads each delivery at each status call, so a longer backlog is given in deliveries only."""
+
 
 class WaitingDelivery(DeliveryJson):
     waits: WaitJson | None
@@ -151,7 +154,7 @@ class Backlog:
         names = {item.name for route in routes for item in route.recipients}
         found: dict[str, WaitingRows] = {}
         for item in figures:
-            if item.target in names:
+            if item.target in names and item.waiting <= MAX_COUNTED_DELIVERIES:
                 joined = await self._query(waiting_queries.count_joined_rows, item.target) if item.waiting else 0
                 found[item.target] = {"waiting_rows": item.waiting + joined}
         return found

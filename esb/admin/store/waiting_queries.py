@@ -29,7 +29,7 @@ SELECT params FROM delivery WHERE target = ?1 AND line IS NOT NULL AND +state = 
 def count_joined_rows(db: sqlite3.Connection, target: str) -> int:
     """The rows that are due for a target, less the deliveries that hold them."""
     found = (DeliveryRows.of(read_params(params).values) for (params,) in db.execute(_DUE_PARAMS, (target,)))
-    return sum(len(rows.sent_places()) - 1 for rows in found if rows is not None)
+    return sum(len(rows.index_steps) - len({*rows.left, *rows.unchanged}) - 1 for rows in found if rows is not None)
 
 
 def open_deliveries(

@@ -269,11 +269,14 @@ class Splitter:
         """Waits a little for the targets, so that the rows which they refuse go back with the other bad rows."""
         loop = asyncio.get_running_loop()
         deadline = loop.time() + REFUSAL_WAIT_S  # the clock of the bus may stand still
-        part: int | None = 0
-        while part is not None and loop.time() < deadline:
+        part, delay = 0, REFUSAL_POLL_S
+        while (left := deadline - loop.time()) > 0:
             now = self._context.clock.now()
-            part = await self._context.store.read(find_untried_part, uid, part, now - REFUSAL_WAIT_S, now)
-            await asyncio.sleep(0 if part is None else REFUSAL_POLL_S)
+            untried = await self._context.store.read(find_untried_part, uid, part, now - REFUSAL_WAIT_S, now)
+            if untried is None or not self._context.sends_at_once(untried[1]):
+                return
+            await asyncio.sleep(min(delay, left))
+            part, delay = untried[0], delay * 1.3  # many files may wait at the same time
 
     async def _replan(self, planner: Planner, row: OpenMessage) -> None:
         """Plans a released message again from its bytes."""

@@ -1,5 +1,7 @@
 """A row that a target refuses makes its file faulty, and a target that overwrites takes each list whole."""
 
+import asyncio
+import re
 import sqlite3
 from contextlib import asynccontextmanager, closing
 
@@ -10,7 +12,11 @@ from support.encryption import encrypting
 
 from esb.admin.control_bus import create_control_bus
 from esb.admin.endpoints import find_endpoint
+from esb.admin.messages import backlog
+from esb.admin.store import message_queries
+from esb.engine.staged import splitter
 from esb.engine.store.outbox.accounting import check_accounting_now
+from esb.engine.store.staged import faulty_files
 from esb.testing.harness import open_harness
 
 CONFIG = """
@@ -83,7 +89,8 @@ async def test_the_correction_of_a_refused_row_repeats_no_other_row(tmp_path, si
         await shop.load(1, -2, 3, fourth, 5)
         await shop.load(1, 2, 3, 4, 5)
         assert shop.numbers() == [1, 2, 3, 4, 5]
-        assert await shop.reasons("dead") == ["corrected by the file 'a.csv': discard it"]
+        (reason,) = await shop.reasons("dead")
+        assert re.match("corrected by the file 'a.csv': discard it, a release .*CHECK constraint", reason)
 
 
 @with_and_without_size
@@ -144,7 +151,8 @@ async def test_a_refused_row_is_returned_and_its_returned_correction_is_recognis
         await shop.send(text.replace("A1,-2", "A1,2").replace("A3,many", "A3,4"))
         await shop.harness.settled()
         assert shop.numbers() == [1, 2, 3, 4]
-        assert await shop.reasons("dead") == ["corrected by the file 'a.csv': discard it"]
+        (reason,) = await shop.reasons("dead")
+        assert re.match("corrected by the file 'a.csv': discard it, a release .*CHECK constraint", reason)
 
 
 @with_and_without_size
@@ -152,4 +160,73 @@ async def test_a_row_that_another_target_has_is_not_returned(tmp_path, size):
     async with open_shop(tmp_path, BOTH, *size) as shop:
         accepted = await shop.send("sku,n\nA0,1\nA1,-2\n")
         assert not await shop.returned(accepted.id)
+        await shop.harness.settled()
         assert len(await shop.reasons("dead")) == 1
+
+
+def with_key(key):
+    return UPSERT[0], f"{UPSERT[0]}\n{key}"
+
+
+async def pause(shop):
+    request = {"scope": "target", "name": "db", "actor": "ada", "reason": "maintenance"}
+    await find_endpoint("POST", "/pause").handler(create_control_bus(shop.harness.bus), request)
+
+
+@pytest.mark.parametrize("key", ['limit = "1/h"', 'batch = { wait = "600s" }', ""], ids=["limit", "batch", "paused"])
+async def test_a_file_does_not_wait_for_a_target_that_holds_its_rows_back(tmp_path, monkeypatch, key):
+    monkeypatch.setattr(splitter, "REFUSAL_WAIT_S", 600.0)
+    async with open_shop(tmp_path, with_key(key)) as shop:
+        if not key:
+            await pause(shop)
+        accepted = await shop.send("sku,n\nA0,1\nA1,2\nA2,3\n")
+        async with asyncio.timeout(10):
+            assert not await shop.returned(accepted.id)
+
+
+async def test_a_file_does_not_wait_behind_a_backlog(tmp_path):
+    async with open_shop(tmp_path) as shop:
+        await pause(shop)
+        found = []
+        for number in (1, 2):
+            accepted = await shop.send(f"sku,n\nA0,{number}\n")
+            await shop.harness.advance(2)
+            now = shop.harness.bus.clock.now()
+            found.append(await shop.harness.bus.store.read(splitter.find_untried_part, accepted.id, 0, now - 5, now))
+        assert found == [(1, "db"), None]
+
+
+async def test_a_refusal_costs_the_same_after_many_others(tmp_path, monkeypatch):
+    costs, add_refusal = [], faulty_files.add_refusal
+
+    def measured(transaction, delivery):
+        steps = []
+        transaction.db.set_progress_handler(lambda: steps.append(1), 1)
+        add_refusal(transaction, delivery)
+        transaction.db.set_progress_handler(None, 1)
+        costs.append(len(steps))
+
+    monkeypatch.setattr(faulty_files, "add_refusal", measured)
+    async with open_shop(tmp_path) as shop:
+        await shop.load(*[-1] * 18)
+    assert len(costs) == 18
+    assert costs[-1] < costs[2] + 15
+
+
+async def test_a_fault_in_the_memory_of_files_does_not_fail_the_settlement(tmp_path, monkeypatch, caplog):
+    monkeypatch.setattr(faulty_files, "add_late_fault", lambda *_, **__: 1 / 0)
+    async with open_shop(tmp_path) as shop:
+        await shop.load(1, -2)
+        assert len(await shop.reasons("dead")) == 1
+    assert "its corrected file may repeat rows" in caplog.text
+
+
+async def test_the_rows_of_a_long_backlog_are_not_counted(tmp_path, monkeypatch):
+    async with open_shop(tmp_path, SIZE) as shop:
+        await pause(shop)
+        await shop.load(*range(60))
+        control = create_control_bus(shop.harness.bus)
+        figures = await control.query(message_queries.targets)
+        assert await control.backlog.count_waiting_rows(figures) == {"db": {"waiting_rows": 60}}
+        monkeypatch.setattr(backlog, "MAX_COUNTED_DELIVERIES", 1)
+        assert await control.backlog.count_waiting_rows(figures) == {}

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import re
 import sqlite3
 from collections import defaultdict
@@ -28,6 +29,8 @@ from esb.engine.store.staged import inherited
 from esb.engine.store.staged.part_keys import change_held
 from esb.engine.store.staged.stages import Progress, SplitFile
 from esb.message.joined_rows import DeliveryRows
+
+log = logging.getLogger("esb.store")
 
 DIGEST_BYTES = 8
 """Length of the digest of one row."""
@@ -74,7 +77,9 @@ WHERE p.id = {ROW_OF_UID} AND m.made = 'part'
 AND m.state NOT IN ('quarantined', 'unmatched', 'dropped') LIMIT 1"""
 _OF_FILE = f"message = ? AND {IS_KEY}"
 _READ = f"SELECT state = 'piece', answer_body FROM ledger WHERE {_OF_FILE}"
-_FIRST_PIECE = f"SELECT state, expires FROM ledger WHERE {_OF_FILE} AND state <> 'piece'"
+_NO_PIECE = f"SELECT state, expires FROM ledger WHERE message = ?1 AND {IS_KEY} AND state <> 'piece'"
+_FIRST_PIECE = f"{_NO_PIECE} AND scope < ?2 UNION ALL {_NO_PIECE} AND scope > ?2 LIMIT 1"
+"""The two ranges leave out the scope of the further pieces, which has an entry for each refused row."""
 _REWRITE = f"UPDATE ledger SET answer_body = ? WHERE {_OF_FILE}"
 _ADD_PIECE = """INSERT OR IGNORE INTO ledger (scope, key, message, state, answer_body, expires)
 VALUES (?, ?, ?, 'piece', ?, ?)"""
@@ -85,6 +90,8 @@ JOIN message m ON m.id = part.parent WHERE part.id = ? AND m.made = 'source'"""
 _IS_SHARED = f"""SELECT 1 FROM delivery WHERE message = ?1 AND id <> ?2 AND {IS_TO_RECIPIENT} AND state <> 'superseded'
 UNION ALL SELECT 1 FROM message WHERE parent = ?1 AND made IN ('route', 'event') LIMIT 1"""
 _UNREAD_FILES = f"SELECT message FROM ledger WHERE scope IN (SELECT value FROM json_each(?)) AND state = '{_UNREAD}'"
+_REFUSAL = f"SELECT error FROM delivery WHERE message = ? AND {IS_TO_RECIPIENT} AND state = 'dead'"
+_REFUSED_WITH = ", a release would send the row a second time. It was refused with: "
 _MARK_DEAD = f"""UPDATE delivery SET error = ?, cause = '', fingerprint = ?
 WHERE message = ? AND {IS_TO_RECIPIENT} AND state = 'dead'"""
 
@@ -155,7 +162,8 @@ def save_file(transaction: Transaction, progress: Progress, file: SplitFile) -> 
     for row in file.replaced:
         reason = f"corrected by the file {file.name!r}: discard it"
         change_held(transaction, row, "unmatched", reason)
-        db.execute(_MARK_DEAD, (reason, fingerprint(reason), row))
+        if (refusal := select_value(db, _REFUSAL, (row,))) is not None:
+            db.execute(_MARK_DEAD, (f"{reason}{_REFUSED_WITH}{refusal}", fingerprint(reason), row))
     bad = {part: row for part, row, _, _ in db.execute(_BAD, (message.row,))}
     earlier: dict[int, int] = {}
     if not file.corrects and (original := _file_of(db, file.replaced)) is not None:
@@ -211,11 +219,24 @@ def _save(db: sqlite3.Connection, origin: str, file: FaultyFile, expires: float)
 
 def add_refusal(transaction: Transaction, delivery: StoredDelivery) -> None:
     """Adds the row that a target has refused to the bad rows of its file."""
-    rows = DeliveryRows.of(delivery.values)
-    if delivery.made != "part" or is_request(delivery.nr) or (rows is not None and rows.layout is not None):
+    if delivery.made != "part" or is_request(delivery.nr):
         return
-    has_others = select_value(transaction.db, _IS_SHARED, (delivery.message, delivery.row)) is not None
-    add_late_fault(transaction, delivery.message, is_shared=has_others or bool(rows and rows.others))
+    try:
+        rows = DeliveryRows.of(delivery.values)
+        if rows is None or rows.layout is None:
+            is_shared = has_other_recipients(transaction.db, delivery.message, delivery.row)
+            add_late_fault(transaction, delivery.message, is_shared=is_shared or bool(rows and rows.others))
+    except sqlite3.Error:
+        raise  # the transaction may have ended
+    except Exception as error:  # the outcome must be saved, or the row would be sent again and again
+        log.error(
+            "%s is not remembered as a bad row, so its corrected file may repeat rows", delivery.uid, exc_info=error
+        )
+
+
+def has_other_recipients(db: sqlite3.Connection, message: int, delivery: int) -> bool:
+    """Whether a part goes anywhere else than by this delivery."""
+    return select_value(db, _IS_SHARED, (message, delivery)) is not None
 
 
 def add_late_fault(transaction: Transaction, row: int, *, is_shared: bool = False) -> None:
@@ -228,12 +249,12 @@ def add_late_fault(transaction: Transaction, row: int, *, is_shared: bool = Fals
     source, entry = unpack_values(packed), _entry_name(uid)
     if not file_name(source):
         return
-    origin, found = origin_of(route, source), db.execute(_FIRST_PIECE, (entry,)).fetchone()
+    name = stored_name(db, (entry, f"{_LATE}/{part}"))
+    origin, found = origin_of(route, source), db.execute(_FIRST_PIECE, (entry, name[0])).fetchone()
     state, expires = found or (_UNREAD, transaction.now + UNREAD_LIFETIME_S)
     returned = _returned_text(*db.execute(_REASON_AND_TRACE, (row,)).fetchone())
     if found is None:
         _save(db, origin, FaultyFile(uid, whole_row, file_name(source), b"", {}, False, returned=returned), expires)
-    name = stored_name(db, (entry, f"{_LATE}/{part}"))
     db.execute(_ADD_PIECE, (*name, entry, pack((_SHARED if is_shared else _LATE, part, row)), expires + 1))
     if state == _CLEAN and (file := read_file(db, uid)) is not None:
         _forget(db, uid)

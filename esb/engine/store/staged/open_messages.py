@@ -44,9 +44,12 @@ _REJECTED = f"""SELECT m.id, m.trace, {body_table.content()}, b.sha256, {faulty_
 LEFT JOIN body b ON b.id = m.body WHERE {_IS_REJECTED} ORDER BY m.part"""
 _COUNT_REJECTED = f"SELECT count(*) FROM message m WHERE {_IS_REJECTED}"
 _SPLIT_SINCE = f"SELECT m.id, {inherited.SOURCE} FROM message m WHERE m.id = ? AND m.closed_at >= ?"
-_UNTRIED = f"""SELECT m.part FROM message m WHERE m.parent = ? AND m.part >= ? AND +m.state = 'open'
-AND EXISTS (SELECT 1 FROM delivery d WHERE d.message = m.id AND d.{IS_TO_RECIPIENT} AND +d.state = 'due'
-AND d.attempts = 0 AND coalesce(d.due, 0) <= ?) ORDER BY m.part LIMIT 1"""
+_UNTRIED = f"""SELECT m.part, m.id, d.id, d.target FROM message m CROSS JOIN delivery d ON d.message = m.id
+WHERE m.parent = ? AND m.part >= ? AND +m.state = 'open' AND d.{IS_TO_RECIPIENT} AND +d.state = 'due'
+AND d.attempts = 0 AND +d.due <= ? ORDER BY m.part LIMIT 1"""
+_FIRST_DUE = "SELECT message FROM delivery WHERE target = ? AND state = 'due' AND due <= ? ORDER BY due, id LIMIT 1"
+BACKLOG_AGE_S = 1.0
+"""A target has a backlog when a delivery has been due for so long."""
 
 
 MAX_REJECTED_PARTS = 200_000
@@ -132,13 +135,17 @@ def _open_message(
     )
 
 
-def find_untried_part(db: sqlite3.Connection, uid: str, first: int, since: float, now: float) -> int | None:
-    """The first part from this number on that is due for its first attempt, in a file that was split since then."""
+def find_untried_part(db: sqlite3.Connection, uid: str, first: int, since: float, now: float) -> tuple[int, str] | None:
+    """The number and the target of the first part from this number on that is due for its first attempt, in a file
+    that was split since then. None also if that part would not be returned, or is behind the backlog of older ones."""
     row, source = db.execute(_SPLIT_SINCE, (find_row(db, uid), since)).fetchone() or (None, None)
-    if not file_name(unpack_values(source)):
+    if not file_name(unpack_values(source)) or (found := db.execute(_UNTRIED, (row, first, now)).fetchone()) is None:
         return None
-    part: int | None = select_value(db, _UNTRIED, (row, first, now))
-    return part
+    part, message, delivery, target = found
+    overdue = select_value(db, _FIRST_DUE, (target, now - BACKLOG_AGE_S))
+    if (overdue is not None and overdue < row) or faulty_files.has_other_recipients(db, message, delivery):
+        return None
+    return part, target
 
 
 def rejected_parts(
