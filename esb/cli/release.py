@@ -52,8 +52,9 @@ def run_release(file: Path | None, as_json: bool, request: Mapping[str, Any], ov
     """Releases the items. Asks at a terminal for those that need a choice; ends with 1 when they stay held, or
     are held again at once."""
     can_ask = os.isatty(0) and not as_json
-    is_old_script = request["kind"] in ("dead", "parked") and not (can_ask or overwrite)
-    careful: dict[str, Any] = {} if is_old_script else {"keep_newer": not overwrite}
+    # The field is sent only where it differs from the default: an older node in the cluster does not know it.
+    needs_field = overwrite or (can_ask and request["kind"] in ("dead", "parked"))
+    careful: dict[str, Any] = {"keep_newer": not overwrite} if needs_field else {}
     if can_ask and request.get("choice") == "from-start":
         careful["writes"] = []  # none is named yet
     response: Released = call_api(file, "POST", "/held/{kind}/release", {**careful, **request})

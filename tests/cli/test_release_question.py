@@ -94,7 +94,7 @@ OUTDATED = {"released": 0, "outdated": ["m"], "next": "esb status"}
 def test_the_flag_overwrite_insists_and_the_last_line_counts_all_that_stay(monkeypatch: pytest.MonkeyPatch) -> None:
     def call_api(file: None, method: str, path: str, request: dict[str, Any]) -> dict[str, Any]:
         again = [{"id": "n", "kind": "dead", "reason": "refused"}]
-        return {**OUTDATED, "held_again": again} if request["keep_newer"] else {"released": 1, "next": "esb status"}
+        return {**OUTDATED, "held_again": again} if "keep_newer" not in request else {"released": 1, "next": "esb"}
 
     monkeypatch.setattr(release, "call_api", call_api)
     result = CliRunner().invoke(esb, ["held", "release", "--all"])
@@ -107,7 +107,8 @@ def test_a_yes_to_overwriting_keeps_the_choice_and_may_need_another(monkeypatch:
 
     def call_api(file: None, method: str, path: str, request: dict[str, Any]) -> dict[str, Any]:
         choices.append(request.get("choice"))
-        return OUTDATED if request["keep_newer"] else {"released": 0, "undecided": [{"id": "m", "reason": "differs"}]}
+        undecided = {"released": 0, "undecided": [{"id": "m", "reason": "differs"}]}
+        return OUTDATED if request.get("keep_newer", True) else undecided
 
     monkeypatch.setattr(release, "call_api", call_api)
     monkeypatch.setattr(release, "_read_previews", lambda *given: {})

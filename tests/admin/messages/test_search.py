@@ -82,6 +82,7 @@ async def test_each_criterion_finds_its_messages_however_common_it_is(
 
 @pytest.mark.slow
 @pytest.mark.parametrize("listed", [0, 100])
+@pytest.mark.damages_store
 async def test_old_open_and_held_messages_are_found(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, listed: int
 ) -> None:

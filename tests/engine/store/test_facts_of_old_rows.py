@@ -65,6 +65,7 @@ def test_only_a_whole_sentence_of_the_bus_in_its_place_states_a_fact() -> None:
 
 @pytest.mark.slow
 @plain_and_encrypted
+@pytest.mark.damages_store
 async def test_the_migration_stores_the_facts_and_leaves_the_texts(tmp_path: Path, cipher: Cipher) -> None:
     write_old_store(tmp_path, cipher).close()
     texts = rows_of(tmp_path, TEXTS)

@@ -190,6 +190,7 @@ def test_a_command_finds_a_message_in_a_store_that_is_not_converted(
 
 
 @pytest.mark.slow
+@pytest.mark.damages_store
 async def test_a_store_of_format_20_is_read_and_converted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     old, new = tmp_path / "old", tmp_path / "new"
     rows = [(new_uid(NOW), "source"), (NumberedUids("a").uid(1), "part")]

@@ -262,6 +262,7 @@ async def test_both_keys_are_needed_until_a_rotation_has_ended(tmp_path: Path) -
 
 @pytest.mark.slow
 @pytest.mark.parametrize("version", [11, 16])
+@pytest.mark.damages_store
 async def test_a_store_of_an_earlier_release_is_migrated_and_encrypted(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, version: int
 ) -> None:

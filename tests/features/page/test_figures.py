@@ -242,6 +242,7 @@ async def test_many_routes_are_on_several_pages_with_the_worst_on_the_first(tmp_
 
 
 @pytest.mark.slow
+@pytest.mark.damages_store
 async def test_the_kept_totals_follow_every_change_of_the_accounting(tmp_path: Path) -> None:
     async with open_bus(tmp_path) as bus:
         await send(bus, "orders", 2)

@@ -7,6 +7,7 @@ from typing import Final
 
 from esb.engine.store.outbox.accounting import WAITING_STATES, check_accounting, totals_balance
 from esb.engine.store.outbox.facts import IS_NO_SLIP
+from esb.plugin.remote_steps import ROUTE_PREFIX
 
 _IS_BEHIND: Final = """EXISTS (SELECT 1 FROM delivery e WHERE e.target = d.target AND e.order_key = d.order_key
 AND e.line IS NOT NULL AND e.seq < d.seq)"""
@@ -20,8 +21,9 @@ RULES: Final = {
     + (SELECT count(*) FROM delivery WHERE message = m.id AND state IN {WAITING_STATES})""",
     "only the first delivery of a line has a due time": f"""SELECT id FROM delivery d
     WHERE line IS NOT NULL AND state = 'due' AND due IS NOT NULL AND {_IS_BEHIND}""",
-    "a delivery without a due time is behind another": f"""SELECT id FROM delivery d
-    WHERE state = 'due' AND due IS NULL AND (order_key IS NULL OR {IS_NO_SLIP}) AND NOT {_IS_BEHIND}""",
+    "a delivery without a due time is behind another, or calls a route": f"""SELECT id FROM delivery d
+    WHERE state = 'due' AND due IS NULL AND (order_key IS NULL OR {IS_NO_SLIP}) AND NOT {_IS_BEHIND}
+    AND target NOT GLOB '{ROUTE_PREFIX}*'""",
     "the backlog counts the waiting deliveries": f"""SELECT * FROM ({_WAITING} EXCEPT {_KEPT_WAITING})
     UNION ALL SELECT * FROM ({_KEPT_WAITING} EXCEPT {_WAITING})""",
 }

@@ -380,7 +380,7 @@ async def test_a_notification_stays_while_its_bucket_is_not_shown_to_exist(listi
 
     async with bucket_with(fault) as bucket:
         deleted, _, (state, reason) = await notify(bucket, announcing("a"))
-    assert (deleted, state) == ([], "degraded" if good_listings else "down")
+    assert (deleted, state) == ([], "down")
     assert "the bucket shop is not found" in reason
 
 
