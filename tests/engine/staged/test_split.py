@@ -79,7 +79,7 @@ async def test_a_corrected_part_waits_for_the_rest_of_its_message() -> None:
     async with open_harness(text) as bus:
         await bus.send("orders", '{"lines": [{"n": "1"}, {"n": 2}, {"n": 3')
         await bus.settled()
-        part, whole = sorted(await quarantined(bus), key=lambda letter: " made" in letter.reason)
+        part, whole = sorted(await quarantined(bus), key=lambda letter: "passed on" in letter.reason)
         await release(bus, part, b'{"n": 1}')
         assert gathered(bus) == []
         await release(bus, whole, b'{"lines": [{"n": 1}, {"n": 2}, {"n": 3}]}')
@@ -103,7 +103,7 @@ async def test_a_corrected_part_of_a_discarded_message_is_sent() -> None:
     async with open_harness(text) as bus:
         await bus.send("orders", '{"lines": [{"n": "1"}, {"n": 2')
         await bus.settled()
-        part, whole = sorted(await quarantined(bus), key=lambda letter: " made" in letter.reason)
+        part, whole = sorted(await quarantined(bus), key=lambda letter: "passed on" in letter.reason)
         await held_items.discard(bus.bus.store, "quarantine", Selection(ids=[whole.id]), ACTION)
         await release(bus, part, b'{"n": 1}')
         assert gathered(bus) == [[1]]
