@@ -73,6 +73,13 @@ class Run:
     async def lacks_room(self) -> bool:
         return "room: the backlog of target out is full" in str(await self.bus.ask("/status"))
 
+    async def overflows(self) -> bool:
+        """Batches that were admitted together may pass the limit and empty the queue. Then nothing waits for room."""
+        is_full = await self.lacks_room()
+        if not (is_full or await waiting(self.broker, self.queue)):
+            await self.fill(FITS)
+        return is_full
+
     async def restart_while_full(self) -> None:
         """Four ends of the connection, of which three would delete a window."""
         for end in self.dice.sample(["stop", "stop", "kill", "pause"], 4):
@@ -110,6 +117,7 @@ async def test_kills_alarms_and_restarts_of_a_full_bus_lose_nothing_and_keep_the
         for alarm in ["memory", "disk", ""] * rounds:
             await run.command("pause", "target", "out", "--reason", "test")
             await run.fill(OVERFLOWS)
+            await until(run.overflows, seconds=60, pause=0.2)
             with broker.alarm(alarm) if alarm else nullcontext():
                 if alarm:
                     await run.command("resume", "target", "out")
