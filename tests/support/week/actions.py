@@ -218,7 +218,7 @@ async def _send_correction(world: World, rows: Sequence[Row]) -> None:
         if item in before:
             continue
         is_doubt = item.reason.startswith(("possible duplicate", "conflict"))
-        if is_doubt and item.row in corrected:
+        if is_doubt and item.row in corrected and "; bad rows of" not in item.reason:  # that warns of a release
             for old in before:
                 if old.row == item.row:
                     await _discard(world, old)
