@@ -204,6 +204,9 @@ async def correct_file(world: World) -> None:
     if world.source.split and not is_newest_list and (rows := await _find_correctable(world)):
         chosen = world.random.choice(rows)
         file = max((sent for sent in world.sent if chosen in sent), key=len)
+        # A stated limit: without `once`, only its good rows connect a file with a correction of another name.
+        if not world.source.has_once and all(_mend_row(row) != row for row in file):
+            return
         latest = [world.judge.rows[row.id] for row in file]
         await _send_correction(world, [_mend_row(row) if row in rows else row for row in latest])
 
