@@ -1,4 +1,25 @@
 -- The store, version 1. Times are seconds since the epoch, UTC. Columns that later versions fill exist from the start.
+-- No other program may write to the file. It has the ID ESB1 in its header, and its format in user_version.
+-- One row of each table, here and in the files that later formats add, is:
+--   node                    this store: its ID, its generation (raised by a restore), the last saved time
+--   definition              a configuration, by its hash
+--   body                    a body: its size, its SHA-256, and its bytes or the name of its file
+--   message, keyed          a message, and one of its business keys
+--   delivery, attempt       a delivery, and one of its attempts (of many failures, the first 10 and the last 40)
+--   answer                  the reply of another system to the request of a step
+--   ledger, keyring         an idempotency key or source message ID of this node, and an idempotency key of the group
+--   cursor                  the position of a source, or of one of its partitions
+--   turn                    the place of a message among those with its key in the order_by of a route
+--   state, item             an open group of a step, and a message in it
+--   event, subscription     an event of a topic, and the position of a subscriber
+--   counter, counted        a counter, and the numbers that a delivery or a message has got
+--   awaited                 a sent interchange, and its acknowledgement
+--   receipt                 an outcome for another node
+--   account, account_sum    the counts of R19 by hour, and their sums without the newest hour
+--   waiting                 the backlog of a target
+--   crash                   a file or body that was in progress when esb crashed
+--   pause, action           a pause, and an action of an operator with its reason
+--   heard, comparison       the replies of an old and a new target, and their differences
 CREATE TABLE node (
     id TEXT NOT NULL, generation INTEGER NOT NULL,
     clean INTEGER NOT NULL DEFAULT 1,              -- 0 while a bus has the store open
