@@ -93,7 +93,7 @@ layout: $(DEV)
 	$(VENV)/bin/ruff format --check .
 
 types: $(DEV) $(TYPES)
-	MYPYPATH=.build/types $(VENV)/bin/mypy
+	MYPYPATH=.build/types:docs $(VENV)/bin/mypy
 
 rules: $(DEV)
 	$(PYTEST) -q --durations-min=10 tests/repository
@@ -125,10 +125,10 @@ bench: $(DEV)
 	$(PY) benchmarks/large_bodies.py
 
 docs: $(DEV)
-	$(PY) -m esb.config.tools.reference docs/reference
-	$(PY) -m esb.config.tools.format_reference docs/reference/format-2.md
-	$(PY) -m esb.cli.reference docs/reference/commands.md
-	$(PY) -m esb.config.tools.plugin_reference docs/reference/plugins
+	$(PY) docs/generators/keys.py docs/reference
+	$(PY) docs/generators/format_page.py docs/reference/format-2.md
+	$(PY) docs/generators/commands.py docs/reference/commands.md
+	$(PY) docs/generators/plugin_pages.py docs/reference/plugins
 
 # Takes minutes, because it runs `esb plugin check` on each adapter and format.
 docs-adapters: $(DEV)

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 from click.testing import CliRunner
+from generators.format_page import build_page
 from support.paths import ROOT
 
 from esb.cli import esb
@@ -15,7 +16,6 @@ from esb.config.model import Config
 from esb.config.tools.affected_routes import affected_routes, affected_targets, changed_routes
 from esb.config.tools.diff import compare_configs
 from esb.config.tools.effective_values import effective_config, flatten
-from esb.config.tools.format_reference import build_page
 from esb.config.tools.hot_reload_rules import find_restart_problems
 from esb.config.tools.json_schema import build_schema
 from esb.message.config_format import DIFFERENCES

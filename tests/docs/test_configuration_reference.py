@@ -9,17 +9,19 @@ from pathlib import Path
 import click
 import pytest
 import tomli
+from generators import commands as reference
+from generators.keys import BLOCK, SECTIONS, describe_keys, fill_pages, format_default
 from msgspec.structs import replace
 from support.config_schema import fits
 from support.paths import ROOT
 from support.workbooks import workbook
 
-from esb.cli import COMMANDS, GROUPS, esb, reference
+from esb.cli import COMMANDS, GROUPS, esb
 from esb.config.loader import load_with_problems
 from esb.config.model import ProbeSpec, Waiver
 from esb.config.sections.logins import LOGIN_KEYS
 from esb.config.toml import keys
-from esb.config.tools.reference import BLOCK, SECTIONS, describe_keys, fill_pages, format_default, read_words
+from esb.config.tools.words import read_words
 from esb.plugin.component import RESERVED_KEYS
 from esb.plugin.registry import load_plugins
 

@@ -25,7 +25,7 @@ def find(words: re.Pattern[str], allowed: set[str]) -> dict[str, str]:
 
 
 def test_only_the_page_about_format_1_tells_the_formats_apart() -> None:
-    """The upgrade notes say when the move is due. Other facts belong in esb/config/tools/format_reference.md."""
+    """The upgrade notes say when the move is due. Other facts belong in docs/generators/format_page.md.in."""
     assert find(FORMAT, {FORMAT_PAGE, UPGRADE_PAGE, *POINTERS}) == {}
 
 

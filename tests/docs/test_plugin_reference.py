@@ -5,10 +5,10 @@ from __future__ import annotations
 import ast
 import re
 
+from generators.plugin_pages import read_words, render_page, render_short_page
 from support.paths import ROOT
 
 import esb
-from esb.config.tools.plugin_reference import read_words, render_page, render_short_page
 
 PAGE = ROOT / "docs" / "reference" / "plugins" / "plugin-names.md"
 

@@ -26,7 +26,7 @@ from esb.config.sections.login_requests import MAPPING_KEYS
 from esb.config.sections.lookups import LookupOptions
 from esb.config.toml import keys
 from esb.config.toml.structs import NAME_PATTERN
-from esb.config.tools.reference import read_words
+from esb.config.tools.words import read_words
 from esb.message.config_format import FORMATS
 from esb.message.topic_names import TOPIC_NAME
 from esb.plugin import option_types as units

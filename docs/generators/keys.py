@@ -11,13 +11,11 @@ import sys
 import types
 import typing
 from collections.abc import Iterable, Mapping, Sequence
-from functools import cache, partial
-from importlib.resources import files
+from functools import partial
 from pathlib import Path
 from typing import Any, Final, Literal, get_args, get_origin
 
 import msgspec
-import tomli
 from msgspec import NODEFAULT, Struct
 from msgspec.structs import fields
 
@@ -26,6 +24,7 @@ from esb.config.policies import alerts, retry
 from esb.config.sections.decisions import DecisionOptions
 from esb.config.sections.logins import LOGIN_KEYS, missing_login_keys
 from esb.config.sections.lookups import LookupOptions
+from esb.config.tools.words import read_words
 from esb.network.tls import Tls
 from esb.plugin import option_types as units
 from esb.plugin.component import Component
@@ -96,13 +95,6 @@ SECTIONS: Final[Mapping[str, type[Struct]]] = {
 BLOCK: Final = re.compile(r"<!-- keys: (.+?) -->\n.*?<!-- end -->", re.DOTALL)
 _LINK: Final = re.compile(r"(?<=\]\()[^)#:\s]+(?=[#)])")
 _KINDS: Final = {"source": "Source", "target": "Target", "codec": "Format", "step": "Step", "login": "Login"}
-
-
-@cache
-def read_words() -> Mapping[str, Mapping[str, Mapping[str, str]]]:
-    """words.toml by section and key: `about`, `example`, and `type` and `default` for keys without a Struct."""
-    text = (files("esb.config.tools") / "words.toml").read_text("utf-8")
-    return msgspec.convert(tomli.loads(text), dict[str, dict[str, dict[str, str]]])
 
 
 def format_type(kind: Any) -> str:

@@ -7,7 +7,6 @@ import ast
 import inspect
 import sys
 from collections.abc import Iterator, Mapping
-from importlib.resources import files
 from itertools import pairwise
 from pathlib import Path
 from typing import Any, Final
@@ -104,7 +103,7 @@ Words = Mapping[str, Mapping[str, list[str]]]
 
 def read_words() -> Words:
     """The content of plugin_words.toml."""
-    return tomli.loads(files("esb.config.tools").joinpath("plugin_words.toml").read_text("utf-8"))
+    return tomli.loads(Path(__file__).with_name("plugin_words.toml").read_text("utf-8"))
 
 
 def _parts(kind: type) -> list[type]:
@@ -124,7 +123,7 @@ def list_members(kind: type) -> dict[str, str]:
         function = member.fget if isinstance(member, property) else member
         if inspect.isfunction(function) and not name.startswith("_"):
             members[name] = function.__annotations__["return"] if function is not member else _signature(function)
-    hidden = {*OLD_NAMES.get(kind, ()), "defaults_in_format_1", "texts_in_format_1"}  # see format_reference.md
+    hidden = {*OLD_NAMES.get(kind, ()), "defaults_in_format_1", "texts_in_format_1"}  # see format_page.md.in
     return {name: text for name, text in members.items() if name not in hidden and name[0] != "_"}
 
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import sys
-from importlib.resources import files
 from pathlib import Path
 
 from esb.message.config_format import DIFFERENCES
@@ -22,7 +21,7 @@ def _format_subject(subject: str) -> str:
 
 def build_page() -> str:
     """The whole text of `docs/reference/format-2.md`."""
-    head = (files("esb.config.tools") / "format_reference.md").read_text("utf-8")
+    head = Path(__file__).with_name("format_page.md.in").read_text("utf-8")
     subjects = dict.fromkeys(item.subject for item in DIFFERENCES.values())
     tables = map(_format_subject, subjects)
     return "\n".join([head, "<!-- differences: begin -->\n", *tables, "<!-- differences: end -->\n"])

@@ -5,7 +5,6 @@ from __future__ import annotations
 import inspect
 import sys
 from collections.abc import Iterator
-from importlib.resources import files
 from pathlib import Path
 from typing import Final
 
@@ -54,7 +53,7 @@ def list_commands() -> Iterator[tuple[str, click.Command]]:
 def render_page() -> str:
     """The whole page `docs/reference/commands.md`."""
     commands = dict(list_commands())
-    parts = [(files("esb.cli") / "reference.md").read_text("utf-8")]
+    parts = [Path(__file__).with_name("commands.md.in").read_text("utf-8")]
     for title, names in GROUPS.items():
         rows = "\n".join(f"| `esb {name}` | {COMMANDS[name].about} |" for name in names)
         parts.append(f"## {title}\n\n{_GROUP_TEXTS[title]}\n\n| command | does |\n| --- | --- |\n{rows}\n")

@@ -1,0 +1,1 @@
+"""The programs of `make docs`, which write the generated parts of the manual. They are not installed with esb."""
