@@ -16,6 +16,7 @@ from esb_plugins.formats.csv.read_options import ReadOptions
 from esb_plugins.formats.csv.row_reader import BadRow, Row, RowReader
 from esb_plugins.formats.csv.writer import WriteOptions, Writer
 from msgspec import Struct
+from msgspec.structs import replace
 
 from esb import (
     BadPart,
@@ -73,8 +74,8 @@ class Options(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     """Reading: the number of lines that are skipped first."""
     head: int = 0
     """Reading: the number of records after the skipped lines that go to `source.head`."""
-    foot: int = 0
-    """Reading: the number of last records that go to `source.foot`."""
+    foot: int | None = None
+    """Reading: the number of last records that go to `source.foot`. With 0 the last record is certainly a row."""
     comment: str = ""
     """Lines that begin with this text are skipped."""
     blank: Literal["skip", "error"] = "skip"
@@ -128,6 +129,7 @@ class CsvCodec:
         )
         self._dialect = dialect
         self._options = options
+        self._format = replace(options, foot=options.foot or None)
         self._count_total = count
         self._sum_totals = sums
         self._has_totals = count is not None or bool(sums)
@@ -216,7 +218,7 @@ class CsvCodec:
 
     def keeps(self, codec: object) -> bool:
         """Whether this codec writes the format that `codec` reads, so that unchanged bytes can be sent as they are."""
-        return isinstance(codec, CsvCodec) and codec._options == self._options
+        return isinstance(codec, CsvCodec) and codec._format == self._format
 
     def parts(self, chunks: Iterable[bytes], path: str, /) -> Iterator[Part | BadPart]:
         """Yields each row; an invalid one is a BadPart. Raises DecodeError at the end when a control total differs."""
@@ -275,7 +277,7 @@ def _split_body(body: bytes) -> Sequence[bytes]:
 def open_codec(options: Options, context: Context) -> AbstractAsyncContextManager[CsvCodec]:
     _check_characters(options)
     for name in ("skip_first", "head", "foot"):
-        if getattr(options, name) < 0:
+        if (getattr(options, name) or 0) < 0:
             raise OptionError(name, "must be 0 or more")
     if not options.header and not options.columns:
         raise OptionError("header", "without a header the columns must be named", 'write columns = ["id", "name"]')

@@ -23,7 +23,7 @@ class ReadOptions(Struct, frozen=True, kw_only=True):
     row_names: str = ""
     skip_first: int = 0
     head: int = 0
-    foot: int = 0
+    foot: int | None = None
     comment: str = ""
     skip_blank: bool = True
     pad: bool = False

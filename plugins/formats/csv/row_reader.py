@@ -10,6 +10,7 @@ from typing import Any
 
 from esb_plugins.formats.csv import header, returned_rows
 from esb_plugins.formats.csv.read_options import SAMPLE_ROWS, ReadOptions
+from esb_plugins.formats.total_lines import KEPT_ROWS, note_totals
 from msgspec import Struct
 
 from esb import CsvDialect, CsvReader, CsvRecord, DecodeError, as_declared, cell_number, note_guess, with_decimal_mark
@@ -85,17 +86,22 @@ class RowReader:
         options = self._options
         records = self._read_header(self._records()) if options.header else self._without_header(self._records())
         waiting: deque[CsvRecord] = deque()
-        foot_size = 0 if self._is_part else options.foot
+        foot_size = 0 if self._is_part else options.foot or 0
         last: CsvRecord | None = None
+        tail: deque[list[str]] = deque(maxlen=KEPT_ROWS)
         for record in records:
             if record.is_open:
                 raise _record_error(record)
             waiting.append(record)
+            tail.append(record.cells)
             while len(waiting) > foot_size or (waiting and record.line <= self._last_returned_line):
                 yield self._noted(self._make_row(last := waiting.popleft()))
             if not foot_size and not self._added_at and record.line == self._reader.line:  # no record is read ahead
                 while block := self._reader.read_block():
+                    tail.extend(filter(any, block[0][-KEPT_ROWS:]))
                     yield from self._rows_of_block(*block)
+        if options.foot is None and not self._added_at:
+            note_totals(list(tail), self.row_count)
         self.foot = [_checked_cells(record) for record in waiting]
         if waiting and not options.has_totals:
             if last is None:

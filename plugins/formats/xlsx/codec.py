@@ -68,7 +68,7 @@ class XlsxCodec:
         self._waiting = waiting
         self._options = options
         self._zone = zone
-        self._has_default_options = options == Options()
+        self._has_default_options = options in (Options(), Options(foot=0))
         self._has_types = not {"date", "text"}.isdisjoint(options.types.values())
         self._of_part = Memory(has_types=True) if self._has_types else None
         self.whole = bool(options.foot)

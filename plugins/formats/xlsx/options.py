@@ -33,8 +33,8 @@ class Options(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     columns: list[str] = []
     """Reading: the names that the header must have, or the names for a table without a header. Writing: the columns in
     their order."""
-    foot: int = 0
-    """Reading: the number of last rows that go to `source.foot`."""
+    foot: int | None = None
+    """Reading: the number of last rows that go to `source.foot`. With 0 the last row is certainly no foot."""
     types: dict[str, FieldType] = {}
     """The columns whose values are converted to one type."""
     decimal: Mark = ""
@@ -92,7 +92,7 @@ def check_options(options: Options) -> None:
     parse_range(options.range)
     if options.sheet and not _SHEET_NAME.fullmatch(options.sheet):
         raise OptionError("sheet", "a sheet's name has at most 31 characters, and none of [ ] : * ? / \\")
-    if options.foot < 0:
+    if (options.foot or 0) < 0:
         raise OptionError("foot", "must be 0 or more")
     if not options.header and not options.columns:
         raise OptionError("header", "without a header the columns must be named", 'write columns = ["id", "name"]')
