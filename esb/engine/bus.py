@@ -125,6 +125,7 @@ class Bus:
             self._stage_context(relay), self.pending_replies, self.replies, slots.planner_choice, self.cluster, staged
         )
         relay.on_staged = self.staged.on_staged
+        self.services.refusal_reader = self.staged.splitter.next_refused
         store.staged.new_guard = lambda: NewerValues(self.config)
         self.outbound = Outbound(
             store,
@@ -172,7 +173,6 @@ class Bus:
             enqueue=relay.enqueue,
             send_unsaved=self._send_unsaved,
             wait_for_lanes=relay.wait_for_room,
-            sends_at_once=self._sends_at_once,
             planning_wakeup=asyncio.Event(),
             aggregation_wakeup=asyncio.Event(),
             request_wakeup=asyncio.Event(),
@@ -217,10 +217,6 @@ class Bus:
             choose_planner=self.slots.planner_choice.choose_planner,
             send_unsaved=self._send_unsaved,
         )
-
-    def _sends_at_once(self, target: str) -> bool:
-        lane, health = self.outbound.lanes.get(target), self.services.healths.get(f"target.{target}")
-        return lane is not None and lane.sends_at_once and (health is None or health.state != "down")
 
     def _send_unsaved(self, rows: Sequence[StoredDelivery]) -> bool:
         """A trial reads the outcomes of messages from the store. Without a working store nothing could be counted."""

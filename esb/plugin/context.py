@@ -24,7 +24,7 @@ from esb.plugin.codecs import Codec
 from esb.plugin.numbering import Acknowledgement
 from esb.plugin.old_names import move_old_fields, renamed, with_new_names
 from esb.plugin.option_types import RequestMap
-from esb.plugin.sources import AcceptedFormat, Events, Lag, Share
+from esb.plugin.sources import AcceptedFormat, Events, Lag, RefusedRows, Share
 
 
 class Program(Protocol):
@@ -217,6 +217,8 @@ class Services(Protocol):
     async def save_checkpoint(self, source: str, checkpoint: bytes, /) -> None: ...
 
     async def positions(self, source: str, /) -> Mapping[str, int]: ...
+
+    async def next_refused(self, source: str, returned: RefusedRows | None, /) -> RefusedRows | None: ...
 
     async def message_status(self, uid: str, /) -> Any: ...
 
@@ -430,6 +432,13 @@ class Context(Struct, frozen=True, kw_only=True):
     async def positions(self) -> Mapping[str, int]:
         """The offset of the last stored message of each partition of this source."""
         return await self.services.positions(self.name)
+
+    async def refused_rows(self) -> AsyncIterator[RefusedRows]:
+        """For a source of files: each file of which a target has refused rows since the last call. A file comes again
+        unless the loop goes on after it. Raises StoreError."""
+        found = None
+        while found := await self.services.next_refused(self.name, found):
+            yield found
 
     async def message_status(self, uid: str) -> Any:
         """The status of a message for its sender: `route`, `caller`, `state`. None when the message is unknown."""

@@ -146,6 +146,18 @@ class PlanResult(Struct, frozen=True, kw_only=True):
 Outcome = PlanResult
 
 
+class RefusedRows(Struct, frozen=True):
+    """A file of which a target has refused rows. `folder` is its subfolder, and `refused` are numbers of the store.
+    `rejected` has all bad rows of the file, as in `PlanResult`."""
+
+    message: str
+    route: str
+    name: str
+    folder: str
+    refused: Sequence[int]
+    rejected: Sequence[tuple[int | None, bytes, str]] = ()
+
+
 class Accepted(Struct, frozen=True, kw_only=True):
     """The message is on disk. `duplicate`: its `once` or `source_id` is known; the source answers as the first time.
 

@@ -131,3 +131,9 @@ def rejected_files(name: str, rejected: Sequence[tuple[int | None, bytes, str]])
 
             return {fit_name(workbook[1], ".bad.xlsx"): row_parts.format_rejected(rejected)}
     return {fit_name(name.removesuffix(".csv"), ".bad.csv"): format_rejected(rejected)}
+
+
+def has_rows_of(content: bytes, earlier: bytes) -> bool:
+    """Whether a file of rejected rows has all lines of an earlier one, so that nothing is lost when it replaces it."""
+    new, old = (set(item.removeprefix(codecs.BOM_UTF8).splitlines()) for item in (content, earlier))
+    return bool(old) and old <= new

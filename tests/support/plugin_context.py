@@ -55,6 +55,7 @@ class FakeServices:
         self.secrets = dict(secrets or {})
         self.expressions = dict(expressions or {})
         self.codecs = dict(codecs or {})
+        self.refused: list[Any] = []
         self.cursors: dict[tuple[str, str], bytes] = {}
         self.healths: list[tuple[str, str, str]] = []
         self.open_connections = 0
@@ -123,6 +124,10 @@ class FakeServices:
 
     async def save_checkpoint(self, source: str, checkpoint: bytes, /) -> None:
         self.cursors[source, ""] = checkpoint
+
+    async def next_refused(self, source: str, returned: Any, /) -> Any:
+        self.refused = [item for item in self.refused if item is not returned]
+        return next(iter(self.refused), None)
 
     async def positions(self, source: str, /) -> Mapping[str, int]:
         return {}

@@ -100,12 +100,6 @@ class Lane:
         """Deliveries in memory that wait for others to fill their batch."""
         return self._grouping.waiting
 
-    @property
-    def sends_at_once(self) -> bool:
-        """Whether no stop, pause, outage, limit or batch holds a due delivery back."""
-        is_halted = self._draining or self.flow.pause is not None or self.outcomes.outage.is_unreachable
-        return not is_halted and self.spec.limit is None and self.spec.batch is None
-
     def apply(self, spec: TargetSpec, policy: RetryPolicy) -> None:
         """Takes over settings that need no new lane."""
         self.settings.spec, self.settings.policy = spec, policy

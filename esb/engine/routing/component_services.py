@@ -68,7 +68,7 @@ from esb.plugin.members import CodecMembers
 from esb.plugin.numbering import Acknowledgement, Numbering
 from esb.plugin.option_types import decode_option
 from esb.plugin.registry import Registry
-from esb.plugin.sources import Events
+from esb.plugin.sources import Events, RefusedRows
 from esb.plugin.stragglers import Stragglers
 from esb.plugin.watchdog import allow_waiting
 from esb.redaction import STORED_BODY, Secrets, note_protected_use
@@ -272,6 +272,7 @@ class BusServices(Services):
         self.subscriptions: Callable[[str], AbstractAsyncContextManager[Events]] | None = None
         self.checkpoint_writer: Callable[[str, bytes], Awaitable[None]] | None = None
         self.position_reader: Callable[[str], Awaitable[Mapping[str, int]]] | None = None
+        self.refusal_reader: Callable[[str, RefusedRows | None], Awaitable[RefusedRows | None]] | None = None
         self.counters = CounterService()
         self.only_previews = False
         self.checkpoint_reader = checkpoint
@@ -293,6 +294,7 @@ class BusServices(Services):
         services._stored_bodies, services.open_connections = self._stored_bodies, self.open_connections
         services.subscriptions, services.checkpoint_writer = self.subscriptions, self.checkpoint_writer
         services.position_reader, services.gate = self.position_reader, self.gate
+        services.refusal_reader = self.refusal_reader
         services.stragglers, services.counters = self.stragglers, self.counters
         services.format.on_note = self.format.on_note
         if config.secrets == self.config.secrets:
@@ -548,6 +550,9 @@ class BusServices(Services):
 
     async def positions(self, source: str, /) -> Mapping[str, int]:
         return {} if self.position_reader is None else await self.position_reader(source)
+
+    async def next_refused(self, source: str, returned: RefusedRows | None, /) -> RefusedRows | None:
+        return None if self.refusal_reader is None else await self.refusal_reader(source, returned)
 
     async def message_status(self, uid: str, /) -> Any:
         return None if self.status_reader is None else await self.status_reader(uid)

@@ -7,7 +7,7 @@ import asyncio
 import logging
 import math
 from collections import Counter, defaultdict
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import nullcontext, suppress
 from functools import partial
 from typing import Final
@@ -37,13 +37,12 @@ from esb.engine.store.outbox.engine_queries import message_state
 from esb.engine.store.outbox.facts import Stage
 from esb.engine.store.outbox.rows import pack, unpack_values
 from esb.engine.store.records import NewMessage, file_name
-from esb.engine.store.staged import faulty_files
-from esb.engine.store.staged.open_messages import find_untried_part
+from esb.engine.store.staged import faulty_files, unreturned_rows
 from esb.engine.store.staged.stages import OpenMessage, Progress, SplitFile, stages_of
 from esb.errors import BodyDamaged, MessageError, NotReady, StoreError, counted, describe
 from esb.message.causes import Cause
 from esb.message.guesses import WORK
-from esb.plugin.sources import PlanResult
+from esb.plugin.sources import PlanResult, RefusedRows
 from esb.plugin.thread_shares import threads_of
 
 MAX_NAMED_PARTS: Final = 10
@@ -57,10 +56,6 @@ MAX_CONCURRENT = 4
 
 ORDER_WAIT_S = 0.2
 """The longest wait for the earlier messages of a route. Then the other routes go first."""
-
-REFUSAL_WAIT_S, REFUSAL_POLL_S = 5.0, 0.02
-"""How long after its split a file waits for the first attempts of its rows. A longer wait would let a slow target
-stop the source."""
 
 PAGE_MESSAGES = 16
 """Messages that are read from the store at a time."""
@@ -257,26 +252,24 @@ class Splitter:
             self._planning_waiters[uid].remove(future)
         if state is None:
             return PlanResult(state="done")
-        if state.parts:
-            await self._wait_for_refusals(uid)
-        rejected = tuple(await store.staged.rejected_parts(uid)) if state.parts else ()
-        if rejected and any(planner.route.unwraps for planner in self._context.current_planners(state.route)):
-            rejected = (UNWRAPPED_ROWS,)
+        rejected = await self._read_rejected(uid, state.route) if state.parts else ()
         final = "open" if state.has_recipients and state.state == "quarantined" else state.state
         return PlanResult(state=final, reason=state.reason, parts=state.parts, rejected=rejected)
 
-    async def _wait_for_refusals(self, uid: str) -> None:
-        """Waits a little for the targets, so that the rows which they refuse go back with the other bad rows."""
-        loop = asyncio.get_running_loop()
-        deadline = loop.time() + REFUSAL_WAIT_S  # the clock of the bus may stand still
-        part, delay = 0, REFUSAL_POLL_S
-        while (left := deadline - loop.time()) > 0:
-            now = self._context.clock.now()
-            untried = await self._context.store.read(find_untried_part, uid, part, now - REFUSAL_WAIT_S, now)
-            if untried is None or not self._context.sends_at_once(untried[1]):
-                return
-            await asyncio.sleep(min(delay, left))
-            part, delay = untried[0], delay * 1.3  # many files may wait at the same time
+    async def next_refused(self, source: str, returned: RefusedRows | None) -> RefusedRows | None:
+        """The bad rows of the next file of which a target has refused rows. The source has written `returned`."""
+        store = self._context.store
+        if returned is not None:
+            await store.staged.save_returned(returned)
+        found = await store.read(unreturned_rows.find_file, source, self._context.clock.now())
+        return found and replace(found, rejected=await self._read_rejected(found.message, found.route, found.refused))
+
+    async def _read_rejected(
+        self, uid: str, route: str, refused: Sequence[int] = ()
+    ) -> Sequence[tuple[int | None, bytes, str]]:
+        rejected = tuple(await self._context.store.staged.rejected_parts(uid, refused))
+        unwraps = any(planner.route.unwraps for planner in self._context.current_planners(route))
+        return (UNWRAPPED_ROWS,) if rejected and unwraps else rejected
 
     async def _replan(self, planner: Planner, row: OpenMessage) -> None:
         """Plans a released message again from its bytes."""

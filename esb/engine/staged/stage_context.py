@@ -55,8 +55,6 @@ class StageContext(Struct, frozen=True, kw_only=True):
     enqueue: Callable[[Sequence[StoredDelivery]], None]
     send_unsaved: SendUnsaved
     wait_for_lanes: Callable[[Iterable[str]], Awaitable[bool]]
-    sends_at_once: Callable[[str], bool]
-    """Whether nothing holds back the deliveries of this target."""
     planning_wakeup: asyncio.Event
     aggregation_wakeup: asyncio.Event
     request_wakeup: asyncio.Event

@@ -34,8 +34,9 @@ def esb_slots(setup: Setup) -> None:
 @hook
 def esb_open(bus: Bus) -> None:
     if bus.cluster.workers.own_folder is not None:
-        from esb.features.workers.worker import serve_requests
+        from esb.features.workers.worker import serve_requests, share_refusals
 
+        share_refusals(bus)
         bus.servers.append(serve_requests(bus))
 
 

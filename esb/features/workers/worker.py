@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
-from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext, suppress
 from functools import reduce
 from operator import or_
 from typing import Any
 
 import msgspec
-from msgspec import Raw
+from msgspec import Raw, Struct
 from msgspec.structs import replace
 
 from esb.admin.store.source_positions import read_all_positions
@@ -38,7 +38,7 @@ from esb.features.workers.news_socket import NewsSocket
 from esb.features.workers.ownership import Ownership
 from esb.features.workers.shared_limits import SharedLimits
 from esb.features.workers.worker_group import WorkerGroup
-from esb.plugin.sources import Accept, PlanResult, Share
+from esb.plugin.sources import Accept, PlanResult, RefusedRows, Share
 
 
 class RequestHandler:
@@ -148,6 +148,28 @@ def apply_config(bus: Bus, config: Config) -> None:
     """Computes the owners for a new configuration, and publishes its hash."""
     bus.parts[Ownership].apply(config)
     bus.parts[Membership].apply_config(config)
+
+
+class RefusalRequest(Struct, frozen=True, tag="refused"):
+    """Asks for the next file of a source of which a target has refused rows."""
+
+    source: str
+    returned: RefusedRows | None
+
+
+def share_refusals(bus: Bus) -> None:
+    """Lets a source that runs in one worker return the refused rows of all workers."""
+    group, read = bus.parts[WorkerGroup], bus.staged.splitter.next_refused
+
+    async def read_all(source: str, returned: RefusedRows | None) -> RefusedRows | None:
+        found, request = await read(source, returned), RefusalRequest(source, returned)
+        for number in () if source in group.shared_sources else group.others:
+            with suppress(Busy, StoreError):
+                found = await group.request(number, request, RefusedRows | None) or found  # type: ignore[arg-type]
+        return found
+
+    group.add_handler(RefusalRequest, lambda asked: read(asked.source, asked.returned))
+    bus.services.refusal_reader = read_all
 
 
 @asynccontextmanager

@@ -42,6 +42,7 @@ class WorkerGroup:
         self.own_folder: Path | None = self.store_folder(number)
         self.others: Sequence[int] = [other for other in range(1, count + 1) if other != number]
         self._clients: dict[int, WorkerClient] = {}
+        self.shared_sources: set[str] = set()
         self.handlers: dict[type, Callable[..., Awaitable[object]]] = {}
 
     def find_retired(self) -> list[int]:
@@ -80,6 +81,7 @@ class WorkerGroup:
     @asynccontextmanager
     async def share(self, name: str) -> AsyncIterator[Share]:
         """Runs the block in all workers at once; each gets its part of the source."""
+        self.shared_sources.add(name)
         descriptor = os.open(
             self.shared_file(f"{name} {self.number}", "part"), os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600
         )
@@ -88,6 +90,7 @@ class WorkerGroup:
                 await asyncio.sleep(0.01)
             yield SourceShare(self, name)
         finally:
+            self.shared_sources.discard(name)
             os.close(descriptor)
 
     @asynccontextmanager

@@ -10,7 +10,7 @@ import shutil
 from collections import deque
 from collections.abc import Iterator, Sequence
 from datetime import UTC, datetime
-from itertools import groupby, islice
+from itertools import groupby, islice, takewhile
 from pathlib import Path
 from typing import Any
 from zoneinfo import ZoneInfo
@@ -21,13 +21,13 @@ from esb_plugins.adapters.file.trace_context import read_context
 from esb_plugins.file_kit import archives
 from esb_plugins.file_kit.archives import Member, Unpack
 from esb_plugins.file_kit.file_names import display_name
-from esb_plugins.file_kit.new_names import fit_name
-from esb_plugins.file_kit.rejected_files import rejected_files
+from esb_plugins.file_kit.new_names import fit_name, numbered_names
+from esb_plugins.file_kit.rejected_files import has_rows_of, rejected_files
 from esb_plugins.file_kit.source_rules import MAX_BATCH_FILES, TODAY_PLACEHOLDER
 from esb_plugins.file_kit.unpacking import member_file_name, member_message
 from msgspec import Struct
 
-from esb import Accept, Accepted, Busy, Closing, Context, Incoming, MessageError, StoreError
+from esb import Accept, Accepted, Busy, Closing, Context, Incoming, MessageError, StoreError, describe
 
 MAX_REASONS = 10_000
 """Reasons of earlier runs that are read at the start."""
@@ -161,6 +161,7 @@ class Handover:
         self._recheck_delay_s = recheck_delay_s
         self.early_files = EarlyFiles()
         self.stuck_files: dict[str, str] = {}
+        self.return_problem = ""
 
     async def submit_files(self, paths: Sequence[Path], folder: Path, accept: Accept) -> None:
         """Submits the claimed files of one folder in order. Consecutive plain files are submitted together."""
@@ -265,7 +266,7 @@ class Handover:
         if accepted.planned is not None:
             outcome = await accepted.planned()
             if outcome.rejected:
-                await self._context.thread(self._write_rejected, item, outcome.rejected)
+                await self._context.thread(self._write_rejected, item.folder, item.name, outcome.rejected)
             if outcome.state == "quarantined":
                 return await self._on_refused(item, outcome.reason, accepted.id)
         if item.member:
@@ -277,13 +278,27 @@ class Handover:
             self.early_files.add(AcceptedFile(place, item.name, item.folder, accepted.id, size, recheck_at))
         return place is not None
 
-    def _write_rejected(self, item: FileItem, rejected: Any) -> None:
+    async def return_refused(self) -> None:
+        """Adds the rows that targets have refused since the last poll to the rejected rows of their files."""
+        self.return_problem = ""
+        try:
+            async for file in self._context.refused_rows():
+                folder = self._root / file.folder
+                await self._context.thread(self._write_rejected, folder, file.name, file.rejected, True)
+        except (OSError, StoreError) as error:
+            self.return_problem = f"refused rows cannot be returned: {describe(error)}"
+
+    def _write_rejected(self, folder: Path, name: str, rejected: Any, extends: bool = False) -> None:
         """Writes the rejected rows to the bad folder, numbered if the name is in use. A repeat after a crash writes
-        nothing."""
-        place = self._bad.path_at(item.folder, self._context.clock.now())
+        nothing. With `extends` they replace the newest file of that name, if they include its rows."""
+        place = self._bad.path_at(folder, self._context.clock.now())
         place.mkdir(parents=True, exist_ok=True)
-        for name, content in rejected_files(item.name, rejected).items():
-            durable_files.write_new_file(place, name, content)
+        for bad_name, content in rejected_files(name, rejected).items() if rejected else ():
+            used = list(takewhile(Path.is_file, map(place.joinpath, numbered_names(bad_name)))) if extends else []
+            if used and used[-1].stat().st_size <= len(content) and has_rows_of(content, used[-1].read_bytes()):
+                durable_files.replace_file(used[-1], content)
+            else:
+                durable_files.write_new_file(place, bad_name, content)
 
     async def _on_refused(self, item: FileItem, reason: str, message: str = "") -> bool:
         text = f"{reason}\n" + (f"message {message}: esb quarantine show {message}" if message else "")

@@ -145,6 +145,7 @@ class FileSource:
             for path, reason in self._handover.early_files.in_bad.items()
         ]
         problems += [f"{name} is not read: {reason}" for name, reason in (self._unread | self._special).items()]
+        problems += filter(None, [self._handover.return_problem])
         if self._lock.is_overdue:
             problems.append(f"another node works in {self._folder} and holds its lock")
         if not problems:
@@ -163,6 +164,7 @@ class FileSource:
                 if folder == self._folder:
                     raise
                 self._block(folder.parent, folder.name, error)
+        await self._handover.return_refused()
         await self._handover.recheck_accepted(self._folder)
         if self._context.clock.now() >= self._next_search:
             self._next_search = self._context.clock.now() + SEARCH_INTERVAL_S

@@ -17,7 +17,7 @@ from esb_plugins.adapters.remote_files.remote_file import RemoteFile
 from esb_plugins.adapters.remote_files.session import CHUNK_BYTES, Refused, Session, chunks_of
 from esb_plugins.file_kit.file_names import display_name
 from esb_plugins.file_kit.new_names import fit_name, numbered_names
-from esb_plugins.file_kit.rejected_files import rejected_files
+from esb_plugins.file_kit.rejected_files import has_rows_of, rejected_files
 from esb_plugins.file_kit.source_rules import RECHECK_FACTOR, TODAY_PLACEHOLDER
 from msgspec import Struct
 
@@ -65,7 +65,7 @@ class Disposal:
     async def finish(self, session: Session, file: RemoteFile, message: str) -> None:
         """Moves or deletes a file that is stored as this message, with the size that was read."""
         if self._options.after == "move":
-            path = await _free_path(session, await self._folder(session, self._options.done, file), file.name)
+            _, path = await _last_paths(session, await self._folder(session, self._options.done, file), file.name)
             await session.rename(file.path, path)
             if not file.version:  # an object cannot grow
                 due = self._clock.now() + RECHECK_FACTOR * self._options.settled
@@ -117,17 +117,26 @@ class Disposal:
         await session.upload(path, self._chunks(member.body))
 
     async def return_rows(
-        self, session: Session, file: RemoteFile, name: str, rejected: Sequence[tuple[int | None, bytes, str]]
+        self,
+        session: Session,
+        file: RemoteFile,
+        name: str,
+        rejected: Sequence[tuple[int | None, bytes, str]],
+        *,
+        extends: bool = False,
     ) -> None:
-        """Writes the rejected rows of a file, or of its member of this name, into `bad`."""
+        """Writes the rejected rows of a file, or of its member of this name, into `bad`. With `extends` they replace
+        the newest file of that name, if they include its rows."""
         for bad_name, content in rejected_files(name, rejected).items() if rejected else ():
-            folder = await self._folder(session, self._options.bad, file)
-            await session.upload(await _free_path(session, folder, bad_name), chunks_of(content))
+            newest, path = await _last_paths(session, await self._folder(session, self._options.bad, file), bad_name)
+            if extends and newest and await _is_included(session, newest, content):
+                await session.remove(path := newest)
+            await session.upload(path, chunks_of(content))
 
     async def _write_reason(self, session: Session, file: RemoteFile, name: str, reason: str) -> str:
         """Returns the path in `bad` that the reason belongs to."""
         folder = await self._folder(session, self._options.bad, file)
-        path = await _free_path(session, folder, name)
+        _, path = await _last_paths(session, folder, name)
         await session.upload(join(folder, fit_name(basename(path), ".reason.txt")), chunks_of(f"{reason}\n".encode()))
         return path
 
@@ -176,9 +185,20 @@ async def _true_size(session: Session, path: str, stored: int) -> int | None:
     return (await measure(session, path))[0]
 
 
-async def _free_path(session: Session, folder: str, name: str) -> str:
-    """A path in the folder that no file has. Senders often use one name for years, so the free number is searched by
-    doubling and halving."""
+async def _is_included(session: Session, path: str, content: bytes) -> bool:
+    """Whether these rejected rows include those of a file on the server."""
+    earlier = bytearray()
+
+    async def add(chunk: bytes) -> None:
+        earlier.extend(chunk[: max(0, len(content) + 1 - len(earlier))])
+
+    await session.download(path, add)
+    return len(earlier) <= len(content) and has_rows_of(content, bytes(earlier))
+
+
+async def _last_paths(session: Session, folder: str, name: str) -> tuple[str, str]:
+    """The newest path of this name in the folder or "", and the next one, which no file has. Senders often use one name
+    for years, so the free number is searched by doubling and halving."""
     names = numbered_names(name)
     known = [next(names)]
 
@@ -194,4 +214,4 @@ async def _free_path(session: Session, folder: str, name: str) -> str:
     while free - used > 1:
         middle = (used + free) // 2
         used, free = (middle, free) if await is_used(middle) else (used, middle)
-    return join(folder, known[free])
+    return join(folder, known[used]) if free else "", join(folder, known[free])

@@ -188,6 +188,7 @@ class RemoteSource:
         with self._problems.reporting(self._root, "cannot be checked for incomplete files"):
             await self._disposal.recheck(session)
         await self._recheck_pending(session, present, now)
+        await self._return_refused(session)
         folders = [[file for file in files if split_pending_delete(file.name) is None] for files in folders]
         waiting: list[RemoteFile] = []
         for files in folders:
@@ -234,6 +235,15 @@ class RemoteSource:
             if (stored := split_pending_delete(file.name)) is not None and self._selection.reads(stored[0]):
                 with self._problems.reporting(file.path, "cannot be moved or deleted"):
                     await self._disposal.recheck_pending(session, file, *stored, now - self._since[file])
+
+    async def _return_refused(self, session: Session) -> None:
+        """Adds the rows that targets have refused since the last poll to the rejected rows of their files. Nothing goes
+        back to a server on which files do not move."""
+        with self._problems.reporting(self._root, "cannot take back refused rows"):
+            async for item in self._context.refused_rows():
+                if self._options.moves:
+                    file = RemoteFile(join(self._root, item.folder) if item.folder else self._root, item.name, 0, 0.0)
+                    await self._disposal.return_rows(session, file, item.name, item.rejected, extends=True)
 
     async def _list(self, session: Session, folder: str, depth: int) -> list[list[RemoteFile]]:
         """The files of a folder, and with `recursive` of each subfolder."""

@@ -1,7 +1,5 @@
 """A row that a target refuses makes its file faulty, and a target that overwrites takes each list whole."""
 
-import asyncio
-import re
 import sqlite3
 from contextlib import asynccontextmanager, closing
 
@@ -14,7 +12,6 @@ from esb.admin.control_bus import create_control_bus
 from esb.admin.endpoints import find_endpoint
 from esb.admin.messages import backlog
 from esb.admin.store import message_queries
-from esb.engine.staged import splitter
 from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.engine.store.staged import faulty_files
 from esb.testing.harness import open_harness
@@ -60,7 +57,10 @@ class Shop:
         await self.harness.advance(2)
 
     async def returned(self, uid):
-        return (await self.harness.bus.staged.wait_planned(uid)).rejected
+        await self.harness.settled()
+        found = await self.harness.bus.services.next_refused("route.stock", None)
+        assert await self.harness.bus.services.next_refused("route.stock", found) is None
+        return found.rejected if found and found.message == uid else ()
 
     async def reasons(self, kind):
         return [item.reason for item in await held_items.found(self.harness.bus.store, kind)]
@@ -89,8 +89,7 @@ async def test_the_correction_of_a_refused_row_repeats_no_other_row(tmp_path, si
         await shop.load(1, -2, 3, fourth, 5)
         await shop.load(1, 2, 3, 4, 5)
         assert shop.numbers() == [1, 2, 3, 4, 5]
-        (reason,) = await shop.reasons("dead")
-        assert re.match("corrected by the file 'a.csv': discard it, a release .*CHECK constraint", reason)
+        assert await shop.reasons("dead") == []
 
 
 @with_and_without_size
@@ -151,8 +150,7 @@ async def test_a_refused_row_is_returned_and_its_returned_correction_is_recognis
         await shop.send(text.replace("A1,-2", "A1,2").replace("A3,many", "A3,4"))
         await shop.harness.settled()
         assert shop.numbers() == [1, 2, 3, 4]
-        (reason,) = await shop.reasons("dead")
-        assert re.match("corrected by the file 'a.csv': discard it, a release .*CHECK constraint", reason)
+        assert await shop.reasons("dead") == []
 
 
 @with_and_without_size
@@ -173,27 +171,41 @@ async def pause(shop):
     await find_endpoint("POST", "/pause").handler(create_control_bus(shop.harness.bus), request)
 
 
-@pytest.mark.parametrize("key", ['limit = "1/h"', 'batch = { wait = "600s" }', ""], ids=["limit", "batch", "paused"])
-async def test_a_file_does_not_wait_for_a_target_that_holds_its_rows_back(tmp_path, monkeypatch, key):
-    monkeypatch.setattr(splitter, "REFUSAL_WAIT_S", 600.0)
-    async with open_shop(tmp_path, with_key(key)) as shop:
-        if not key:
-            await pause(shop)
-        accepted = await shop.send("sku,n\nA0,1\nA1,2\nA2,3\n")
-        async with asyncio.timeout(10):
-            assert not await shop.returned(accepted.id)
+async def test_a_refused_row_waits_at_most_a_minute_for_the_other_rows(tmp_path):
+    async with open_shop(tmp_path, with_key('order_by = "all"')) as shop:
+        accepted = await shop.send("sku,n\nA0,-1\nA1,2\nA2,3\n")
+        assert not await shop.returned(accepted.id)
+        await shop.harness.advance(61)
+        assert [line for line, _, _ in await shop.returned(accepted.id)] == [2]
 
 
-async def test_a_file_does_not_wait_behind_a_backlog(tmp_path):
-    async with open_shop(tmp_path) as shop:
-        await pause(shop)
-        found = []
-        for number in (1, 2):
-            accepted = await shop.send(f"sku,n\nA0,{number}\n")
-            await shop.harness.advance(2)
-            now = shop.harness.bus.clock.now()
-            found.append(await shop.harness.bus.store.read(splitter.find_untried_part, accepted.id, 0, now - 5, now))
-        assert found == [(1, "db"), None]
+ONCE = ('"rows"', '"rows", once = "{body.sku}"')
+
+
+@pytest.mark.parametrize("changes", [[], [with_key('order_by = "{body.sku}"')]], ids=["plain", "ordered"])
+async def test_a_correction_takes_the_key_of_a_refused_row(tmp_path, changes):
+    async with open_shop(tmp_path, ONCE, *changes) as shop:
+        await shop.load(1, -2, 3)
+        await shop.load(1, -2, 3)
+        assert len(await shop.reasons("dead")) == 1
+        await shop.load(1, 2, 3)
+        assert shop.numbers() == [1, 2, 3]
+        assert await shop.reasons("dead") == await shop.reasons("quarantine") == []
+
+
+async def test_a_refused_row_keeps_its_key_if_another_target_has_it(tmp_path):
+    async with open_shop(tmp_path, ONCE, BOTH) as shop:
+        await shop.load(1, -2)
+        await shop.load(1, 2)
+        assert (shop.numbers(), shop.numbers("copy")) == ([1], [-2, 1])
+        assert len(await shop.reasons("dead")) == len(await shop.reasons("quarantine")) == 1
+
+
+async def test_a_corrected_row_goes_on_behind_the_dead_letter_of_its_order_key(tmp_path):
+    async with open_shop(tmp_path, with_key('order_by = "{body.sku}"')) as shop:
+        await shop.load(1, -2, 3)
+        await shop.load(1, 2, 3)
+        assert shop.numbers() == [1, 2, 3]
 
 
 async def test_a_refusal_costs_the_same_after_many_others(tmp_path, monkeypatch):

@@ -20,15 +20,16 @@ from esb.engine.store.encryption.sealing import cipher_of
 from esb.engine.store.encryption.statements import opened
 from esb.engine.store.outbox.facts import IS_TO_RECIPIENT, is_request
 from esb.engine.store.outbox.idempotency import IS_KEY
-from esb.engine.store.outbox.rows import HAS_RECIPIENTS, fingerprint, pack, part_line, unpack_values
+from esb.engine.store.outbox.rows import HAS_RECIPIENTS, pack, part_line, unpack_values
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import StoredDelivery, file_name
 from esb.engine.store.sqlite.selects import select_value
 from esb.engine.store.sqlite.uid_index import ROW_OF_UID
-from esb.engine.store.staged import inherited
-from esb.engine.store.staged.part_keys import change_held
+from esb.engine.store.staged import inherited, unreturned_rows
+from esb.engine.store.staged.part_keys import change_held, supersede_refused
 from esb.engine.store.staged.stages import Progress, SplitFile
 from esb.message.joined_rows import DeliveryRows
+from esb.message.source_names import receiving_source
 
 log = logging.getLogger("esb.store")
 
@@ -84,16 +85,12 @@ _REWRITE = f"UPDATE ledger SET answer_body = ? WHERE {_OF_FILE}"
 _ADD_PIECE = """INSERT OR IGNORE INTO ledger (scope, key, message, state, answer_body, expires)
 VALUES (?, ?, ?, 'piece', ?, ?)"""
 _HANDLED = """SELECT id FROM message WHERE id IN (SELECT value FROM json_each(?))
-AND state NOT IN ('quarantined', 'unmatched', 'dropped', 'dead')"""
+AND state NOT IN ('quarantined', 'unmatched', 'dropped', 'dead', 'superseded')"""
 _FILE_OF_PART = f"""SELECT part.part, m.id, m.uid, m.route, {inherited.SOURCE} FROM message part
 JOIN message m ON m.id = part.parent WHERE part.id = ? AND m.made = 'source'"""
 _IS_SHARED = f"""SELECT 1 FROM delivery WHERE message = ?1 AND id <> ?2 AND {IS_TO_RECIPIENT} AND state <> 'superseded'
 UNION ALL SELECT 1 FROM message WHERE parent = ?1 AND made IN ('route', 'event') LIMIT 1"""
 _UNREAD_FILES = f"SELECT message FROM ledger WHERE scope IN (SELECT value FROM json_each(?)) AND state = '{_UNREAD}'"
-_REFUSAL = f"SELECT error FROM delivery WHERE message = ? AND {IS_TO_RECIPIENT} AND state = 'dead'"
-_REFUSED_WITH = ", a release would send the row a second time. It was refused with: "
-_MARK_DEAD = f"""UPDATE delivery SET error = ?, cause = '', fingerprint = ?
-WHERE message = ? AND {IS_TO_RECIPIENT} AND state = 'dead'"""
 
 
 class FaultyFile(Struct, frozen=True):
@@ -160,10 +157,9 @@ def save_file(transaction: Transaction, progress: Progress, file: SplitFile) -> 
     if not (file.digests or file.replaced or file.corrects or file.resembles):
         return
     for row in file.replaced:
-        reason = f"corrected by the file {file.name!r}: discard it"
-        change_held(transaction, row, "unmatched", reason)
-        if (refusal := select_value(db, _REFUSAL, (row,))) is not None:
-            db.execute(_MARK_DEAD, (f"{reason}{_REFUSED_WITH}{refusal}", fingerprint(reason), row))
+        reason = f"corrected by the file {file.name!r}"
+        change_held(transaction, row, "unmatched", f"{reason}: discard it")
+        supersede_refused(transaction, row, reason)
     bad = {part: row for part, row, _, _ in db.execute(_BAD, (message.row,))}
     earlier: dict[int, int] = {}
     if not file.corrects and (original := _file_of(db, file.replaced)) is not None:
@@ -224,8 +220,8 @@ def add_refusal(transaction: Transaction, delivery: StoredDelivery) -> None:
     try:
         rows = DeliveryRows.of(delivery.values)
         if rows is None or rows.layout is None:
-            is_shared = has_other_recipients(transaction.db, delivery.message, delivery.row)
-            add_late_fault(transaction, delivery.message, is_shared=is_shared or bool(rows and rows.others))
+            other = select_value(transaction.db, _IS_SHARED, (delivery.message, delivery.row))
+            add_late_fault(transaction, delivery.message, is_shared=bool(other or (rows and rows.others)), returns=True)
     except sqlite3.Error:
         raise  # the transaction may have ended
     except Exception as error:  # the outcome must be saved, or the row would be sent again and again
@@ -234,14 +230,10 @@ def add_refusal(transaction: Transaction, delivery: StoredDelivery) -> None:
         )
 
 
-def has_other_recipients(db: sqlite3.Connection, message: int, delivery: int) -> bool:
-    """Whether a part goes anywhere else than by this delivery."""
-    return select_value(db, _IS_SHARED, (message, delivery)) is not None
-
-
-def add_late_fault(transaction: Transaction, row: int, *, is_shared: bool = False) -> None:
+def add_late_fault(transaction: Transaction, row: int, *, is_shared: bool = False, returns: bool = False) -> None:
     """Adds a part that a step or a target has refused after the split to its file. The part is a piece of its own,
-    because rewriting a large file for each refused row would take quadratic time."""
+    because rewriting a large file for each refused row would take quadratic time. With `returns` the source
+    returns it at its first refusal, unless it has other recipients."""
     db = transaction.db
     if (whole := db.execute(_FILE_OF_PART, (row,)).fetchone()) is None:
         return
@@ -255,7 +247,9 @@ def add_late_fault(transaction: Transaction, row: int, *, is_shared: bool = Fals
     returned = _returned_text(*db.execute(_REASON_AND_TRACE, (row,)).fetchone())
     if found is None:
         _save(db, origin, FaultyFile(uid, whole_row, file_name(source), b"", {}, False, returned=returned), expires)
-    db.execute(_ADD_PIECE, (*name, entry, pack((_SHARED if is_shared else _LATE, part, row)), expires + 1))
+    added = db.execute(_ADD_PIECE, (*name, entry, pack((_SHARED if is_shared else _LATE, part, row)), expires + 1))
+    if added.rowcount and returns and not is_shared:
+        unreturned_rows.add(transaction, receiving_source(source, route), uid, row)
     if state == _CLEAN and (file := read_file(db, uid)) is not None:
         _forget(db, uid)
         _save(db, origin, msgspec.structs.replace(file, returned=returned), expires)

@@ -10,12 +10,11 @@ import msgspec
 from msgspec.structs import replace
 
 from esb.engine.store.outbox.accounting import IS_PROBE
-from esb.engine.store.outbox.facts import IS_NOT_IN_TURN, IS_TO_RECIPIENT, PLAN_AGAIN, Stage, StageKind, is_at_step
+from esb.engine.store.outbox.facts import IS_NOT_IN_TURN, PLAN_AGAIN, Stage, StageKind, is_at_step
 from esb.engine.store.outbox.rows import HAS_RECIPIENTS, Row, part_line, unpack_texts, unpack_values
-from esb.engine.store.records import file_name
 from esb.engine.store.sqlite import body_table
 from esb.engine.store.sqlite.body_file import BodyFile
-from esb.engine.store.sqlite.selects import Columns, select_value
+from esb.engine.store.sqlite.selects import Columns
 from esb.engine.store.sqlite.uid_index import find_row
 from esb.engine.store.staged import faulty_files, inherited
 from esb.engine.store.staged.stages import OpenMessage
@@ -43,14 +42,6 @@ OR (m.state = 'dead' AND m.id IN (SELECT value FROM json_each(?2))))"""
 _REJECTED = f"""SELECT m.id, m.trace, {body_table.content()}, b.sha256, {faulty_files.REASON} FROM message m
 LEFT JOIN body b ON b.id = m.body WHERE {_IS_REJECTED} ORDER BY m.part"""
 _COUNT_REJECTED = f"SELECT count(*) FROM message m WHERE {_IS_REJECTED}"
-_SPLIT_SINCE = f"SELECT m.id, {inherited.SOURCE} FROM message m WHERE m.id = ? AND m.closed_at >= ?"
-_UNTRIED = f"""SELECT m.part, m.id, d.id, d.target FROM message m CROSS JOIN delivery d ON d.message = m.id
-WHERE m.parent = ? AND m.part >= ? AND +m.state = 'open' AND d.{IS_TO_RECIPIENT} AND +d.state = 'due'
-AND d.attempts = 0 AND +d.due <= ? ORDER BY m.part LIMIT 1"""
-_FIRST_DUE = "SELECT message FROM delivery WHERE target = ? AND state = 'due' AND due <= ? ORDER BY due, id LIMIT 1"
-BACKLOG_AGE_S = 1.0
-"""A target has a backlog when a delivery has been due for so long."""
-
 
 MAX_REJECTED_PARTS = 200_000
 """Rejected parts of one message that are returned with it."""
@@ -135,29 +126,17 @@ def _open_message(
     )
 
 
-def find_untried_part(db: sqlite3.Connection, uid: str, first: int, since: float, now: float) -> tuple[int, str] | None:
-    """The number and the target of the first part from this number on that is due for its first attempt, in a file
-    that was split since then. None also if that part would not be returned, or is behind the backlog of older ones."""
-    row, source = db.execute(_SPLIT_SINCE, (find_row(db, uid), since)).fetchone() or (None, None)
-    if not file_name(unpack_values(source)) or (found := db.execute(_UNTRIED, (row, first, now)).fetchone()) is None:
-        return None
-    part, message, delivery, target = found
-    overdue = select_value(db, _FIRST_DUE, (target, now - BACKLOG_AGE_S))
-    if (overdue is not None and overdue < row) or faulty_files.has_other_recipients(db, message, delivery):
-        return None
-    return part, target
-
-
 def rejected_parts(
-    db: sqlite3.Connection, uid: str, read: Callable[[str, bytes | None], bytes]
+    db: sqlite3.Connection, uid: str, read: Callable[[str, bytes | None], bytes], refused: Sequence[int] = ()
 ) -> list[tuple[int | None, bytes, str]]:
-    """The parts of a message that no target gets, in order: line, raw document, reason.
+    """The parts of a message that no target gets, in order: line, raw document, reason. `refused` are rows in
+    the store that count as refused even if their file is forgotten.
 
     They are held in memory, so there are MAX_REJECTED_PARTS at most; one more entry then says how many are left out.
     """
     faulty = faulty_files.read_file(db, uid)
-    refused = [] if faulty is None else [row for row in faulty.bad.values() if row not in faulty.shared]
-    given = find_row(db, uid), msgspec.json.encode(refused).decode()
+    remembered = [] if faulty is None else [row for row in faulty.bad.values() if row not in faulty.shared]
+    given = find_row(db, uid), msgspec.json.encode([*remembered, *refused]).decode()
     rows = db.execute(f"{_REJECTED} LIMIT ?3", (*given, MAX_REJECTED_PARTS))
     found = [
         (part_line(trace), data if data is not None else read(file, sha256) if file is not None else b"", reason)

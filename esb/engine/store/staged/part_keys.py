@@ -1,7 +1,8 @@
 """The idempotency keys of parts, applied in the transaction of their chunk.
 
 A part that no recipient got does not keep its key: the corrected row takes it, supersedes that part, and inherits
-its requests. Where the state of the part does not show this, its entry in the ledger has the state `unsent`.
+its requests. That includes a part which all its targets have refused. Where the state of the part does not show
+this, its entry in the ledger has the state `unsent`.
 """
 
 from __future__ import annotations
@@ -12,7 +13,7 @@ from msgspec.structs import replace
 
 from esb.engine.store.encryption.key_names import stored_name
 from esb.engine.store.outbox import transitions
-from esb.engine.store.outbox.facts import Stage
+from esb.engine.store.outbox.facts import IS_TO_RECIPIENT, Stage
 from esb.engine.store.outbox.handed_over import KEY_PENDING
 from esb.engine.store.outbox.idempotency import (
     DUPLICATE_STATES,
@@ -39,11 +40,18 @@ _PRUNED_WRITES = """message {} had this key, and has made writes whose answers a
 a release makes them again"""
 _UNSENT_STATES = (*HELD_STATES, "dropped")
 _IS_UNSENT = f"m.state IN {_UNSENT_STATES} AND m.cause <> 'duplicate' AND NOT {HAS_RECIPIENTS}"
+_IS_REFUSED = f"""m.state IN ('dead', 'dropped') AND {HAS_RECIPIENTS}
+AND NOT EXISTS (SELECT 1 FROM message h WHERE h.parent = m.id AND h.made IN ('route', 'event'))
+AND NOT EXISTS (SELECT 1 FROM delivery d WHERE d.message = m.id AND d.{IS_TO_RECIPIENT} AND NOT (
+d.state IN ('dead', 'dropped') AND d.maybe_sent = 0 AND d.crashes = 0
+AND EXISTS (SELECT 1 FROM attempt WHERE delivery = d.id AND class = 'permanent')))"""
+"""Each target has refused the part `m`, and none can have it from an earlier attempt."""
+_DEAD = f"SELECT id, target FROM delivery WHERE message = ? AND {IS_TO_RECIPIENT} AND state = 'dead'"
 _PARTS = "SELECT uid FROM message WHERE parent = ? AND part IS NOT NULL AND made = 'part'"
-_BEFORE_PRUNING = f"""UPDATE ledger SET state = iif({HAS_RECIPIENTS}, 'open', 'unsent') FROM message m
-WHERE m.id IN (SELECT value FROM json_each(?)) AND m.made = 'part' AND ledger.message = m.uid
-AND {IS_KEY} AND (ledger.state = 'unsent' OR ({_IS_UNSENT}))"""
-_HOLDER = Columns(f"""l.expires, l.message, l.sha256, m.id, {_IS_UNSENT} AS is_unsent,
+_BEFORE_PRUNING = f"""UPDATE ledger SET state = iif({HAS_RECIPIENTS} AND NOT ({_IS_REFUSED}), 'open', 'unsent')
+FROM message m WHERE m.id IN (SELECT value FROM json_each(?)) AND m.made = 'part' AND ledger.message = m.uid
+AND {IS_KEY} AND (ledger.state = 'unsent' OR ({_IS_UNSENT}) OR ({_IS_REFUSED}))"""
+_HOLDER = Columns(f"""l.expires, l.message, l.sha256, m.id, {_IS_UNSENT} AS is_unsent, {_IS_REFUSED} AS is_refused,
 l.state = 'unsent' AND NOT {HAS_RECIPIENTS} AS is_free""")
 _FIND = f"""SELECT {_HOLDER}
 FROM ledger l LEFT JOIN message m ON m.id = {row_of("l.message")} WHERE l.scope = ? AND l.key = ?"""
@@ -58,6 +66,11 @@ class Holder(NamedTuple):
     row: int | None
     is_unsent: bool
     is_free: bool
+    is_refused: bool
+
+    @property
+    def has_failed(self) -> bool:
+        return self.is_unsent or self.is_refused
 
 
 def apply_part_keys(transaction: Transaction, progress: Progress) -> Progress:
@@ -112,7 +125,11 @@ class PartKeys:
             key = replace(key, payload=holder.payload)  # the other format has stored it
         # A bad row of a file is returned each time. One that a timer finds in every round is stored once.
         may_retry = self._is_file or not (is_unsent or new.stage)
-        if holder is None or holder.is_free or (holder.is_unsent and (may_retry or holder.payload != key.payload)):
+        may_replace = holder is not None and (
+            (holder.is_unsent and (may_retry or holder.payload != key.payload))
+            or (holder.is_refused and (self._is_file or holder.payload != key.payload))
+        )
+        if holder is None or holder.is_free or may_replace:
             self._take(key, new.uid, holder)
             new = replace(new, original=Original(holder.row)) if holder and holder.row else new
             if holder is not None and has_pruned_writes(self._transaction.db, holder.uid):
@@ -146,9 +163,9 @@ class PartKeys:
             return progress
         unplanned = Progress(message=progress.message, keys=progress.keys)
         holder = self._find((self._scope, key.key))
-        if holder is not None and holder.row and (holder.is_unsent or holder.payload != key.payload):
+        if holder is not None and holder.row and (holder.has_failed or holder.payload != key.payload):
             self._transaction.originals.append((progress.message.row, Original(holder.row)))
-        if holder is not None and not (holder.is_unsent or holder.is_free):
+        if holder is not None and not (holder.has_failed or holder.is_free):
             state, reason, cause = self._end_repeat(key, uid, holder)
             return replace(unplanned, state=state, reason=reason, cause=cause)
         self._take(key, uid, holder)
@@ -180,6 +197,7 @@ class PartKeys:
             found.id,
             bool(found.is_unsent) or found.message in self._unsent,
             bool(found.is_free),
+            bool(found.is_refused) and not self._progress.shares_keys,  # other nodes never forget a key
         )
 
     def _find_same_conflict(self, key: PartKey, uid: str) -> Holder | None:
@@ -200,6 +218,7 @@ class PartKeys:
         whole = message.parent if message.made == "part" else message.uid
         if self._transaction.db.execute(query, (holder.row, whole)).fetchone() is None:
             change_held(self._transaction, holder.row, "superseded", f"replaced by message {uid}")
+            supersede_refused(self._transaction, holder.row, f"replaced by message {uid}")
             if holder.is_free:
                 query = "SELECT parent FROM message WHERE id = ?"
                 (broken,) = self._transaction.db.execute(query, (holder.row,)).fetchone()
@@ -225,6 +244,13 @@ def change_held(transaction: Transaction, row: int, state: MessageState, reason:
     """Gives a message that needs attention another end. Any other message stays as it is."""
     if transaction.db.execute(f"SELECT 1 FROM message WHERE id = ? AND {ENDED_IN_PLANNING}", (row,)).fetchone():
         transitions.end_message(transaction, row, state, reason)
+
+
+def supersede_refused(transaction: Transaction, row: int, reason: str) -> None:
+    """Ends the dead letters of a part that was corrected, because a release would send its row a second time."""
+    for delivery, target in transaction.db.execute(_DEAD, (row,)).fetchall():
+        if transitions.end_delivery(transaction, delivery, "superseded", reason):
+            transaction.delayed_targets.add(target)  # its lane then finds the deliveries that were blocked
 
 
 def describe_unstored(transaction: Transaction, whole: int, parts: int, fate: str) -> str:

@@ -16,7 +16,7 @@ from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.reader import Readers
 from esb.engine.store.records import StoredDelivery
 from esb.engine.store.sqlite.body_files import MAX_INLINE_BYTES, BodyFiles
-from esb.engine.store.staged import aggregates, faulty_files, step_requests
+from esb.engine.store.staged import aggregates, faulty_files, step_requests, unreturned_rows
 from esb.engine.store.staged.aggregates import AggregationCommit
 from esb.engine.store.staged.continuation import commit_progress, draft_ahead
 from esb.engine.store.staged.failed_calls import supersede_failures
@@ -24,6 +24,7 @@ from esb.engine.store.staged.open_messages import message_with_answers, open_mes
 from esb.engine.store.staged.stages import OpenMessage, Progress, SplitFile
 from esb.engine.store.writer import Writer
 from esb.message.delivery_marks import RELEASED_KEY
+from esb.plugin.sources import RefusedRows
 
 GUARD_LIFETIME_S: Final = 60.0
 """How long the keys that a guard has read stay in memory."""
@@ -52,9 +53,13 @@ class StagedMessages:
         """Messages whose planning is not finished, in order."""
         return await self._readers.read(open_messages, limit, after, self._files.file)
 
-    async def rejected_parts(self, uid: str) -> list[tuple[int | None, bytes, str]]:
+    async def rejected_parts(self, uid: str, refused: Sequence[int] = ()) -> list[tuple[int | None, bytes, str]]:
         """The parts of a message that no target gets, in order: line, raw document, reason."""
-        return await self._readers.read(rejected_parts, uid, self._files.read)
+        return await self._readers.read(rejected_parts, uid, self._files.read, refused)
+
+    async def save_returned(self, file: RefusedRows) -> None:
+        """Commits that the source of a file has returned these rows."""
+        await self._writer.enqueue_transaction(lambda it: unreturned_rows.remove(it.db, file))
 
     async def find(self, uid: str) -> OpenMessage | None:
         """A stored message with its body, if that is not pruned."""

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import errno
 import os
+import sqlite3
 from collections.abc import Callable
-from contextlib import AbstractAsyncContextManager
+from contextlib import AbstractAsyncContextManager, closing
 from pathlib import Path
 from typing import Any
 from zoneinfo import ZoneInfo
@@ -118,6 +119,28 @@ async def test_bad_rows_of_a_file_whose_name_comes_again_are_put_beside_the_ones
     rows = {path.name: path.read_text().splitlines()[1] for path in bad.iterdir()}
     assert rows.keys() == {"a.bad.csv", "a-2.bad.csv", "a-3.bad.csv"}
     assert [rows[name][0] for name in ("a.bad.csv", "a-2.bad.csv", "a-3.bad.csv")] == ["1", "2", "3"]
+
+
+@pytest.mark.parametrize("is_changed", [False, True])
+async def test_a_row_that_is_refused_after_a_restart_joins_the_bad_rows(tmp_path: Path, is_changed: bool) -> None:
+    def to_table(more: str) -> str:
+        head, _, rest = CONFIG.partition('file = "out"')
+        return f'{head}sql = "sqlite:///shop.db"\ntable = "stock"\n{more}\n{rest[rest.index("[route") :]}'
+
+    with closing(sqlite3.connect(tmp_path / "shop.db")) as db:
+        db.execute("CREATE TABLE stock (id TEXT, n TEXT CHECK (n <> 'no'))")
+    first = tmp_path / "drop" / "bad" / "a.bad.csv"
+    async with running(tmp_path, to_table('off = "maintenance"')):
+        (tmp_path / "drop" / "a.csv").write_text("id,n\n1,no\n2\n3,yes\n")
+        await until((tmp_path / "drop" / "done" / "a.csv").exists)
+    if is_changed:
+        first.write_text("id,n,line,reason\n2,corrected,3,\n")
+    last = first.with_name("a-2.bad.csv") if is_changed else first
+    async with running(tmp_path, to_table("")):
+        await until(lambda: last.exists() and "CHECK" in last.read_text())
+    assert [line[0] for line in last.read_text().splitlines()[1:]] == ["1", "2"]
+    assert set(first.parent.iterdir()) == {first, last}
+    assert ("corrected" in first.read_text()) == is_changed
 
 
 async def test_each_of_several_bad_files_of_one_name_has_its_own_reason(tmp_path: Path) -> None:

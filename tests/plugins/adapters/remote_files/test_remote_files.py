@@ -24,6 +24,7 @@ from support.waiting import pace, until
 
 from esb import Accepted, Busy, Incoming, Invalid, Rejected, Unavailable
 from esb.clock import SystemClock
+from esb.plugin.sources import RefusedRows
 
 LARGE = random.Random(1).randbytes(3_500_000)
 
@@ -375,6 +376,18 @@ async def test_a_folder_that_cannot_be_written_is_tried_again(server: Server) ->
         folder.chmod(0o755)
         await target.deliver(delivery_of("a", b"a"))
     assert tree(folder) == {"a": b"a"}
+
+
+@pytest.mark.parametrize("earlier", [b"id,line,reason\nb,3,line 3: bad\n", b"id,line,reason\nx,9,line 9: other\n"])
+async def test_refused_rows_replace_only_a_file_whose_rows_they_include(server: Server, earlier: bytes) -> None:
+    folder, store = server.folder(), Store(services_for(server))
+    server.put(folder / "bad/a.bad.csv", earlier)
+    rows = [(2, b"id\na\n", "line 2: refused"), (3, b"id\nb\n", "line 3: bad")]
+    store.services.refused = [RefusedRows("uid", "orders", "a.csv", "", [1], rows)]
+    assert await run_until(server, folder, store) == "up"
+    both = b"id,line,reason\na,2,line 2: refused\nb,3,line 3: bad\n"
+    kept = {"bad/a.bad.csv": earlier, "bad/a-2.bad.csv": both}
+    assert tree(folder) == (kept if b"other" in earlier else {"bad/a.bad.csv": both})
 
 
 async def test_a_bus_carries_files_between_servers_and_returns_bad_rows(server: Server, tmp_path: Path) -> None:
