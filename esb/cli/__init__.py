@@ -31,7 +31,7 @@ GROUPS: Final = {
         "graph": ("render:show_graph", "Draw a graph of systems, routes, contracts and owners"),
         "test": ("test", "Run the tests of the configuration"),
         "mock": ("mock", "Simulate a target, or play recorded traffic"),
-        "explain": ("explain", "Explain the route of a message step by step"),
+        "explain": ("explain", "Show step by step how a route processes a message"),
         "eval": ("eval_convert:evaluate", "Evaluate an expression on a file"),
         "convert": ("eval_convert", "Convert a file to another format"),
         "catalog": ("features.catalog.commands", "Write a static site of all routes"),
@@ -57,7 +57,7 @@ GROUPS: Final = {
         "account": ("status", "Check that every accepted message has an outcome or waits"),
         "quality": ("features.quality.commands", "Show the data quality of each route"),
         "messages": ("messages", "List the newest messages, or show one"),
-        "trace": ("messages", "Trace one message across all nodes"),
+        "trace": ("messages", "Show the history of one message"),
         "tail": ("messages", "Show new messages as they arrive"),
         "waiting": ("waiting", "List waiting deliveries and the reasons"),
         "sources": ("sources", "Show the position and lag of sources, or reset a position"),
@@ -70,7 +70,7 @@ GROUPS: Final = {
     "The running configuration": {
         "plan": ("plan", "Show what a changed configuration would do"),
         "approve": ("apply_rollback", "Sign a plan with your key"),
-        "apply": ("apply_rollback", "Show what the changed files would do, ask, and apply them"),
+        "apply": ("apply_rollback", "Apply your changed files to the running bus"),
         "canary": ("features.canary.commands", "Test another configuration on a share of the messages"),
         "history": ("apply_rollback", "List the configurations that have run, and who applied them"),
         "rollback": ("apply_rollback", "Go back to the previous configuration"),
@@ -85,8 +85,8 @@ GROUPS: Final = {
         "pause": ("operate", "Pause a target or a route"),
         "resume": ("operate", "Resume a target or a route"),
         "drain": ("operate", "Close the sources and finish deliveries in progress"),
-        "actions": ("actions", "List the journal of actions: who did what, and why"),
-        "audit": ("audit", "List, verify and export the journal as a hash chain"),
+        "actions": ("actions", "List the audit log: who did what, and why"),
+        "audit": ("audit", "Verify and export the audit log"),
         "probe": ("operate", "Test the connection to a target without sending"),
     },
     "Backup": {
@@ -198,7 +198,8 @@ def _print_version(context: click.Context, option: click.Parameter, is_given: bo
     help="Show the version and the format of the store, and exit.",
 )
 def esb() -> None:
-    """A lightweight service bus with one configuration file. Begin with: esb init shop"""
+    """esb receives messages, converts them and delivers them, as routes.toml describes. To create a first project,
+    type: esb init shop"""
 
 
 def _import_engine() -> None:

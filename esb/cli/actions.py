@@ -34,7 +34,7 @@ def actions(
     file: Path | None,
     as_json: bool,
 ) -> None:
-    """List the journal of actions: who paused, released, discarded, edited or applied what, when and why."""
+    """List the audit log: who paused, released, discarded, edited or applied what, when and why."""
     request = {"limit": limit, "who": who, "what": what, "q": text, "since": since, "until": until}
     response: Journal = call_api(file, "GET", "/actions", request)
     print_response(response, as_json, _print_actions)

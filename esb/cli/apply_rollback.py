@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 @click.argument("plan", metavar="[HASH]", default="")
 @click.option("--yes", "-y", is_flag=True, help="Do not ask; for scripts.")
 @click.option("--move", "moves", multiple=True, metavar="OLD=NEW", help="The same --move options as for esb plan.")
-@click.option("--why", "--reason", "why", help="The reason; stored in the history.")
+@click.option("--why", "--reason", "why", help="The reason, which `esb history` shows.")
 @click.option(
     "--probe",
     is_flag=True,
@@ -49,9 +49,11 @@ def apply(
     yes: bool,
     update: bool | None,
 ) -> None:
-    """Show the plan of the configuration on disk, ask, and apply it to the running bus. With the hash from `esb plan`,
-    apply that plan at once. Nothing is applied when the running configuration or the files have changed after the
-    plan. Unchanged sources and targets continue without interruption."""
+    """Apply your changed files to the running bus, without a restart. The command first shows the plan and asks for
+    confirmation.
+
+    If you pass the hash that `esb plan` has printed, it applies that plan without asking, unless something has
+    changed since then."""
     if not plan:
         shown = _show_plan(file, moves, as_json)
         if shown["hash"] is None:
@@ -104,7 +106,7 @@ def _parse_moves(moves: tuple[str, ...]) -> dict[str, str]:
 @click.command(epilog="Example: esb approve 3f9c1a7e")
 @click.argument("plan", metavar="HASH")
 @click.option("--move", "moves", multiple=True, metavar="OLD=NEW", help="The same --move options as for esb plan.")
-@click.option("--why", "--reason", "why", help="The reason; stored in the journal of actions.")
+@click.option("--why", "--reason", "why", help="The reason, which the audit log records.")
 @config_option
 @json_option
 def approve(plan: str, moves: tuple[str, ...], why: str | None, file: Path | None, as_json: bool) -> None:
@@ -121,17 +123,19 @@ def approve(plan: str, moves: tuple[str, ...], why: str | None, file: Path | Non
 
 @click.command(epilog="Example: esb rollback")
 @click.argument("config_hash", metavar="[HASH]", default="")
-@click.option("--why", "--reason", "why", help="The reason; stored in the history.")
-@click.option("--restore", multiple=True, metavar="NAME", help="Take back this change of access too, such as user.ann.")
+@click.option("--why", "--reason", "why", help="The reason, which `esb history` shows.")
+@click.option("--restore", multiple=True, metavar="NAME", help="Restore this access setting as well, such as user.ann.")
 @update_option
 @config_option
 @json_option
 def rollback(
     config_hash: str, why: str | None, restore: tuple[str, ...], update: bool | None, file: Path | None, as_json: bool
 ) -> None:
-    """Go back to the previous configuration at once, or to the one with this hash in `esb history`. The files on disk
-    are not changed, and a restart does not use them until they change. The status is "degraded" while they differ from
-    the running configuration. Users, keys and limits of access stay as they are now."""
+    """Return to the previous configuration at once, or to a hash from `esb history`. Users, keys and access limits
+    keep their current values.
+
+    Your files stay as they are. esb ignores them until you change them again, even after a restart, and the status
+    reports that."""
     request = {"table": config_hash, "reason": why, **({"restore": list(restore)} if restore else {})}
     response: RolledBack = call_api(file, "POST", "/rollback", request, local=False)
     if kept := response.get("kept"):  # a bus of 0.4 may still run

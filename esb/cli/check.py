@@ -37,9 +37,9 @@ from esb.plugin.registry import Registry
     help="Print the JSON Schema of the configuration for editors, with the options of all plugins.",
 )
 def check(named: Path | None, file: Path | None, as_json: bool, code: str | None, schema: bool) -> None:
-    """Check the configuration and list all errors, as file:line:column CODE error; correction.
+    """Check the configuration, and list every error with its line, its code and a correction.
 
-    Exits with 2 when there is an error, and with 0 when there are only warnings."""
+    The exit code is 2 if there is an error. Warnings alone leave it at 0."""
     if code is not None:
         _print_explanation(code)
         return

@@ -59,7 +59,10 @@ def held_group() -> click.Group:
     @click.group("held", params=list_options, invoke_without_command=True, epilog="Example: esb held")
     @click.pass_context
     def group(context: click.Context, /, file: Path | None, **options: Any) -> None:
-        """List dead letters, parked and quarantined messages by cause. The subcommands work on all three kinds."""
+        """List everything that waits for your decision, grouped by cause.
+
+        A dead letter is a delivery that has failed permanently, and a quarantined message has invalid data. An item
+        is parked if esb cannot know what is right. The subcommands work on all three kinds."""
         context.obj = file
         if (verb := context.invoked_subcommand) is None:
             context.invoke(listed, file=file, names=(), **options)
@@ -85,14 +88,13 @@ def list_command(kind: str) -> click.Command:
     @selection_options
     @config_option
     @table_options
-    @click.option("--limit", type=int, default=50, help="The maximum number.")
+    @click.option("--limit", type=int, default=50, help="List at most this many items.")
     @click.option("--fail-if-any", is_flag=True, help="Exit with 1 when the list is not empty.")
     @click.pass_context
     def listed(
         context: click.Context, /, file: Path | None, as_json: bool, limit: int, fail_if_any: bool, **selection: Any
     ) -> None:
-        """List the items by reason, with their number. With --all, --group or IDs: one line for each item, with its
-        ID."""
+        """Count the items by cause. To list each item with its ID, add --all or --group."""
         request = {"kind": kind, "limit": limit, "answers": "1", **selection_fields(**selection)}
         response: HeldList = call_api(file or context.obj, "GET", "/held/{kind}", request)
         found = [*response["deliveries"], *response["messages"]]
@@ -121,7 +123,7 @@ def show_command(kind: str) -> click.Command:
 
     @click.command("show", epilog=f"Example: esb {kind} show ID; esb {kind} show --since 2025-03-01 --json")
     @selection_options
-    @click.option("--limit", type=int, default=50, help="The maximum number.")
+    @click.option("--limit", type=int, default=50, help="List at most this many items.")
     @click.option("--body", is_flag=True, help="Show complete bodies, not only their first 4000 bytes.")
     @unmask_option
     @config_option
@@ -137,8 +139,8 @@ def show_command(kind: str) -> click.Command:
         unmask: str | None,
         **selection: Any,
     ) -> None:
-        """Show the original bytes, the bytes at the failing step, the error, the configuration, every attempt and what
-        to do next."""
+        """Show an item with its error and what to do next. The output includes the original body, the body at the
+        step that failed, and every attempt."""
         require_selection(selection)
         letters = read_dead_letters(file or context.obj, kind, selection, whole=body, unmask=unmask)
         found = [item for item, _ in zip(letters, range(limit), strict=False)]
@@ -164,9 +166,11 @@ def release_command(kind: str) -> click.Command:
     def released(
         context: click.Context, /, file: Path | None, as_json: bool, overwrite: bool, **selection: Any
     ) -> None:
-        """Send the items again with the same ID, so that the target still recognizes duplicates. The first 500 are sent
-        at once, the others at 100 per second (`esb now TARGET` sends all of them). A message goes on where its route
-        has failed: requests that have changed another system are not sent again."""
+        """Resubmit the items, after you have removed the cause.
+
+        Each delivery keeps its ID, so that the target can recognise a duplicate. A message continues at the step
+        that failed, so requests that have already changed another system are not repeated. The first 500 items are
+        sent at once, and the rest at 100 per second."""
         choice = take_choice(selection)
         run_release(
             file or context.obj, as_json, {"kind": kind, **change_fields(**selection), "choice": choice}, overwrite
@@ -213,7 +217,7 @@ def waive_command(kind: str) -> click.Command:
         overwrite: bool,
         **selection: Any,
     ) -> None:
-        """Accept the messages although they break this rule of their contract. All other rules still apply."""
+        """Let messages pass despite one rule of their contract. All other rules still apply."""
         response: Waived = call_api(
             file or context.obj,
             "POST",

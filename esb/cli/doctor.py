@@ -45,11 +45,11 @@ WAL_BUG_FIXED = (3, 51, 3)
 @config_option
 @table_options
 def doctor(file: Path | None, as_json: bool) -> None:
-    """Check the machine, the configuration, the stores and the broker, and for a running bus also the other nodes and
-    the targets. Each finding says what to do. Without a configuration only the machine is checked. The checklist for a
-    safe installation follows; its open items are warnings.
+    """Look for problems in the machine, the configuration, the store and the broker, and say what to do about each.
+    If the bus is running, the command tests its targets and the other nodes as well. Finally it prints a security
+    checklist.
 
-    Exits with 1 when a check has failed."""
+    The exit code is 1 if a check fails. Open items of the checklist are only warnings."""
     findings, loaded = _check_config(file)
     config = None if loaded is None else loaded[0]
     findings += _check_machine(

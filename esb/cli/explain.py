@@ -63,8 +63,10 @@ def explain(
     file: Path | None,
     as_json: bool,
 ) -> None:
-    """Explain the route of a message: steps, cases with the value of every condition, maps, contracts and deliveries.
-    The message is a file for a route, or a stored message with its ID. Nothing is stored or sent."""
+    """Show how a route processes a message: each step, the value of each condition, and what each target would
+    receive. Nothing is stored or sent.
+
+    Name either a route and a file, or the ID of a stored message."""
     body = sent or body
     if output and (steps or at):
         raise click.UsageError("--output cannot be used with --steps or --at")

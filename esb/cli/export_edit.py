@@ -65,8 +65,8 @@ def export_command(kind: str) -> click.Command:
         unmask: str | None,
         **selection: Any,
     ) -> None:
-        """Export the body of one item to standard output or a file, or of several items into a folder. Items with
-        hidden values need --unmask, because the body would be incomplete without them."""
+        """Export the bodies of items. One body goes to standard output or a file, and several go into a folder. If a
+        body has hidden values, add --unmask."""
         require_selection(selection)
         if output == "-" and not (as_json or is_single_id(selection)):
             raise click.UsageError("several items need a folder (-o FOLDER), or --json for one line each")
@@ -144,8 +144,8 @@ def edit_command(kind: str) -> click.Command:
     def edited(
         context: click.Context, /, body: str, reason: str | None, file: Path | None, as_json: bool, **selection: Any
     ) -> None:
-        """Replace the body; the original is kept. For one item from a file; for several from a folder with one file per
-        ID, as `export --as release -o FOLDER` writes it. Unchanged files change nothing."""
+        """Replace the body of an item with a corrected file. esb keeps the original. To correct several items, pass
+        the folder that `export --as release -o FOLDER` has written."""
         require_selection(selection)
         path = file or context.obj
         if Path(body).is_dir():

@@ -20,8 +20,8 @@ from esb.config import starter
 @click.argument("folder", type=click.Path(path_type=Path))
 @json_option
 def init(folder: Path, as_json: bool) -> None:
-    """Create a small working project: a configuration with a free port and a test, a routing table, a sample
-    message, and a folder for adapters. The web page is switched on for this machine."""
+    """Create a small working project in FOLDER. It contains a configuration with a test, a routing table and a
+    sample message. Start it with `esb run` in that folder."""
     if folder.exists() and (not folder.is_dir() or any(folder.iterdir())):
         raise CommandError(f"{folder} is not empty", 2)
     print_response({"files": list(starter.write_project(folder, _free_port(), machine_zone()))}, as_json, print_paths)

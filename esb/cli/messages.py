@@ -63,9 +63,9 @@ TAIL_START_COUNT = 10
     "--table",
     "table",
     metavar="HASH",
-    help="Only messages planned by this configuration; the hash as in esb history and esb canary status.",
+    help="Only messages that this configuration has processed. `esb history` lists the hashes.",
 )
-@click.option("--limit", type=int, default=50, help="The maximum number.")
+@click.option("--limit", type=int, default=50, help="List at most this many items.")
 @click.pass_context
 def messages(context: click.Context, /, file: Path | None, as_json: bool, **filters: Any) -> None:
     """List the newest messages; `esb messages show ID` shows one with its deliveries."""
@@ -103,17 +103,17 @@ def _shorten_list(text: str) -> str:
 @click.option("--state", help="Only this state, or parked. With --target it is the state of that delivery.")
 @click.option("--since", help="Only messages accepted from this time on.")
 @click.option("--until", help="Only messages accepted before this time.")
-@click.option("--limit", type=int, default=50, help="The maximum number.")
+@click.option("--limit", type=int, default=50, help="List at most this many items.")
 @click.option("--before", help="Show the next page. The previous page prints the value for this option.")
 @unmask_option
 @config_option
 @table_options
 @click.pass_context
 def search_messages(context: click.Context, /, file: Path | None, as_json: bool, **criteria: Any) -> None:
-    """Find messages by an ID or a business key or their beginning, or by a part of a file name, of a reason or of the
-    answer to a failed attempt. If one message has the ID, key or file name, its trace is printed.
+    """Find messages by ID, business key, file name or error. A part of the value is enough. If exactly one message
+    matches, the command prints its history.
 
-    Exits with 1 when the search ran out of time, so that messages may be missing."""
+    The exit code is 1 if the search ran out of time, because messages may then be missing."""
     from esb.admin.messages.message_words import single_hit
 
     response: SearchResult = call_api(
@@ -164,8 +164,8 @@ def _print_hits(response: SearchResult) -> None:
 def show_message(
     context: click.Context, name: str, body: bool, unmask: str | None, file: Path | None, as_json: bool
 ) -> None:
-    """Show one message with its decisions, deliveries and attempts, what was sent and what was answered. Eight
-    characters of the ID or a business key are enough, if only one message has them."""
+    """Show one message with its deliveries. The output includes each attempt, the request and the response. Name the
+    message by a business key, or by the first eight characters of its ID."""
     request = {"id": name, "unmask": unmask, **({"body": "1"} if body else {})}
     response: MessageDetails | MessageWithBody = read_message(file or context.obj, "/messages/{id}", request)
     print_response(response, as_json, print_message)
@@ -256,9 +256,11 @@ def tail(file: Path | None, as_json: bool, route: str | None, every: float, coun
 @config_option
 @json_option
 def trace(name: str, file: Path | None, as_json: bool) -> None:
-    """Trace a message across all workers and nodes: its source, the matching case with the reason, every
-    attempt with node and time, and the same for messages made from it. The message is given by its ID, the ID of a
-    delivery, or a business key (NAME=VALUE from `keys` of the route, or only the value)."""
+    """Show the history of a message: where it came from, why it was sent to its targets, and every attempt to
+    deliver it.
+
+    Name the message by its ID, or by a business key that the route defines in `keys`, such as order=4711 or just
+    4711."""
     response: Trace = read_message(file, "/trace/{id}", {"id": name})
     print_response(response, as_json, _print_journeys)
     print_next(response)

@@ -59,7 +59,8 @@ class ScopeChoice(click.Choice[str]):
 @config_option
 @json_option
 def pause(scope: str, name: str, reason: str, until: str | None, file: Path | None, as_json: bool) -> None:
-    """Pause the deliveries of a target, or the sources of a route. The pause stays after a restart."""
+    """Pause a target, so that its deliveries wait, or a route, so that its senders keep their messages. The pause
+    survives a restart."""
     request = {"scope": scope, "name": name, "reason": reason, "until": until}
     response: Paused = call_api(file, "POST", "/pause", request, local=False)
     print_response(response, as_json, lambda result: print_line(f"paused {result['paused']}"))
@@ -73,8 +74,10 @@ def pause(scope: str, name: str, reason: str, until: str | None, file: Path | No
 @config_option
 @json_option
 def resume(scope: str, name: str, update: bool | None, file: Path | None, as_json: bool) -> None:
-    """Resume a target or a route. For a target it first says how many waiting deliveries the running configuration
-    would make differently. Also: `esb resume clock` after a jump of the clock, `esb resume bus` after a restore."""
+    """Resume a paused target or route. If the configuration has changed meanwhile, esb offers to update the waiting
+    deliveries first.
+
+    Use `esb resume clock` after the clock has jumped, and `esb resume bus` after a restore."""
     if update and scope != "target":
         raise click.UsageError("--update needs a target: esb resume target NAME --update")
     config, _ = find_bus(file)

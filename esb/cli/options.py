@@ -34,7 +34,7 @@ def environment_option(command: F) -> F:
         "--env",
         expose_value=False,
         callback=_set_environment,
-        help=f"The environment: also read routes.ENV.toml (default ${ENVIRONMENT_VARIABLE}).",
+        help=f"Add the settings of an environment from routes.ENV.toml (default ${ENVIRONMENT_VARIABLE}).",
     )(command)
 
 
@@ -67,7 +67,7 @@ def table_options(command: F) -> F:
         envvar="ESB_HEADERS",
         expose_value=False,
         callback=_store_headers,
-        help="Align and name the columns in a pipe too (or set ESB_HEADERS=1).",
+        help="Print aligned columns with headings, even in a pipe (or set ESB_HEADERS=1).",
     )
     return json_option(headers(command))
 

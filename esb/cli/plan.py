@@ -70,13 +70,13 @@ class UpgradePlan(TypedDict):
 @click.option(
     "--upgrade",
     is_flag=True,
-    help="Compare the results of this version of esb with what the version before it has sent.",
+    help="Compare the results of this version of esb with what the previous version has sent.",
 )
 @config_option
 @table_options
 def plan(last: int, moves: tuple[str, ...], upgrade: bool, file: Path | None, as_json: bool) -> None:
-    """Show what the configuration on disk would change: every difference to the running one, whether a restart is
-    needed, and the effect on the last messages. Nothing is stored or sent."""
+    """Show what your changed files would do, before you apply them. The plan lists each difference from the running
+    configuration, and the recent messages whose results would change. Nothing is stored or sent."""
     if upgrade:
         if moves:
             raise click.UsageError("--move belongs to a change of the configuration; leave it out with --upgrade")

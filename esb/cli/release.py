@@ -22,15 +22,22 @@ if TYPE_CHECKING:
     from esb.admin.held.running_release import HeldAgain
 
 CHOICES: Final = {
-    "keep-answers": "For every write that has gone out and would now be different: keep its answer, and send nothing.",
-    "send-changed": "For every write that has gone out and would now be different, also through the new answer to "
-    "another one: send the new request too. The old one is not undone.",
-    "from-start": "Send all requests of the route again, also the writes that have succeeded. Asks at a terminal.",
+    "keep-answers": (
+        "If a request that has already changed another system would now be different, reuse its response "
+        "and send nothing."
+    ),
+    "send-changed": (
+        "If a request that has already changed another system would now be different, send the new "
+        "request. The old request is not undone."
+    ),
+    "from-start": (
+        "Send all requests of the route again, including the successful ones. In a terminal, esb asks first."
+    ),
 }
 MAX_NAMED: Final = 20
 IDS_AT_ONCE: Final = 200
 
-overwrite_option = click.option("--overwrite", is_flag=True, help="Also send items that overwrite a newer value.")
+overwrite_option = click.option("--overwrite", is_flag=True, help="Send an item even if it overwrites a newer value.")
 
 
 def choice_options(command: Any) -> Any:

@@ -65,7 +65,9 @@ OPEN_WAIT_S, OPEN_POLL_S = 5.0, 0.02
 @click.option(
     "--last-good", "use_last_good", is_flag=True, help="If the configuration is invalid, run the last valid one."
 )
-@click.option("--broker", help='Overrides [bus] broker: "embedded", or "amqp://HOST:5672/VHOST".')
+@click.option(
+    "--broker", help='Use this broker instead of [bus] broker: "amqp://HOST:5672/VHOST", or "embedded" for none.'
+)
 @click.option(
     "--workers",
     type=click.IntRange(1, 64),
@@ -86,7 +88,8 @@ def run(
     again: bool,
     as_json: bool,
 ) -> None:
-    """Run the bus until SIGTERM. Deliveries in progress are then finished; a second SIGTERM stops at once."""
+    """Run the bus until you press Ctrl-C or send SIGTERM. esb then finishes the deliveries in progress, unless a
+    second signal stops it at once."""
     place = _absolute_file(file)
     if place is not None and worker is None:
         for part in call_hook(esb_cli):

@@ -54,9 +54,10 @@ class DryRun(TypedDict):
 @config_option
 @json_option
 def send(route: str, body: Any, headers: tuple[str, ...], dry: bool, file: Path | None, as_json: bool) -> None:
-    """Send a file (- for standard input) to a route of the running bus. If the bus is just starting, the command waits.
+    """Send a file to a route of the running bus. Write - to read standard input. To see the result without a running
+    bus and without sending anything, add --dry.
 
-    --dry needs no running bus. Exits with 1 when the message or a part of it is refused, quarantined or dead."""
+    The exit code is 1 if the message or a part of it is refused, quarantined or dead."""
     if dry:
         tried = _dry_run(file, route, body, parse_headers(headers))
         print_response(tried, as_json, _print_dry_run)

@@ -75,7 +75,7 @@ def _list_partitions(source: SourcePosition, lag: SourceLag | None) -> list[list
 @click.option("--offset", metavar="OFFSET", help='For a broker: the next offset to read, "earliest" or "latest".')
 @click.option("--time", "at", metavar="TIME", help="For a broker: go on with the first message from this time on.")
 @click.option("--partition", metavar="NAME", help="With --offset or --time: only this partition.")
-@click.option("--reason", "--why", "reason", help="The reason; stored in the journal of actions.")
+@click.option("--reason", "--why", "reason", help="The reason, which the audit log records.")
 @config_option
 @json_option
 @click.pass_context

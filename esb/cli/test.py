@@ -76,10 +76,10 @@ def test(
     file: Path | None,
     as_json: bool,
 ) -> None:
-    """Run the tests in the configuration and in tests/*.toml beside it, without broker and network and with a simulated
-    clock.
+    """Run the tests in routes.toml and in tests/*.toml. They need no network, because the targets and the clock are
+    simulated.
 
-    Exits with 1 when a test fails."""
+    The exit code is 1 if a test fails."""
     from esb.testing.config_tests import Coverage, run_tests
 
     config, registry = load_config(file, tested=True)

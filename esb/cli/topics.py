@@ -44,7 +44,7 @@ def _print_topics(response: TopicList) -> None:
 @topics.command("replay", epilog="Example: esb topics replay billing --from 2026-03-01T02:10:00+01:00")
 @click.argument("name", metavar="SUBSCRIPTION")
 @click.option("--from", "since", required=True, metavar="TIME", help='The start: a time, or "earliest".')
-@click.option("--reason", "--why", "reason", help="The reason; stored in the journal of actions.")
+@click.option("--reason", "--why", "reason", help="The reason, which the audit log records.")
 @config_option
 @json_option
 @click.pass_context

@@ -26,14 +26,14 @@ if TYPE_CHECKING:
 @config_option
 @table_options
 @click.option("--target", help="Only this target.")
-@click.option("--limit", type=int, default=50, help="The maximum number.")
+@click.option("--limit", type=int, default=50, help="List at most this many items.")
 @click.option("--fail-if-any", is_flag=True, help="Exit with 1 when anything waits.")
 @click.pass_context
 def waiting(
     context: click.Context, file: Path | None, as_json: bool, target: str | None, limit: int, fail_if_any: bool
 ) -> None:
-    """List what waits, first by target, then each item: why it waits and what to do. `esb waiting now TARGET` retries
-    at once."""
+    """List the deliveries and messages that are waiting, with the reason and what you can do. To retry them at once,
+    type `esb waiting now TARGET`."""
     context.obj = file
     if context.invoked_subcommand is not None:
         return

@@ -20,8 +20,10 @@ from esb.redaction import printable
 update_option = click.option(
     "--update/--no-update",
     default=None,
-    help="Whether waiting deliveries get the content of the running configuration. Default: ask on a terminal; "
-    "else leave them as they are, with a warning.",
+    help=(
+        "Whether to process waiting deliveries again with the running configuration. By default esb asks "
+        "in a terminal; in a script it warns and leaves them unchanged."
+    ),
 )
 
 

@@ -74,7 +74,7 @@ def _decision_command(word: str, example: str, about: str) -> click.Command:
 
     @config_option
     @json_option
-    @click.option("--why", "--reason", "why", help="The reason; stored in the journal of actions.")
+    @click.option("--why", "--reason", "why", help="The reason, which the audit log records.")
     def decide(file: Path | None, as_json: bool, why: str | None) -> None:
         response: CanaryState = call_api(file, "POST", f"/canary/{word}", {"reason": why}, local=False)
         print_response(

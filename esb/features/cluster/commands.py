@@ -45,7 +45,7 @@ def nodes(context: click.Context, file: Path | None, as_json: bool) -> None:
 
 @nodes.command("forget", epilog="Example: esb nodes forget mq-3")
 @click.argument("name", metavar="NODE")
-@click.option("--reason", "--why", "reason", help="The reason; stored in the journal of actions.")
+@click.option("--reason", "--why", "reason", help="The reason, which the audit log records.")
 @click.option(
     "--though-it-may-live", "may_be_alive", is_flag=True, help="Remove the node even if it may still be running."
 )

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from esb.features.counters.endpoints import CountersConfirmed, CounterSet
 
 
-_REASON_HELP = "The reason; stored in the journal of actions."
+_REASON_HELP = "The reason, which the audit log records."
 
 
 @click.group(invoke_without_command=True, epilog="Example: esb acks")
@@ -53,7 +53,7 @@ def _messages(item: AwaitedJson) -> str:
 @acks.command("close", epilog='Example: esb acks close --target shop --reason "confirmed by phone"')
 @click.argument("ids", metavar="[ID]...", nargs=-1)
 @click.option("--target", metavar="NAME", help="All refused and overdue interchanges of this target.")
-@click.option("--reason", "--why", "reason", required=True, help="The reason; stored in the journal of actions.")
+@click.option("--reason", "--why", "reason", required=True, help="The reason, which the audit log records.")
 @config_option
 @json_option
 @click.pass_context

@@ -27,7 +27,7 @@ MAX_ROUNDS: Final = 20
 """Searches in which each store follows the links of the others."""
 
 _subject_argument = click.argument("subject", metavar="NAME=VALUE")
-_REASON_HELP: Final = "The reason; stored in the journal of actions, without the value."
+_REASON_HELP: Final = "The reason, which the audit log records."
 
 
 @click.group(epilog="Example: esb subject find customer=4711")
@@ -263,7 +263,7 @@ def _print_holds(response: Holds) -> None:
 
 @subject.command(epilog='Example: esb subject release case-12 --reason "the case is closed"')
 @click.argument("hold", metavar="HOLD")
-@click.option("--reason", "--why", "reason", required=True, help="The reason; stored in the journal of actions.")
+@click.option("--reason", "--why", "reason", required=True, help="The reason, which the audit log records.")
 @config_option
 @json_option
 def release(hold: str, reason: str, file: Path | None, as_json: bool) -> None:

@@ -87,8 +87,10 @@ _REPLAY_OPTIONS = (
     click.option(
         "--through",
         metavar="plan:HASH|now|sent",
-        help="Plan the messages again: with the configuration of a plan (plan:HASH) or the running "
-        "one (now), or send them as before (sent).",
+        help=(
+            "Process the messages again with the running configuration (now) or with a planned one "
+            "(plan:HASH), or send the stored content (sent)."
+        ),
     ),
     click.option("--diff", is_flag=True, help="Only compare the old with the new output; nothing is sent."),
     click.option("--rate", default=DEFAULT_RATE, help="The highest rate. It starts with one and doubles each second."),
@@ -118,11 +120,11 @@ def replay_options(command: Any) -> Any:
     "--table",
     "table",
     metavar="HASH",
-    help="Only messages planned by this configuration; the hash as in esb history and esb canary status.",
+    help="Only messages that this configuration has processed. `esb history` lists the hashes.",
 )
 @click.option("--changed", is_flag=True, help="Only deliveries whose content would be different now.")
 @click.option("--first-time", is_flag=True, help="Leave out messages that were already replayed.")
-@click.option("--why", "--reason", "why", default="", help="The reason; stored in the journal of actions.")
+@click.option("--why", "--reason", "why", default="", help="The reason, which the audit log records.")
 @replay_options
 @config_option
 @json_option
@@ -168,16 +170,18 @@ def replay_messages(
     help="Plan with the running configuration (now) or with the one of a plan (plan:HASH).",
 )
 @click.option("--diff", is_flag=True, help="Only compare the waiting with the new output; nothing is changed.")
-@click.option("--why", "--reason", "why", default="", help="The reason; stored in the journal of actions.")
+@click.option("--why", "--reason", "why", default="", help="The reason, which the audit log records.")
 @config_option
 @json_option
 @click.pass_context
 def replan_waiting(
     context: click.Context, target: str, through: str, diff: bool, why: str, file: Path | None, as_json: bool
 ) -> None:
-    """Plan the waiting deliveries of a target again. They keep their position and their ID. Deliveries that are being
-    sent, are in the broker, may have reached the target, or were corrected by a person are not changed. With the
-    running configuration, deliveries that it would not make are parked."""
+    """Process the waiting deliveries of a target again, for example after you have corrected a map. They keep their
+    IDs and their order.
+
+    A delivery stays unchanged if it may have reached the target, or if a person has edited it. It is parked if the
+    running configuration would no longer produce it."""
     from esb.features.replay.planned_commands import ReplayOptions, run_replay
 
     if through == "sent":
@@ -208,7 +212,7 @@ def replay_command(kind: str) -> click.Command:
     @choice_options
     @overwrite_option
     @replay_options
-    @click.option("--why", "--reason", "why", default="", help="The reason; stored in the journal of actions.")
+    @click.option("--why", "--reason", "why", default="", help="The reason, which the audit log records.")
     @config_option
     @json_option
     @click.pass_context
@@ -226,11 +230,11 @@ def replay_command(kind: str) -> click.Command:
         why: str,
         **selection: Any,
     ) -> None:
-        """Release items for one target. Targets that already have the message do not get it again, unless --delivered
-        is set.
+        """Resubmit the items, optionally with a corrected configuration.
 
-        With --through the messages are planned again. With --through or --rate they are sent slowly at first, and
-        sending stops when one fails again. --diff only shows the old error and the new output."""
+        If you pass --through now, esb processes the messages again, and --diff shows the new results without sending
+        them. With --through or --rate, it starts slowly and stops when an item fails again. A target that already
+        has the message does not receive it again, unless you pass --delivered."""
         has_rate = context.get_parameter_source("rate") is not ParameterSource.DEFAULT
         choice = take_choice(selection)
         if choice and (through or diff or has_rate):
