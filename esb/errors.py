@@ -333,6 +333,8 @@ class Rejected(DeliveryError):
     target gets it as the body of its refusal."""
 
     code = "D440"
+    needs_consent = False
+    """The delivery is parked instead, and its release is the consent of an operator."""
 
     def __init__(
         self, message: str, *, evidence: bytes | str = b"", code: str | None = None, answer_type: str = ""

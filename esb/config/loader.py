@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from esb.config.contracts.sensitive_fields import sensitive_fields
 from esb.config.lint.linter import Linter
+from esb.config.lint.row_parts import with_parts_for_lists
 from esb.config.map_fields import MapSpec
 from esb.config.model import (
     BusSettings,
@@ -267,7 +268,7 @@ class ConfigBuilder:
             routes_without_cookie=routes_without_cookie(config, self._registry),
             routes_without_body=routes_without_body(config.routes),
         )
-        config = with_overwrite_order(config, self._diagnostics)
+        config = with_parts_for_lists(with_overwrite_order(config, self._diagnostics))
         check_alerts(config, self._diagnostics)
         check_lookup_secrets(self._section("lookup"), secrets, self._diagnostics)
         settings.SettingsChecker(config, self._diagnostics).check(name for name, _ in self._subsections("listener"))

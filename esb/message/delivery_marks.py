@@ -18,6 +18,10 @@ VARIABLES_KEY: Final = "esb variables"
 """The encoded variables for that route. The same key in the `source` of a stored message has those it begins with."""
 ROWS_KEY: Final = "esb rows"
 """The rows of a split with `size`: see `DeliveryRows`."""
+LISTED_KEY: Final = "esb listed rows"
+"""Marks the whole list of a split. It has the `DeliveryRows` that reach their target only in this list."""
+AGREED_KEY: Final = "esb agreed"
+"""Marks a delivery that an operator has released when its target had asked for consent."""
 AMONG_GOOD_KEY: Final = "esb among good rows"
 """Marks a row that failed while its target took others of its part. Such rows end one after the other, but were not
 rejected in a row."""
@@ -31,7 +35,17 @@ RepeatChoice = Literal["keep-answers", "send-changed", "from-start"]
 """The choice of an operator for the writes of a released message that have gone out already."""
 
 _MARKS: Final = frozenset(
-    (AMONG_GOOD_KEY, PAIR_KEY, REPEATABLE_KEY, REQUEST_ID_KEY, RESPONSE_ROUTE_KEY, ROWS_KEY, VARIABLES_KEY)
+    (
+        AGREED_KEY,
+        AMONG_GOOD_KEY,
+        LISTED_KEY,
+        PAIR_KEY,
+        REPEATABLE_KEY,
+        REQUEST_ID_KEY,
+        RESPONSE_ROUTE_KEY,
+        ROWS_KEY,
+        VARIABLES_KEY,
+    )
 )
 
 

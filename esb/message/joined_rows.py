@@ -101,12 +101,12 @@ class DeliveryRows(Struct, frozen=True, array_like=True):
         return sorted(set(range(len(self.index_steps))).difference(self.left, self.unchanged))
 
     @classmethod
-    def of(cls, values: Mapping[str, str]) -> DeliveryRows | None:
-        text = values.get(ROWS_KEY)
+    def of(cls, values: Mapping[str, str], key: str = ROWS_KEY) -> DeliveryRows | None:
+        text = values.get(key)
         return None if text is None else msgspec.msgpack.decode(zlib.decompress(b64decode(text)), type=cls)
 
-    def added_to(self, values: Mapping[str, str]) -> dict[str, str]:
-        return {**values, ROWS_KEY: b64encode(zlib.compress(msgspec.msgpack.encode(self))).decode()}
+    def added_to(self, values: Mapping[str, str], key: str = ROWS_KEY) -> dict[str, str]:
+        return {**values, key: b64encode(zlib.compress(msgspec.msgpack.encode(self))).decode()}
 
 
 def has_joined_rows(values: Mapping[str, str]) -> bool:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
-from typing import Any, Final, Generic, Literal, TypeVar
+from typing import Any, Final, Generic, Literal, Protocol, TypeVar, runtime_checkable
 
 from msgspec import UNSET, Struct, UnsetType
 
@@ -57,9 +57,23 @@ YIELDING_KEYS: Final[Mapping[str, frozenset[str]]] = {
 """Keys that the bus reads unless the component has an option of that name."""
 
 
+@runtime_checkable
+class ListKey(Protocol):
+    """The key of a target that takes whole lists. With `fields` it also takes single rows, by the values of these. A
+    list replaces the rows that have its values in the fields of `scope`."""
+
+    @property
+    def fields(self) -> tuple[str, ...]: ...
+
+    @property
+    def scope(self) -> tuple[str, ...]: ...
+
+    def read_scopes(self, chunks: Iterable[bytes], /) -> set[str]: ...
+
+
 Trait = Literal[
     "subscription", "files", "http", "ordered", "line", "texts", "rows", "lists", "elements", "inferred columns",
-    "null cells", "own days", "own numbers", "no days", "accumulates",
+    "null cells", "own days", "own numbers", "no days", "accumulates", "whole lists",
     "own names", "packed", "internal", "login", "appends", "confirms", "delimited", "record", "waits", "callers",
     "guarded", "repeats", "reply headers", "pages", "reads", "writes", "transactions", "passes requests", "no body",
 ]  # fmt: skip
@@ -91,6 +105,8 @@ TRAITS: Final[Mapping[Trait, str]] = {
     "confirms": "trusted targets: like `appends`, unless the target has a `concurrency` of its own",
     "transactions": "targets: commits each delivery alone, so `esb check` asks for `batch` behind a split",
     "accumulates": "targets: the new value of a key may depend on its old one, so a repeated row is not harmless",
+    "whole lists": "trusted targets: a list replaces earlier rows, so the rows of a split come as one list. Such a "
+    "delivery has the value `list`, and the key of `overwrites` is a `ListKey`",
     "internal": "targets: uses only the store of the bus, so tests run it in place of a double",
     "delimited": "codecs: reads lines of cells, with the options and defaults of `csv`, so the page shows a bad row as "
     "fields",

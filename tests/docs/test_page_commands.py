@@ -360,6 +360,14 @@ def test_the_job_large_csv_to_database(reader: Reader) -> None:
     job(reader, "large-csv-to-database")
 
 
+def test_the_job_replace_a_table(reader: Reader) -> None:
+    job(reader, "replace-a-table")
+
+
+def test_the_job_keep_a_table_equal(reader: Reader) -> None:
+    job(reader, "keep-a-table-equal")
+
+
 def test_the_job_cobol_file_to_csv(reader: Reader) -> None:
     job(reader, "cobol-file-to-csv")
 

@@ -204,7 +204,7 @@ async def release_held(control: ControlBus, request: ReleaseRequest) -> Released
     once, the others at 100 a second. A message does not repeat its writes, unless `choice` says so. With
     `writes` the choice covers only those with these ids. An item stays held if it would overwrite a newer
     value, unless `keep_newer` is false. Without that field the kinds `dead` and `parked` send such a delivery, and
-    warn."""
+    warn; an outdated whole list stays held."""
     kind, selection, action = request["kind"], parse_required_selection(request), parse_action(request, "release")
     deliveries, messages = await _select_letters(control, kind, selection)
     delivered = await _select_delivered(control, selection) if request.get("delivered") else []

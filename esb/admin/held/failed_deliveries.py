@@ -38,7 +38,7 @@ from esb.engine.store.sqlite.selects import select_value
 from esb.engine.store.staged.open_messages import messages_with_answers
 from esb.engine.store.staged.stages import OpenMessage
 from esb.errors import BodyDamaged, NotReady
-from esb.message.delivery_marks import RESPONSE_ROUTE_KEY, VARIABLES_KEY, planned_values
+from esb.message.delivery_marks import LISTED_KEY, RESPONSE_ROUTE_KEY, VARIABLES_KEY, planned_values
 from esb.message.diff import describe_changes
 from esb.message.joined_rows import DeliveryRows
 from esb.message.masking import Mask
@@ -184,6 +184,8 @@ def _try_item(item: StoredItem, plans: _OriginPlans | None, mask: Mask, as_sent:
         return replace(_new_trial(letter, mask, "changes" if details else "same", details), outputs=(output,))
     if message.made == "tap":
         return _new_trial(letter, mask, "untried", ("it is a copy made by a tap: esb dead release sends it unchanged",))
+    if sent is not None and LISTED_KEY in sent.values:
+        return _new_trial(letter, mask, "untried", ("it is a whole list: send it as stored, or send its file again",))
     if message.body is None and message.body_file is None:
         raise FileNotFoundError("its body is deleted")
     if plans is None:

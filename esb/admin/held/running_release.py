@@ -67,7 +67,7 @@ class RunningRelease:
 
     async def send(self, items: Sequence[Item], *, only_warns: bool = False) -> None:
         """Commits the items together."""
-        guard = self._guard if self._keeps_newer and not only_warns else None
+        guard = (self._guard.of_lists() if only_warns else self._guard) if self._keeps_newer else None
         action = replace(self._action, ahead=self.count)
         sent = await self.control.access.commit(partial(reenter, items=items, act=action, guard=guard))
         for item in compress(items, sent):

@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from enum import IntEnum
-from itertools import accumulate
+from itertools import accumulate, chain
 from typing import Final, TypedDict
 
 from esb.engine.store.outbox.facts import IS_TO_RECIPIENT, Stage
 from esb.engine.store.outbox.rows import read_params, unpack_values
 from esb.engine.store.sqlite.selects import Columns
 from esb.engine.store.sqlite.uid_index import ROW_OF_UID
+from esb.message.delivery_marks import LISTED_KEY
 from esb.message.joined_rows import UNSTORED_KEY, DeliveryRows
 
 
@@ -62,6 +63,7 @@ SELECT c.id, family.part FROM family JOIN message c ON c.parent = family.id AND 
 SELECT {_MEMBER} FROM family CROSS JOIN message m ON m.id = family.id
 LEFT JOIN delivery d ON d.message = m.id AND (d.{IS_TO_RECIPIENT} OR d.state = 'parked')"""
 _OF_PARTS: Final = _FAMILY % "parent = ? AND made = 'part'"
+_OF_LISTS: Final = f"SELECT state, params FROM delivery WHERE message = ? AND round = 0 AND {IS_TO_RECIPIENT}"
 _OF_GROUP: Final = _FAMILY % f"id = {ROW_OF_UID}"
 
 
@@ -71,11 +73,13 @@ def count_rows(db: sqlite3.Connection, uid: str) -> RowAccount | None:
     if whole is None or not (whole.parts or whole.state == "split"):
         return None
     fates = bytearray(whole.parts)
-    for numbers, fate in _list_fates(db, _OF_PARTS, whole.id, uid, {}):
+    lists = db.execute(_OF_LISTS, (whole.id,)).fetchall()
+    for numbers, fate in chain(_list_fates(db, _OF_PARTS, whole.id, uid, {}), _fates_in_lists(lists)):
         for number in numbers:
             if number <= whole.parts:  # else the split has gone on since the first query
                 fates[number - 1] = max(fates[number - 1], fate)
     delivered, duplicates = unpack_values(whole.trace).get(UNSTORED_KEY, (0, 0))
+    duplicates = min(duplicates, fates.count(_Fate.UNKNOWN) - delivered)  # the rows of a whole list are not stored
     return {
         "read": whole.parts,
         "delivered": fates.count(_Fate.ENDED) + fates.count(_Fate.DELIVERED) + delivered,
@@ -83,8 +87,17 @@ def count_rows(db: sqlite3.Connection, uid: str) -> RowAccount | None:
         "held": fates.count(_Fate.HELD),
         "dropped": fates.count(_Fate.SKIPPED) + fates.count(_Fate.GIVEN_UP) + duplicates,
         "pruned": fates.count(_Fate.UNKNOWN) - delivered - duplicates,
-        "read_to_end": whole.state == "split" or (Stage.parse(whole.stage).kind == "parts" and not whole.reason),
+        "read_to_end": whole.state == "split"
+        or bool(lists)
+        or (Stage.parse(whole.stage).kind == "parts" and not whole.reason),
     }
+
+
+def _fates_in_lists(lists: Iterable[tuple[str, bytes | None]]) -> Iterator[tuple[Iterable[int], _Fate]]:
+    """The numbers of the rows in each delivery of the split message itself, with their fate."""
+    for state, params in lists:
+        if (rows := DeliveryRows.of(read_params(params).values, LISTED_KEY)) is not None:
+            yield accumulate(rows.index_steps), _OF_DELIVERY[state]
 
 
 def _list_fates(

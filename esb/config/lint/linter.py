@@ -44,6 +44,7 @@ from esb.config.lint.unknown_fields import FieldAccessChecker
 from esb.config.lint.untyped_columns import check_untyped_columns
 from esb.config.lint.unused import check_unused, used_targets
 from esb.config.lint.variables import check_variables
+from esb.config.lint.whole_lists import check_whole_lists
 from esb.config.map_fields import Computed, Fixed
 from esb.config.model import ComponentSpec, Config, Place, RouteSpec, SourceSpec, StepSpec, TargetSpec
 from esb.config.sections.batches import check_batches
@@ -235,6 +236,7 @@ class Linter:
         check_target_order(self._config, self._diagnostics)
         check_route_order(self._config, self._diagnostics)
         check_row_parts(self._config, self._diagnostics)
+        check_whole_lists(self._config, self._diagnostics)
         check_conflict_status(self._config, self._diagnostics)
         check_accepted_outages(self._config, self._diagnostics, self._expressions)
         check_assumed_meanings(self._config, self._diagnostics, self._expressions)

@@ -4,11 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from msgspec.structs import replace
+
 from esb.config.model import Config, RouteSpec, StepSpec, TargetSpec
 from esb.config.sections.part_keys import find_split, has_order, part_size
 from esb.config.sections.stateful import runs_from_store
 from esb.config.sections.unavailable import steps_before_delivery, with_inner_steps
 from esb.config.toml.diagnostics import Diagnostics
+
+LIST_PART_ROWS = 500
 
 Obstacle = tuple[str, str]
 """The thing that needs a message for each row, and the remedy."""
@@ -23,12 +27,27 @@ def check_row_parts(config: Config, diagnostics: Diagnostics) -> None:
             _check_single_writes(config, route, split, diagnostics)
             continue
         place, prefix = (*split.place, "size"), f'route "{route.name}": '
-        for thing, remedy in dict.fromkeys((*_of_route(config, route, split), *_of_recipients(config, route))):
+        for thing, remedy in dict.fromkeys((*obstacles_of_route(config, route, split), *_of_recipients(config, route))):
             hint = f"{remedy}, or remove size" if remedy else "remove size"
             diagnostics.add(place, "E993", f"{prefix}size cannot be combined with {thing}", hint)
         for target, other in _unordered_writers(config, route):
             message = f'{prefix}its rows and those of route "{other}" can overtake each other at target "{target}"'
             diagnostics.warn(place, "W993", message, "remove size if both routes write the same keys")
+
+
+def with_parts_for_lists(config: Config) -> Config:
+    """The configuration in which a split has `size` before a target that takes whole lists, unless something is
+    against it. Such a target has one line, so single rows would each need a transaction."""
+    routes = dict(config.routes)
+    for name, route in config.routes.items():
+        targets = (config.targets[to.name] for to in route.recipients if to.name in config.targets)
+        split = find_split(route) if any("whole lists" in target.traits for target in targets) else None
+        if split is None or getattr(split.options, "size", 0) != 1:
+            continue
+        if not [*obstacles_of_route(config, route, split), *_of_recipients(config, route)]:
+            sized = replace(split, options=replace(split.options, size=LIST_PART_ROWS))
+            routes[name] = replace(route, do=tuple(sized if step is split else step for step in route.do))
+    return replace(config, routes=routes)
 
 
 def _end_of(route: RouteSpec, split: StepSpec) -> int:
@@ -49,6 +68,8 @@ def _check_single_writes(config: Config, route: RouteSpec, split: StepSpec, diag
 
 def _way_to_share(target: TargetSpec) -> str:
     """How the deliveries of a target can share a transaction; "" if they do, or if its `concurrency` has decided."""
+    if "whole lists" in target.traits:
+        return ""
     if "transactions" in target.traits:
         return "give the target batch = { count = 500 }, or count = 1 if each needs its own transaction"
     if "rows" in target.traits and not target.sends_all_ready and target.has_default_concurrency:
@@ -60,7 +81,7 @@ def _way_to_share(target: TargetSpec) -> str:
     return ""
 
 
-def _of_route(config: Config, route: RouteSpec, split: StepSpec) -> Iterator[Obstacle]:
+def obstacles_of_route(config: Config, route: RouteSpec, split: StepSpec) -> Iterator[Obstacle]:
     if split.options.once is not None:
         yield "once for each row", "let the target recognise a row by upsert"
     if split.options.keep != "all":
@@ -85,10 +106,10 @@ def _of_recipients(config: Config, route: RouteSpec) -> Iterator[Obstacle]:
         elif to.choice is not None and to.choice.slip:
             yield "a routing slip", ""
         elif to.target in config.targets:
-            yield from _of_target(config.targets[to.target])
+            yield from obstacles_of_target(config.targets[to.target])
 
 
-def _of_target(target: TargetSpec) -> Iterator[Obstacle]:
+def obstacles_of_target(target: TargetSpec) -> Iterator[Obstacle]:
     name = f'target "{target.name}"'
     if "rows" not in target.traits:
         yield f"{name}, which takes one message at a time", "write to a table or append to a file"
@@ -106,6 +127,8 @@ def _unordered_writers(config: Config, route: RouteSpec) -> Iterator[tuple[str, 
     """Targets that overwrite, each with a route without `size`: its deliveries have keys of their own."""
     for name in dict.fromkeys(to.name for to in route.recipients):
         if name in config.targets and config.targets[name].overwrites is not None:
+            if "whole lists" in config.targets[name].traits:
+                continue
             for other in config.routes.values():
                 if part_size(other) == 1 and any(to.target == name for to in other.recipients):
                     yield name, other.name

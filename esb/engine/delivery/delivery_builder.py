@@ -15,7 +15,7 @@ from esb.engine.store.records import StoredDelivery
 from esb.engine.store.store import Store
 from esb.expressions import TemplateProgram
 from esb.expressions.secret_references import SecretWriter
-from esb.message.delivery_marks import REQUEST_ID_KEY, RESPONSE_ROUTE_KEY, ROWS_KEY
+from esb.message.delivery_marks import AGREED_KEY, REQUEST_ID_KEY, RESPONSE_ROUTE_KEY, ROWS_KEY
 from esb.message.exchange import Exchange
 from esb.message.joined_rows import has_joined_rows
 from esb.message.message import Delivery
@@ -62,6 +62,7 @@ class DeliveryBuilder:
         }
         self._replies = replies
         self._responds = spec.responds in ("yes", "once")
+        self._takes_lists = "whole lists" in spec.traits
         self._store = store
         self._kind, self._main = spec.component.name, spec.component.main or ""
         main = getattr(spec.options, self._main, "")
@@ -85,6 +86,8 @@ class DeliveryBuilder:
             row.exchange = exchange = Exchange(self._constant_address, _NO_HEADERS)
         if self._with_secrets:
             values = {**values, **self._values_with_secrets(row, exchange.sent_secrets())}
+        if self._takes_lists and row.made != "part" and row.nr == 1:
+            values = {**values, "list": "agreed" if AGREED_KEY in row.values else "whole"}
         # Python builds a dict for a call with more than 15 keywords, which is slower.
         delivery = Delivery(
             id=row.id,

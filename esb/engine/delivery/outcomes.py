@@ -37,6 +37,7 @@ from esb.engine.routing.reply_correlation import delivered_reply, encode_reply, 
 from esb.engine.store.outbox.early_retries import CIRCUIT_OPEN, RETRY_AFTER
 from esb.engine.store.records import AttemptRecord, Settlement, SettlementResult, StoredDelivery
 from esb.errors import BodyDamaged, DeliveryError, Rejected, StoreError, describe
+from esb.message.causes import Cause
 from esb.message.delivery_marks import RESPONSE_ROUTE_KEY
 from esb.message.exchange import Exchange
 from esb.message.guesses import note_guess
@@ -302,6 +303,9 @@ class OutcomeWriter:
         if isinstance(error, (NeedsAttention, BodyDamaged)):
             self._park(row, str(error), maybe_sent=not isinstance(error, (ValueMissing, BodyDamaged)))
             return
+        if isinstance(error, Rejected) and error.needs_consent:
+            self._park(row, str(error), maybe_sent=False, cause="unconfirmed")
+            return
         if isinstance(error, NotAttempted):
             self._postpone(row, error)
             return
@@ -383,7 +387,13 @@ class OutcomeWriter:
         )
 
     def _park(
-        self, row: StoredDelivery, reason: str, attempt: AttemptRecord | None = None, *, maybe_sent: bool = True
+        self,
+        row: StoredDelivery,
+        reason: str,
+        attempt: AttemptRecord | None = None,
+        *,
+        maybe_sent: bool = True,
+        cause: Cause = "",
     ) -> None:
         """Leaves the delivery to an operator."""
         self._counters(row).ended(row.route, row.target, "parked")
@@ -398,6 +408,7 @@ class OutcomeWriter:
             delivery=row,
             state="parked",
             reason=reason,
+            cause=cause,
             counts=False,
             maybe_sent=maybe_sent,
             when_stuck=self._settings.spec.when_stuck,

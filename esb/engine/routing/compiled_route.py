@@ -37,6 +37,7 @@ from esb.config.sections.topics import local_subscriptions
 from esb.config.sections.unavailable import steps_before_delivery
 from esb.config.writes import may_change
 from esb.engine.routing.content_router import Router
+from esb.engine.routing.held_row_keys import FindFields, compile_held_row_keys
 from esb.engine.routing.overwrite_key import FindKey, compile_overwrite_key
 from esb.engine.staged.topic_publisher import CompiledTopic
 from esb.errors import ConfigError, OptionError, Problem
@@ -50,7 +51,7 @@ from esb.message.delivery_marks import placeholder_key
 from esb.message.guesses import Guess
 from esb.message.masking import Mask
 from esb.message.topic_names import topic_matches
-from esb.plugin.component import Trait
+from esb.plugin.component import ListKey, Trait
 from esb.plugin.effects import StepEffect
 from esb.plugin.loop_affinity import loop_bound, noting_affinity
 from esb.plugin.members import CodecMembers, FoldMembers, StepMembers, step_members
@@ -153,6 +154,12 @@ class CompiledTarget(Struct, frozen=True, kw_only=True):
     takes_rows: bool = False
     takes_repeats: bool = False
     """It overwrites by a key, so a repeated row changes nothing."""
+    list_key: ListKey | None = None
+
+    @property
+    def merges_rows(self) -> bool:
+        """Whether it gets the rows of a split as parts, and their list only to delete the others."""
+        return self.list_key is not None and bool(self.list_key.fields)
 
 
 class CompiledRecipients(Struct, frozen=True, kw_only=True):
@@ -243,6 +250,8 @@ class CompiledRoute(Struct, frozen=True, kw_only=True, dict=True):
     short_read: CompiledStep | None = None
     """Stands for the first step, a read, and builds only the fields that the route uses."""
     secrets: Secrets | None = None
+    held_row_keys: Mapping[str, FindFields] = {}
+    """By target: computes the key of a row that a step has refused."""
 
     @cached_property
     def mask(self) -> Mask:
@@ -260,6 +269,12 @@ class CompiledRoute(Struct, frozen=True, kw_only=True, dict=True):
         """The targets that get parts of many rows."""
         recipients = _all_recipients(self.cases, self.always) if any(it.effect.rows > 1 for it in self.steps) else ()
         return {to.name: to.target for to in recipients if to.target is not None and to.target.takes_rows}
+
+    @cached_property
+    def list_targets(self) -> Mapping[str, CompiledTarget]:
+        """The targets that take whole lists."""
+        recipients = _all_recipients(self.cases, self.always)
+        return {to.name: to.target for to in recipients if to.target is not None and to.target.list_key is not None}
 
     def report_guess(self, guess: Guess) -> None:
         """Gives a notice to the bus of this route."""
@@ -394,6 +409,7 @@ class RouteCompiler:
             taps=await self._compile_taps(spec),
             hide=tuple(self._config.hidden_fields),
             numberings=self._numberings,
+            held_row_keys=compile_held_row_keys(spec, self._config, self.environment),
         )
 
     def _is_ordered(self, spec: RouteSpec, targets: Collection[str]) -> bool:
@@ -512,6 +528,7 @@ class RouteCompiler:
                 ),
                 has_key_in_body=callable(spec.overwrites),
                 takes_rows="rows" in spec.traits,
+                list_key=spec.overwrites if isinstance(spec.overwrites, ListKey) else None,
                 takes_repeats=takes_repeats(self._config, spec),
             )
         return self._targets[spec.name]

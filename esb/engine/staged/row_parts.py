@@ -107,8 +107,9 @@ def _overwrites(target: CompiledTarget | None) -> bool:
 
 def with_any_key(route: CompiledRoute, part: NewMessage) -> NewMessage:
     """The part in one line with all others of a split with `size`, at each target that overwrites."""
+    targets = route.row_targets or route.list_targets
     deliveries = [
-        replace(item, order_key=ANY_KEY) if item.order_key and _overwrites(route.row_targets.get(item.target)) else item
+        replace(item, order_key=ANY_KEY) if item.order_key and _overwrites(targets.get(item.target)) else item
         for item in part.deliveries
     ]
     return replace(part, deliveries=deliveries)

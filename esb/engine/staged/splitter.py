@@ -33,6 +33,7 @@ from esb.engine.staged.stage_context import (
     work_id,
 )
 from esb.engine.staged.stage_loop import RETRY_DELAY_S, StageLoop
+from esb.engine.staged.whole_lists import beside_lists, read_lists
 from esb.engine.store.outbox.engine_queries import message_state
 from esb.engine.store.outbox.facts import Stage
 from esb.engine.store.outbox.rows import pack, unpack_values
@@ -308,11 +309,18 @@ class Splitter:
                 if (fault := await thread.run(reader.start, done, whole=whole)) is not None:
                     raise fault
                 correction = await self._find_correction(planner, row, reader, thread)
+            lists = await read_lists(self._context, planner, row)
         except MessageError as unreadable:
             await self._commit_end(planner, _end_split(Progress(message=row, next_index=done), unreadable))
             return
+        if lists.deliveries and not lists.needs_parts:
+            await self._commit(Progress(message=row, next_index=lists.rows, deliveries=lists.deliveries))
+            return
         last, error = await self._commit_chunks(planner, row, reader, thread, correction)
-        if error is None and not last.next_index:
+        if error is None and lists.deliveries:
+            lists = await read_lists(self._context, planner, row) if lists.is_stale else lists
+            last = replace(last, deliveries=lists.deliveries)
+        elif error is None and not last.next_index:
             extra = about_message(row, "split.empty")
             log.warning("route %s, message %s: the split found no parts", row.route, row.uid, extra=extra)
         file = _describe_file(planner, row, correction) if reader.has_digests else None
@@ -367,6 +375,7 @@ class Splitter:
                     await self._writer.wait_for_store(row.route)
                 await self._end_chunk(writing, planner, row)
                 made = correction.hold_repeats(made, planner.spec.duplicate)
+                made = beside_lists(route, made) if route.list_targets else made
                 chunk = Progress(
                     message=row, made=made, next_index=done + len(made), has_part_keys=route.part_once is not None
                 )
@@ -456,7 +465,7 @@ def _next_chunk(
 def _end_split(last: Progress, error: MessageError | None) -> Progress:
     """The last chunk of a split. After an error the message is quarantined, and the parts before it stay valid."""
     if error is None:
-        return replace(last, state="split")
+        return last if last.deliveries else replace(last, state="split")
     # The findings name the cause in an alert, and let an operator waive the limit of bad parts.
     trace = pack({**unpack_values(last.message.trace), "errors": msgspec.to_builtins(error.errors)})
     if isinstance(error, TooManyBadParts):

@@ -24,7 +24,7 @@ from esb_plugins.adapters.sql.options import (
     warnings_of,
     writes,
 )
-from esb_plugins.adapters.sql.row_keys import accumulates, has_unknown_key, overwrites
+from esb_plugins.adapters.sql.row_keys import accumulates, has_unknown_key, overwrites, table_of
 from msgspec.structs import astuple
 
 from esb import Component, Context, Location, Reach, Remote, Sample, Script, Source, SourcePeer, Target, Trait, hook
@@ -40,10 +40,11 @@ async def open_source(options: SqlSource, context: Context) -> AsyncIterator[Sou
 
 @asynccontextmanager
 async def open_target(options: SqlTarget, context: Context) -> AsyncIterator[Target]:
+    from esb_plugins.adapters.sql.lists import ListTarget
     from esb_plugins.adapters.sql.target import RowTarget, TableTarget
 
     check_target(options)
-    target = (RowTarget if options.table is None else TableTarget)(options, context)
+    target = (RowTarget if options.table is None else ListTarget if options.replace else TableTarget)(options, context)
     try:
         yield target
     finally:
@@ -105,12 +106,21 @@ def _locations(options: SqlSource | SqlTarget, change: str) -> list[Location]:
     return [] if options.table is None else [Location(options.sql, f"{options.table.lower()} {change}")]
 
 
+def _target_locations(options: SqlTarget) -> list[Location]:
+    """The change of a statement is not known, so no source is taken to read it."""
+    if options.table is None and (table := table_of(options)):
+        return [Location(options.sql, f"{table.lower()} statement")]
+    return _locations(options, "rows updated" if options.upsert else "rows inserted")
+
+
 def _is_safe_to_repeat(options: SqlTarget) -> bool:
-    return options.id_column is not None or bool(options.upsert) or only_reads(options)
+    return options.id_column is not None or bool(options.upsert or options.replace) or only_reads(options)
 
 
 def _traits(options: SqlTarget) -> list[Trait]:
     """A crash repeats a whole transaction, so deliveries share one unasked only where a repeat does no harm."""
+    if options.replace:
+        return ["rows", "whole lists"]
     if options.table is not None:
         return ["rows", "appends"] if _is_safe_to_repeat(options) else ["rows"]
     if only_reads(options):
@@ -169,7 +179,7 @@ TARGET: Final = Component(
     options=SqlTarget,
     main="sql",
     reach=_reach,
-    locations=lambda options: _locations(options, "rows updated" if options.upsert else "rows inserted"),
+    locations=_target_locations,
     calls=_calls,
     open=open_target,
     trusted=True,

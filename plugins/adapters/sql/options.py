@@ -63,6 +63,7 @@ class SqlTarget(SqlOptions, frozen=True, forbid_unknown_fields=True, kw_only=Tru
     """One of `table`, `procedure` and `statement` decides how a row is written."""
 
     upsert: str | tuple[str, ...] = ()
+    replace: str | tuple[str, ...] | None = None
     procedure: str | None = None
     arguments: tuple[str, ...] = ()
     return_code: Literal["check", "ignore"] | None = None
@@ -78,6 +79,11 @@ class SqlTarget(SqlOptions, frozen=True, forbid_unknown_fields=True, kw_only=Tru
 def names_of(option: str | tuple[str, ...]) -> tuple[str, ...]:
     """An option that is one name or a list of names, as a list."""
     return (option,) if isinstance(option, str) else option
+
+
+def scope_of(options: SqlTarget) -> tuple[str, ...]:
+    """The columns that choose the rows which a list replaces; none if it replaces all."""
+    return () if options.replace in (None, "all") else names_of(options.replace or ())
 
 
 def driver_of(options: SqlOptions) -> Mapping[str, str]:
@@ -148,6 +154,13 @@ def check_target(options: SqlTarget) -> None:
     kind = _check_database(options)
     _need_one(options, "table", "procedure", "statement")
     _need_beside(options, "upsert", "table")
+    _need_beside(options, "replace", "table")
+    if options.replace == ():
+        raise OptionError("replace", "replace names no column", 'write replace = "all", or the columns')
+    if options.replace and kind == "odbc":
+        raise OptionError("replace", "replace is for PostgreSQL, MariaDB and SQLite", "use their own addresses")
+    if options.replace and options.id_column is not None:
+        raise OptionError("id_column", "with replace a repeat does no harm", "leave id_column out")
     _need_beside(options, "arguments", "procedure")
     _need_beside(options, "return_code", "procedure")
     if options.return_code is not None and kind != "odbc":

@@ -58,6 +58,7 @@ class Postgresql:
         storage="SELECT relfilenode, pg_stat_get_tuples_deleted(oid) || ' ' || pg_postmaster_start_time() "
         f"FROM pg_class WHERE oid = {PARAMETER}::regclass",
         fold=str.lower,
+        writer_lock=f"SELECT pg_advisory_xact_lock(hashtext('esb ' || {PARAMETER}))",
     )
 
     def __init__(self, connection: Any, *, is_pooled: bool) -> None:

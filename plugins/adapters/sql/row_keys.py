@@ -2,22 +2,25 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Mapping
 from decimal import Decimal
 from typing import Any, Final
 
 import msgspec
 from esb_plugins.adapters.sql.address import kind_of
-from esb_plugins.adapters.sql.options import SqlTarget, names_of
+from esb_plugins.adapters.sql.options import SqlTarget, names_of, scope_of
 from esb_plugins.adapters.sql.statement_columns import change_of, key_parameters
-from esb_plugins.adapters.sql.statements import bind_names, tokens_of
+from esb_plugins.adapters.sql.statements import bind_names, tokens_of, words_of
 from msgspec import Struct
 
-from esb import key_of
+from esb import Rejected, key_of
 
 ANY_ROWS: Final = "*"
 """The key of all bodies that are not one row. A delivery has one key, and two lists may have a row in common."""
 _COMBINING: Final = frozenset(("+", "-", "*", "/", "|", "^", "CONCAT", "CONCAT_WS", "ARRAY_APPEND"))
 _decode_row: Final = msgspec.json.Decoder(dict[str, Any], float_hook=Decimal).decode
+
+_decode_any: Final = msgspec.json.Decoder(float_hook=Decimal).decode
 
 
 class RowKey(Struct, frozen=True):
@@ -29,9 +32,11 @@ class RowKey(Struct, frozen=True):
 
     def __call__(self, body: bytes) -> str | None:
         try:
-            row = _decode_row(body)
+            return self.of_row(_decode_row(body))
         except (ValueError, RecursionError):
             return ANY_ROWS
+
+    def of_row(self, row: Mapping[str, Any]) -> str | None:
         parts = []
         for name in self.fields:
             value = row[name] if name in row else next((row[one] for one in row if one.lower() == name.lower()), None)
@@ -41,13 +46,39 @@ class RowKey(Struct, frozen=True):
         return "/".join(parts)
 
 
+class ListKey(RowKey, frozen=True):
+    """The key of a target with `replace`. Without `fields` a single row has none."""
+
+    scope: tuple[str, ...] = ()
+
+    def __call__(self, body: bytes) -> str | None:
+        if self.fields:
+            return RowKey.__call__(self, body)
+        return ANY_ROWS if not body.startswith(b"{") or b'"rows"' in body else None
+
+    def read_scopes(self, chunks: Iterable[bytes]) -> set[str]:
+        """The keys of the scopes that a list or a row changes."""
+        from esb_plugins.adapters.sql.list_bodies import ListReader
+
+        if not self.scope:
+            return {""}
+        reader, scope = ListReader(_decode_any, takes_row=True), RowKey(self.scope)
+        try:
+            return {scope.of_row(row) or "" for piece in reader.read(chunks) for row in piece.rows}
+        except (Rejected, ValueError, RecursionError):
+            return {ANY_ROWS}
+
+
 def overwrites(options: SqlTarget) -> RowKey | None:
     """The value for `Component.overwrites`."""
+    if options.replace:
+        return ListKey(names_of(options.upsert), table_of(options).lower(), scope_of(options))
     fields = names_of(options.upsert) or _statement_key(options)
-    return RowKey(fields, _table(options).lower()) if fields else None
+    return RowKey(fields, table_of(options).lower()) if fields else None
 
 
-def _table(options: SqlTarget) -> str:
+def table_of(options: SqlTarget) -> str:
+    """The table that a target changes; "" if that is not known."""
     kind = kind_of(options.sql)
     if options.statement is None or kind is None:
         return options.table or ""
@@ -56,8 +87,9 @@ def _table(options: SqlTarget) -> str:
 
 
 def has_unknown_key(options: SqlTarget) -> bool:
-    """Whether the statement overwrites rows, and does not show by which key."""
-    return _statement_key(options) == ()
+    """Whether the statement overwrites rows, and does not show by which key. It may delete them in a WITH part."""
+    key, kind = _statement_key(options), kind_of(options.sql)
+    return key == () or (key is None and kind is not None and "DELETE" in words_of(options.statement or "", kind))
 
 
 def accumulates(options: SqlTarget) -> bool:

@@ -15,7 +15,7 @@ from esb_plugins.adapters.sql.columns import Column, fit_all
 from esb_plugins.adapters.sql.database import ConnectionLost, CopyingDatabase, Database, Values
 from esb_plugins.adapters.sql.literals import literals
 from esb_plugins.adapters.sql.moments import UnknownForm
-from esb_plugins.adapters.sql.options import SqlTarget, names_of, only_reads
+from esb_plugins.adapters.sql.options import SqlTarget, names_of, only_reads, scope_of
 from esb_plugins.adapters.sql.statement_columns import change_of
 from esb_plugins.adapters.sql.statements import PARAMETER, bind_names, parameters
 from msgspec.structs import replace
@@ -47,7 +47,7 @@ def rows_of(bodies: Sequence[bytes], json: Codec) -> list[Sequence[Fields] | Rej
         with suppress(DecodeError, ValueError, RecursionError):
             # Two halves of a document would make a valid array too.
             joined = b"[%b]" % b",".join(map(_check_syntax, bodies))
-            return list(map(_rows_in, json.decode(joined).tree))
+            return list(map(rows_in, json.decode(joined).tree))
     return [_read(body, json) for body in bodies]
 
 
@@ -68,12 +68,12 @@ def parameters_of(body: bytes, json: Codec, names: Sequence[str]) -> Sequence[Fi
 
 def _read(body: bytes, json: Codec) -> Sequence[Fields] | Rejected:
     try:
-        return _rows_in(json.decode(body).tree)
+        return rows_in(json.decode(body).tree)
     except DecodeError as error:
         return Rejected(f'the body is not JSON; add {{ write = "json" }}: {error}')
 
 
-def _rows_in(tree: Any) -> Sequence[Fields] | Rejected:
+def rows_in(tree: Any) -> Sequence[Fields] | Rejected:
     if isinstance(tree, dict):
         if len(tree) != 1 or not isinstance(tree.get("rows"), list):
             return (tree,)
@@ -159,10 +159,11 @@ class TableWriter:
         self._layouts: dict[tuple[str, ...], Layout] = {}
         self._required = {column.name for column in columns if column.is_required}
         self._checked = [column for column in columns if column.check]
-        self._key = [self._configured(name) for name in names_of(options.upsert)]
+        self._key = [self.column_name(name) for name in names_of(options.upsert)]
+        self._scope = [self.column_name(name) for name in scope_of(options)]
         self._copier = database if isinstance(database, CopyingDatabase) and not self._key else None
         has_id = options.id_column is not None and options.id_table is None
-        self._id_column = self._configured(str(options.id_column)) if has_id else None
+        self._id_column = self.column_name(str(options.id_column)) if has_id else None
         self.refuses_repeats = not self._key and any(
             item.is_unique and item.name == self._id_column for item in columns
         )
@@ -180,6 +181,9 @@ class TableWriter:
             for name in self._key:
                 if name not in columns or None in columns[name]:
                     raise Rejected(f"the row has no value for its key {name}")
+            for name in self._scope:
+                if name not in columns or None in columns[name] or "" in columns[name]:
+                    raise Rejected(f"the row has no value for {name}, which chooses the rows that are replaced")
             bound += zip(repeat(tuple(columns)), zip(*columns.values(), strict=True), strict=False)
         return bound
 
@@ -202,13 +206,22 @@ class TableWriter:
                 await self._database.execute_many(dialect.insert(self._table, names, self._key), alike)
         return ""
 
+    def of_columns(self, names: Sequence[str], table: str | None = None) -> TableWriter:
+        """A writer that takes only these columns of a row, and needs a value for each."""
+        needed = tuple(map(self.column_name, names))
+        options = replace(self._options, table=table or self._table, upsert=(), replace=needed, ignore=("*",))
+        return TableWriter(options, self._database, [self._columns[name] for name in needed])
+
+    def has_values(self, names: Sequence[str]) -> str:
+        """The condition that compares each of these columns with a parameter."""
+        quote = self._database.dialect.name
+        return " AND ".join(f"{quote(name)} = {self._columns[name].compared_as.format(PARAMETER)}" for name in names)
+
     async def _update_or_insert(self, row: Mapping[str, Any]) -> None:
         """MariaDB's own upsert is not used: it would change a row that has another key, if any unique column agrees."""
         database, dialect = self._database, self._database.dialect
         table, key = dialect.path(self._table), [row[name] for name in self._key]
-        has_key = " AND ".join(
-            f"{dialect.name(name)} = {self._columns[name].compared_as.format(PARAMETER)}" for name in self._key
-        )
+        has_key = self.has_values(self._key)
         changes = {name: value for name, value in row.items() if name not in self._key}
         search = f"SELECT 1 FROM {table}{dialect.table_lock} WHERE {has_key}{dialect.lock}"
         if not (await database.fetch(search, key, 1)).values:
@@ -237,7 +250,7 @@ class TableWriter:
         layout = self._layouts[fields] = tuple(places.values())
         return layout
 
-    def _configured(self, name: str) -> str:
+    def column_name(self, name: str) -> str:
         column = self._columns.get(name) or self._folded.get(name.lower())
         if column is None:
             raise Unavailable(f"the table {self._table} has no column {name}")

@@ -59,7 +59,8 @@ class Dialect(Struct, frozen=True):
     driver that reads all rows at once. `is_null` tests a column. `storage` is a query that takes the name of a table;
     its first value changes with TRUNCATE, its second soon after DELETE or a restore. `fold` gives the case of a name
     without quotes. `table_lock` follows the table of a SELECT, and also locks a key that no row has. `checked_call` is
-    a `call` that fails on a return code other than 0."""
+    a `call` that fails on a return code other than 0. `writer_lock` takes the name of a table, and waits for
+    other transactions that have run it."""
 
     quote: str
     limits: bool = True
@@ -73,6 +74,7 @@ class Dialect(Struct, frozen=True):
     fold: Callable[[str], str] = str
     table_lock: str = ""
     checked_call: str = ""
+    writer_lock: str = ""
 
     def name(self, name: str) -> str:
         """The quoted name of a column."""

@@ -139,7 +139,7 @@ class RowTarget:
         self._context = context
         self._json = context.codec("json")
         address = parse_address(options.sql)
-        self._address = f"{address} {options.table or options.procedure or 'statement'}"
+        self.address = f"{address} {options.table or options.procedure or 'statement'}"
         self._free = asyncio.Semaphore(1 if address.kind == "sqlite" else options.connections)
         self._idle: list[Session] = []
         self._size = TransactionSize()
@@ -230,7 +230,7 @@ class RowTarget:
 
     async def _read(self, batch: Sequence[Delivery]) -> list[Item]:
         for delivery in batch:
-            delivery.exchange.address, delivery.exchange.is_unsent = self._address, True
+            delivery.exchange.address, delivery.exchange.is_unsent = self.address, True
         bodies = [(item.content or await item.body()) if item.size <= MAX_BODY_BYTES else b"" for item in batch]
         items = []
         for delivery, body, rows in zip(batch, bodies, rows_of(bodies, self._json), strict=True):

@@ -11,6 +11,7 @@ import sqlite3
 import sys
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
+from copy import copy
 from functools import cache
 from itertools import accumulate
 from typing import Any, Final, NamedTuple
@@ -29,6 +30,7 @@ from esb.engine.store.sqlite.body_table import file_of
 from esb.engine.store.sqlite.selects import Columns, select_value
 from esb.errors import StoreError
 from esb.message.joined_rows import ANY_KEY, DeliveryRows
+from esb.plugin.component import ListKey
 from esb.plugin.registry import is_shipped_file
 
 LATE_ROWS: Final = 2000
@@ -99,12 +101,19 @@ class NewerValues:
             for name, target in config.targets.items()
             if callable(key := target.overwrites) and is_shipped_file(getattr(key, "__module__", ""))
         }
+        self._list_keys = {name: key for name, key in self._row_keys.items() if isinstance(key, ListKey)}
         self._depth = depth
         self._keys: set[str] = set()
         """The keys that are read; with ANY_KEY all are."""
         self._newest: dict[tuple[str, str], tuple[Age, int]] = {}
         self._seen: set[int] = set()
         self._since, self._last = sys.maxsize, 0
+
+    def of_lists(self) -> NewerValues:
+        """This guard for only the targets that take whole lists."""
+        guard = copy(self)
+        guard.targets = list(self._list_keys)
+        return guard
 
     def find(
         self, db: sqlite3.Connection, rows: Sequence[int], *, are_new: bool = False, new_keys: Mapping[int, str] = {}
@@ -204,6 +213,14 @@ class NewerValues:
             return [Value(item.target, new_key or item.order_key, age)]
         (stored,) = read_deliveries(db, (item.id,))
         body, rows = stored.content or b"", DeliveryRows.of(stored.values)
+        if (of_list := self._list_keys.get(item.target)) is not None:
+            # Each later list outdates all rows of its scopes, also those that it lacks. Its own rows do not.
+            scopes = {"*"}
+            with suppress(StoreError, OSError):
+                scopes = of_list.read_scopes(
+                    [body] if stored.body_file is None else file_of(db, stored.body_file).pieces()
+                )
+            return [Value(item.target, f"={scope}", age[:1]) for scope in scopes]
         with suppress(StoreError, OSError):  # without its body the keys stay unknown
             body = body if stored.body_file is None else file_of(db, stored.body_file).read()
         keys = self._divide(item.target, body)
@@ -217,6 +234,8 @@ class NewerValues:
 
     def _divide(self, target: str, body: bytes) -> list[str]:
         """The key of each row in a body that shares its line with all other bodies of many rows."""
+        if target in self._list_keys:
+            return [f"={scope}" for scope in self._list_keys[target].read_scopes([body])]
         if (key_of := self._row_keys.get(target)) is None:
             return [ANY_KEY]
         try:

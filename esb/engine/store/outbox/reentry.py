@@ -41,7 +41,7 @@ from esb.engine.store.staged.edited_bodies import add_edit, correct_message, del
 from esb.engine.store.staged.final_answers import Choice
 from esb.engine.store.staged.open_messages import stored_messages
 from esb.errors import StoreError
-from esb.message.delivery_marks import RELEASED_KEY
+from esb.message.delivery_marks import AGREED_KEY, RELEASED_KEY
 from esb.message.joined_rows import has_joined_rows, with_rows
 
 IMMEDIATE_DELIVERIES = 500
@@ -61,6 +61,7 @@ _MESSAGE: Final = Columns(
 _HAS_IT: Final = "SELECT 1 FROM delivery WHERE message = ? AND target = ? AND nr = ? AND state = 'delivered'"
 _KNOWN: Final = """SELECT target, nr, CASE WHEN state = 'superseded' AND cause = 'replayed' THEN id END
 FROM delivery WHERE message = ? AND round = 0"""
+_AGREE: Final = "UPDATE delivery SET params = ? WHERE id = ? AND cause = 'unconfirmed'"
 _FREE: Final = f"SELECT 1 FROM delivery WHERE id = ? AND state IN ('due', 'parked') AND {UNSENT} AND round = 0"
 
 
@@ -210,6 +211,8 @@ def _apply(
 
 
 def _release(transaction: Transaction, found: FoundDelivery, due: float, act: OperatorAction) -> str:
+    params = read_params(found.params)
+    transaction.db.execute(_AGREE, (pack(replace(params, values={**params.values, AGREED_KEY: ""})), found.row))
     transitions.make_due(transaction, found.row, due)
     log_action(transaction, act, f"delivery {found.id}")
     return found.id

@@ -1,0 +1,75 @@
+"""Refuses each way on which a target that takes whole lists could get a part of one, or two lists out of order.
+Warns of a route that replaces rows by two writes."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import islice
+
+from esb.config.lint.row_parts import Obstacle, obstacles_of_route, obstacles_of_target
+from esb.config.model import Config, Place, RouteSpec, TargetSpec
+from esb.config.route_graph import ALL_EDGES, RouteGraph
+from esb.config.sections.part_keys import find_split, has_order
+from esb.config.sections.unavailable import steps_before_delivery
+from esb.config.toml.diagnostics import Diagnostics
+
+
+def check_whole_lists(config: Config, diagnostics: Diagnostics) -> None:
+    for target in (target for target in config.targets.values() if "whole lists" in target.traits):
+        for place, (thing, remedy) in dict.fromkeys(_obstacles(config, target)):
+            message = f'target "{target.name}" takes whole lists, which cannot be combined with {thing}'
+            diagnostics.add(place, "E993", message, remedy or "remove it")
+    graph = RouteGraph(config.routes, ALL_EDGES)
+    for route in config.routes.values():
+        for first, second in islice(_two_writes(config, graph, route), 1):
+            message = f'route "{route.name}": the writes of "{first}" and "{second}" to one table can pass each other'
+            hint = (
+                f'give "{second}" replace and remove "{first}"; or ask "{first}" in a step and write order_by = "all" '
+                f'in [route.{route.name}], or order_by = "none" if the order does not matter'
+            )
+            diagnostics.warn(route.place, "W784", message, hint, key=True)
+
+
+def _two_writes(config: Config, graph: RouteGraph, route: RouteSpec) -> Iterator[tuple[str, str]]:
+    """A statement that overwrites or deletes, and another target that writes its table for the same message. The order
+    of a route holds only for a request."""
+    asked = [name for step in route.do for name in step.callees]
+    sent = [to.name for to in route.to if to.choice is None]
+    for first in (config.targets[name] for name in (*asked, *sent) if name in config.targets):
+        if "transactions" not in first.traits or not (first.overwrites or "ordered" in first.traits):
+            continue
+        earlier = map(config.routes.__getitem__, graph.feeding([route.name]))
+        if any(it.is_unordered or (first.name in asked and has_order(it)) for it in earlier):
+            continue
+        for name in (*asked, *(to.name for to in route.recipients)):
+            if name != first.name and name in config.targets and _tables(first) & _tables(config.targets[name]):
+                yield first.name, name
+
+
+def _tables(target: TargetSpec) -> set[tuple[str, str]]:
+    """The name of a location in a database begins with its table."""
+    found = target.component.locations(target.options) if target.component.locations else ()
+    return {(item.server, item.name.partition(" ")[0]) for item in found}
+
+
+def _obstacles(config: Config, target: TargetSpec) -> Iterator[tuple[Place, Obstacle]]:
+    yield from ((target.place, found) for found in obstacles_of_target(target))
+    if target.is_unordered:
+        yield target.place, ('order_by = "none"', "remove order_by")
+    for other in config.targets.values():
+        if target.name in other.linked_targets:
+            yield other.place, (f'target "{other.name}"', "send the list to it directly")
+    graph = RouteGraph(config.routes, ALL_EDGES)
+    for route in config.routes.values():
+        for step in steps_before_delivery(route, config.targets):
+            if target.name in (*step.callees, *step.target_names):
+                yield step.place, (f"the step {step.component.name}", "name the target in to")
+        if not any(to.target == target.name for to in route.recipients):
+            continue
+        if (split := find_split(route)) is not None:
+            yield from ((split.place, found) for found in obstacles_of_route(config, route, split))
+        for earlier in map(config.routes.__getitem__, sorted(graph.feeding([route.name]))):
+            for step in earlier.do:
+                if step.component.stateful or (step is find_split(earlier) and earlier is not route):
+                    thing = f'{step.component.name} in route "{earlier.name}"'
+                    yield step.place, (thing, "let one route read the whole list, split it, and send it to the target")

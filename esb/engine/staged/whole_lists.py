@@ -1,0 +1,174 @@
+"""The list of a target that takes whole lists, behind a split. All rows are planned before the first part is made, and
+those for the target are streamed into one body. It becomes a delivery of the split message itself.
+
+Each line of that body is an object with `lines` and `rows`. Its `esb list` says what they are: `new` rows, rows that
+are `sent` as parts too, or held rows of which nothing is known (`unknown`)."""
+
+from __future__ import annotations
+
+import re
+import time
+from collections.abc import AsyncIterator, Iterable, Sequence
+from contextlib import suppress
+from itertools import accumulate
+from typing import Final
+
+import msgspec
+from msgspec import Struct
+from msgspec.structs import replace
+
+from esb.engine.routing.compiled_route import CompiledRoute, CompiledTarget
+from esb.engine.routing.planner import Planner
+from esb.engine.routing.step_runner import DecisionLog
+from esb.engine.staged.part_reader import PartReader, TooManyBadParts
+from esb.engine.staged.reader_thread import ReaderThread
+from esb.engine.staged.resume import decode_part, stored_message
+from esb.engine.staged.row_parts import join_rows, with_any_key
+from esb.engine.staged.stage_context import RESUMING, StageContext
+from esb.engine.store.outbox.rows import HELD_STATES
+from esb.engine.store.records import NewDelivery, NewMessage
+from esb.engine.store.sqlite.body_files import ORPHAN_AGE_S
+from esb.engine.store.staged.stages import OpenMessage
+from esb.errors import MessageError
+from esb.message.delivery_marks import LISTED_KEY
+from esb.message.joined_rows import ANY_KEY, DeliveryRows, name_row, to_steps
+
+NAMED_ROWS: Final = 10
+_decode = msgspec.msgpack.Decoder(DecisionLog).decode
+_encode = msgspec.json.encode
+
+
+class WholeLists(Struct):
+    """The deliveries of a split message, and the number of its rows. With `needs_parts` some rows cause more."""
+
+    deliveries: list[NewDelivery] = []
+    rows: int = 0
+    needs_parts: bool = False
+    begun: float = msgspec.field(default_factory=time.monotonic)
+
+    @property
+    def is_stale(self) -> bool:
+        """Whether the store may soon remove their bodies, which no row names yet."""
+        return time.monotonic() - self.begun > ORPHAN_AGE_S / 2
+
+
+async def read_lists(context: StageContext, planner: Planner, row: OpenMessage) -> WholeLists:
+    """Raises MessageError when the message breaks off, or has a bad row for a list that is written at once."""
+    lists = WholeLists()
+    for target in planner.route.list_targets.values():
+        writer = _ListWriter(context, planner, row, target)
+        with context.track(row, RESUMING), ReaderThread(writer.reader.close) as thread:
+            body = await context.store.bodies.write(writer.pieces(thread))
+        first = writer.first or NewDelivery(target=target.name, due=row.accepted_at)
+        values = DeliveryRows(row.uid, writer.steps).added_to({}, LISTED_KEY)
+        body = replace(body, media="application/jsonl")
+        lists.deliveries.append(replace(first, nr=1, body=body, media=body.media, order_key=ANY_KEY, values=values))
+        lists.rows, lists.needs_parts = writer.rows, lists.needs_parts or writer.needs_parts
+    return lists
+
+
+def beside_lists(route: CompiledRoute, plans: Sequence[NewMessage]) -> Sequence[NewMessage]:
+    """The plans without the deliveries that a list has taken over. The others are in the line of the lists, so that no
+    list deletes the rows of a later one."""
+    taken = {name for name, target in route.list_targets.items() if not target.merges_rows}
+    if taken:
+        plans = [replace(new, deliveries=[it for it in new.deliveries if it.target not in taken]) for new in plans]
+    return plans if route.row_targets else [with_any_key(route, new) for new in plans]
+
+
+class _ListWriter:
+    """Plans the rows of a message, and gives the lines of one target's list. `steps` lead to the numbers of the rows
+    that only the list delivers."""
+
+    def __init__(self, context: StageContext, planner: Planner, row: OpenMessage, target: CompiledTarget) -> None:
+        self.reader = PartReader(planner, row, context.json, context.watchdog)
+        self._context = context
+        self._planner = planner
+        self._row = row
+        self._target = target
+        self._held: list[str] = []
+        self._held_count = self._last_listed = self.rows = 0
+        self.first: NewDelivery | None = None
+        self.steps: list[int] = []
+        self.needs_parts = target.merges_rows
+
+    async def pieces(self, thread: ReaderThread) -> AsyncIterator[bytes]:
+        if (fault := await thread.run(self.reader.start, 0)) is not None:
+            raise fault
+        is_finished = False
+        while not is_finished:
+            piece, is_finished = await thread.run(self._next_piece)
+            yield piece
+        if self._held and not self._target.merges_rows:
+            counts = f"{self._held_count} of {self.rows} rows are invalid"
+            raise TooManyBadParts(f"nothing is replaced, because {counts}: {'; '.join(self._held)}")
+
+    def _next_piece(self) -> tuple[bytes, bool]:
+        plans, error, is_finished = self.reader.next_chunk()
+        if error is not None:
+            raise error
+        bodies: list[bytes] = []
+        places: list[tuple[int, int]] = []
+        unknown: list[tuple[int, int]] = []
+        for new in join_rows(self._planner.route, plans) if self._planner.route.row_targets else plans:
+            own = _places_of(new)
+            self.rows += len(own)
+            listed = [item for item in new.deliveries if item.target == self._target.name]
+            for item in listed:
+                body = (item.body or new.body).data or b""
+                bodies.append(body[1:-1] if len(own) > 1 else body)
+                places += own
+                self.first = self.first or item
+            if new.state in HELD_STATES and not listed:
+                self._note_held(new, own)
+                key = self._key_of_held(new)
+                (unknown if key is None else places).extend(own)
+                bodies += [] if key is None else [key]
+            self.needs_parts |= len(listed) < len(new.deliveries) or bool(new.made_messages or new.keys)
+            self.needs_parts |= new.state in HELD_STATES
+        if places and not self._target.merges_rows:
+            first, *rest = to_steps([index for index, _ in places])
+            self.steps += first - self._last_listed, *rest
+            self._last_listed = places[-1][0]
+        piece = _line("sent" if self._target.merges_rows else "new", places, bodies)
+        return piece + _line("unknown", unknown, []) if unknown else piece, is_finished
+
+    def _key_of_held(self, new: NewMessage) -> bytes | None:
+        """The fields by which the target would have found a held row, as JSON; None if they cannot be computed."""
+        planner, json = self._planner, self._context.json
+        if (find := planner.route.held_row_keys.get(self._target.name)) is None:
+            return None
+        stored = stored_message(replace(self._row, made="part", source=new.source), new.body.data or b"")
+        if new.last and not stored.raw.endswith(b"\n"):  # the file may be cut off in this row
+            return None
+        with suppress(MessageError):
+            message, unreadable = decode_part(planner, stored, _decode(new.trace), json)
+            if unreadable is None and _decode(new.trace).step:  # else the reader has refused it
+                guard = self._context.watchdog.guard_in_thread
+                return json.encode(guard(f"route {new.route}", new.body.size, find, planner.scope(message)))
+        return None
+
+    def _note_held(self, new: NewMessage, places: Sequence[tuple[int, int]]) -> None:
+        """Only the first row is named with its reason. That may have its place already."""
+        self._held_count += len(places)
+        place = name_row(*places[0])
+        if not self._held:
+            self._held.append(new.reason if re.search(rf"\b{place}\b", new.reason) else f"{place}: {new.reason}")
+        elif len(self._held) < NAMED_ROWS:
+            self._held.append(place)
+
+
+def _places_of(new: NewMessage) -> list[tuple[int, int]]:
+    """The number of each row in a plan, with its line or 0."""
+    decisions = _decode(new.trace)
+    if (rows := decisions.rows) is not None:
+        return list(zip(accumulate(rows.index_steps), accumulate(rows.line_steps), strict=True))
+    assert decisions.part is not None
+    index, _, _, line = decisions.part
+    return [(index, line or 0)]
+
+
+def _line(kind: str, places: Iterable[tuple[int, int]], bodies: Sequence[bytes]) -> bytes:
+    """A row without a line has the negative of its number. In JSON a line break is only a space."""
+    lines, rows = _encode([line or -index for index, line in places]), b",".join(bodies).replace(b"\n", b" ")
+    return b'{"esb list":"%b","lines":%b,"rows":[%b]}\n' % (kind.encode(), lines, rows)

@@ -1,0 +1,85 @@
+"""Reads a whole list in pieces: a JSON list, or the lines that the bus makes of the rows of a split."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
+from typing import Any, Final, Literal
+
+from esb_plugins.adapters.sql.row_writers import Fields, rows_in
+from msgspec import Struct
+
+from esb import Codec, DecodeError, Delivery, Rejected
+
+LINES_BEGIN: Final = b'{"esb list":'
+PIECE_ROWS: Final = 1000
+
+
+class Piece(Struct, frozen=True):
+    """Rows with their lines; a row without a line has the negative of its number. `sent` rows are written by
+    deliveries of their own. `unknown` stands for held rows, and has only their lines."""
+
+    kind: Literal["new", "sent", "unknown"]
+    lines: Sequence[int]
+    rows: Sequence[Fields]
+
+    def place(self, at: int) -> str:
+        return f"line {line}" if (line := self.lines[at]) > 0 else f"row {-line}"
+
+
+class ListReader:
+    """Gives the pieces that each further chunk of a body completes. Raises Rejected for a body that is no list."""
+
+    def __init__(self, decode: Callable[[bytes], Any], *, takes_row: bool = False) -> None:
+        self._decode_json = decode
+        self._takes_row = takes_row
+        self._rest = bytearray()
+
+    def read(self, chunks: Iterable[bytes]) -> Iterator[Piece]:
+        for chunk in chunks:
+            yield from self.add(chunk)
+        yield from self.end()
+
+    def add(self, chunk: bytes) -> Iterator[Piece]:
+        self._rest += chunk
+        while self._rest.startswith(LINES_BEGIN) and (end := self._rest.find(b"\n")) > 0:
+            tree = self._decode(bytes(self._rest[:end]))
+            del self._rest[: end + 1]
+            yield _flat(Piece(tree["esb list"], tree["lines"], tree["rows"]))
+
+    def end(self) -> Iterator[Piece]:
+        tree = self._decode(bytes(self._rest)) if self._rest else []
+        if isinstance(rows := rows_in(tree), Rejected):
+            raise rows
+        if rows and rows[0] is tree and not self._takes_row:
+            raise Rejected('the body is one row, but replace needs a whole list: [...] or {"rows": [...]}')
+        for at in range(0, len(rows), PIECE_ROWS):
+            yield Piece("new", range(-at - 1, -at - 1 - PIECE_ROWS, -1), rows[at : at + PIECE_ROWS])
+
+    def _decode(self, text: bytes) -> Any:
+        try:
+            return self._decode_json(text)
+        except DecodeError as error:
+            raise Rejected(f'the body is not JSON; add {{ write = "json" }}: {error}') from None
+
+
+def _flat(piece: Piece) -> Piece:
+    """A step may have made several rows of one line."""
+    if all(type(row) is dict and "rows" not in row for row in piece.rows):
+        return piece
+    lines: list[int] = []
+    rows: list[Fields] = []
+    for at, tree in enumerate(piece.rows):
+        if isinstance(found := rows_in(tree), Rejected):
+            raise Rejected(f"{piece.place(at)}: {found}")
+        lines += [piece.lines[at]] * len(found)
+        rows += found
+    return Piece(piece.kind, lines, rows)
+
+
+async def read_pieces(delivery: Delivery, json: Codec) -> AsyncIterator[Piece]:
+    reader = ListReader(lambda text: json.decode(text).tree)
+    async for chunk in delivery.chunks():
+        for piece in reader.add(chunk):
+            yield piece
+    for piece in reader.end():
+        yield piece

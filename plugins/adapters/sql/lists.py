@@ -1,0 +1,195 @@
+"""The target `sql` with `replace`: makes the rows of a table equal to a whole list, in one transaction."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncGenerator, Mapping
+from contextlib import aclosing
+from typing import Final
+
+from esb_plugins.adapters.sql.connecting import connected
+from esb_plugins.adapters.sql.database import Database, UnclearError
+from esb_plugins.adapters.sql.list_bodies import Piece, read_pieces
+from esb_plugins.adapters.sql.options import SqlTarget, names_of, scope_of
+from esb_plugins.adapters.sql.row_writers import BoundRow, TableWriter
+from esb_plugins.adapters.sql.target import Result, TableTarget
+
+from esb import Context, Delivery, DeliveryError, Receipt, Rejected, Unavailable
+
+KEYS_TABLE: Final = "esb_listed_keys"
+MAX_KNOWN_SCOPES: Final = 50_000
+
+
+class ShortList(Rejected):
+    needs_consent = True
+
+
+class ListTarget(TableTarget):
+    """Only a delivery that the bus marks as a whole list deletes anything. Other rows need `upsert`."""
+
+    def __init__(self, options: SqlTarget, context: Context) -> None:
+        super().__init__(options, context)
+        self.options = options
+        self.context = context
+
+    async def deliver(self, delivery: Delivery) -> Receipt:
+        if "list" in delivery.values:
+            return await self._deliver_list(delivery)
+        if not self.options.upsert:
+            raise Rejected("this is only a part of a list, and replace needs all of it; send the whole list again")
+        return await super().deliver(delivery)
+
+    async def deliver_pipelined(self, deliveries: Mapping[int, Delivery], results: dict[int, Result | None]) -> None:
+        if self.options.upsert and not any("list" in delivery.values for delivery in deliveries.values()):
+            await super().deliver_pipelined(deliveries, results)
+            return
+        for at, delivery in deliveries.items():
+            try:
+                results[at] = await self.deliver(delivery)
+            except DeliveryError as error:
+                results[at] = error
+
+    async def _deliver_list(self, delivery: Delivery) -> Receipt:
+        """The end of the connection undoes a transaction that has failed. A repeat after the commit does no harm."""
+        options, context = self.options, self.context
+        delivery.exchange.address, delivery.exchange.is_unsent = self.address, True
+        try:
+            async with asyncio.timeout(context.timeout) as timer, connected(options, context) as database:
+                await database.begin()
+                note = await ListWrite(options, context, database, delivery, timer).run()
+                delivery.exchange.is_unsent = False
+                await database.commit()
+        except TimeoutError:
+            text = f"the database was not done with a step of the list within {context.timeout:g}s"
+            raise Unavailable(f"{text}; raise timeout if the table is large", code="D414") from None
+        except ShortList:
+            raise
+        except Rejected as refusal:
+            raise Rejected(f"nothing is {'deleted' if options.upsert else 'replaced'}: {refusal}") from refusal
+        return Receipt(note=note)
+
+
+class ListWrite:
+    """The statements for one list in an open transaction. Each step has the whole timeout of the target."""
+
+    def __init__(
+        self, options: SqlTarget, context: Context, database: Database, delivery: Delivery, timer: asyncio.Timeout
+    ) -> None:
+        self._options = options
+        self._context = context
+        self._database = database
+        self._delivery = delivery
+        self._timer = timer
+        self._table = database.dialect.path(str(options.table))
+        self._count = 0
+
+    async def run(self) -> str:
+        """Returns the note of the delivery. Raises Rejected, and ShortList unless an operator has agreed."""
+        database, table = self._database, str(self._options.table)
+        if database.dialect.writer_lock:  # an attempt that was given up may still be about to commit
+            await database.execute(database.dialect.writer_lock, [table])
+        writer = TableWriter(self._options, database, await database.columns(table))
+        deleted = await (self._keep_equal(writer) if self._options.upsert else self._replace(writer))
+        self._renew_timeout()
+        return f"the list has {_rows(self._count)}; {_rows(deleted)} deleted"
+
+    async def _replace(self, writer: TableWriter) -> int:
+        if scope_of(self._options):
+            deleted = await self._delete_scopes(writer)
+        else:
+            deleted = await self._database.execute(f"DELETE FROM {self._table}", ())
+        async with aclosing(self._pieces()) as pieces:
+            async for piece in pieces:
+                await self._write(writer, piece)
+        self._require_enough(deleted)
+        return deleted
+
+    async def _delete_scopes(self, writer: TableWriter) -> int:
+        """All are deleted before the first insert, because the database may take two spellings for one value."""
+        finder, known, deleted = writer.of_columns(scope_of(self._options)), set[BoundRow](), 0
+        async with aclosing(self._pieces()) as pieces:
+            async for piece in pieces:
+                for names, values in set(_bind(finder, piece)) - known:
+                    self._renew_timeout()
+                    sql = f"DELETE FROM {self._table} WHERE {writer.has_values(names)}"
+                    deleted += await self._database.execute(sql, values)
+                    known.add((names, values))
+                if len(known) > MAX_KNOWN_SCOPES:
+                    known.clear()
+        return deleted
+
+    async def _keep_equal(self, writer: TableWriter) -> int:
+        """The keys go to a temporary table, so that the database compares them by its own rules."""
+        database, table = self._database, self._table
+        key = [writer.column_name(name) for name in names_of(self._options.upsert)]
+        scope = [writer.column_name(name) for name in scope_of(self._options)]
+        needed = list(dict.fromkeys(key + scope))
+        keys, scopes, columns = map(database.dialect.names, (key, scope, needed))
+        await database.execute(f"CREATE TEMPORARY TABLE {KEYS_TABLE} AS SELECT {columns} FROM {table} WHERE 1 = 0", ())
+        lister = writer.of_columns(needed, KEYS_TABLE)
+        async with aclosing(self._pieces()) as pieces:
+            async for piece in pieces:
+                if piece.kind == "new":
+                    await self._write(writer, piece)
+                await self._write(lister, piece)
+        listed = f"SELECT * FROM (SELECT DISTINCT {scopes} FROM {KEYS_TABLE}) AS listed"
+        rows = f"{table} WHERE ({scopes}) IN ({listed})" if scope else f"{table} WHERE 1 = 1"
+        self._renew_timeout()
+        self._require_enough((await database.fetch(f"SELECT count(*) FROM {rows}", (), 1)).values[0][0])
+        self._renew_timeout()
+        missing = f"SELECT * FROM (SELECT {keys} FROM {rows} EXCEPT SELECT {keys} FROM {KEYS_TABLE}) AS missing"
+        deleted = await database.execute(f"DELETE FROM {rows} AND ({keys}) IN ({missing})", ())
+        await database.execute(f"DROP TABLE {KEYS_TABLE}", ())  # a pooler gives the session to others
+        return deleted
+
+    async def _pieces(self) -> AsyncGenerator[Piece, None]:
+        self._count = 0
+        async for piece in read_pieces(self._delivery, self._context.codec("json")):
+            if piece.kind == "unknown":
+                raise Rejected(f"{piece.place(0)} is held, and its key is not known; send the corrected list")
+            self._count += len(piece.rows)
+            self._renew_timeout()
+            yield piece
+
+    async def _write(self, writer: TableWriter, piece: Piece) -> None:
+        """A piece that the database refuses is written again row by row, to find the line."""
+        bound, database = _bind(writer, piece), self._database
+        await database.execute("SAVEPOINT piece", ())
+        try:
+            await writer.write(bound)
+        except (Rejected, UnclearError):
+            await database.execute("ROLLBACK TO SAVEPOINT piece", ())
+            for at, row in enumerate(bound):
+                self._renew_timeout()
+                try:
+                    await writer.write([row], is_last_try=True)
+                except (Rejected, UnclearError) as error:
+                    if isinstance(error, UnclearError) and not at and self._count == len(bound):
+                        raise  # the database has taken no other row
+                    raise Rejected(f"{piece.place(at)}: {error}") from error
+        await database.execute("RELEASE SAVEPOINT piece", ())
+
+    def _require_enough(self, replaced: int) -> None:
+        if (not self._count or 2 * self._count < replaced) and self._delivery.values["list"] != "agreed":
+            counts = f"the list has {_rows(self._count)}, and would replace {_rows(replaced)} of {self._options.table}"
+            raise ShortList(f"{counts}; nothing is deleted until you release it")
+
+    def _renew_timeout(self) -> None:
+        self._timer.reschedule(asyncio.get_running_loop().time() + self._context.timeout)
+
+
+def _rows(count: int) -> str:
+    return f"{count} row{'' if count == 1 else 's'}"
+
+
+def _bind(writer: TableWriter, piece: Piece) -> list[BoundRow]:
+    """Raises Rejected with the line of the first row that does not fit."""
+    try:
+        return writer.bind(piece.rows, ())
+    except Rejected:
+        for at, row in enumerate(piece.rows):
+            try:
+                writer.bind([row], ())
+            except Rejected as refusal:
+                raise Rejected(f"{piece.place(at)}: {refusal}") from None
+        raise

@@ -1,0 +1,376 @@
+"""With `replace` a table follows whole lists: it has the old one or the new one, and a part of a list deletes nothing."""
+
+import json
+from contextlib import asynccontextmanager
+
+import pytest
+from support import held_items
+from support.servers.databases import PASSWORD, mariadb_server, pgbouncer_server, postgresql_server, sqlite_file
+from support.small_configs import found
+
+from esb.admin.control_bus import create_control_bus
+from esb.admin.endpoints import find_endpoint
+from esb.admin.request_parsing import BadRequest
+from esb.engine.store.journal_chain import OperatorAction
+from esb.errors import ConfigError
+from esb.testing.harness import open_harness
+
+CONFIG = """esb = 2
+[defaults]
+owner = "tests@example.org"
+[secrets]
+db = "env:LISTS_PASSWORD"
+[target.db]
+LOGIN
+table = "prices"
+KEYS
+[target.api]
+memory = "api"
+[map.price]
+day = 'body.Day'
+sku = 'body.Sku.upperAscii()'
+n = 'int(body.N)'
+[route.r]
+from = { memory = "r" }
+ROUTE
+"""
+STEPS = 'do = [{ read = "csv" }, { split = "rows" }, { map = "price" }, { write = "json" }]\n'
+ROUTE = STEPS + 'to = ["db"]'
+TABLE = "CREATE TABLE prices (day varchar(9), sku varchar(9) PRIMARY KEY, n integer CHECK (n >= 0), note varchar(9))"
+REPLACE, BY_DAY, EQUAL = 'replace = "all"', 'replace = ["day"]', 'replace = "all"\nupsert = "sku"'
+EQUAL_BY_DAY = 'replace = "day"\nupsert = "sku"'
+BOTH = pytest.mark.parametrize("keys", [REPLACE, EQUAL], ids=["replace", "equal"])
+SCOPED = pytest.mark.parametrize("keys", [BY_DAY, EQUAL_BY_DAY], ids=["replace", "equal"])
+MARKS = {"sqlite": [], "postgresql": [pytest.mark.postgres], "mariadb": [pytest.mark.mariadb]}
+EVERYWHERE = pytest.mark.parametrize("db", [pytest.param(it, marks=MARKS[it]) for it in MARKS], indirect=True)
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture(scope="module")
+def postgresql():
+    with postgresql_server() as server:
+        yield server
+
+
+@pytest.fixture(scope="module")
+def mariadb():
+    with mariadb_server() as server:
+        yield server
+
+
+@pytest.fixture
+def db(request, tmp_path, monkeypatch):
+    monkeypatch.setenv("LISTS_PASSWORD", PASSWORD)
+    name = getattr(request, "param", "sqlite")
+    server = sqlite_file(tmp_path / "shop.db") if name == "sqlite" else request.getfixturevalue(name)
+    server.run(f"DROP TABLE IF EXISTS prices; {TABLE}")
+    return server
+
+
+class Shop:
+    def __init__(self, harness, db):
+        self.harness, self.db = harness, db
+
+    async def send(self, rows, end="\n"):
+        """`A1` is the row with the sku A and the number 1, and `tue:A1` has another day."""
+        cells = (row.rpartition(":") for row in rows.split())
+        lines = [f"{day if colon else 'mon'},{row[0].lower()},{row[1:]}" for day, colon, row in cells]
+        return await self.send_body("\n".join(["Day,Sku,N", *lines]) + end)
+
+    async def send_body(self, body):
+        accepted = await self.harness.send("r", body)
+        await self.harness.settled()
+        return accepted.id
+
+    async def call(self, method, path, **fields):
+        return await find_endpoint(method, path).handler(create_control_bus(self.harness.bus), fields)
+
+    async def act(self, path, **fields):
+        response = await self.call("POST", path, actor="ada", reason="a test", **fields)
+        await self.harness.advance(2)
+        return response
+
+    async def release(self, kind, **fields):
+        return await self.act("/held/{kind}/release", kind=kind, all=True, **fields)
+
+    async def reasons(self, kind):
+        return [item.reason for item in await held_items.found(self.harness.bus.store, kind)]
+
+    async def account(self, uid):
+        rows = (await self.call("GET", "/messages/{id}", id=uid))["rows"]
+        assert rows.pop("read_to_end")
+        return {name: count for name, count in rows.items() if count}
+
+    def rows(self):
+        return " ".join(row.replace("|", "") for row in self.db.run("SELECT sku, n FROM prices ORDER BY sku"))
+
+
+@asynccontextmanager
+async def open_shop(folder, db, keys, route=ROUTE):
+    login = f'sql = "{db.url}"' + ("" if db.file else '\npassword = "secret:db"')
+    text = CONFIG.replace("LOGIN", login).replace("KEYS", keys).replace("ROUTE", route)
+    async with open_harness(text, folder=folder, real=["db"]) as harness:
+        yield Shop(harness, db)
+
+
+@EVERYWHERE
+@BOTH
+async def test_the_table_follows_each_list(tmp_path, db, keys):
+    async with open_shop(tmp_path, db, keys) as shop:
+        await shop.send("A1 B2 C3")
+        db.run("UPDATE prices SET note = 'ours'")
+        uid = await shop.send("A1 C4 D5")
+        assert (shop.rows(), await shop.account(uid)) == ("A1 C4 D5", {"read": 3, "delivered": 3})
+        assert db.run("SELECT count(note) FROM prices") == ["2" if keys == EQUAL else "0"]
+
+
+@EVERYWHERE
+@SCOPED
+async def test_a_list_replaces_only_its_own_days(tmp_path, db, keys):
+    async with open_shop(tmp_path, db, keys) as shop:
+        await shop.send("A1 B2 tue:C3 tue:D4 wed:E5 wed:F6")
+        await shop.send("tue:C7 wed:G8 wed:H9")
+        assert shop.rows() == "A1 B2 C7 G8 H9"
+        await shop.send("tue:C7 :K1")
+        assert all("line 3: the row has no value for day" in reason for reason in await shop.reasons("dead"))
+        assert (shop.rows(), len(await shop.reasons("dead"))) == ("A1 B2 C7 G8 H9", 1 if keys == BY_DAY else 2)
+
+
+@EVERYWHERE
+@pytest.mark.parametrize(
+    ("bad", "kind"), [("Cx", "quarantine"), ("C1,1", "quarantine"), ("C-1", "dead"), ("A7", "dead")]
+)
+async def test_a_bad_row_leaves_the_table_and_the_corrected_file_loads(tmp_path, db, bad, kind):
+    async with open_shop(tmp_path, db, REPLACE) as shop:
+        await shop.send("A1 B2")
+        uid = await shop.send(f"A5 {bad} D6")
+        (reason,) = await shop.reasons(kind)
+        assert (shop.rows(), "nothing is replaced" in reason, "line 3" in reason) == ("A1 B2", True, True)
+        if kind == "dead":
+            assert await shop.account(uid) == {"read": 3, "held": 3}
+        await shop.send("A5 C1 D6")
+        assert (shop.rows(), await shop.reasons("parked")) == ("A5 C1 D6", [])
+
+
+@EVERYWHERE
+async def test_a_row_that_the_database_refuses_is_named_in_a_long_list(tmp_path, db):
+    async with open_shop(tmp_path, db, REPLACE) as shop:
+        await shop.send_body("Day,Sku,N\n" + "".join(f"mon,s{n},{-1 if n == 1100 else n}\n" for n in range(2, 1300)))
+        assert (shop.rows(), "line 1100: the database refuses" in (await shop.reasons("dead"))[0]) == ("", True)
+
+
+@EVERYWHERE
+@pytest.mark.parametrize(("bad", "kind"), [("Bx", "quarantine"), ("B-1", "dead")])
+async def test_the_row_of_a_held_key_stays(tmp_path, db, bad, kind):
+    async with open_shop(tmp_path, db, EQUAL) as shop:
+        await shop.send("A1 B2 C3 D4")
+        uid = await shop.send(f"A5 {bad} C6")
+        assert (shop.rows(), len(await shop.reasons(kind))) == ("A5 B2 C6", 1)
+        assert await shop.account(uid) == {"read": 3, "delivered": 2, "held": 1}
+
+
+@pytest.mark.parametrize(("rows", "end"), [("A5 B1,1 C6", "\n"), ("A5 C6 B", "")], ids=["unreadable", "cut off"])
+async def test_nothing_is_deleted_while_a_key_is_unknown(tmp_path, db, rows, end):
+    async with open_shop(tmp_path, db, EQUAL) as shop:
+        await shop.send("A1 B2 C3 D4")
+        await shop.send(rows, end)
+        await shop.release("dead")
+        (reason,) = await shop.reasons("dead")
+        assert (shop.rows(), "nothing is deleted: line" in reason) == ("A5 B2 C6 D4", True)
+
+
+async def test_a_released_row_deletes_nothing_and_the_later_of_two_rows_wins(tmp_path, db):
+    async with open_shop(tmp_path, db, EQUAL) as shop:
+        await shop.send("A1 Bx C3 A2")
+        (item,) = await held_items.found(store := shop.harness.bus.store, "quarantine")
+        await held_items.edit(store, item.id, b"Day,Sku,N\nmon,b,7\n", OperatorAction(what="edit"))
+        await shop.release("quarantine")
+        assert shop.rows() == "A2 B7 C3"
+
+
+@BOTH
+async def test_a_file_that_breaks_off_changes_nothing(tmp_path, db, keys):
+    route = 'do = [{ read = "json" }, { split = "body" }]\nto = ["db"]'
+    async with open_shop(tmp_path, db, keys, route) as shop:
+        await shop.send_body('[{"sku": "A", "n": 1},\n {"sku": "B",\n "n": 2}]')
+        await shop.send_body('[{"sku": "A", "n": 5}, {"sku": "C", "n": 6}, {"sku"')
+        assert (shop.rows(), len(await shop.reasons("quarantine"))) == ("A1 B2", 1)
+
+
+@EVERYWHERE
+@BOTH
+@pytest.mark.parametrize("rows", ["", "A1 B2"])
+async def test_a_short_list_deletes_nothing_until_an_operator_agrees(tmp_path, db, keys, rows):
+    async with open_shop(tmp_path, db, keys) as shop:
+        await shop.send("A1 B2 C3 D4 E5")
+        await shop.send(rows)
+        (reason,) = await shop.reasons("parked")
+        assert f"the list has {len(rows.split())} rows, and would replace 5 rows" in reason
+        assert shop.rows() == "A1 B2 C3 D4 E5"
+        db.run("ALTER TABLE prices RENAME TO away")  # the agreement outlasts a failed attempt
+        await shop.release("parked")
+        db.run("ALTER TABLE away RENAME TO prices")
+        await shop.harness.advance(600)
+        assert (shop.rows(), await shop.reasons("parked")) == (rows, [])
+
+
+@BOTH
+async def test_a_file_without_bytes_deletes_nothing(tmp_path, db, keys):
+    async with open_shop(tmp_path, db, keys) as shop:
+        await shop.send("A1")
+        await shop.send_body(b"")
+        assert (shop.rows(), len(await shop.reasons("held"))) == ("A1", 1)
+
+
+async def test_the_release_of_a_dead_letter_is_no_agreement(tmp_path, db):
+    async with open_shop(tmp_path, db, REPLACE) as shop:
+        await shop.send("A1 B2 C3")
+        await shop.send("A-1")
+        db.run("CREATE TABLE other AS SELECT * FROM prices; DROP TABLE prices; ALTER TABLE other RENAME TO prices")
+        await shop.release("dead")
+        assert (shop.rows(), len(await shop.reasons("parked"))) == ("A1 B2 C3", 1)
+
+
+@BOTH
+async def test_of_two_lists_that_wait_the_later_stays(tmp_path, db, keys):
+    async with open_shop(tmp_path, db, keys) as shop:
+        db.run("ALTER TABLE prices RENAME TO away")
+        first = await shop.send("A1 B2")
+        assert await shop.account(first) == {"read": 2, "waiting": 2}
+        db.run("ALTER TABLE away RENAME TO prices")
+        await shop.send("A5 C6")
+        await shop.harness.advance(600)
+        assert shop.rows() == "A5 C6"
+
+
+@pytest.mark.parametrize("keys", [REPLACE, EQUAL, BY_DAY, EQUAL_BY_DAY])
+@pytest.mark.parametrize(("old", "kind"), [("A1", "parked"), ("A1 B1 Zx C1", "quarantine"), ("A1 B1 Z-1 C1", "dead")])
+async def test_a_held_item_does_not_bring_back_an_old_list(tmp_path, db, keys, old, kind):
+    async with open_shop(tmp_path, db, keys) as shop:
+        await shop.send("A1 B1 C1")
+        await shop.send(old)
+        await shop.send("A2 B2 D2")
+        if kind == "quarantine":
+            (item,) = await held_items.found(store := shop.harness.bus.store, kind)
+            await held_items.edit(
+                store,
+                item.id,
+                b"Day,Sku,N\nmon,z,1\nmon,y,1\n"[: 18 if "upsert" in keys else None],
+                OperatorAction(what="edit"),
+            )
+        response = await shop.release(kind)
+        assert (shop.rows(), response["released"]) == ("A2 B2 D2", 0)
+        assert "newer value" in json.dumps(response)
+
+
+@BOTH
+async def test_a_replay_of_a_list_is_never_planned_in_part_and_warns_of_a_later_list(tmp_path, db, keys):
+    async with open_shop(tmp_path, db, keys) as shop:
+        old = f"{await shop.send('A1 B1')}.db"
+        await shop.send("A2 C2")
+        with pytest.raises(BadRequest, match="it is a whole list"):
+            await shop.act("/send-again", id=old)
+        (warning,) = (await shop.act("/send-again", id=old, through="sent", dry=True))["warnings"]
+        assert (shop.rows(), "overwrites a newer value" in warning) == ("A2 C2", True)
+
+
+@SCOPED
+async def test_a_later_list_of_another_day_outdates_nothing(tmp_path, db, keys):
+    async with open_shop(tmp_path, db, keys) as shop:
+        await shop.send("A1 B1 C1")
+        await shop.send("A2")
+        await shop.send("tue:D3")
+        await shop.release("parked")
+        assert shop.rows() == "A2 D3"
+
+
+@BOTH
+async def test_rows_that_go_elsewhere_or_are_dropped_are_not_in_the_list(tmp_path, db, keys):
+    steps = STEPS.replace("{ map", """{ keep = 'body.N != "0"', reason = "none" }, { map""")
+    cases = """cases = [{ name = "big", when = 'body.n > 8', to = ["api"] }, { name = "other", otherwise = true, to = ["db"] }]"""
+    async with open_shop(tmp_path, db, keys, steps + cases) as shop:
+        await shop.send("A1 B2 C3")
+        uid = await shop.send("A4 B9 C0 D5")
+        assert (shop.rows(), await shop.account(uid)) == ("A4 D5", {"read": 4, "delivered": 3, "dropped": 1})
+        uid = await shop.send("A4 C0 D6")
+        assert (shop.rows(), await shop.account(uid)) == ("A4 D6", {"read": 3, "delivered": 2, "dropped": 1})
+
+
+@EVERYWHERE
+@BOTH
+async def test_a_message_with_rows_is_a_list_and_one_row_is_not(tmp_path, db, keys):
+    async with open_shop(tmp_path, db, keys, 'to = ["db"]') as shop:
+        await shop.send_body('[{"sku": "A", "n": 1}, {"sku": "B", "n": 2}]')
+        await shop.send_body('{"rows": [{"sku": "A", "n": 3}, {"sku": "C", "n": 4}]}')
+        for body in ('{"sku": "D", "n": 5}', '[{"sku": "A", "n": 6}, {"sku": "D", "n": -1}]'):
+            await shop.send_body(body)
+        reasons = " ".join(await shop.reasons("dead"))
+        assert (shop.rows(), "the body is one row" in reasons, "row 2: the data" in reasons) == ("A3 C4", True, True)
+
+
+@pytest.mark.postgres
+@pytest.mark.pgbouncer
+@pytest.mark.parametrize("db", ["postgresql"], indirect=True)
+async def test_a_pooler_keeps_no_table_of_keys(tmp_path, db):
+    with pgbouncer_server(db, "transaction") as pooler:
+        async with open_shop(tmp_path, pooler, EQUAL) as shop:
+            for rows in ("A1 B2", "A1 C3", "C3 D4"):
+                await shop.send(rows)
+            assert shop.rows() == "C3 D4"
+
+
+@pytest.mark.parametrize(
+    ("keys", "route", "words"),
+    [
+        (f"{REPLACE}\nbatch = {{ count = 5 }}", ROUTE, "batch"),
+        (f'{REPLACE}\norder_by = "{{body.sku}}"', ROUTE, "order_by"),
+        (f'{REPLACE}\norder_by = "none"', ROUTE, "order_by"),
+        (f'{REPLACE}\nid_column = "id"', ROUTE, "id_column"),
+        ("replace = []", ROUTE, "no column"),
+        (EQUAL, ROUTE.replace('"rows"', '"rows", once = "{body.Sku}"'), "once"),
+        (REPLACE, ROUTE.replace("{ write", '{ gather = "split" }, { write'), "gather"),
+        (REPLACE, STEPS + 'to = ["route:s"]\n[route.s]\nfrom = { route = true }\nto = ["db"]', 'split in route "r"'),
+        (f'{REPLACE}\n[target.both]\nany_of = ["db", "api"]', 'to = ["both"]', 'target "both"'),
+    ],
+)
+async def test_a_way_for_a_part_of_a_list_is_refused(tmp_path, db, keys, route, words):
+    with pytest.raises(ConfigError, match=words):
+        async with open_shop(tmp_path, db, keys, route):
+            pass
+
+
+RELOAD = """esb = 2
+[defaults]
+owner = "tests@example.org"
+[target.clear]
+sql = "sqlite:///shop.db"
+statement = "STATEMENT"
+[target.sales]
+sql = "sqlite:///shop.db"
+table = "sales"
+[route.days]
+from = { memory = "days" }
+ROUTE
+"""
+CLEAR = "DELETE FROM sales WHERE day = :day RETURNING sku"
+ASK = 'do = [{ read = "json" }, { enrich = "clear", with = "{body.day}", into = "local.gone" }]\nto = ["sales"]'
+IN_ONE = "WITH gone AS (DELETE FROM sales WHERE day = :day) INSERT INTO sales SELECT * FROM unnest(:list)"
+
+
+@pytest.mark.parametrize(
+    ("statement", "route", "is_warned"),
+    [
+        (CLEAR, ASK, True),
+        ("UPDATE Sales SET old = 1 WHERE day = :day RETURNING sku", ASK, True),
+        (CLEAR, 'order_by = "all"\nto = ["clear", "sales"]', True),
+        (IN_ONE, 'to = ["clear"]', True),
+        (CLEAR, f'order_by = "all"\n{ASK}', False),
+        (CLEAR, f'order_by = "none"\n{ASK}', False),
+        (CLEAR.replace("sales", "carts"), ASK, False),
+    ],
+)
+def test_a_reload_by_statements_is_asked_for_an_order(statement, route, is_warned):
+    problems = found(RELOAD.replace("STATEMENT", statement).replace("ROUTE", route))
+    hints = [item.hint for item in problems if item.code in ("W780", "W784")]
+    assert ["order_by" in hint for hint in hints] == [True] * is_warned
