@@ -28,7 +28,7 @@ from esb.engine.store.staged.final_answers import SENDER_STEP
 from esb.engine.store.staged.open_messages import messages_with_answers, stored_messages
 from esb.engine.store.staged.stages import OpenMessage
 from esb.engine.store.staged.step_requests import read_sender_answer
-from esb.message.delivery_marks import planned_values
+from esb.message.delivery_marks import LISTED_KEY, planned_values
 from esb.message.joined_rows import ANY_KEY, DeliveryRows
 
 _PREVIEW_HEADER: Final = "esb-pgp"
@@ -242,6 +242,8 @@ def _why_not_stored(row: OpenMessage, end: Any, sent: Sequence[Any]) -> str:
         return "its processing is not finished"
     if end.cause == "duplicate":
         return "it was a duplicate"
+    if any(LISTED_KEY in _delivery_of(item).values for item in sent):
+        return "its rows were sent as one list"
     is_replaced = end.state == "superseded" and not sent and row.made != "call"
     is_edited = end.edited is not None or any(item.is_changed for item in sent)
     has_earlier_requests = min(row.answers, default=0) < SENDER_STEP

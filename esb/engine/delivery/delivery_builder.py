@@ -86,7 +86,7 @@ class DeliveryBuilder:
             row.exchange = exchange = Exchange(self._constant_address, _NO_HEADERS)
         if self._with_secrets:
             values = {**values, **self._values_with_secrets(row, exchange.sent_secrets())}
-        if self._takes_lists and row.made != "part" and row.nr == 1:
+        if self._takes_lists and row.made in ("source", "route", "call") and row.nr == 1:
             values = {**values, "list": "agreed" if AGREED_KEY in row.values else "whole"}
         # Python builds a dict for a call with more than 15 keywords, which is slower.
         delivery = Delivery(

@@ -375,7 +375,7 @@ class Splitter:
                     await self._writer.wait_for_store(row.route)
                 await self._end_chunk(writing, planner, row)
                 made = correction.hold_repeats(made, planner.spec.duplicate)
-                made = beside_lists(route, made) if route.list_targets else made
+                made = beside_lists(route, row, made) if route.list_targets else made
                 chunk = Progress(
                     message=row, made=made, next_index=done + len(made), has_part_keys=route.part_once is not None
                 )

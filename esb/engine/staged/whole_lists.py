@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 import time
-from collections.abc import AsyncIterator, Iterable, Sequence
+from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
 from contextlib import suppress
 from itertools import accumulate
 from typing import Final
@@ -32,6 +32,7 @@ from esb.engine.store.staged.stages import OpenMessage
 from esb.errors import MessageError
 from esb.message.delivery_marks import LISTED_KEY
 from esb.message.joined_rows import ANY_KEY, DeliveryRows, name_row, to_steps
+from esb.message.message import PROBE_HEADER
 
 NAMED_ROWS: Final = 10
 _decode = msgspec.msgpack.Decoder(DecisionLog).decode
@@ -55,7 +56,7 @@ class WholeLists(Struct):
 async def read_lists(context: StageContext, planner: Planner, row: OpenMessage) -> WholeLists:
     """Raises MessageError when the message breaks off, or has a bad row for a list that is written at once."""
     lists = WholeLists()
-    for target in planner.route.list_targets.values():
+    for target in _list_targets(planner.route, row).values():
         writer = _ListWriter(context, planner, row, target)
         with context.track(row, RESUMING), ReaderThread(writer.reader.close) as thread:
             body = await context.store.bodies.write(writer.pieces(thread))
@@ -67,10 +68,15 @@ async def read_lists(context: StageContext, planner: Planner, row: OpenMessage) 
     return lists
 
 
-def beside_lists(route: CompiledRoute, plans: Sequence[NewMessage]) -> Sequence[NewMessage]:
+def _list_targets(route: CompiledRoute, row: OpenMessage) -> Mapping[str, CompiledTarget]:
+    """The rows of a test message make no list."""
+    return {} if PROBE_HEADER in row.headers else route.list_targets
+
+
+def beside_lists(route: CompiledRoute, row: OpenMessage, plans: Sequence[NewMessage]) -> Sequence[NewMessage]:
     """The plans without the deliveries that a list has taken over. The others are in the line of the lists, so that no
     list deletes the rows of a later one."""
-    taken = {name for name, target in route.list_targets.items() if not target.merges_rows}
+    taken = {name for name, target in _list_targets(route, row).items() if not target.merges_rows}
     if taken:
         plans = [replace(new, deliveries=[it for it in new.deliveries if it.target not in taken]) for new in plans]
     return plans if route.row_targets else [with_any_key(route, new) for new in plans]

@@ -44,9 +44,14 @@ class ListReader:
         while self._rest.startswith(LINES_BEGIN) and (end := self._rest.find(b"\n")) > 0:
             tree = self._decode(bytes(self._rest[:end]))
             del self._rest[: end + 1]
-            yield _flat(Piece(tree["esb list"], tree["lines"], tree["rows"]))
+            lines, rows = tree.get("lines"), tree.get("rows")
+            if not (isinstance(lines, list) and isinstance(rows, list) and len(lines) >= len(rows)):
+                raise Rejected("a line of the list lacks its rows, or a number in lines for each")
+            yield _flat(Piece(tree["esb list"], lines, rows))
 
     def end(self) -> Iterator[Piece]:
+        if self._rest.startswith(LINES_BEGIN):  # an editor may drop the last line break
+            yield from self.add(b"\n")
         tree = self._decode(bytes(self._rest)) if self._rest else []
         if isinstance(rows := rows_in(tree), Rejected):
             raise rows

@@ -223,6 +223,17 @@ async def test_a_file_without_bytes_deletes_nothing(tmp_path, db, keys):
         assert (shop.rows(), len(await shop.reasons("held"))) == ("A1", 1)
 
 
+async def test_the_dead_letter_of_a_list_can_be_corrected(tmp_path, db):
+    async with open_shop(tmp_path, db, REPLACE) as shop:
+        await shop.send("A-1")
+        (item,) = await held_items.found(store := shop.harness.bus.store, "dead")
+        for lines, rows in ((b"[]", ""), (b"[2]", "A1")):
+            body = b'{"esb list":"new","lines":%b,"rows":[{"sku":"A","n":1}]}' % lines
+            await held_items.edit(store, item.id, body, OperatorAction(what="edit"))
+            await shop.release("dead")
+            assert shop.rows() == rows
+
+
 async def test_the_release_of_a_dead_letter_is_no_agreement(tmp_path, db):
     async with open_shop(tmp_path, db, REPLACE) as shop:
         await shop.send("A1 B2 C3")
