@@ -60,11 +60,13 @@ async def read_lists(context: StageContext, planner: Planner, row: OpenMessage) 
         writer = _ListWriter(context, planner, row, target)
         with context.track(row, RESUMING), ReaderThread(writer.reader.close) as thread:
             body = await context.store.bodies.write(writer.pieces(thread))
+        lists.rows, lists.needs_parts = writer.rows, lists.needs_parts or writer.needs_parts
+        if not target.takes_rows:  # the double of a test gets each row alone, if the list has no fault
+            continue
         first = writer.first or NewDelivery(target=target.name, due=row.accepted_at)
         values = DeliveryRows(row.uid, writer.steps).added_to({}, LISTED_KEY)
         body = replace(body, media="application/jsonl")
         lists.deliveries.append(replace(first, nr=1, body=body, media=body.media, order_key=ANY_KEY, values=values))
-        lists.rows, lists.needs_parts = writer.rows, lists.needs_parts or writer.needs_parts
     return lists
 
 
@@ -76,7 +78,7 @@ def _list_targets(route: CompiledRoute, row: OpenMessage) -> Mapping[str, Compil
 def beside_lists(route: CompiledRoute, row: OpenMessage, plans: Sequence[NewMessage]) -> Sequence[NewMessage]:
     """The plans without the deliveries that a list has taken over. The others are in the line of the lists, so that no
     list deletes the rows of a later one."""
-    taken = {name for name, target in _list_targets(route, row).items() if not target.merges_rows}
+    taken = {name for name, target in _list_targets(route, row).items() if target.takes_rows and not target.merges_rows}
     if taken:
         plans = [replace(new, deliveries=[it for it in new.deliveries if it.target not in taken]) for new in plans]
     return plans if route.row_targets else [with_any_key(route, new) for new in plans]
@@ -96,7 +98,7 @@ class _ListWriter:
         self._held_count = self._last_listed = self.rows = 0
         self.first: NewDelivery | None = None
         self.steps: list[int] = []
-        self.needs_parts = target.merges_rows
+        self.needs_parts = target.merges_rows or not target.takes_rows
 
     async def pieces(self, thread: ReaderThread) -> AsyncIterator[bytes]:
         if (fault := await thread.run(self.reader.start, 0)) is not None:

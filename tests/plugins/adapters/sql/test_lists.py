@@ -107,10 +107,10 @@ class Shop:
 
 
 @asynccontextmanager
-async def open_shop(folder, db, keys, route=ROUTE):
+async def open_shop(folder, db, keys, route=ROUTE, real=("db",)):
     login = f'sql = "{db.url}"' + ("" if db.file else '\npassword = "secret:db"')
     text = CONFIG.replace("LOGIN", login).replace("KEYS", keys).replace("ROUTE", route)
-    async with open_harness(text, folder=folder, real=["db"]) as harness:
+    async with open_harness(text, folder=folder, real=real) as harness:
         yield Shop(harness, db)
 
 
@@ -232,6 +232,13 @@ async def test_the_dead_letter_of_a_list_can_be_corrected(tmp_path, db):
             await held_items.edit(store, item.id, body, OperatorAction(what="edit"))
             await shop.release("dead")
             assert shop.rows() == rows
+
+
+async def test_a_double_gets_the_single_rows_of_a_list_without_a_fault(tmp_path, db):
+    async with open_shop(tmp_path, db, REPLACE, real=()) as shop:
+        await shop.send("A1 Bx")
+        await shop.send("C3 D4")
+        assert [json.loads(body)["sku"] for body in shop.harness.targets["db"].bodies] == ["C", "D"]
 
 
 async def test_the_release_of_a_dead_letter_is_no_agreement(tmp_path, db):
