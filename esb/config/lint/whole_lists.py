@@ -32,7 +32,7 @@ def check_whole_lists(config: Config, diagnostics: Diagnostics) -> None:
 
 def _two_writes(config: Config, graph: RouteGraph, route: RouteSpec) -> Iterator[tuple[str, str]]:
     """A statement that overwrites or deletes, and another target that writes its table for the same message. The order
-    of a route holds only for a request."""
+    of a route holds only for a request. `route_order.py` reports two targets with the same key."""
     asked = [name for step in route.do for name in step.callees]
     sent = [to.name for to in route.to if to.choice is None]
     for first in (config.targets[name] for name in (*asked, *sent) if name in config.targets):
@@ -41,9 +41,10 @@ def _two_writes(config: Config, graph: RouteGraph, route: RouteSpec) -> Iterator
         earlier = map(config.routes.__getitem__, graph.feeding([route.name]))
         if any(it.is_unordered or (first.name in asked and has_order(it)) for it in earlier):
             continue
-        for name in (*asked, *(to.name for to in route.recipients)):
-            if name != first.name and name in config.targets and _tables(first) & _tables(config.targets[name]):
-                yield first.name, name
+        for second in filter(None, map(config.targets.get, (*asked, *(to.name for to in route.recipients)))):
+            has_same_key = first.overwrites is not None and first.overwrites == second.overwrites
+            if second is not first and not has_same_key and _tables(first) & _tables(second):
+                yield first.name, second.name
 
 
 def _tables(target: TargetSpec) -> set[tuple[str, str]]:
