@@ -19,7 +19,8 @@ if TYPE_CHECKING:
 def esb_slots(setup: Setup) -> None:
     from esb.admin.monitoring.traffic_meter import TrafficMeter
 
-    meter = setup.parts.add(TrafficMeter(setup.slots.counters, setup.clock))
+    joined = TrafficMeter(setup.slots.counters, setup.clock)
+    meter = setup.parts.add(TrafficMeter(setup.slots.counters, setup.clock, joined))
     setup.slots.counters, setup.store.listeners.on_counted = meter, meter.count_made
 
 

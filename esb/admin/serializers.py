@@ -165,6 +165,7 @@ class MessageJson(TypedDict):
     size: int
     keys: Mapping[str, str]
     part: int | None
+    place: NotRequired[str]  # an older node gives none
     stage: str
 
 
@@ -234,6 +235,7 @@ def message_json(row: MessageRow, redactor: TextRedactor) -> MessageJson:
         "size": row.size,
         "keys": redactor.redact_keys(row.route, row.keys),
         "part": row.part,
+        "place": row.place,
         "stage": row.stage,
         "cause": row.cause,
     }

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import time
 from collections.abc import Mapping, Sequence
 from functools import partial
@@ -79,10 +80,16 @@ def messages(context: click.Context, /, file: Path | None, as_json: bool, **filt
 
 def _print_messages(response: MessageList, *, with_headers: bool = True) -> None:
     rows = [
-        [item["accepted"], item["id"], item["route"], item["state"], _format_keys(item["keys"]), item["reason"]]
+        [item["accepted"], item["id"], item["route"], item["state"], _format_keys(item["keys"]), _format_reason(item)]
         for item in response["messages"]
     ]
     print_table(rows, ["accepted", "id", "route", "state", "keys", "reason"], with_headers=with_headers)
+
+
+def _format_reason(item: Mapping[str, Any]) -> str:
+    """The reason of a message, with its place in a split message unless the reason names it."""
+    place, reason = item.get("place", ""), item["reason"]
+    return str(reason) if re.search(rf"\b{place}\b", reason) else ": ".join(filter(None, (place, reason)))
 
 
 def _format_keys(keys: Mapping[str, str]) -> str:

@@ -167,6 +167,10 @@ def _print_line(line: LineJson) -> None:
     indent = "      " if line["kind"] in ("leaf", "finding", "map") else "  "
     failed = line["marked"] or (line["kind"] == "step" and not line["taken"])
     colour = "red" if failed else _COLOUR_OF_KIND.get(line["kind"]) if line["taken"] else None
-    label, text = _describe_leaf(line) if line["kind"] == "leaf" else (line["kind"], f"{line['name']}: {line['text']}")
+    label, text = (
+        _describe_leaf(line)
+        if line["kind"] == "leaf"
+        else (line["kind"].replace("parts", "rows"), f"{line['name']}: {line['text']}")
+    )
     text = f"{label:<9}{printable(text)}"
     print_line(f"{indent}{mark} {text}", colour=colour)

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
-from esb.admin.messages.message_words import format_waiting
+from esb.admin.messages.message_words import format_waiting, in_rows
 from esb.admin.monitoring.backlog_forecast import PaceJson, forecast_end
 from esb.admin.monitoring.incidents import restore_reasons
 from esb.cli.bus_config import find_bus
@@ -79,7 +79,7 @@ def _print_status(response: BusStatus) -> None:
             ),
             _pause_reason(item, restored),
         ]
-        for item in response["routes"]
+        for item in map(in_rows, response["routes"])
     ]
     print_table(routes, ["route", "accepted", "open", "states", "paused"])
     print_line()
@@ -93,7 +93,7 @@ def _print_status(response: BusStatus) -> None:
             format_age(item["oldest"]) if item["oldest"] and is_interactive() else item["oldest"],
             _pause_reason(item, restored),
         ]
-        for item in response["targets"]
+        for item in map(in_rows, response["targets"])
     ]
     print_table(targets, ["target", "delivered", "waiting", "parked", "dead", "oldest", "paused"])
     for item in response["targets"]:

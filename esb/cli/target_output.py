@@ -74,7 +74,7 @@ def _list_failures(outcome: MessageOutcome) -> list[tuple[int | None, str]]:
         return [(None, f"refused: {outcome.reply_body.decode(errors='replace')}")]
     failures: list[tuple[int | None, str]] = []
     for row in outcome.held:
-        place = "" if row.part is None else f"part {row.part} is "
+        place = row.place and f"{row.place} is "
         failures.append((row.part, f"{place}{row.state}: {row.reason}"))
     dead = (row for row in outcome.deliveries if row.state == "dead")
     return [*failures, *((None, f"dead letter for {row.target}: {row.reason}") for row in dead)]

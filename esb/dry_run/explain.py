@@ -29,6 +29,7 @@ from esb.engine.store.staged.stages import OpenMessage
 from esb.errors import Closing, counted
 from esb.message.config_format import describe_difference
 from esb.message.ids import new_uid
+from esb.message.joined_rows import name_part
 from esb.message.masking import Mask
 from esb.message.message import Message, MessageScope
 from esb.message.topic_names import TOPIC_PREFIX
@@ -120,7 +121,7 @@ def _explain(
     writer.lines += outcomes.lines()
     writer.lines += _changing_steps(config, route)
     writer.lines += _guess_lines(config, result.guesses, mask)
-    parts = f"{'the first ' if result.cut else ''}{counted(outcomes.count, 'part')}"
+    parts = f"{'the first ' if result.cut else ''}{counted(outcomes.count, 'row')}"
     parts_made = "" if not outcomes.count else f"{parts} made: " if result.reason else parts
     targets = outcomes.targets.union(*(_targets(item) for item in result.with_inner()))
     return Explanation(
@@ -212,20 +213,20 @@ class PartOutcomes:
         self.targets: set[str] = set()
         self.count = 0
         self._outcomes: Counter[str] = Counter()
-        self._first: dict[str, int] = {}
+        self._first: dict[str, str] = {}
 
     def add(self, part: ReplanResult) -> bool:
         """Counts one part. Returns whether more parts should be planned."""
         self.count += 1
         fate = outcome_text(part)
         self._outcomes[fate] += 1
-        self._first.setdefault(fate, self.count)
+        self._first[fate] = self._first.get(fate) or name_part(self.count, part.trace)
         self.targets.update(*(_targets(item) for item in part.with_inner()))
         return self.count < MAX_PARTS
 
     def lines(self) -> Iterator[ExplainLine]:
         for fate, n in self._outcomes.items():
-            yield ExplainLine("parts", f"{n} part{'s' if n > 1 else ''}, the first is {self._first[fate]}", fate, True)
+            yield ExplainLine("parts", f"{counted(n, 'row')}, the first is {self._first[fate]}", fate, True)
 
 
 def _targets(result: ReplanResult) -> set[str]:

@@ -186,7 +186,7 @@ class StoredPlans:
                 yield from self._pair(part, [planned.pop(number, None) for number in numbers])
         for number, plan in planned.items():
             if number <= whole.parts_done:
-                self.left_out.append('a part is not stored: it is pruned, or the split has keep = "undelivered"')
+                self.left_out.append('a row is not stored: it is pruned, or the split has keep = "undelivered"')
             else:
                 yield None, plan
 

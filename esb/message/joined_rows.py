@@ -22,6 +22,10 @@ ANY_KEY: Final = "=*"
 ROWS_BOOK: Final = "rows"
 JOINED_ENTRY: Final = "joined"
 """Beside the accounting: the rows of a route less the messages that hold them."""
+JOINED_MESSAGES: Final = "joined messages"
+"""The same rows, by the state of their messages. The entry "accepted" has all of them."""
+JOINED_DELIVERIES: Final = "joined deliveries"
+"""The rows that a target has got, less the deliveries that held them. The entry is their route."""
 UNSTORED_KEY: Final = "unstored"
 """In the decision log of a split message: how many rows were only counted, as delivered and as duplicates."""
 _FIRST_LINE: Final = re.compile(rb"[^\n]*\n")
@@ -114,6 +118,12 @@ def has_joined_rows(values: Mapping[str, str]) -> bool:
     return (rows := DeliveryRows.of(values)) is not None and rows.layout is not None
 
 
+def count_joined(values: Mapping[str, str]) -> int:
+    """The rows that the delivery with these values sends, less one."""
+    rows = DeliveryRows.of(values)
+    return 0 if rows is None else len(rows.index_steps) - len({*rows.left, *rows.unchanged}) - 1
+
+
 def with_rows(values: Mapping[str, str], **changes: tuple[int, ...]) -> Mapping[str, str]:
     """The values of a delivery with these fields of its `DeliveryRows`, if it has any."""
     rows = DeliveryRows.of(values)
@@ -122,8 +132,16 @@ def with_rows(values: Mapping[str, str], **changes: tuple[int, ...]) -> Mapping[
 
 class _Decisions(Struct):
     rows: PartRows | None = None
+    part: tuple[int, int | None, bool, int | None] | None = None
 
 
 def read_part_rows(trace: bytes | None) -> PartRows | None:
     """The rows in the decision log of a message."""
     return msgspec.msgpack.decode(trace, type=_Decisions).rows if trace else None
+
+
+def name_part(index: int | None, trace: bytes | None) -> str:
+    """The place of a part by its decision log, for a person: `line 5`, or `50 rows from line 2`."""
+    decisions = msgspec.msgpack.decode(trace, type=_Decisions) if trace else _Decisions()
+    place = name_row(index or 0, decisions.part[3] if decisions.part else None)
+    return place if decisions.rows is None else f"{len(decisions.rows.index_steps)} rows from {place}"

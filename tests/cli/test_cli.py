@@ -229,12 +229,12 @@ name = "{message.id}"
     output = call("explain", "rows", "--input", "-", "-f", shop, text="n\n1\nnope\n3\n4,5\n")
     assert output.exit_code == 0, output.output
     assert output.output.count("step     set: done") == 1
-    assert "2 parts, the first is 1: to plain" in output.output
+    assert "2 rows, the first is line 2: to plain" in output.output
     assert "the first is 2: quarantined" in output.output
     assert "line 5 has 2 cells" in output.output
-    assert "=> split 4 parts" in output.output
+    assert "=> split 4 rows" in output.output
     many = call("explain", "rows", "--input", "-", "-f", shop, text="n\n" + "1\n" * 10_001)
-    assert "=> split the first 10000 parts" in many.output
+    assert "=> split the first 10000 rows" in many.output
 
 
 def test_a_condition_that_is_certainly_no_condition_is_found_by_check(shop: str) -> None:

@@ -65,7 +65,7 @@ async def test_quarantined_rows_have_lines_without_their_values(caplog: pytest.L
     lines = [json.loads(JsonFormatter().format(item)) for item in caplog.records]
     *named, rest = [item for item in lines if item["event.code"] == "message.quarantined"]
     assert (len(bad), len({item["esb.message_id"] for item in named} & bad)) == (12, 10)
-    assert (rest["esb.route"], rest["message"].startswith("2 more parts")) == ("orders", True)
+    assert (rest["esb.route"], rest["message"].startswith("2 more rows")) == ("orders", True)
     assert "Huber" not in str(lines)
 
 

@@ -375,7 +375,7 @@ async def test_each_result_that_is_not_compared_is_named_with_its_reason(tmp_pat
         "route pairs, in 2 messages: the result of a gather or resequence depends on other messages",
         "route random, in 1 message: a step gives another result each time",
         "route repeats, in 1 message: it was a duplicate",
-        'route unsaved, in 1 message: a part is not stored: it is pruned, or the split has keep = "undelivered"',
+        'route unsaved, in 1 message: a row is not stored: it is pruned, or the split has keep = "undelivered"',
     ]
     shop.edit(('"body.kept" = "true"', '"body.kept" = "false"'))
     assert effects(await asyncio.to_thread(shop.impact)) == {("unedited", "go to erp with different content")}

@@ -165,7 +165,7 @@ async def test_the_parts_whose_requests_change_are_counted(tmp_path: Path) -> No
     config = config.replace("[route.onward]", CALLED + "[route.onward]")
     lines = [{"no": number, "code": "A"} for number in range(3)]
     review = await review_of(tmp_path, "short", {"plant": "3000"}, "files", {"lines": lines}, config)
-    assert review["summary"][1] == "3 parts of split messages would change"
+    assert review["summary"][1] == "3 rows of split messages would change"
 
 
 async def test_an_editor_without_payloads_sees_the_field_but_no_value_and_no_key_from_a_message(tmp_path: Path) -> None:

@@ -52,14 +52,14 @@ def describe_impact(impact: ImpactJson) -> Iterator[str]:
         yield f"{count_tested(changed, impact)} would change" + f", and {failed} of them would fail" * bool(failed)
     yield from (sums := list(_describe_targets(impact)))
     if not sums and (parts := impact.get("parts", 0)) > 1:
-        yield f"{parts} parts of split messages would change"
+        yield f"{parts} rows of split messages would change"
     for count, why in (
         (impact.get("bare", 0), "not tested: the body is deleted"),
         (
             impact.get("untried", 0),
             "not tested: a configuration does not run the route here, or its schema registry fails",
         ),
-        (impact.get("cut", 0), f"tested in part: only the first parts were compared, {MAX_CHUNK_PARTS} at most"),
+        (impact.get("cut", 0), f"tested in part: only the first rows were compared, {MAX_CHUNK_PARTS} at most"),
         (impact.get("unknown", 0), "not tested behind a request: its reply is not known"),
     ):
         if count:

@@ -225,9 +225,7 @@ def _message_trial(letter: DeadLetter, result: ReplanResult, mask: Mask) -> Deli
         details = [f"what goes out depends on {result.reason}"]
     else:
         details = [f"to {names}" if names else f"nothing goes out now: {result.state}"]
-    details += [mask.text(f"a part is {plan.state}: {plan.reason}") for plan in plans if plan.state in FAILED_STATES][
-        :3
-    ]
+    details += [mask.text(f"a row is {plan.state}: {plan.reason}") for plan in plans if plan.state in FAILED_STATES][:3]
     has_more = any(plan.cut or plan.state not in ("open", "done", "split", "dropped") for plan in plans)
     return replace(_new_trial(letter, mask, "passes", tuple(details)), outputs=outputs, has_more=has_more)
 

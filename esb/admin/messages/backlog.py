@@ -36,8 +36,8 @@ from esb.engine.store.pause_table import read_pauses
 from esb.engine.store.records import StoredPause
 from esb.engine.store.staged.aggregates import read_open_groups
 
-MAX_COUNTED_DELIVERIES = 2500
-"""Counting rows reads each delivery at each status call, so a longer backlog is given in deliveries only."""
+MAX_COUNTED_DELIVERIES = 100_000
+"""Counting rows lists the deliveries at each status call, so more of them are given as deliveries only."""
 
 
 class WaitingDelivery(DeliveryJson):
@@ -150,13 +150,20 @@ class Backlog:
 
     async def count_waiting_rows(self, figures: Iterable[message_queries.TargetFigures]) -> dict[str, WaitingRows]:
         """The backlog in rows of those targets to which a split with `size` sends."""
+        joined = await self.count_joined({item.target: item.waiting for item in figures}, "waiting", with_own=True)
+        return {target: {"waiting_rows": rows} for target, rows in joined.items()}
+
+    async def count_joined(self, counts: Mapping[str, int], state: str, *, with_own: bool = False) -> dict[str, int]:
+        """The further rows in so many deliveries of this state, for the targets of a split with `size`. `with_own`
+        adds the deliveries themselves."""
         routes = [route for route in self._config.routes.values() if part_size(route) > 1]
-        names = {item.name for route in routes for item in route.recipients}
-        found: dict[str, WaitingRows] = {}
-        for item in figures:
-            if item.target in names and item.waiting <= MAX_COUNTED_DELIVERIES:
-                joined = await self._query(waiting_queries.count_joined_rows, item.target) if item.waiting else 0
-                found[item.target] = {"waiting_rows": item.waiting + joined}
+        known = {} if self._bus is None else self._bus.parts[BacklogTrend].joined_rows
+        found: dict[str, int] = {}
+        for name in {item.name for route in routes for item in route.recipients}.intersection(counts):
+            if counts[name] <= MAX_COUNTED_DELIVERIES:
+                asked = waiting_queries.count_joined_rows, name, state, known.get((name, state), {})
+                known[name, state] = await self._query(*asked) if counts[name] else {}
+                found[name] = sum(known[name, state].values()) + with_own * counts[name]
         return found
 
     def measure_pace(self, target: str, halt: Halt | None) -> PaceJson:

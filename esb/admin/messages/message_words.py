@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 
 from esb.errors import counted
 from esb.message.joined_rows import name_row
@@ -17,6 +17,8 @@ if TYPE_CHECKING:
     from esb.admin.serializers import AttemptJson
     from esb.admin.store.failed_calls import FailedCall
 
+
+Figures = TypeVar("Figures", bound=Mapping[str, Any])
 
 MAX_NAMED_IDS = 100
 """Ids in one request for names. They must fit into its address."""
@@ -80,6 +82,19 @@ def format_rows(message: MessageDetails) -> str:
         f"{rows['read']} read, {rows['delivered']} delivered, {rows['waiting']} waiting, {rows['held']} held, "
         f"{rows['dropped']} dropped{pruned}{'' if rows['read_to_end'] else '; not read to the end'}"
     )
+
+
+def in_rows(figures: Figures) -> Figures:
+    """An entry of the status or of the traffic whose figures count rows, also where a split has `size`."""
+    return cast("Figures", _add(figures, figures.get("joined", {})))
+
+
+def _add(figures: Mapping[str, Any], more: Mapping[str, Any]) -> dict[str, Any]:
+    sums = {
+        name: _add(figures.get(name, {}), n) if isinstance(n, Mapping) else figures.get(name, 0) + n
+        for name, n in more.items()
+    }
+    return {**figures, **sums}
 
 
 def format_waiting(target: Mapping[str, Any]) -> int | str:

@@ -221,8 +221,8 @@ def explain_unplanned(stage: str, accepted: float, stopped: str, halt: Halt | No
         do = "fix the cause, then restart esb; esb plugin list shows details"
         return WaitReason(f"the route is stopped: {stopped}", accepted, None, do, "esb plugin list")
     if kind == "parts":
-        do = "nothing to do: the parts are gathered when the last one is planned"
-        return WaitReason("waiting for all parts of the message", accepted, None, do)
+        do = "nothing to do: the rows are gathered when the last one is planned"
+        return WaitReason("waiting for all rows of the message", accepted, None, do)
     if kind == "remote":
         do = "see its requests, which are listed as deliveries"
         return WaitReason("requests sent to other systems, waiting for the replies", accepted, None, do, "esb waiting")

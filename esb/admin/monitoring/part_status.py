@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Mapping, Sequence
 from datetime import datetime
-from typing import TypedDict
+from typing import NotRequired, TypedDict
 
 from msgspec import Struct
 
@@ -27,6 +27,7 @@ from esb.engine.bus import Bus
 from esb.engine.ingress.source_runner import SourceState
 from esb.engine.store.journeys import AttemptRow
 from esb.engine.store.pause_table import read_pauses
+from esb.message.joined_rows import JOINED_DELIVERIES, JOINED_MESSAGES
 from esb.message.masking import mask
 
 
@@ -62,7 +63,15 @@ def list_route_recipients(config: Config) -> dict[str, list[str]]:
     return {name: sorted(list_recipients(route, config)) for name, route in config.routes.items()}
 
 
+class JoinedStates(TypedDict):
+    accepted: int
+    open: int
+    states: dict[str, int]
+
+
 class RouteStatus(RouteActivity):
+    # Where a split has `size`, `joined` has what each figure lacks to count rows. An older node gives none.
+    joined: NotRequired[JoinedStates]
     name: Identity[str]
     about: str
     owner: str
@@ -100,6 +109,7 @@ class TargetFailures(TypedDict):
 
 
 class TargetStatus(TargetCounts, TargetFailures, WaitingRows):
+    joined: NotRequired[dict[str, int]]
     halt: HaltJson | None
     pace: PaceJson | None
 
@@ -113,6 +123,7 @@ class StoredFigures(Struct, frozen=True):
     retries: Mapping[str, tuple[int, AttemptRow | None]]
     halts: Mapping[str, Halt]
     rows: Mapping[str, WaitingRows]
+    joined: Mapping[str, dict[str, int]]
 
 
 async def read_stored_figures(control: ControlBus) -> StoredFigures:
@@ -125,7 +136,32 @@ async def read_stored_figures(control: ControlBus) -> StoredFigures:
         await control.query(waiting_queries.retrying),
         await control.backlog.read_halts(),
         await control.backlog.count_waiting_rows(targets),
+        await _count_joined(control, targets),
     )
+
+
+async def _count_joined(
+    control: ControlBus, targets: Sequence[message_queries.TargetFigures]
+) -> dict[str, dict[str, int]]:
+    """The rows that the figures of each target lack."""
+    delivered = await control.query(message_queries.joined_rows, JOINED_DELIVERIES)
+    parked = await control.backlog.count_joined({item.target: item.parked for item in targets}, "parked")
+    dead = await control.backlog.count_joined({item.target: item.dead for item in targets}, "dead")
+    return {
+        name: {
+            "delivered": sum(delivered.get(name, {}).values()),
+            "parked": parked.get(name, 0),
+            "dead": dead.get(name, 0),
+        }
+        for name in {*delivered, *parked, *dead}
+    }
+
+
+def _joined_states(entries: Mapping[str, int], has_open: bool) -> JoinedStates:
+    """Parts that an older release has made are counted only when they end."""
+    states = {state: n for state, n in entries.items() if n and state != "accepted"}
+    still_open = max(0, entries.get("accepted", 0) - sum(states.values())) if has_open else 0
+    return {"accepted": sum(states.values()) + still_open, "open": still_open, "states": states}
 
 
 async def list_routes(control: ControlBus, stored: StoredFigures) -> list[RouteStatus]:
@@ -135,6 +171,7 @@ async def list_routes(control: ControlBus, stored: StoredFigures) -> list[RouteS
     repaired = await control.query(read_repair_counts)
     activity = await read_activity(config, control.query, bus, control.current_time)
     sources = _sources_by_route(control)
+    joined = await control.query(message_queries.joined_rows, JOINED_MESSAGES)
     return [
         {
             "name": name,
@@ -151,6 +188,7 @@ async def list_routes(control: ControlBus, stored: StoredFigures) -> list[RouteS
             "polled_by": _polling_nodes(bus, sources.get(name, ())),
             **activity[name],
             "to": list(recipients[name]),
+            "joined": _joined_states(joined.get(name, {}), name in totals and totals[name].open > 0),
             "repaired": repaired.get(name, {}),
         }
         for name, spec in config.routes.items()
@@ -179,6 +217,7 @@ def list_targets(control: ControlBus, stored: StoredFigures) -> list[TargetStatu
             **_target_figures(control, name, stored),
             **_failure_status(control, name, stored),
             **stored.rows.get(name, WaitingRows()),
+            "joined": stored.joined.get(name, {}),
             "halt": halt_json(name, stored.halts.get(name)),
             "pace": control.backlog.measure_pace(name, stored.halts.get(name)) if name in waiting else None,
         }

@@ -39,6 +39,8 @@ class RatesJson(TypedDict):
 
 
 class NamedRates(RatesJson):
+    # Where a split has `size`, `joined` has what each figure lacks to count rows.
+    joined: NotRequired[RatesJson]
     name: Identity[str]
 
 
@@ -77,15 +79,16 @@ async def read_traffic(control: ControlBus, request: NoParameters) -> Traffic:
         routes[name]["today"] = count
     for name, item in (await control.query(route_figures.read_oldest_open)).items():
         routes[name]["oldest" if item.is_exact else "oldest_hour"] = format_time(item.at)
+    joined = _no_figures(), _no_figures(), _no_figures()
+    for name, count in await control.query(route_figures.count_joined, math.ceil(midnight.timestamp() / HOUR_S)):
+        joined[0][name]["today"] = count
     if bus is not None:
-        _add_rates(bus.parts[TrafficMeter], routes, targets, links)
-        for kind, found, names in (("route", routes, bus.config.routes), ("target", targets, bus.config.targets)):
-            for name in names:
-                found[name]["minutes"] = bus.parts[TrafficMeter].series(f"{kind}.{name}")
+        _add_rates(bus.parts[TrafficMeter], bus.config, routes, targets, links)
+        _add_rates(bus.parts[TrafficMeter].joined, bus.config, *joined)
     return {
-        "routes": [{"name": name, **figures} for name, figures in routes.items()],
-        "targets": [{"name": name, **figures} for name, figures in targets.items()],
-        "links": [{"name": f"{route} {target}", **figures} for (route, target), figures in links.items()],
+        "routes": _list_rates(routes, joined[0]),
+        "targets": _list_rates(targets, joined[1]),
+        "links": _list_rates(links, joined[2]),
         "minutes": {} if bus is None else bus.parts[TrafficMeter].series(""),
         "failing": [] if bus is None else _list_failing(bus),
     }
@@ -95,15 +98,26 @@ def _no_figures() -> Figures:
     return defaultdict(lambda: {"last_minute": 0, "attempts": 0, "failures": 0})
 
 
-def _add_rates(meter: TrafficMeter, routes: Figures, targets: Figures, links: Figures) -> None:
+def _list_rates(figures: Figures, joined: Figures) -> list[NamedRates]:
+    return [
+        {"name": name, **item, "joined": joined[name]} if any(joined[name].values()) else {"name": name, **item}
+        for name, item in figures.items()
+    ]
+
+
+def _add_rates(meter: TrafficMeter | None, config: Config, routes: Figures, targets: Figures, links: Figures) -> None:
+    assert meter is not None
+    for kind, found, names in (("route", routes, config.routes), ("target", targets, config.targets)):
+        for name in names:
+            found[name]["minutes"] = meter.series(f"{kind}.{name}")
     for (event, route, target), count in meter.last_minute().items():
         if event == "accepted":
             routes[route]["last_minute"] += count
         elif event == "delivered":
             targets[target]["last_minute"] += count
-            links[route, target]["last_minute"] += count
+            links[f"{route} {target}"]["last_minute"] += count
     for (event, route, target), count in meter.recent().items():
-        for figures in (routes[route], targets[target], links[route, target]) if target else ():
+        for figures in (routes[route], targets[target], links[f"{route} {target}"]) if target else ():
             figures["attempts"] += count
             figures["failures"] += count if event == "failed" else 0
 

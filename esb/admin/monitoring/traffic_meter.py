@@ -6,6 +6,8 @@ from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Final, Literal
 
+from esb.message.joined_rows import JOINED_DELIVERIES, JOINED_MESSAGES
+
 if TYPE_CHECKING:
     from esb.clock import Clock
     from esb.engine.metrics import Counters
@@ -21,9 +23,10 @@ Event = tuple[Literal["accepted", "delivered", "failed"], str, str]
 
 class TrafficMeter:
     """Forwards every event to other counters. `failing_since` has the first failure of each target after its last
-    success, `failed_attempts` its failures since the start."""
+    success, `failed_attempts` its failures since the start. `joined` gets the further rows of parts of many rows."""
 
-    def __init__(self, counters: Counters, clock: Clock) -> None:
+    def __init__(self, counters: Counters, clock: Clock, joined: TrafficMeter | None = None) -> None:
+        self.joined = joined
         self._counters = counters
         self._now = clock.now
         self._seconds: dict[int, Counter[Event]] = {}
@@ -58,9 +61,16 @@ class TrafficMeter:
 
     def count_made(self, entries: Mapping[Entry, int]) -> None:
         """Counts the messages of a commit that no source has handed over: parts, and messages from other routes."""
-        for (_, route, _, entry), count in entries.items():
-            if entry.startswith("made ") and count > 0:
-                self._present()["accepted", route, ""] += count
+        for (book, name, _, entry), count in entries.items():
+            if book == JOINED_DELIVERIES and self.joined is not None:
+                self.joined.add(("delivered", entry, name), count)
+            elif (book, entry) == (JOINED_MESSAGES, "accepted") and self.joined is not None:
+                self.joined.add(("accepted", name, ""), count)
+            elif entry.startswith("made ") and count > 0:
+                self.add(("accepted", name, ""), count)
+
+    def add(self, event: Event, count: int) -> None:
+        self._present()[event] += count
 
     def last_minute(self) -> Counter[Event]:
         """The events of the last 60 seconds."""

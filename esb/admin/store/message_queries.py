@@ -230,6 +230,14 @@ def routes(db: sqlite3.Connection) -> list[RouteFigures]:
     return [_route_figures(name, found) for name, found in sorted(counts.items())]
 
 
+def joined_rows(db: sqlite3.Connection, book: str) -> dict[str, dict[str, int]]:
+    """The entries of each route or target in a book of joined rows."""
+    found: dict[str, dict[str, int]] = {}
+    for name, entry, n in db.execute("SELECT name, entry, n FROM account_total WHERE book = ?", (book,)):
+        found.setdefault(name, {})[entry] = n
+    return found
+
+
 def _route_figures(name: str, entries: Mapping[str, int]) -> RouteFigures:
     received, closed = 0, {}
     for entry, n in entries.items():

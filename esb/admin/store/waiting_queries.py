@@ -4,7 +4,7 @@ the last responses of targets. Never writes."""
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 from esb.admin.store import message_queries
 from esb.engine.store.journeys import (
@@ -20,16 +20,23 @@ from esb.engine.store.journeys import (
 )
 from esb.engine.store.outbox import ordering, turns
 from esb.engine.store.outbox.rows import read_params
-from esb.message.joined_rows import DeliveryRows
+from esb.engine.store.sqlite.selects import select_value
+from esb.message.joined_rows import count_joined
 
-_DUE_PARAMS = """SELECT params FROM delivery WHERE target = ?1 AND state = 'due' AND due IS NOT NULL UNION ALL
-SELECT params FROM delivery WHERE target = ?1 AND line IS NOT NULL AND +state = 'due' AND due IS NULL"""
+_DUE = """SELECT id FROM delivery WHERE target = ?1 AND state = 'due' AND due IS NOT NULL UNION ALL
+SELECT id FROM delivery WHERE target = ?1 AND line IS NOT NULL AND +state = 'due' AND due IS NULL"""
+_HELD = """SELECT id FROM delivery INDEXED BY delivery_held WHERE state IN ('dead', 'parked') AND target = ?1
+AND state = '{}'"""
+_OF_STATE = {"waiting": _DUE, "parked": _HELD.format("parked"), "dead": _HELD.format("dead")}
 
 
-def count_joined_rows(db: sqlite3.Connection, target: str) -> int:
-    """The rows that are due for a target, less the deliveries that hold them."""
-    found = (DeliveryRows.of(read_params(params).values) for (params,) in db.execute(_DUE_PARAMS, (target,)))
-    return sum(len(rows.index_steps) - len({*rows.left, *rows.unchanged}) - 1 for rows in found if rows is not None)
+def count_joined_rows(db: sqlite3.Connection, target: str, state: str, known: Mapping[int, int]) -> dict[int, int]:
+    """The rows less one of each waiting, parked or dead delivery of a target. Those in `known` are not read again."""
+
+    def count(row: int) -> int:
+        return count_joined(read_params(select_value(db, "SELECT params FROM delivery WHERE id = ?", (row,))).values)
+
+    return {row: known[row] if row in known else count(row) for (row,) in db.execute(_OF_STATE[state], (target,))}
 
 
 def open_deliveries(

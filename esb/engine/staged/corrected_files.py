@@ -31,8 +31,6 @@ T = TypeVar("T")
 
 SAMPLE_ROWS, SAMPLE_BYTES = 200, 16_384
 """The beginning of a file by which earlier files are looked up."""
-MAX_NAMED_ROWS = 10
-"""Bad rows whose numbers are in a reason."""
 
 
 class Correction(Struct, frozen=True):
@@ -209,14 +207,12 @@ def _is_reformatted(file: FaultyFile, rows: Rows) -> bool:
 
 def _describe_doubt(file: FaultyFile) -> str:
     """The reason of the parked rows. It names the rows that were never delivered."""
-    unsent = [str(part) for part, row in file.bad.items() if row not in file.handled]
-    names = [*unsent[:MAX_NAMED_ROWS], *(["and more"] if len(unsent) > MAX_NAMED_ROWS else [])]
     is_cut_off = file.is_cut_off and file.row not in file.handled
-    end = f" up to row {len(file.digests) // faulty_files.DIGEST_BYTES}" if is_cut_off else ""
+    end = f" (the first {len(file.digests) // faulty_files.DIGEST_BYTES})" if is_cut_off else ""
     sent = "parked" if file.is_parked else "sent"
     return (
         f"possible duplicate: this file seems to correct {file.name!r}, whose rows were {sent}{end}"
-        f"{' except row ' + ', '.join(names) if names else ''}, but other rows differ too; "
+        f"{' except ' + ', '.join(file.places) if file.places else ''}, but other rows differ too; "
         "release the rows that are new (all, if it is a new file) and discard the others"
     )
 

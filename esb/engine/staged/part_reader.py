@@ -33,6 +33,7 @@ from esb.errors import DecodeError, MessageError, Problem
 from esb.message.absent_list import check_absent_list
 from esb.message.content_type import ContentType
 from esb.message.ids import NumberedUids
+from esb.message.joined_rows import name_part
 from esb.message.message import PROBE_HEADER, BadPart, Message, Part
 from esb.message.tree_types import TreeTypes
 from esb.message.typed_values import tree_for, tree_from
@@ -93,9 +94,8 @@ class BadParts:
 
 def _describe(part: NewMessage) -> str:
     decisions = unpack_values(part.trace)
-    line = decisions["part"][3]
     causes = [*filter(None, broken_rules(decisions)), part.reason.partition(" ")[0]]
-    return f"{f'line {line}' if line else f'part {part.part}'} ({causes[0]})"
+    return f"{name_part(part.part, part.trace)} ({causes[0]})"
 
 
 def _findings(part: NewMessage) -> list[str]:

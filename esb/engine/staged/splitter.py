@@ -43,6 +43,7 @@ from esb.engine.store.staged.stages import OpenMessage, Progress, SplitFile, sta
 from esb.errors import BodyDamaged, MessageError, NotReady, StoreError, counted, describe
 from esb.message.causes import Cause
 from esb.message.guesses import WORK
+from esb.message.joined_rows import name_part
 from esb.plugin.sources import PlanResult, RefusedRows
 from esb.plugin.thread_shares import threads_of
 
@@ -73,10 +74,10 @@ def log_quarantined(progress: Progress) -> None:
     """Logs the quarantined messages of a committed chunk. The lines have no reasons, which may quote hidden values."""
     whole, parts = progress.message, [item for item in progress.made if item.state == "quarantined"]
     for part in parts[:MAX_NAMED_PARTS]:
-        text = "a part of %s is quarantined: esb quarantine show %s"
-        log.warning(text, whole.uid, part.uid, extra=about_message(part, _EVENT))
+        text = "%s of %s is quarantined: esb quarantine show %s"
+        log.warning(text, name_part(part.part, part.trace), whole.uid, part.uid, extra=about_message(part, _EVENT))
     if more := len(parts[MAX_NAMED_PARTS:]):
-        text = "%d more parts of %s are quarantined: esb quarantine list --route %s"
+        text = "%d more rows of %s are quarantined: esb quarantine list --route %s"
         log.warning(text, more, whole.uid, whole.route, extra=about_message(whole, _EVENT))
     if progress.state == "quarantined":
         log.warning("a message is quarantined: esb quarantine show %s", whole.uid, extra=about_message(whole, _EVENT))
@@ -322,7 +323,7 @@ class Splitter:
             last = replace(last, deliveries=lists.deliveries)
         elif error is None and not last.next_index:
             extra = about_message(row, "split.empty")
-            log.warning("route %s, message %s: the split found no parts", row.route, row.uid, extra=extra)
+            log.warning("route %s, message %s: the split found no rows", row.route, row.uid, extra=extra)
         file = _describe_file(planner, row, correction) if reader.has_digests else None
         # A row may be refused after a write when the split is long over, and the body of the file is pruned.
         if file is not None and (error is not None or reader.may_write or await self._has_bad_parts(last, reader)):
@@ -407,7 +408,7 @@ class Splitter:
     async def _commit_end(self, planner: Planner, last: Progress) -> None:
         """Commits the end of a split."""
         if last.state == "quarantined" and last.next_index and self._holds_shared_keys(planner):
-            hint = "release it, do not discard it: other nodes take its parts for duplicates"
+            hint = "release it, do not discard it: other nodes take its rows for duplicates"
             last = replace(last, reason=f"{last.reason}; {hint}")
         await self._commit(after_split(planner, last), planner)
 

@@ -16,6 +16,7 @@ from esb.engine.store.sqlite.selects import Columns
 from esb.engine.store.sqlite.uid_index import ROW_OF_UID
 from esb.engine.store.staged import inherited
 from esb.message.causes import Cause
+from esb.message.joined_rows import name_part
 
 
 class MessageRow(Struct, frozen=True, kw_only=True):
@@ -35,6 +36,8 @@ class MessageRow(Struct, frozen=True, kw_only=True):
     stage: str
     open: int
     cause: Cause = ""
+    place: str = ""
+    """Of a part: `line 5`, or `50 rows from line 2`."""
 
 
 class AttemptRow(Struct, frozen=True, kw_only=True):
@@ -101,7 +104,7 @@ MESSAGE_CAUSE = "(SELECT f.cause FROM message_facts f WHERE f.id = m.id)"
 DELIVERY_CAUSE = "(SELECT f.cause FROM delivery_facts f WHERE f.id = d.id)"
 """For the queries of commands: a store that is not migrated yet has no column `cause`, but has these views."""
 _OF_MESSAGE = Columns(f"""m.id, m.uid, m.made, m.route, m.state, m.reason, m.accepted_at, m.closed_at,
-coalesce(b.size, 0) AS size, m.keys, m.part, m.stage, m.open, {MESSAGE_CAUSE} AS cause""")
+coalesce(b.size, 0) AS size, m.keys, m.part, m.stage, m.open, {MESSAGE_CAUSE} AS cause, m.trace""")
 MESSAGE = f"""SELECT {_OF_MESSAGE} FROM message m LEFT JOIN body b ON b.id = m.body"""
 """The columns that `message_row` reads."""
 _OF_JOURNEY = Columns(f"""{inherited.HEADERS} AS headers, {inherited.SOURCE} AS source, m.caller,
@@ -135,6 +138,7 @@ def message_row(cells: Row) -> MessageRow:
         accepted_at=row.accepted_at,
         closed_at=row.closed_at,
         size=row.size,
+        place=name_part(row.part, row.trace) if row.made == "part" else "",
         keys={
             name: value if isinstance(value, str) else ", ".join(value) for name, value in unpack_keys(row.keys).items()
         },

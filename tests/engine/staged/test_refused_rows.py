@@ -14,6 +14,7 @@ from esb.admin.messages import backlog
 from esb.admin.store import message_queries
 from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.engine.store.staged import faulty_files
+from esb.features.page.figures import build_overview
 from esb.testing.harness import open_harness
 
 CONFIG = """
@@ -242,3 +243,29 @@ async def test_the_rows_of_a_long_backlog_are_not_counted(tmp_path, monkeypatch)
         assert await control.backlog.count_waiting_rows(figures) == {"db": {"waiting_rows": 60}}
         monkeypatch.setattr(backlog, "MAX_COUNTED_DELIVERIES", 1)
         assert await control.backlog.count_waiting_rows(figures) == {}
+
+
+async def read_figures(shop):
+    control = create_control_bus(shop.harness.bus)
+    status, traffic = [await find_endpoint("GET", path).handler(control, {}) for path in ("/status", "/traffic")]
+    overview = build_overview(status, traffic, {}, shop.harness.bus.clock.now())
+    (route,), target = overview.routes, next(row for row in overview.targets if row.name == "db")
+    return (
+        [route.route[name] for name in ("accepted", "open", "states")],
+        [target.target[name] for name in ("delivered", "parked", "dead")],
+        target.target.get("waiting_rows", target.target["waiting"]),
+        (overview.today, overview.rates.per_minute, target.rates.per_minute, target.rates.error_rate),
+    )
+
+
+@with_and_without_size
+async def test_people_see_the_same_figures_with_and_without_size(tmp_path, size):
+    async with open_shop(tmp_path, *size) as shop:
+        await shop.load(-1, "many", *range(58))
+        states = {"dead": 1, "done": 58, "quarantined": 1, "split": 1}
+        assert await read_figures(shop) == ([61, 0, states], [58, 0, 1], 0, (61, 61, 58, 1 / 59))
+        await pause(shop)
+        await shop.load(*range(100, 160))
+        assert (await read_figures(shop))[:3] == ([122, 60, states | {"split": 2}], [58, 0, 1], 60)
+        listed = await shop.harness.bus.store.query(message_queries.messages, limit=1)
+        assert listed[0].place == ("10 rows from line 52" if size else "line 61")

@@ -9,8 +9,16 @@ from typing import Any, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from esb.engine.store.outbox import handed_over, idempotency, ordering, repairs, transitions, unsaved_counts
-from esb.engine.store.outbox.accounting import WAITING_STATES, hour_of
+from esb.engine.store.outbox import (
+    handed_over,
+    idempotency,
+    joined_counts,
+    ordering,
+    repairs,
+    transitions,
+    unsaved_counts,
+)
+from esb.engine.store.outbox.accounting import WAITING_STATES
 from esb.engine.store.outbox.facts import PLAN_IN_TURN, Stage, is_request
 from esb.engine.store.outbox.rows import (
     END_SEVERITY,
@@ -35,7 +43,7 @@ from esb.engine.store.staged import faulty_files, final_answers, inherited, part
 from esb.engine.store.staged.stages import Progress
 from esb.errors import StoreError, counted
 from esb.message.delivery_marks import RELEASED_KEY
-from esb.message.joined_rows import JOINED_ENTRY, ROWS_BOOK, UNSTORED_KEY
+from esb.message.joined_rows import UNSTORED_KEY
 
 _PARENTS = f"""SELECT m.id, m.parts, m.stage, m.state, m.root, coalesce(m.edited, m.body), b.size, b.media,
 {body_table.content()}, m.trace FROM message m LEFT JOIN body b ON b.id = coalesce(m.edited, m.body)
@@ -127,8 +135,9 @@ def commit_progress(
         if progress.delivered:
             unsaved_counts.count_unsaved(transaction, progress.delivered)
         if progress.joined_rows:
-            entry = ROWS_BOOK, progress.message.route, hour_of(progress.message.accepted_at), JOINED_ENTRY
-            transaction.entries.add(entry, progress.joined_rows)
+            joined_counts.count_made(
+                transaction, progress.message.route, progress.message.accepted_at, progress.joined_rows
+            )
         if progress.file is not None:
             faulty_files.save_file(transaction, progress, progress.file)
         if progress.message.made == "part" and progress.state == "quarantined":

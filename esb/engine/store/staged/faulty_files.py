@@ -28,7 +28,7 @@ from esb.engine.store.sqlite.uid_index import ROW_OF_UID
 from esb.engine.store.staged import inherited, unreturned_rows
 from esb.engine.store.staged.part_keys import change_held, supersede_refused
 from esb.engine.store.staged.stages import Progress, SplitFile
-from esb.message.joined_rows import DeliveryRows
+from esb.message.joined_rows import DeliveryRows, name_part
 from esb.message.source_names import receiving_source
 
 log = logging.getLogger("esb.store")
@@ -40,6 +40,8 @@ UNREAD_ROW = bytes(DIGEST_BYTES)
 MAX_COMPARED_FILES = 8
 """Earlier files that a new one is compared with: the newest that have one of its first rows or reasons, and the newest
 of its folder, the same name first."""
+MAX_NAMED_ROWS = 10
+"""Bad rows whose places are in a reason."""
 PIECE_BYTES = 8000
 """A larger file goes on in further entries of the ledger. SQLite reads a whole entry to compare its key, so one of
 megabytes would slow the search for the keys of all routes."""
@@ -57,6 +59,7 @@ REASON: Final = f"""coalesce((SELECT error FROM delivery WHERE message = m.id AN
 m.reason)"""
 """Why a step or a target has refused the part `m`."""
 _REASON_AND_TRACE = f"SELECT {REASON}, m.trace FROM message m WHERE m.id = ?"
+_TRACE = "SELECT trace FROM message WHERE id = ?"
 _BAD = f"""SELECT part, id, reason, trace FROM message m WHERE parent = ? AND made = 'part' AND +state = 'quarantined'
 AND NOT {HAS_RECIPIENTS} ORDER BY part"""
 # The key begins with the digest of the first good row, and ends with the name of the file.
@@ -123,6 +126,8 @@ class FaultyFile(Struct, frozen=True):
     """The rows that one target has refused, and that have other recipients."""
     returned: bytes = b""
     """The line and the reason of the first late fault, by which its returned row is found."""
+    places: Sequence[str] = ()
+    """The places of the first bad rows that are not corrected yet, for a person."""
 
 
 def split_digests(digests: bytes) -> Iterator[bytes]:
@@ -380,4 +385,7 @@ def read_file(db: sqlite3.Connection, uid: str) -> FaultyFile | None:
     rows = msgspec.json.encode([*file.bad.values(), *([file.row] if file.is_cut_off else [])]).decode()
     handled = file.handled.union(row for (row,) in db.execute(_HANDLED, (rows,)))
     is_decided = file.is_decided or db.execute(_HAS_RELEASED, (file.resembled_by,)).fetchone() is not None
-    return msgspec.structs.replace(file, handled=handled, is_decided=is_decided)
+    unsent = [(part, row) for part, row in file.bad.items() if row not in handled]
+    places = [name_part(part, select_value(db, _TRACE, (row,))) for part, row in unsent[:MAX_NAMED_ROWS]]
+    places += ["and more"] * (len(unsent) > MAX_NAMED_ROWS)
+    return msgspec.structs.replace(file, handled=handled, is_decided=is_decided, places=places)

@@ -10,7 +10,7 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from esb.engine.store.outbox.accounting import hour_of
+from esb.engine.store.outbox import joined_counts
 from esb.engine.store.outbox.rows import (
     MAYBE_SENT_NOTE,
     Draft,
@@ -28,7 +28,7 @@ from esb.engine.store.staged.open_messages import stored_messages
 from esb.errors import StoreError, describe
 from esb.message.delivery_marks import AMONG_GOOD_KEY
 from esb.message.ids import NumberedUids
-from esb.message.joined_rows import JOINED_ENTRY, ROWS_BOOK, DeliveryRows, PartRows, with_rows
+from esb.message.joined_rows import DeliveryRows, PartRows, with_rows
 
 _PART = Columns("m.parent, m.root, m.keys, m.route, m.accepted_at, d.seq, d.line, d.params")
 _READ_PART = f"SELECT {_PART} FROM delivery d JOIN message m ON m.id = d.message WHERE d.id = ?"
@@ -58,7 +58,7 @@ def take_out(transaction: Transaction, item: Settlement) -> tuple[Settlement, li
     gone = (*rows.left, *left)
     params = replace(read_params(part.params), values=with_rows(stored.values, left=gone))
     db.execute("UPDATE delivery SET params = ? WHERE id = ?", (pack(params), stored.row))
-    transaction.entries.add((ROWS_BOOK, part.route, hour_of(part.accepted_at), JOINED_ENTRY), -len(left))
+    joined_counts.count_made(transaction, part.route, part.accepted_at, -len(left))
     if len(gone) == len(rows.index_steps):
         item = replace(item, state="superseded", reason="all rows failed, and went on alone")
     return item, [] if due is None else transaction.read_deliveries([row.row for row in draft.rows])

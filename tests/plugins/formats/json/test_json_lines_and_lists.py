@@ -106,7 +106,7 @@ def test_decimals_are_written_with_their_digits() -> None:
 async def test_null_and_nothing_are_an_empty_list(format: str, between: str, caplog: pytest.LogCaptureFixture) -> None:
     bodies = [CODECS[format].encode(tree) for tree in ({"items": None, "z": 1}, {"id": 1}, {"items": {"n": 1}})]
     sent, held = await run(f'{{ read = "{format}" }}, {between} {{ split = "body.items" }}', *bodies)
-    assert (sent, len(held), caplog.text.count("the split found no parts")) == ([], 1, 2)
+    assert (sent, len(held), caplog.text.count("the split found no rows")) == ([], 1, 2)
 
 
 @pytest.mark.slow

@@ -1,0 +1,38 @@
+"""Counts the rows of a split with `size` beside the accounting, which counts a part of many rows once."""
+
+from __future__ import annotations
+
+from esb.engine.store.outbox.accounting import hour_of
+from esb.engine.store.outbox.rows import read_params
+from esb.engine.store.outbox.transaction import Transaction
+from esb.engine.store.records import StoredDelivery
+from esb.message.joined_rows import (
+    JOINED_DELIVERIES,
+    JOINED_ENTRY,
+    JOINED_MESSAGES,
+    ROWS_BOOK,
+    DeliveryRows,
+    count_joined,
+)
+
+_PARAMS = "SELECT params FROM delivery WHERE message = ? AND round = 0 AND params IS NOT NULL"
+
+
+def count_made(transaction: Transaction, route: str, created: float, rows: int) -> None:
+    """Counts rows that have joined a part; a negative number those that have left one."""
+    transaction.entries.add((ROWS_BOOK, route, hour_of(created), JOINED_ENTRY), rows)
+    transaction.entries.add((JOINED_MESSAGES, route, hour_of(created), "accepted"), rows)
+
+
+def count_delivered(transaction: Transaction, row: StoredDelivery) -> None:
+    """Counts the rows that a target has taken with a delivery."""
+    rows = count_joined(row.values) - len(row.left_rows or ())
+    transaction.entries.add((JOINED_DELIVERIES, row.target, hour_of(row.accepted_at), row.route), rows)
+
+
+def count_ended(transaction: Transaction, message: int, route: str, created: float, state: str, sign: int = 1) -> None:
+    """Counts the rows of a message that has reached this state; with the `sign` -1, that has left it."""
+    found = (DeliveryRows.of(read_params(item).values) for (item,) in transaction.db.execute(_PARAMS, (message,)))
+    if sent := [item for item in found if item is not None]:
+        rows = len(sent[0].index_steps) - 1 - sum(len(item.left) for item in sent)
+        transaction.entries.add((JOINED_MESSAGES, route, hour_of(created), state), sign * rows)
