@@ -59,8 +59,8 @@ def join_bodies(bodies: Sequence[bytes]) -> tuple[bytes, Layout]:
 
 
 def name_row(index: int, line: int | None) -> str:
-    """The place of a row, for a person."""
-    return f"line {line}" if line else f"row {index}"
+    """The place of a row, for a person. A line does not tell the rows apart where it has several."""
+    return f"line {line}" if line and line >= index else f"row {index}"
 
 
 def to_steps(numbers: Sequence[int]) -> list[int]:

@@ -115,7 +115,7 @@ class Gather(Fold):
 
     def explain(self, message: Message) -> str:
         if self.of_parts:
-            return "waits for the other parts: one message is made of them with the last one"
+            return "waits for the other rows: one message is made of them with the last one"
         until = self._options.until
         count = None if self._count is None else f"{_parse_count(self._count.fill(message))} are there"
         conditions = [

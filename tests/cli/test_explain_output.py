@@ -104,7 +104,7 @@ def test_each_part_of_a_split_has_its_result_or_its_error(folder):
     found = explain("many", {"orders": [GOOD, BAD, GOOD]}, "--output", "erp")
     assert found.exit_code == 1, found.stderr
     assert found.stdout.count("Stück") == 2
-    assert "line 3 is quarantined: map.part.count" in found.stderr
+    assert "row 2 is quarantined: map.part.count" in found.stderr
     assert 'in item 3 of item.parts: {"n": "x"}' in found.stderr
 
 
