@@ -30,6 +30,7 @@ __all__ = [
     "Acknowledgement",
     "AdapterMembers",
     "Answer",
+    "Arrays",
     "Auth",
     "Awaited",
     "BadPart",

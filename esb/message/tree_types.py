@@ -1,16 +1,17 @@
-"""Gives the values of a tree the types that a read step declares, by `types` and by `shape`."""
+"""Gives the values of a tree the types that a read step declares, by `types` and by `shape`, and its lists."""
 
 from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from functools import cache
+from functools import cache, cached_property
 from typing import Any, Final, Literal, TypeVar
 
 from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.errors import DecodeError
+from esb.message.arrays import ALWAYS, Arrays, with_list
 from esb.message.element_text import TEXT_KEY, is_attribute
 from esb.message.shapes.shape import UNKNOWN_SHAPE, Shape, either
 from esb.message.tree_rules import TREE_RULES
@@ -23,6 +24,7 @@ Paths = tuple[tuple[str, FieldType | None], ...]
 Convert = Callable[[Any, FieldType, Sequence[str]], Any]
 """Gets a value, its type and the formats of a date. Raises ValueError."""
 _Read = TypeVar("_Read", bound=Struct)
+_NO_ARRAYS: Final = Arrays()
 _MAX_NAMES: Final = 500
 """The names that one place remembers, and their characters. A sender can invent any number of names."""
 _LOST_LETTERS: Final = re.compile(r"\s*(?:\+|-?0[0-9]|[01]\s*$)").match
@@ -41,19 +43,24 @@ class Reading(Struct, frozen=True, eq=False):
     """The way in which one read step gives types. `has_numbers`: the format writes a number otherwise than a text.
     `keeps_spelling`: the types are only for the route, and an unchanged document is sent as it came. `has_counts`: the
     shape is a schema, which names each object that may repeat. A field list need not, and its texts are the user's
-    own word. `respelled` has the names of the fields of which the shape has ever made a value with other letters."""
+    own word. `respelled` has the names of the fields of which the shape has ever made a value with other letters.
+    `has_one_form`: the shape also decides which fields are lists. `prefixes` are those of the names, by namespace."""
 
     format: str
     convert: Convert
     has_numbers: bool
     keeps_spelling: bool
     has_counts: bool
-    places: dict[tuple[Shape, Paths, bool | None, str], TreeTypes] = {}
+    has_one_form: bool = False
+    prefixes: Mapping[str, str] = {}
+    places: dict[tuple[Shape, Paths, bool | None, str, Arrays], TreeTypes] = {}
     respelled: set[str] = set()
 
-    def place(self, shape: Shape, paths: Paths, repeats: bool | None = None, name: str = "") -> TreeTypes:
+    def place(
+        self, shape: Shape, paths: Paths, repeats: bool | None = None, name: str = "", arrays: Arrays = _NO_ARRAYS
+    ) -> TreeTypes:
         """The same object for equal places, since a shape can contain itself."""
-        key = (shape, paths, repeats, name)
+        key = (shape, paths, repeats, name, arrays)
         return self.places.get(key) or self.places.setdefault(key, TreeTypes(self, *key))
 
 
@@ -61,10 +68,20 @@ class TreeTypes:
     """The declarations for one place of a tree, and for the places below it. `repeats` is None when no shape says
     whether the field may repeat. `name` is that of a field with a number or a boolean."""
 
-    def __init__(self, reading: Reading, shape: Shape, paths: Paths, repeats: bool | None, name: str = "") -> None:
+    def __init__(
+        self,
+        reading: Reading,
+        shape: Shape,
+        paths: Paths,
+        repeats: bool | None,
+        name: str = "",
+        arrays: Arrays = _NO_ARRAYS,
+    ) -> None:
         self.reading = reading
         self.repeats = repeats
         self._name = name
+        self._arrays = arrays
+        self.makes_lists = bool(arrays) or reading.has_one_form
         self._shape = shape
         self._paths = paths
         self._rules = TREE_RULES[reading.format]
@@ -79,12 +96,23 @@ class TreeTypes:
 
     @staticmethod
     def of_read(
-        format: str, convert: Convert, types: Mapping[str, FieldType | None], contract: Any, *, has_numbers: bool
+        format: str,
+        convert: Convert,
+        types: Mapping[str, FieldType | None],
+        contract: Any,
+        *,
+        has_numbers: bool,
+        arrays: Sequence[str] | Literal["shape"] = (),
+        namespaces: Mapping[str, str] = {},
     ) -> TreeTypes:
         """The place of the whole body. `contract` is that of `shape`, or None."""
         shape, has_counts = (UNKNOWN_SHAPE, False) if contract is None else (contract.shape, contract.kind != "toml")
-        keeps_spelling = not (has_numbers and types)
-        return Reading(format, convert, has_numbers, keeps_spelling, has_counts).place(shape, tuple(types.items()))
+        keeps_spelling, prefixes = (
+            not (has_numbers and (types or arrays)),
+            {uri: key for key, uri in namespaces.items()},
+        )
+        reading = Reading(format, convert, has_numbers, keeps_spelling, has_counts, arrays == "shape", prefixes)
+        return reading.place(shape, tuple(types.items()), arrays=Arrays.of(() if arrays == "shape" else arrays))
 
     def give(self, read: _Read) -> _Read:
         """A `Decoded` or a `Part` with the types. Raises DecodeError."""
@@ -118,6 +146,8 @@ class TreeTypes:
 
     def apply(self, value: Any, path: str = "body") -> Any:
         """A copy of a tree with the types. Raises DecodeError for a value that does not fit `types`."""
+        if self.makes_lists and type(value) is not list:
+            value = (self._of_element(value) if self._rules.xml and type(value) is dict else self)._in_form(value)
         if self._type == "text" and type(value) is str:
             return self._text(value)
         if type(value) is list:
@@ -130,7 +160,7 @@ class TreeTypes:
         for key, item in value.items():
             if (field := fields.get(key) or place._field(key)) is None:
                 typed[key] = item
-            elif field._type == "text" and type(item) is str:  # most values
+            elif field._type == "text" and type(item) is str and not field.makes_lists:  # most values
                 typed[key] = text = field._text(item)
                 if field.repeats is not None:
                     text.repeats = field.repeats
@@ -140,6 +170,29 @@ class TreeTypes:
         if self._is_declared and not (self._rules.xml or self._rules.numbered):
             raise DecodeError(f"an object is no {self._type}", code="M293", place=path)
         return typed
+
+    def _in_form(self, value: Any) -> Any:
+        """A value with its lists. An element that may have attributes or children is an object, also without them."""
+        if self._rules.xml and isinstance(value, str) and self._shape.fields():
+            value = {TEXT_KEY: value} if self._shape.type or value.strip() else value if self._lists else {}
+        elif self._rules.xml and type(value) is dict and self._shape.type == "text" and self._shape.fields():
+            value = {**value, TEXT_KEY: value.get(TEXT_KEY, "")}
+        is_of_rows = self._is_body and type(value) is dict and list(value) == [self._rules.messages or "rows"]
+        for name in self._lists:
+            value = with_list(value, name.removesuffix(ALWAYS) if is_of_rows else name, is_xml=self._rules.xml)
+        return value
+
+    @cached_property
+    def _lists(self) -> list[str]:
+        """The fields that are lists. A format with only texts has no empty list, so there an absent one is empty."""
+        fields, content, prefixes = self._shape.fields(), self._shape.content, self.reading.prefixes
+        if not self.reading.has_one_form:
+            return [keys[0] for keys in self._arrays.paths if len(keys) == 1]
+        names = [name for name, field in fields.items() if field.most > 1 or field.shape.is_list]
+        if content is not None:  # the fields count the elements of one name in two namespaces together
+            tags = (tag.lstrip("{").rpartition("}") for tag in content.names if content.room(tag) > 1)
+            names = [f"{prefixes.get(uri, '')}:{name}".lstrip(":") for uri, _, name in tags if name in fields]
+        return [name if self.reading.has_numbers else name + ALWAYS for name in names]
 
     def _typed(self, value: Any, path: str) -> Any:
         if self._type is None or value is None or (self._type == "date" and isinstance(value, TimeText)):
@@ -169,17 +222,19 @@ class TreeTypes:
     def _find_field(self, key: str) -> TreeTypes | None:
         """A key is a name, the text of its owner, a column with dots, or the list of the rows or messages."""
         if (self._type or self._is_declared) and key == ("1" if self._rules.numbered else TEXT_KEY):
-            return self.reading.place(self._shape, self._paths, None, self._name)
+            text = replace(self._shape, fields=dict, content=None) if self.reading.has_one_form else self._shape
+            return TreeTypes(self.reading, text, self._paths, None, self._name)
         paths = tuple((path[len(key) + 1 :], kind) for path, kind in self._paths if f"{path}.".startswith(f"{key}."))
         is_rows = self._is_body and key == (self._rules.messages or "rows") and not self._rules.xml
         paths += self._paths if is_rows else ()
+        arrays = Arrays(self._arrays.below((key,)).paths + self._arrays.paths * is_rows)
         local = "@" * is_attribute(key) + key.rpartition(":")[2] if ":" in key and self._rules.xml else key
         if (field := self._shape.field(local)) is not None:
             is_counted = field.most > 1 or field.shape.type or (field.shape.known and self.reading.has_counts)
             name = field.name if field.shape.type in ("int", "decimal", "boolean") else ""
-            return self.reading.place(field.shape, paths, field.most > 1 if is_counted else None, name)
+            return self.reading.place(field.shape, paths, field.most > 1 if is_counted else None, name, arrays)
         shape = self._shape if is_rows else self._shape.at(key.split("."))
-        return self.reading.place(shape, paths) if paths or shape.known else None
+        return self.reading.place(shape, paths, arrays=arrays) if paths or arrays or shape.known else None
 
     def _of_element(self, element: dict[str, Any]) -> TreeTypes:
         """The place of an element by its `xsi:type`."""
@@ -196,16 +251,21 @@ class TreeTypes:
         return found
 
 
+def _as_list(value: Any) -> list[Any]:
+    return value if type(value) is list else [value]
+
+
 def without_types(tree: Any, typed: Any, untyped: Any) -> Any:
     """A tree that steps have made of `typed`, in which each unchanged value is spelled as in `untyped` again."""
     if tree is typed:
         return untyped
     if type(tree) is list:
-        old = list(zip(typed, untyped, strict=True)) if type(typed) is list else [(typed, untyped)]
+        old = list(zip(_as_list(typed), _as_list(untyped), strict=False))
         moved = {id(pair[0]): pair for pair in old if type(pair[0]) is not bool}
         beside = [*old, *[(None, None)] * (len(tree) - len(old))]
         return [without_types(item, *moved.get(id(item), pair)) for item, pair in zip(tree, beside, strict=False)]
     if type(tree) is dict and type(typed) is dict:
-        return {key: without_types(item, typed.get(key), untyped.get(key)) for key, item in tree.items()}
+        read = typed | (untyped if type(untyped) is dict else {TEXT_KEY: untyped})  # `arrays` may have added fields
+        return {key: without_types(item, typed.get(key), read.get(key)) for key, item in tree.items()}
     is_same = type(plain_text(tree)) is type(plain_text(typed)) and tree == typed and str(tree) == str(typed)
     return untyped if is_same else tree

@@ -88,6 +88,12 @@ class _UnclearText(NumberText):
     mark = "?"
 
 
+class ImpliedName(TypedText):
+    """The key of the empty list in an element of XML that has no content. Such an element still has no value."""
+
+    __slots__ = ()
+
+
 class _FieldName(str):
     """A key of an element that knows whether the element may repeat. So the element stays a plain dict."""
 
@@ -179,7 +185,7 @@ def with_repeat(value: Any, repeats: bool) -> Any:
     """A single text or element that knows whether its field may repeat. Give a text its type first. Any other value is
     unchanged: it has no letters or keys that could be counted in its place."""
     if isinstance(value, dict):
-        return {_field_name(key, repeats): item for key, item in value.items()}
+        return {key if type(key) is ImpliedName else _field_name(key, repeats): item for key, item in value.items()}
     if not isinstance(value, str):
         return value
     kind = type(value) if isinstance(value, TypedText) else TypedText

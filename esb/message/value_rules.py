@@ -16,7 +16,7 @@ from esb.message.element_text import TEXT_KEY, element_text, is_attribute
 from esb.message.guesses import is_noting_guesses, note_guess
 from esb.message.readings import read_number
 from esb.message.scalar_format import spell_moment
-from esb.message.typed_values import DeclaredText, SchemaText, TimeText, decimal_mark_of, plain_text
+from esb.message.typed_values import DeclaredText, ImpliedName, SchemaText, TimeText, decimal_mark_of, plain_text
 
 _NUMBER_KEY: Final = re.compile(r"-?(?:(?:0|[1-9][0-9]*)(?:\.[0-9]+)?|\.[0-9]+)(?:[eE][+-]?[0-9]{1,2})?")
 """A number without a leading zero or plus. These belong to a code: `007`, `+4930123`."""
@@ -45,6 +45,8 @@ def has_no_value(value: Any) -> bool:
         if TEXT_KEY in value and TEXT_KEY in (value := _without_layout(value)):
             return element_text(value) is not value and has_no_value(value[TEXT_KEY])
         first = next(iter(value), "@xml")
+        if type(first) is ImpliedName:
+            return all(item == [] for item in value.values())
         return str(first)[:2] == "@x" and all(is_attribute(key) and key.startswith(("@xml", "@xsi:")) for key in value)
     return value is None or (type(value) is list and not value)
 

@@ -1,4 +1,4 @@
-"""Puts the elements of an XML document into the order of its XML Schema.
+"""Puts the elements of an XML document into the order and the namespaces of its XML Schema.
 
 The bytes of the elements are moved, so that all else stays as it is written. Moving the elements of lxml would drop
 declarations of prefixes that values such as `xsi:type` need.
@@ -9,18 +9,17 @@ from __future__ import annotations
 import re
 from codecs import BOM_UTF16_BE, BOM_UTF16_LE
 from collections.abc import Iterable, Sequence
-from typing import Any, Final
+from typing import Any, Final, Literal
 
 from msgspec import Struct
 
 from esb.errors import DecodeError, EncodeError
 from esb.message.shapes.xsd_shapes import xsd_shape
+from esb.message.xml_namespaces import XSI_TYPE, Renamer, start_tag
 from esb.message.xsd_content import Content, SchemaContents, local_name
 from esb.message.xsd_particles import UnclearOrder, arrange
 
-_XSI_TYPE: Final = "http://www.w3.org/2001/XMLSchema-instance}type"
 _DECLARED_ENCODING: Final = re.compile(rb"""<\?xml\s[^>]*?encoding\s*=\s*["']([\w.-]+)""")
-_START_TAG: Final = re.compile(rb"""<(?>[^>"']++|"[^"]*+"|'[^']*+')*+>""")
 _NO_TEXT: Final = re.compile(rb"(?>\s++|<!--.*?-->|<\?.*?\?>)*+", re.DOTALL)
 
 
@@ -34,19 +33,25 @@ class ElementOrder:
         self.shape = xsd_shape(self._contents, roots)
         """The shape of a body by the same schemas."""
 
-    def apply(self, document: bytes, declared_as: str = "") -> bytes:
+    def apply(
+        self, document: bytes, declared_as: str = "", namespaces: Literal["keep", "inner", "all"] = "keep"
+    ) -> bytes:
         """The document in order. Elements that the schema lacks come last in their parent, and elements within a text
-        stay. `declared_as` is the tag of the root's declaration, if that is not its own. Raises EncodeError for an
-        unknown root and when the order is unclear, and DecodeError."""
+        stay. `declared_as` is the tag of the root's declaration, if that is not its own. With `namespaces` the names
+        get those of the schema: below a root that has its namespace, or with "all" also a root without one. Raises
+        EncodeError for an unknown root and when the order is unclear, and DecodeError."""
         from xml.parsers import expat
 
         try:
             encoding = _encoding_of(document)
-            sorter = _Sorter(self._contents, document.decode(encoding).encode(), declared_as)
-            ordered = sorter.run()
+            given = document.decode(encoding).encode()
+            renamer = None if namespaces == "keep" else Renamer(self._contents, self.shape, given, namespaces == "all")
+            ordered = _Sorter(self._contents, given, declared_as, renamer).run()
+            if renamer is not None and renamer.edits:  # they move the offsets, so the new document is sorted again
+                ordered = _Sorter(self._contents, renamer.edited(), declared_as).run()
         except (expat.ExpatError, UnicodeError, LookupError) as error:
             raise DecodeError(f"not XML: {error}", code="M210") from None
-        return ordered.decode().encode(encoding) if sorter.has_moved else document
+        return ordered.decode().encode(encoding) if ordered != given else document
 
 
 class _Element(Struct):
@@ -62,16 +67,18 @@ class _Element(Struct):
 class _Sorter:
     """Sorts one document. The children of an element are moved at its end, which changes no offset outside of it."""
 
-    def __init__(self, contents: SchemaContents, document: bytes, declared_as: str) -> None:
+    def __init__(
+        self, contents: SchemaContents, document: bytes, declared_as: str, renamer: Renamer | None = None
+    ) -> None:
         from xml.parsers import expat
 
-        self.has_moved = False
+        self._renamer = renamer
         self._contents = contents
         self._document = document
         self._declared_as = declared_as
         self._result = bytearray(document)
         self._open: list[_Element] = []
-        self._prefixes: dict[str | None, list[str]] = {}
+        self._prefixes: dict[str | None, list[str]] = {"xml": ["http://www.w3.org/XML/1998/namespace"]}
         self._valid: set[tuple[Any, ...]] = set()
         self._parser = expat.ParserCreate("utf-8", "}")
 
@@ -89,13 +96,17 @@ class _Sorter:
 
     def _start(self, name: str, attributes: dict[str, str]) -> None:
         tag = f"{{{name}" if "}" in name else name
+        start, named = self._parser.CurrentByteIndex, None
+        if self._renamer is not None:
+            content = self._open[-1].content if self._open else None
+            tag, named = self._renamer.start(start, tag, attributes, content, self._prefixes, self._declared_as)
         declaration = self._declaration_of(tag)
-        if _XSI_TYPE in attributes:
-            prefix, _, local = attributes[_XSI_TYPE].strip().rpartition(":")
+        if XSI_TYPE in attributes:
+            prefix, _, local = attributes[XSI_TYPE].strip().rpartition(":")
             uri = (self._prefixes.get(prefix or None) or [""])[-1]
             named = self._contents.find("complexType", f"{{{uri}}}{local}" if uri else local)
-            declaration = declaration if named is None else named
-        self._open.append(_Element(tag, self._parser.CurrentByteIndex, self._contents.content_of(declaration)))
+        declaration = declaration if named is None else named
+        self._open.append(_Element(tag, start, self._contents.content_of(declaration)))
 
     def _declaration_of(self, tag: str) -> Any:
         if not self._open:
@@ -110,6 +121,8 @@ class _Sorter:
     def _end(self, name: str) -> None:
         element = self._open[-1]
         element.end = self._parser.CurrentByteIndex
+        if self._renamer is not None:
+            self._renamer.end(element.end)
         if element.content is not None and len(element.children) > 1:
             self._sort(element, element.content)
         self._open.pop().children.clear()
@@ -137,23 +150,17 @@ class _Sorter:
     def _move(self, parent: _Element, order: list[int]) -> None:
         """Each child takes along the white space and the comments before it."""
         result, pieces = self._result, []
-        first = position = self._behind_start_tag(parent)
+        first = position = start_tag(self._document, parent.start).end()
         for child in parent.children:
             if not _NO_TEXT.fullmatch(result, position, child.start):
                 return
-            end = self._behind_start_tag(child)
+            end = start_tag(self._document, child.start).end()
             if result[end - 2 : end] != b"/>":
                 end = result.index(b">", child.end) + 1
             pieces.append(result[position:end])
             position = end
         if _NO_TEXT.fullmatch(result, position, parent.end):
             result[first:position] = b"".join([pieces[at] for at in order])
-            self.has_moved = True
-
-    def _behind_start_tag(self, element: _Element) -> int:
-        found = _START_TAG.match(self._document, element.start)
-        assert found is not None
-        return found.end()
 
 
 def _refuse_entity(*_: object) -> None:

@@ -43,6 +43,10 @@ class SchemaContents:
         nodes = [node for schema in schemas for node in children_of(schema)]
         nodes[:0] = [inner for node in nodes if kind_of(node) == "redefine" for inner in children_of(node)]
         self.globals = nodes
+        roots = dict.fromkeys(node.getparent() for node in reversed(nodes))
+        self.prefixes = {uri: prefix for root in roots for prefix, uri in root.nsmap.items() if prefix}
+        """The prefix that the schemas use for each namespace."""
+        self._has_plain_names = any(kind_of(node) == "import" and not node.get("namespace") for node in nodes)
         for node in nodes:
             if name := node.get("name"):
                 self._named[kind_of(node), declared_tag(node)].append(node)
@@ -55,6 +59,10 @@ class SchemaContents:
         """A global declaration. An included schema without a namespace takes any, so the local name is enough."""
         found = (*self._named.get((kind, tag), ()), *self._named.get((kind, f"{ANY}{local_name(tag)}"), ()))
         return next((node for node in found if node not in besides), None)
+
+    def may_inherit_namespace(self, node: Node) -> bool:
+        """Whether an element is of a schema without a namespace, which gets that of the schema that includes it."""
+        return not self._has_plain_names and _is_qualified(node) and "}" not in declared_tag(node)
 
     def content_of(self, node: Node | None) -> Content | None:
         """The content of an element or a complex type; None when it has no complex type."""
@@ -121,11 +129,17 @@ def _tag(namespace: str, name: str) -> str:
 
 
 def declared_tag(node: Node) -> str:
-    schema = next(parent for parent in node.iterancestors() if kind_of(parent) == "schema")
-    is_global = kind_of(node.getparent()) in ("schema", "redefine")
-    is_qualified = is_global or node.get("form", schema.get(f"{kind_of(node)}FormDefault")) == "qualified"
     name = node.get("name") or node.get("ref", "").rpartition(":")[2]
-    return _tag(schema.get("targetNamespace", "") if is_qualified else "", name)
+    return _tag(_schema_of(node).get("targetNamespace", "") if _is_qualified(node) else "", name)
+
+
+def _schema_of(node: Node) -> Node:
+    return next(parent for parent in node.iterancestors() if kind_of(parent) == "schema")
+
+
+def _is_qualified(node: Node) -> bool:
+    is_global = kind_of(node.getparent()) in ("schema", "redefine")
+    return is_global or node.get("form", _schema_of(node).get(f"{kind_of(node)}FormDefault")) == "qualified"
 
 
 def _occurrences(node: Node) -> tuple[int, float]:

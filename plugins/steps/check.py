@@ -74,11 +74,11 @@ class Check:
         return (message,)
 
     def _in_order(self, message: Message) -> Message:
-        """The XML that the route has made or changed, in the order of the contract. A sender's document stays."""
+        """The XML that the route has made or changed, with the contract's order and namespaces. A sender's stays."""
         if self.contract.order is not None and message.changed:
             with suppress(MessageError):  # the findings of the check say more
                 written = message.written()
-                if (ordered := self.contract.order.apply(written)) != written:
+                if (ordered := self.contract.order.apply(written, namespaces="all")) != written:
                     tree = message.tree if type(message.body) is bytes else message.body
                     return message.with_(body=ordered, tree=tree)
         return message

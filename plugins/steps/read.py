@@ -7,7 +7,7 @@ from contextlib import AbstractAsyncContextManager, nullcontext
 from datetime import date
 from decimal import Decimal
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, Literal
 
 from esb_plugins.steps.idle_format_options import idle_option_warnings
 from msgspec import Struct
@@ -40,17 +40,19 @@ from esb import (
 
 _WITH_NUMBERS: Final = ("yaml", "msgpack", "avro")
 """Beside the formats with `TreeRules.typed`, these write a number otherwise than a text."""
+_ALWAYS: Final = "[*]"
 _MAX_INT64: Final = 2**63 - 1
 
 
 class ReadOptions(Struct, frozen=True, forbid_unknown_fields=True):
     """`codec_options` are the step's other keys: the options of the codec. A codec that has the option `types` gets it,
-    because it can name the line of a wrong value."""
+    because it can name the line of a wrong value. The same holds for the paths of `arrays`."""
 
     format: str
     shape: str | None = None
     types: dict[str, FieldType] = {}
     codec_options: dict[str, Any] = {}
+    arrays: list[str] | Literal["shape"] | None = None
 
 
 class Read:
@@ -129,21 +131,25 @@ def _typed_value(mark_of_codec: str, value: Any, kind: FieldType, dates: Sequenc
     return Decimal(typed) if type(typed) is int and abs(typed) > _MAX_INT64 else typed
 
 
-def _path_in_tree(path: str, rules: TreeRules) -> str:
-    """A path of `types` with the keys of the tree. Raises OptionError for a path that no tree can have."""
+def _path_in_tree(path: str, rules: TreeRules, key: str = "types") -> str:
+    """A path of `types` or `arrays` with the keys of the tree. Raises OptionError for a path that no tree can have."""
     if rules.put is not None and path[:3].isupper() and not rules.numbered:
         hint = "convert the value where it is used, with ediNumber or plainDate"
-        raise OptionError("types", f'"{path}": the values in segments have no names in the tree', hint)
+        raise OptionError(key, f'"{path}": the values in segments have no names in the tree', hint)
     if rules.resolve is None:
         return path
-    resolved, fault = rules.resolved(TreePath.field(f"body.{path}", "types"))
+    resolved, fault = rules.resolved(TreePath.field(f"body.{path.removesuffix(_ALWAYS)}", key))
     if fault:
-        raise OptionError("types", fault)
-    return ".".join(resolved.keys)
+        raise OptionError(key, fault)
+    return ".".join(resolved.keys) + _ALWAYS * path.endswith(_ALWAYS)
 
 
 def _tree_types(options: ReadOptions, codec: Codec, context: Context) -> TreeTypes | None:
-    if options.shape is None and not options.types:
+    if options.arrays == "shape" and options.shape is None:
+        raise OptionError("arrays", '"shape" needs the shape of the body', 'add shape = "NAME@VERSION"')
+    if "" in (options.arrays or ()) and options.arrays != "shape":
+        raise OptionError("arrays", "in this format a path must name a field", 'remove ""')
+    if options.shape is None and not options.types and not options.arrays:
         return None
     if options.codec_options.get("mode") == "jsonml":
         raise OptionError("shape", "a shape has no effect with jsonml", "remove shape")
@@ -162,7 +168,17 @@ def _tree_types(options: ReadOptions, codec: Codec, context: Context) -> TreeTyp
         {**dict.fromkeys(of_codec if isinstance(of_codec, Mapping) else ()), **types},
         contract,
         has_numbers=rules.typed or options.format in _WITH_NUMBERS,
+        arrays="shape"
+        if options.arrays == "shape"
+        else [_path_in_tree(path, rules, "arrays") for path in options.arrays or ()],
+        namespaces=_namespaces(options, context),
     )
+
+
+def _namespaces(options: ReadOptions, context: Context) -> Mapping[str, str]:
+    """The namespaces by their prefixes, if the names of the tree have prefixes."""
+    given = options.codec_options
+    return {**context.namespaces(), **given.get("namespaces", {})} if given.get("prefixes") else {}
 
 
 def _open(options: ReadOptions, context: Context) -> AbstractAsyncContextManager[Read]:

@@ -13,6 +13,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from esb import (
+    Arrays,
     Codec,
     CodecMembers,
     Component,
@@ -36,6 +37,7 @@ log = logging.getLogger("esb.steps")
 _WITH_POSITIONS: Final = ("csv", "xlsx", "fixed", "copybook", "text", "hl7", "astm", "edifact", "x12")
 """Formats in which an empty value holds the place of the next one."""
 _WITH_OWN_DAYS: Final = ("xlsx", "hl7", "astm", "edifact", "x12")
+_WITH_LISTS: Final = ("json", "jsonl", "yaml", "msgpack")
 _DAY_REMEDY: Final = 'write types = { COLUMN = "date" } at the read, or string(x) in a map to keep 2026-03-01'
 
 
@@ -109,6 +111,8 @@ class Write:
             known = self.format in message.media_type.lower()
             media_type = message.media_type if known else self.codec.media_type
             return (message.with_(body=message.raw, tree=tree, media_type=media_type),)
+        if self.format in _WITH_LISTS and message.format == "xml" and not self._options.omit_empty:
+            _note_absent_list(getattr(message.memory, "arrays", None), tree)
         memory = message.memory if is_same_format else None
         written = tree if is_same_format else message.annotated(tree)
         if is_same_format and self._keeps_spelling and not message.mark_of_codec():
@@ -153,6 +157,13 @@ class Write:
         """Whether the original bytes may be sent. A codec with `keeps` decides itself: its options can make the format
         that it writes differ from the format that was read."""
         return self._keeps is None or self._keeps(read)
+
+
+def _note_absent_list(arrays: Arrays | None, tree: Any) -> None:
+    """XML has no empty list, so only the user knows whether the receiver needs one."""
+    if arrays and (path := arrays.absent_in(tree)):
+        remedy = f"end {path} in arrays with [*] to write an empty list, or write omit_empty = true to leave it out"
+        note_guess("a list of arrays is left out, because it has no elements", remedy, is_notice=True)
 
 
 def _may_have_untyped_days(message: Message, format: str) -> bool:

@@ -30,7 +30,7 @@ TOP, SECRETS, ROUTE, CASES, MAPS, TABLE, ALERT, PRICES, ORDERS, LOOKUP = (
 README = next(block.text for block in blocks(ROOT / "README.md") if block.kind == "toml")
 FRAME = TOP + SECRETS + 'mq = "env:MQ_PASSWORD"\n'
 FOLDER = '[route.a]\nfrom = { file = "in" }\n'
-READ_XML = '{ read = "xml", arrays = ["Order.Line"] }'
+READ_XML = '{ read = "xml", arrays = ["Order.Line[*]"] }'
 WRITE = '{ write = "json" }'
 
 

@@ -208,6 +208,7 @@ TRIALS = {
     "map.attributes": Trial('map = "m"«¦, attributes = true»', '"@a"', XML, READ_XML + ', { write = "json" }'),
     "python": Trial('python = "trial:«same¦zero»"', "out: [0]"),
     "read": Trial('read = «"json"¦"form"»', '{"s":"7"}', ["s=7"], '@, { write = "json", if = "true" }'),
+    "read.arrays": Trial('read = "form"«¦, arrays = ["s"]»', '"s":["7"]', ["s=7"], THEN_JSON),
     "read.shape": Trial('read = "form"«¦, shape = "int@1"»', '"s":7', ["s=7"], THEN_JSON),
     "read.types": Trial('read = "json"«¦, types = { s = "int" }»', '"s":7', around=THEN_JSON),
     "read_key": Trial('read_key = «"json"¦"xml"»', "not XML", around='{ write_key = "json", value = "1" }, @'),

@@ -125,7 +125,7 @@ class SchemaBundle:
             return file, pointer
         tree = self._tree(file)
         base = str(tree.get("$id", "")) if isinstance(tree, Mapping) and "openapi" not in tree else ""
-        if "://" not in uri and "://" in base:
+        if "://" not in uri and ("://" in base or not (file.parent / unquote(uri)).is_file()):
             uri = urljoin(base, uri)
         if "://" not in uri:
             subfolder = file.resolve().relative_to(self._folder.path).parent.as_posix()

@@ -5,9 +5,10 @@ from __future__ import annotations
 import posixpath
 from contextlib import suppress
 from decimal import Decimal
+from itertools import islice
 from pathlib import Path
 from typing import Any, Final
-from urllib.parse import unquote, urljoin
+from urllib.parse import quote, unquote, urljoin
 
 import msgspec
 
@@ -76,11 +77,15 @@ class SchemaFolder:
     def read(self, uri: str) -> Any:
         """Reads the JSON schema that `find_by_uri` finds. Its references to other files become absolute, because the
         validator takes now its `$id` and now its address for their base."""
-        return with_absolute_references(read_json(self.find_by_uri(uri)), uri, also_local=False)
+        file = self.find_by_uri(uri)
+        if uri.startswith(BASE_URI) and self._id_of(file):  # else each reference would add the folders of an id again
+            uri = BASE_URI + quote(self.name_of(file), safe="/@$")
+        return with_absolute_references(read_json(file), uri, also_local=False)
 
     def find_by_uri(self, uri: str) -> Path:
         """The file of a JSON schema: by its path, by its address (`HOST/PATH` is a file below the folder), by its own
-        `$id`, or by its way from the `$id` of a file that is already read. Raises ValueError when there is none."""
+        `$id`, or by its way from the `$id` of a file that is already read. At last a relative `$id` counts from the
+        top of a set of schemas, wherever its file is. Raises ValueError when there is none."""
         uri = uri.split("#")[0]
         name = uri.removeprefix(BASE_URI) if uri.startswith(BASE_URI) else uri.partition("://")[2]
         names = [unquote(name), name]
@@ -89,8 +94,13 @@ class SchemaFolder:
             near_files = filter(None, map(self._file_at, near))
             others = sorted(self.path.rglob("*.json"), key=lambda path: (self._distance(path), path))
             named = next((path for path in (*near_files, *others) if self._id_of(path) == uri), None)
-            names = near if named is None else [str(named)]
+            by_set = (path for path in others if self._is_named_by(path, unquote(uri)))
+            names = [*near, *map(str, islice(by_set, 1))] if named is None else [str(named)]
         return self._first_file(names, uri.removeprefix(BASE_URI))
+
+    def _is_named_by(self, file: Path, uri: str) -> bool:
+        """Whether a file that is already read gets this address for the `$id` of the other file."""
+        return any(self._id_of(file, beside=other) == uri for other in self.files)
 
     def _way_from(self, file: Path, uri: str) -> str:
         """The path that an address has if the folders of the files are those of their ids; "" for another host."""
@@ -104,14 +114,16 @@ class SchemaFolder:
         """Two versions of a standard may have the same ids, each in its folder."""
         return len(set(path.parents) ^ set(self.files[-1].resolve().parents))
 
-    def _id_of(self, file: Path) -> str:
+    def _id_of(self, file: Path, beside: Path | None = None) -> str:
+        """The absolute `$id` of a file, as if it were `beside` another one; "" when it has none."""
         if file not in self._ids:
             self._ids[file] = ""
             with suppress(ValueError, OSError, AttributeError):
                 schema = read_json(file)
-                if name := str(schema.get("$id", schema.get("id", ""))).split("#")[0]:
-                    self._ids[file] = absolute_uri(BASE_URI + self.name_of(file), name)
-        return self._ids[file]
+                self._ids[file] = str(schema.get("$id", schema.get("id", ""))).split("#")[0]
+        with suppress(ValueError):
+            return self._ids[file] and absolute_uri(BASE_URI + self.name_of(beside or file), self._ids[file])
+        return ""
 
 
 def absolute_uri(base: str, reference: str) -> str:

@@ -16,7 +16,7 @@ from esb.config.contracts.known_fields import KnownFields
 from esb.config.lint.contract_flow import ContractFlow
 from esb.config.lint.edited_paths import Advice, body_path, compared_texts, joined_texts, named_fields, unreachable
 from esb.config.lint.known_fields import fields_after_step
-from esb.config.lint.shape_types import ShapedBody, written_as_text
+from esb.config.lint.shape_types import ShapedBody, first_list, written_as_text, written_in_two_forms
 from esb.config.lint.table_columns import AddedRow, missing_in_rows, rows_after
 from esb.config.lint.two_meanings import Reading, expressions_of_map, two_meanings
 from esb.config.lint.unknown_fields import FieldAccessChecker, LocatedText
@@ -38,12 +38,14 @@ from esb.config.sections.option_values import leaves
 from esb.config.sections.unavailable import each_of_step, with_inner_steps
 from esb.config.toml.diagnostics import Diagnostics
 from esb.expressions.operator_types import describe_type
+from esb.message.arrays import ALWAYS
 from esb.message.item_scope import ONE_ITEM
 from esb.message.shapes.shape import UNKNOWN_SHAPE
 from esb.message.tree_rules import TreeRules
 from esb.plugin.option_types import Expression, FolderTemplate, RequestMap, Template
 
 _MAY_HAVE_TWO_MEANINGS: Final = re.compile(r"size|reverse|indexOf|map|transform|all|exists")
+_WITH_LISTS: Final = ("json", "jsonl", "yaml", "msgpack")
 _MAX_MAP_DEPTH: Final = 6
 """Keys above which a map within maps is not followed: it may use itself."""
 
@@ -102,6 +104,8 @@ class BodyFlow:
         """A field list is the user's own word, and is left out."""
         self._copied_amounts: dict[str, list[Place]] = {}
         """The fields that copy an amount which a shape declares as a string, by the origin of the map's result."""
+        self._copied_lists: dict[str, list[tuple[Place, str]]] = {}
+        """The fields that copy an element which may repeat, with its name, in the same way."""
         self._prefix = f'route "{route.name}": '
         self._contract_flow = ContractFlow(config, route, diagnostics, fields)
 
@@ -269,6 +273,8 @@ class BodyFlow:
         self._check_paths(step, body)
         if effect.body == "written" and "own numbers" in step.codec_traits:
             self._check_amounts(step, body)
+        if effect.body == "written" and step.main_value in _WITH_LISTS:
+            self._check_lists(step, body)
         if effect.contract is not None and body.has_only_rows:
             self._check_row_contract(effect.contract, where)
         if effect.is_check and step.condition is None and not self._only_notes_faults(step):
@@ -319,10 +325,20 @@ class BodyFlow:
         for name, place in columns:
             self._advise(place, () if name in named or name.startswith("let ") else [written_as_text(name)])
 
+    def _check_lists(self, write: StepSpec, body: BodyState) -> None:
+        """Warns of elements that a shape lets repeat, unless `arrays` of the read says which of them are lists."""
+        reads = (step for step in with_inner_steps(self._route.do) if step.effect.shape and _arrays_of(step) is None)
+        read = next((step for step in reads if TreeRules.of(str(step.main_value)).xml), None)
+        if read is None or (known := body.fields or self._fields.fields_of_contract(str(read.effect.shape))) is None:
+            return
+        whole = first_list(known.shape) if TreeRules.of(body.format).xml else ""
+        for place, name in [((*write.place, "write"), whole), *self._copied_lists.get(known.origin, ())]:
+            self._advise(place, [written_in_two_forms(name)] if name else ())
+
     def _reading(self, body: BodyState) -> Reading:
         steps = list(with_inner_steps(self._route.do))
-        reads = (getattr(step.options, "codec_options", {}) for step in steps)
-        arrays = {str(path).rpartition(".")[2] for options in reads for _, path in leaves(options.get("arrays", []))}
+        paths = (path for step in steps for _, path in leaves(_arrays_of(step) or []))
+        arrays = {str(path).rpartition(".")[2].removesuffix(ALWAYS) for path in paths}
         has_parts = any(step.effect.body == "parts" for step in steps)
         has_shape = any(step.effect.shape for step in steps)
 
@@ -430,6 +446,8 @@ class BodyFlow:
                 self._advise(here, shaped.advise(tree, known))
                 if shaped.copies_amount(tree, known):
                     self._copied_amounts.setdefault(f"map {name}", []).append(here)
+                if {"each", "by"}.isdisjoint(here[-2:]) and not str(here[-1]).startswith("let "):
+                    self._copied_lists.setdefault(f"map {name}", []).append((here, shaped.copied_list(tree, known)))
 
     def _report_unread(self, place: Place, reason: str, offset: int | None = None, *, written: bool = False) -> None:
         message, hint = "the body has not been read", 'add { read = "json" } (or xml, csv) before it'
@@ -499,6 +517,11 @@ class BodyFlow:
         elif body.kind == "tree" and body.changed:
             message = f"{self._prefix}the changed body for {name} is written as {body.format}, as it was read"
             self._diagnostics.warn(to.place, "W301", message, f'write it explicitly: {{ write = "{body.format}" }}')
+
+
+def _arrays_of(step: StepSpec) -> object:
+    """The option `arrays` of a read or of its format; None if it is not given."""
+    return getattr(step.options, "codec_options", {}).get("arrays", getattr(step.options, "arrays", None))
 
 
 def _text_format_after(step: StepSpec, body: BodyState) -> str:

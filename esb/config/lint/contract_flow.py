@@ -40,7 +40,7 @@ class ContractFlow:
         if wanted is None:
             return
         prefix, where = self._prefix, f"{contract}, which {recipient}{_owner_suffix(owner)} accepts"
-        self._report(to.place, known, output, wanted, where)
+        self._report(to.place, known, output if to.route else replace(output, gets_namespaces=True), wanted, where)
         if known is None or known.origin == wanted.origin or not known.origin.startswith("contract "):
             return
         if known == self._fields.fields_of_contract(known.origin.removeprefix("contract ")):

@@ -1,5 +1,5 @@
 """Warns where a `shape` gives a field another type than its use suggests: an amount that is a string, and a code that
-is a number."""
+is a number. Also warns where the form of a written list depends on the number of its items."""
 
 from __future__ import annotations
 
@@ -11,8 +11,9 @@ from esb.config.lint.edited_paths import Advice
 from esb.config.lint.two_meanings import field_names, nodes_of
 from esb.expressions.operator_types import meaning_of_plus
 from esb.expressions.repetition_codegen import Names, spelling
-from esb.expressions.syntax_tree import Call, Constant
+from esb.expressions.syntax_tree import Call, Constant, Name, Select
 from esb.message.shapes.shape import UNKNOWN_SHAPE, Shape
+from esb.message.shapes.walks import first_paths
 
 _NUMBER_FORMATS: Final = ("decimal", "number", "double", "float")
 _AMOUNTS: Final = ("10", *(f"10.{'0' * places}" for places in range(1, 7)))
@@ -47,6 +48,14 @@ class ShapedBody:
         """Whether an expression is a field with an amount that the schema declares as a string."""
         return bool(_decimal_places(self._shape_of(tree, known)))
 
+    def copied_list(self, tree: Any, known: Mapping[str, Names]) -> str:
+        """The name of an element that may repeat, if an expression is that element or a group with it; else ""."""
+        names = field_names(tree, known) if type(tree) in (Select, Name) else ()
+        field = self._shape.at(names[1:-1]).field(names[-1]) if names else None
+        return (
+            "" if field is None else field.name if field.most > 1 and type(tree) is Select else first_list(field.shape)
+        )
+
     def amount_columns(self) -> list[str]:
         """The columns of the rows that have such an amount."""
         fields = self._shape.at(["rows"] if "rows" in self._shape.fields() else []).fields()
@@ -55,6 +64,18 @@ class ShapedBody:
     def _shape_of(self, node: Any, known: Mapping[str, Names]) -> Shape:
         names = field_names(node, known)
         return self._shape.at(names[1:]) if names and names[-1] not in self._typed else UNKNOWN_SHAPE
+
+
+def first_list(shape: Shape) -> str:
+    """The path of a field in a shape that may repeat; "" if none may."""
+    fields = ((path, shape.at(path[:-1]).fields()[path[-1]]) for path in first_paths(shape))
+    return next((".".join(path) for path, field in fields if field.most > 1), "")
+
+
+def written_in_two_forms(name: str) -> Advice:
+    """The warning for an element that may repeat, in a format with lists."""
+    hint = 'write arrays = "shape" at the read; arrays with some paths or none keeps the other fields as they are'
+    return Advice("W445", f"{name} may repeat, and is written as a list only if it occurs several times", hint)
 
 
 def written_as_text(column: str) -> Advice:

@@ -113,20 +113,23 @@ def _constants(node: Any) -> Iterator[Any]:
 
 class Output(Struct, frozen=True):
     """The paths that steps have set, each with the shape of its value, the removed paths, the `root` of a write and
-    its `namespaces` if it writes XML, and the `source` that the last map has read."""
+    its `namespaces` if it writes XML, and the `source` that the last map has read. With `gets_namespaces` a schema
+    gives the names without a prefix their namespaces."""
 
     sets: Mapping[Keys, Shape] = {}
     removed: frozenset[Keys] = frozenset()
     root: str = ""
     namespaces: Mapping[str, str] | None = None
     source: Shape = UNKNOWN_SHAPE
+    gets_namespaces: bool = False
 
     def after_step(self, step: StepSpec, results: ResultShapes, before: Shape) -> Output:
         effect = step.effect
         if effect.body == "written":
             options = step.option("codec_options", {})
             namespaces = dict(options.get("namespaces") or {}) if step.main_value == "xml" else None
-            return replace(self, root=str(options.get("root") or ""), namespaces=namespaces)
+            is_ordered = bool(options.get("order") and (namespaces or {}).get("default"))
+            return replace(self, root=str(options.get("root") or ""), namespaces=namespaces, gets_namespaces=is_ordered)
         if effect.body != "same" or "body" in effect.edits:
             return Output(source=before if effect.map else UNKNOWN_SHAPE)
         edited = set(map(path_keys, effect.edits)) - {()}
@@ -168,7 +171,9 @@ def find_differences(
     for origin, shape in given:
         whole = with_field(Shape(closed=True), [output.root], shape, least=1) if is_wrapped else shape
         is_new_xml = origin != "set" and contract.values == "xml" and output.namespaces is not None
-        comparison = _Comparison(origin, contract, {**prefixes, **(output.namespaces or {})} if is_new_xml else None)
+        comparison = _Comparison(
+            origin, contract, {**prefixes, **(output.namespaces or {})} if is_new_xml else None, output.gets_namespaces
+        )
         for one in comparison.differences(whole, contract.shape, (), {"body": output.source}, is_sure=origin != "set"):
             if not output.mends(one.path[is_wrapped:], one.kind):
                 found.setdefault((one.path, one.text), one)
@@ -196,7 +201,10 @@ def _is_in_choice(name: str, particle: Particle | None) -> bool:
 class _Comparison:
     """Walks a result along a contract. A map that is used twice for one type is compared once."""
 
-    def __init__(self, origin: str, contract: KnownFields, namespaces: Mapping[str, str] | None) -> None:
+    def __init__(
+        self, origin: str, contract: KnownFields, namespaces: Mapping[str, str] | None, gets_namespaces: bool
+    ) -> None:
+        self._gets_namespaces = gets_namespaces
         self._namespaces = namespaces
         self._missed_namespaces: set[str] = set()
         self._origin = origin
@@ -244,6 +252,8 @@ class _Comparison:
         prefix = field.name.rpartition(":")[0]
         given = known.get(prefix or "default", "")
         if given == wanted or (owner.content and f"{{{given}}}{declared.name}" in owner.content.names):
+            return
+        if self._gets_namespaces and not prefix and (above or not given):
             return
         self._missed_namespaces.add(wanted)
         hint = f'add namespaces = {{ default = "{wanted}" }} to the write'

@@ -205,7 +205,8 @@ class ComponentReader:
             return None
         if not self._check_installed(codec, (*place, component.name)):
             return None
-        own -= keys.struct_keys(codec.options) & {"types", "shape"}  # a format's own option of that name comes first
+        shared = {"types", "shape"} if options.get("arrays") == "shape" else {"types", "shape", "arrays"}
+        own -= keys.struct_keys(codec.options) & shared  # a format's own option of that name comes first
         rest = {key: item for key, item in options.items() if key not in own}
         aliases = {codec.main: component.name}
         also = RESERVED_KEYS["step"]

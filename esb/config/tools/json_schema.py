@@ -243,6 +243,7 @@ def _codec_schemas(item: Component[Any], codecs: list[Component[Any]], beside: S
     own = {key: value for key, value in _option_schemas(item).items() if key != _CODEC_OPTIONS}
     for codec in codecs:
         options = {key: value for key, value in _option_schemas(codec).items() if key != codec.name}
+        options |= {key: own[key] for key in {"arrays"} & own.keys() & options.keys()}  # the step also takes "shape"
         properties = {
             **beside,
             **own,

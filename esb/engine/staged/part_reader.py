@@ -350,13 +350,14 @@ class PartReader:
             return None if error.code == "M219" and self._read_nested_lists() else _failing(error)
 
     def _read_nested_lists(self) -> bool:
-        """Gives the message its tree, if that has a list above the parts."""
+        """Gives the message its tree, if that has a list above the parts, or the read makes a list of a single part."""
         read = self._planner.route.steps[(self._planner.route.split_index or 0) - 1]
         if self._split.path in ("", "rows") or not {"rows", "elements"}.isdisjoint(read.codec_traits):
             return False
         with suppress(MessageError):
             whole = self._whole_message()
-            if next(branches(whole.body, tuple(self._split.path.split(".")[:-1])), None) is not whole.body:
+            is_nested = next(branches(whole.body, tuple(self._split.path.split(".")[:-1])), None) is not whole.body
+            if is_nested or (whole.types is not None and whole.types.makes_lists):
                 self._message = whole
                 return True
         return False

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import os
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
+from functools import partial
+from itertools import islice
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -35,6 +37,7 @@ if TYPE_CHECKING:
     from esb.features.new_map.suggestion import Suggestion
 
 _SHOWN_MARKS: Final = 12
+_MAX_NEAR_FILES: Final = 5000
 _SAMPLE: Final = click.Path(dir_okay=False)
 
 
@@ -143,9 +146,17 @@ def _read_given(names: Sequence[str], project: Path, planned: Mapping[str, bytes
         elif schema is not None:
             raise UnusableSample(f"{schema.name} and {sample.name} are both schemas; give only the main one")
         else:
-            found = gather_files(path.resolve().as_posix(), content, _read_if_present)
+            found = gather_files(
+                path.resolve().as_posix(), content, _read_if_present, partial(_schemas_near, path.resolve())
+            )
             schema = open_schema(found, part, project, planned, is_input=is_input)
     return Given(samples, schema)
+
+
+def _schemas_near(main: Path) -> Iterator[str]:
+    """The files that may belong to the same set of schemas, the nearest first. A folder above may be very large."""
+    found = (path for folder in main.parents[:3] for depth in range(3) for path in folder.glob("*/" * depth + "*.json"))
+    return (path.as_posix() for path in islice(found, _MAX_NEAR_FILES) if os.access(path, os.R_OK))
 
 
 def _read_if_present(name: str) -> bytes | None:

@@ -6,11 +6,12 @@ import json
 import posixpath
 import re
 from codecs import BOM_UTF8
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
+from itertools import islice
 from pathlib import Path, PurePosixPath
 from tempfile import TemporaryDirectory
 from typing import Any, Final
-from urllib.parse import quote, unquote
+from urllib.parse import quote, unquote, urljoin
 
 from msgspec import Struct
 
@@ -25,6 +26,7 @@ from esb.message.shapes.shape import Shape
 from esb.plugin.on_demand import wsdl_reader
 
 _REFERENCE: Final = re.compile(rb"""\$ref["']?\s*:\s*["']?([^"'#\s,}]+)""")
+_ID: Final = re.compile(rb'"\$id"\s*:\s*"([^"#]*)')
 _POINTER: Final = '<schema xmlns="http://www.w3.org/2001/XMLSchema">\n  <include schemaLocation="{}"/>\n</schema>\n'
 _FILLED_ROW: Final = """
 [[rule]]
@@ -105,20 +107,32 @@ def _is_free(path: Path, planned: bytes | None, content: bytes) -> bool:
     return path.read_bytes() == content if path.is_file() else not (path.exists() or path.is_symlink())
 
 
-def gather_files(main: str, content: bytes, read: Callable[[str], bytes | None]) -> dict[str, bytes]:
+def gather_files(
+    main: str, content: bytes, read: Callable[[str], bytes | None], others: Callable[[], Iterable[str]] = tuple
+) -> dict[str, bytes]:
     """The schema at the absolute path `main`, and those of the files that it needs which `read` has, by their paths
-    from their common folder. A file with an address is beside the file that names it, or at `HOST/PATH`."""
+    from their common folder. A file with an address is beside the file that names it, or at `HOST/PATH`. Else
+    it is the nearest of the paths of `others` with that `$id`."""
     found, waiting = {main: content}, [main]
     for name in waiting:
         for reference in list_references(found[name]):
             way = posixpath.basename(reference) if ":" in reference or reference.startswith("/") else reference
             ways = (f"{posixpath.dirname(name)}/{way}", f"{posixpath.dirname(main)}/{reference.partition('://')[2]}")
-            for path in map(posixpath.normpath, ways):
+            paths = list(map(posixpath.normpath, ways))
+            if b"$ref" in found[name] and all(read(path) is None for path in paths):
+                wanted = urljoin(_id_of(found[name]), reference)
+                paths = list(islice((path for path in others() if _id_of(read(path) or b"") == wanted), 1))
+            for path in paths:
                 if path not in found and (other := read(path)) is not None:
                     found[path] = other
                     waiting.append(path)
     top = posixpath.commonpath(list(map(posixpath.dirname, found)))
     return {posixpath.relpath(path, top): data for path, data in found.items()}
+
+
+def _id_of(content: bytes) -> str:
+    found = _ID.search(content)
+    return "" if found is None else found[1].decode(errors="replace").replace("\\/", "/")
 
 
 def list_references(content: bytes) -> list[str]:

@@ -160,9 +160,9 @@ class Schemas:
         raise_findings([item.replace(declared, shape.tag) for item in findings])
 
     def in_order(self, payload: Payload, shape: Shape) -> Payload:
-        """The element of this literal request or response, with all elements in the order of the schemas."""
+        """The element of this literal request or response, with the order and the namespaces of the schemas."""
         try:
-            return Payload(payload.tag, self._order.apply(payload.xml, self._declared(shape)))
+            return Payload(payload.tag, self._order.apply(payload.xml, self._declared(shape), "inner"))
         except MessageError:  # the findings of a check say more
             return payload
 

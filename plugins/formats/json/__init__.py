@@ -17,13 +17,10 @@ from typing import Any, Literal
 from esb_plugins.formats.json.array_items import (
     MAX_ITEM_BYTES,
     ArrayItems,
-    Keys,
     is_utf8,
     keys_of,
-    paths_below,
     shift_error,
     to_utf8,
-    with_arrays,
 )
 from esb_plugins.formats.json.reader import Original, Reader
 from esb_plugins.formats.json.writer import Writer
@@ -31,6 +28,7 @@ from msgspec import Struct
 from msgspec.structs import asdict, replace
 
 from esb import (
+    Arrays,
     BadPart,
     Component,
     Context,
@@ -139,7 +137,7 @@ class JsonCodec:
         self._item_reader = _make_reader(options, "utf-8")
         writer = Writer(encoding=options.encoding, nulls=options.nulls, indent=options.indent, depth=options.depth)
         self._encode = writer.write_lines if options.many else writer.write
-        self._arrays = [keys_of(path) for path in options.arrays]
+        self._arrays = Arrays.of(options.arrays)
         if options.many:
             self.media_type = "application/x-ndjson"
 
@@ -154,12 +152,12 @@ class JsonCodec:
         if not self._is_utf8 or _END_MARK in body:
             body = b"".join(as_declared([body], self.encoding))
         tree, memory = self._reader.read_spelled(body)
-        return Decoded(with_arrays(tree, self._arrays) if self._arrays else tree, memory=memory, plain=True)
+        return Decoded(self._arrays.apply(tree) if self._options.arrays else tree, memory=memory, plain=True)
 
     def decode_part(self, raw: bytes, /) -> Decoded:
         """The tree of one part, from its bytes."""
         tree, memory = self._reader.read_spelled(raw)
-        return Decoded(with_arrays(tree, self._arrays) if self._options.many else tree, memory=memory, plain=True)
+        return Decoded(self._arrays.apply(tree) if self._options.many else tree, memory=memory, plain=True)
 
     def encode(self, tree: Any, memory: Any = None, /) -> bytes:
         """Writes decimals with their exact digits, and keys in the order of the tree. Texts and numbers of the document
@@ -181,7 +179,7 @@ class JsonCodec:
         """Yields the items of the array at `path`, or the lines. "" means that the document itself is an array."""
         if not self._options.many:
             items = ArrayItems(self._item_reader, chunks, path, self.encoding, self._arrays)
-            parts, arrays = items.parts(), paths_below(self._arrays, keys_of(path))
+            parts, arrays = items.parts(), self._arrays.below(keys_of(path))
         elif path in ("", "rows"):
             parts, arrays = read_lines(self._item_reader, chunks, self.encoding), self._arrays
         else:
@@ -196,9 +194,9 @@ class JsonCodec:
             return None
         return repeat(ArrayItems(self._item_reader, content(), path, self.encoding, self._arrays).outer())
 
-    def _with_arrays(self, part: Part | BadPart, arrays: list[Keys]) -> Part | BadPart:
+    def _with_arrays(self, part: Part | BadPart, arrays: Arrays) -> Part | BadPart:
         """The bytes of an item get the lists too: `decode_part` does not know its path."""
-        if isinstance(part, BadPart) or (tree := with_arrays(part.tree, arrays)) == part.tree:
+        if isinstance(part, BadPart) or (tree := arrays.apply(part.tree)) == part.tree:
             return part
         return replace(part, tree=tree, raw=part.raw if self._options.many else self._encode(tree))
 

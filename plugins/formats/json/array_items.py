@@ -5,12 +5,12 @@ from __future__ import annotations
 import codecs
 import re
 from collections import deque
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator
 from typing import Any, Final, NoReturn
 
 from esb_plugins.formats.json.reader import LINES_HINT, Reader
 
-from esb import BadPart, DecodeError, Part, as_declared
+from esb import Arrays, BadPart, DecodeError, Part, as_declared
 
 Keys = tuple[str, ...]
 
@@ -37,29 +37,6 @@ MAX_ITEM_BYTES: Final = 64_000_000
 def keys_of(path: str) -> Keys:
     """The names of a dotted path. "" is the document itself."""
     return tuple(path.split(".")) if path else ()
-
-
-def paths_below(paths: Sequence[Keys], parent: Keys) -> list[Keys]:
-    """The paths within an item of the list at `parent`."""
-    return [keys[len(parent) :] for keys in paths if keys[: len(parent)] == parent and keys != parent]
-
-
-def with_arrays(tree: Any, paths: Sequence[Keys]) -> Any:
-    """Applies the option `arrays`. Returns the tree with a list at each path: of one item for a single value, empty for
-    null. Absent fields stay absent."""
-    for keys in paths:
-        tree = _with_array(tree, keys)
-    return tree
-
-
-def _with_array(tree: Any, keys: Keys) -> Any:
-    if type(tree) is list:
-        return [_with_array(item, keys) for item in tree] if keys else tree
-    if not keys:
-        return [] if tree is None else [tree]
-    if type(tree) is dict and keys[0] in tree:
-        return {**tree, keys[0]: _with_array(tree[keys[0]], keys[1:])}
-    return tree
 
 
 class TokenReader:
@@ -174,9 +151,7 @@ class ArrayItems:
     """The items of the array at `path` in one stream. `reader` reads UTF-8, `encoding` is the encoding of the
     stream."""
 
-    def __init__(
-        self, reader: Reader, chunks: Iterable[bytes], path: str, encoding: str, arrays: Sequence[Keys]
-    ) -> None:
+    def __init__(self, reader: Reader, chunks: Iterable[bytes], path: str, encoding: str, arrays: Arrays) -> None:
         self._arrays = arrays
         chunks = as_declared(chunks, encoding)
         self._reader = reader
@@ -192,7 +167,7 @@ class ArrayItems:
             self._check_rest(self._tokens.consume())
             return
         before, closing, items = self._open_items()
-        outer = with_arrays(self._reader.read(before + closing + b"}" * len(self._keys)), self._arrays)
+        outer = self._arrays.apply(self._reader.read(before + closing + b"}" * len(self._keys)))
         outer = None if self._reader.keep_last else outer  # a key may come again
         for raw, line, offset in items:
             original = raw if self._encoding is None else raw.decode("utf-8", "surrogatepass").encode(self._encoding)
@@ -216,7 +191,7 @@ class ArrayItems:
         self._enter_path()
         before, _, items = self._open_items()
         deque(items, maxlen=0)
-        return with_arrays(self._check_rest(before), self._arrays)
+        return self._arrays.apply(self._check_rest(before))
 
     def _enter_path(self) -> bool:
         """Moves before the value at the path. False when its last name is absent."""
@@ -236,7 +211,7 @@ class ArrayItems:
         if token in (b"[", b"null"):
             tokens.next_token(MAX_OUTER_BYTES)
             return (tokens.consume(), b"]", self._raw_items()) if token == b"[" else (tokens.consume(), b"", ())
-        if self._keys not in self._arrays:
+        if not self._arrays.has(self._keys):
             kind = "an object" if token == b"{" else "a single value"
             self._raise_no_array(self._keys, f'is {kind}; arrays = ["{self._path}"] reads it as one item')
         return tokens.consume() + b"[]", b"", [self._next_item()]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from itertools import repeat
-from typing import Any
+from typing import Any, Literal
 
 from esb_plugins.formats.xml.editor import Editor, OutputForm, ParsedDocument
 from esb_plugins.formats.xml.element_stream import ElementStream
@@ -18,17 +18,18 @@ from esb_plugins.formats.xml.simple_reader import NotSimple, SimpleReader
 from esb_plugins.formats.xml.tree_keys import BUILT_IN
 from esb_plugins.formats.xml.writer import WriteOptions, Writer
 
-from esb import BadPart, ConfigFormat, Decoded, DecodeError, ElementOrder, Part
+from esb import Arrays, BadPart, ConfigFormat, Decoded, DecodeError, ElementOrder, Part
 
 
-def _nested(keys: list[str], levels: list[Iterator[dict[str, Any]]]) -> Iterator[Any]:
+def _nested(keys: list[str], levels: list[Iterator[dict[str, Any]]], arrays: Arrays) -> Iterator[Any]:
     """For each part the tree of the fields of each level; the same object as long as they are the same."""
     if not levels:
         yield from repeat({})
     fields = inner = tree = None
-    for own, below in zip(levels[0], _nested(keys[1:], levels[1:]), strict=False):
+    arrays = arrays.below((keys[0],))
+    for own, below in zip(levels[0], _nested(keys[1:], levels[1:], arrays), strict=False):
         if own is not fields or below is not inner:
-            fields, inner, tree = own, below, {keys[0]: own | below}
+            fields, inner, tree = own, below, {keys[0]: arrays.apply(own) | below}
         yield tree
 
 
@@ -47,6 +48,7 @@ class XmlCodec:
     ) -> None:
         self._options = options
         self._order = order
+        self._arrays = Arrays.of((path for path in options.arrays if "." in path), is_xml=True)  # the root is no list
         self._reports_order = "order" not in options.lossy
         all_namespaces = {
             **namespaces,
@@ -56,7 +58,7 @@ class XmlCodec:
         self._parser = Parser(encoding=options.encoding, max_attributes=options.max_attributes)
         self._tree_reader = Reader(
             prefixes=prefixes,
-            path_tree=build_path_tree(options.arrays, options.types),
+            path_tree=build_path_tree(options.types),
             depth=options.depth,
             max_attributes=options.max_attributes,
             config_format=config_format,
@@ -66,9 +68,7 @@ class XmlCodec:
             self._reader = JsonmlReader(prefixes=prefixes, depth=options.depth, max_attributes=options.max_attributes)
         self._simple_reader = None
         if options.mode == "tree" and not (options.prefixes or options.types):
-            self._simple_reader = SimpleReader(
-                self._parser, self._tree_reader.path_tree, options.depth, options.max_attributes
-            )
+            self._simple_reader = SimpleReader(self._parser, options.depth, options.max_attributes)
         self._writer = Writer(
             WriteOptions(
                 root=options.root,
@@ -106,19 +106,19 @@ class XmlCodec:
             return Decoded(tree, memory=self._memory(body).with_tree(tree), plain=True)
         if self._simple_reader is not None and len(body) <= SHARED_PARSER_MAX_BYTES:
             try:
-                tree = self._simple_reader.document(body)
+                tree = self._arrays.apply(self._simple_reader.document(body))
                 return Decoded(tree, memory=self._memory(body), plain=True)
             except NotSimple:
                 pass
         root = self._parser.parse(body)
-        tree = self._reader.document(root)
+        tree = self._arrays.apply(self._reader.document(root))
         return Decoded(tree, memory=self._memory(body, root).with_tree(tree), plain=True)
 
     def decode_part(self, raw: bytes, /) -> Decoded:
         """The content of one part, which is an element, without the name of the element."""
         self._check_size(raw)
         root = self._parser.parse(raw)
-        return Decoded(self._read_content(root), memory=self._memory(raw, root, part=True))
+        return Decoded(self._read_content(root), memory=self._memory(raw, root, part=root.tag))
 
     def parts(self, chunks: Iterable[bytes], path: str, /) -> Iterator[Part | BadPart]:
         """Yields the elements at a path of names, for example `"Order.Lines.Line"`."""
@@ -138,7 +138,7 @@ class XmlCodec:
         for level in range(1, len(keys)):
             names = {name for above, name in fields if above == level}
             levels.append(self._stream(path).fields(content(), *limits, level, names) if names else repeat({}))
-        return _nested(keys, levels)
+        return _nested(keys, levels, self._arrays)
 
     def _stream(self, path: str) -> ElementStream:
         return ElementStream(
@@ -146,7 +146,7 @@ class XmlCodec:
             path,
             encoding=self._options.encoding,
             read_content=self._read_content,
-            make_memory=lambda raw: self._memory(raw, part=True),
+            make_memory=lambda raw, tag: self._memory(raw, part=tag),
         )
 
     def encode(self, tree: Any, memory: Any = None, /) -> bytes:
@@ -156,7 +156,8 @@ class XmlCodec:
             written = self._editor.write(tree, memory)
         else:
             written = self._writer.write(tree)
-        return written if self._order is None else self._order.apply(written)
+        namespaces: Literal["keep", "inner"] = "keep" if self._options.namespaces.get("default") == "" else "inner"
+        return written if self._order is None else self._order.apply(written, namespaces=namespaces)
 
     def keeps(self, codec: object) -> bool:
         """Whether this codec writes the format that `codec` reads, so that unchanged bytes can be sent as they are."""
@@ -164,14 +165,19 @@ class XmlCodec:
 
     def _read_content(self, element: Element) -> Any:
         INTERLEAVING.name = ""
-        return self._reader.content(element)
+        return self._arrays_of(element.tag).apply(self._reader.content(element))
+
+    def _arrays_of(self, part: str) -> Arrays:
+        return self._arrays.within(self._reader.elements[part]) if part and self._options.arrays else self._arrays
 
     def _check_size(self, body: bytes) -> None:
         if len(body) > self._options.max_size:
             raise DecodeError(f"a document of over {self._options.max_size} (option max_size)", code="M215", offset=0)
 
-    def _memory(self, raw: bytes, root: Element | None = None, *, part: bool = False) -> ParsedDocument:
-        """Describes the document that this thread has just read."""
+    def _memory(self, raw: bytes, root: Element | None = None, *, part: str = "") -> ParsedDocument:
+        """Describes the document that this thread has just read. `part` is the tag of a part."""
         root = root if len(raw) <= SHARED_PARSER_MAX_BYTES else None
         interleaved = INTERLEAVING.name if self._reports_order else ""
-        return ParsedDocument(raw, self._parser, self._reader, part, root, interleaved, self._simple_reader)
+        return ParsedDocument(
+            raw, self._parser, self._reader, bool(part), root, interleaved, self._simple_reader, self._arrays_of(part)
+        )

@@ -34,7 +34,7 @@ from lxml import etree
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb import EncodeError, split_doctype
+from esb import Arrays, EncodeError, split_doctype
 
 MAX_TAGS: Final = 200_000
 """A document with more tags keeps the spelling of lxml: the comparison would take seconds."""
@@ -151,7 +151,8 @@ class ParsedDocument(Struct, frozen=True):
 
     `is_part`: the tree is the content of the root without its name. `root` is the parsed root of a small document,
     which the check of a contract in XSD uses. It must not be changed. `interleaved` names an element that comes again
-    after another, so that the tree lacks their order. `tree` is the tree that was read, where reading it again would be
+    after another, so that the tree lacks their order. `arrays` are the lists of the tree.
+    `tree` is the tree that was read, where reading it again would be
     slow. It is valid only while it has its `fingerprint`: a plugin may change it in place.
     """
 
@@ -162,6 +163,7 @@ class ParsedDocument(Struct, frozen=True):
     root: Element | None = None
     interleaved: str = ""
     simple_reader: SimpleReader | None = None
+    arrays: Arrays = Arrays()
     tree: Any = None
     fingerprint: int = 0
 
@@ -183,6 +185,9 @@ class ParsedDocument(Struct, frozen=True):
         """The original tree, without any changes."""
         if self.tree is not None and hash(exact_form(self.tree)) == self.fingerprint:
             return self.tree
+        return self.arrays.apply(self._read())
+
+    def _read(self) -> Any:
         is_small = len(self.raw) <= SHARED_PARSER_MAX_BYTES
         if self.simple_reader is not None and self.root is None and is_small and not self.is_part:
             with suppress(NotSimple):

@@ -150,7 +150,7 @@ class ElementStream:
         *,
         encoding: str | None,
         read_content: Callable[[Element], Any],
-        make_memory: Callable[[bytes], Any],
+        make_memory: Callable[[bytes, str], Any],
     ) -> None:
         self._reader = reader
         self._path = path
@@ -252,7 +252,7 @@ class ElementStream:
             tree = self._read_content(element)
         except DecodeError as error:
             return BadPart(raw, error, line)
-        return Part(tree=tree, raw=raw, line=line, memory=self._make_memory(raw))
+        return Part(tree=tree, raw=raw, line=line, memory=self._make_memory(raw, element.tag))
 
     def _node_at(self, level: int) -> PathNode | None:
         """The declared types of the element at a level of the path."""

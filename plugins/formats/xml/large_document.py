@@ -95,7 +95,7 @@ class _OpenElement:
                 value = self._reader.read_element(child, node, self._depth - 1)
             else:
                 value, self._last = self._last.finish(), None
-            add_value(self._tree, key, value, node)
+            add_value(self._tree, key, value)
         del self.element[:count]
 
 

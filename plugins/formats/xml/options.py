@@ -18,7 +18,7 @@ class Options(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     encoding: Encoding | None = None
     """Reading: replaces the declared encoding. Writing: the default is the encoding of the original, else UTF-8."""
     arrays: list[str] = []
-    """Reading: paths that are always lists, even with one element."""
+    """Reading: paths that are always lists, even with one element. With `[*]` also without any."""
     types: dict[str, FieldType] = {}
     """Reading: the types of elements and attributes (`"Order.@id"`)."""
     prefixes: bool = False
@@ -48,4 +48,4 @@ class Options(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     """Writing: the parts of the original document that may be lost. Reading: with "order", another format may lose the
     order of elements without a warning."""
     order: str | None = None
-    """Writing: the contract in XML Schema that gives the order of the elements."""
+    """Writing: the contract in XML Schema that gives the order and the namespaces of the elements."""

@@ -1,4 +1,4 @@
-"""The options `arrays` and `types` of the codec as a tree of paths."""
+"""The option `types` of the codec as a tree of paths."""
 
 from __future__ import annotations
 
@@ -8,12 +8,11 @@ from esb import FieldType
 
 
 class PathNode:
-    """The declarations for one path: whether it is a list, its type, and the paths below it."""
+    """The declarations for one path: its type, and the paths below it."""
 
-    __slots__ = ("children", "is_array", "type")
+    __slots__ = ("children", "type")
 
     def __init__(self) -> None:
-        self.is_array = False
         self.type: FieldType | None = None
         self.children: dict[str, PathNode] = {}
 
@@ -26,7 +25,6 @@ class PathNode:
 
     def merge(self, other: PathNode) -> None:
         """Adds the declarations of another node. On a conflict this node's own type has priority."""
-        self.is_array = self.is_array or other.is_array
         self.type = self.type or other.type
         for key, node in other.children.items():
             self.children.setdefault(key, PathNode()).merge(node)
@@ -48,11 +46,9 @@ class PathNode:
             yield from node._walk()
 
 
-def build_path_tree(arrays: Iterable[str], types: Mapping[str, FieldType]) -> PathNode | None:
+def build_path_tree(types: Mapping[str, FieldType]) -> PathNode | None:
     """The tree of all declared paths; None when nothing is declared."""
     root = PathNode()
-    for path in arrays:
-        root.at(path).is_array = True
     for path, kind in types.items():
         root.at(path).type = kind
     return root if root.children else None

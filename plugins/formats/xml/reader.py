@@ -139,7 +139,7 @@ class Reader:
         """Adds a child element to a tree. `node` has the declared types of its parent."""
         key = self.elements[element.tag]
         below = None if node is None else node.children.get(key)
-        add_value(tree, key, self.read_element(element, below, self.depth), below)
+        add_value(tree, key, self.read_element(element, below, self.depth))
 
     def begin_document(self) -> None:
         """Resets the limits of one document."""
@@ -167,7 +167,7 @@ class Reader:
             else:
                 value = self.read_element(child, below, depth - 1)
             if key not in tree:
-                tree[key] = [value] if below is not None and below.is_array else value
+                tree[key] = value
             else:
                 repeated = True
                 _append_repeated(tree, key, value)
@@ -285,12 +285,12 @@ def _whole_text(element: Element) -> Iterator[str]:
         yield child.tail or ""
 
 
-def add_value(tree: dict[str, Any], key: str, value: Any, node: PathNode | None) -> None:
-    """Adds the value of a child element, whose declarations are in `node`."""
+def add_value(tree: dict[str, Any], key: str, value: Any) -> None:
+    """Adds the value of a child element."""
     if key in tree:
         _append_repeated(tree, key, value)
     else:
-        tree[key] = [value] if node is not None and node.is_array else value
+        tree[key] = value
 
 
 def _append_repeated(tree: dict[str, Any], key: str, value: Any) -> None:

@@ -17,7 +17,6 @@ from operator import itemgetter
 from typing import Any, Final, Literal
 
 import msgspec
-from esb_plugins.formats.xml.path_types import PathNode
 from esb_plugins.formats.xml.reader import TEXT_KEY
 from msgspec import Struct
 
@@ -121,10 +120,10 @@ class ShapePattern:
     """Reads the documents with one root. `size` is the length of its expressions, a measure of the time to compile.
     `uses` numbers the documents that it has read. Raises TooVaried when the expressions would be too long."""
 
-    def __init__(self, name: str, shape: Shape, spelling: Spelling, node: PathNode | None) -> None:
+    def __init__(self, name: str, shape: Shape, spelling: Spelling) -> None:
         single = frozenset(key for key, count in Counter([name, *shape.all_keys()]).items() if count == 1)
         self._name = name
-        self._root = _Run(name, shape, spelling, node, single)
+        self._root = _Run(name, shape, spelling, single)
         self.size = self._root.size
         self.uses = itertools.count(1)
         if self.size > _MAX_SIZE:
@@ -142,19 +141,16 @@ class _Run:
     the order of the groups.
     """
 
-    def __init__(
-        self, name: str, shape: Shape, spelling: Spelling, node: PathNode | None, single: frozenset[str] = frozenset()
-    ) -> None:
+    def __init__(self, name: str, shape: Shape, spelling: Spelling, single: frozenset[str] = frozenset()) -> None:
         self._spelling = spelling
         self._gap = _SPACE if spelling.is_indented else ""
         self._single = single
-        self._is_array = node is not None and node.is_array
         self._start = f"<{name}"
         self._is_countable = not any(key.startswith(name) for key in shape.all_keys())
         self._group_count = self.size = 0
         self._text_columns: list[int] = []
         self._steps: list[_Step] = []
-        self.source, self._result = self._element(name, Shape(shape.forms - {"absent"}, shape.entries), node)
+        self.source, self._result = self._element(name, Shape(shape.forms - {"absent"}, shape.entries))
         self.size += len(self.source)
         width = self._group_count + 2
         self._columns_of = itemgetter(*(slice(start, None, width) for start in range(1, width)))
@@ -197,7 +193,7 @@ class _Run:
         if text is None:
             return None
         values = self.values(text)
-        return values if self._is_array or len(values) > 1 else values[0]
+        return values if len(values) > 1 else values[0]
 
     def entries(self, texts: list[str | None]) -> Iterable[Any]:
         """Like `entry`, for several parents. Their runs are read at once if a count of start tags shows where each
@@ -206,7 +202,7 @@ class _Run:
             return map(self.entry, texts)
         values = iter(self.values("".join(filter(None, texts))))
         runs = [[*itertools.islice(values, text.count(self._start))] if text else None for text in texts]
-        return runs if self._is_array else [run[0] if run and len(run) == 1 else run for run in runs]
+        return [run[0] if run and len(run) == 1 else run for run in runs]
 
     def _group(self, *, is_text: bool = False) -> int:
         if is_text:
@@ -220,7 +216,7 @@ class _Run:
         self._steps.append(_Step(at, pick, make, make_column or partial(map, make)))
         return at
 
-    def _element(self, name: str, shape: Shape, node: PathNode | None) -> tuple[str, int]:
+    def _element(self, name: str, shape: Shape) -> tuple[str, int]:
         """At most one alternative matches a text, so that a failure takes no time to try others."""
         tag, forms = re.escape(name), shape.forms
         choices: list[tuple[str, int]] = []
@@ -230,23 +226,20 @@ class _Run:
             choices.append((f"{_SPACE}/>()", self._group()))
         if shape.entries and (choices or "absent" in forms):
             marker = self._group()
-            source, column = self._tree(tag, shape, node)
+            source, column = self._tree(tag, shape)
             choices.append((f"(){source}", self._step(_if_marked, [marker, column])))
         elif shape.entries:
-            choices.append(self._tree(tag, shape, node))
+            choices.append(self._tree(tag, shape))
         source, column = choices[0]
         if len(choices) > 1:
             source = f"(?:{'|'.join(source for source, _ in choices)})"
             column = self._step(_first_present, [column for _, column in choices])
         return f"<{tag}{source}{self._gap}", column
 
-    def _tree(self, tag: str, shape: Shape, node: PathNode | None) -> tuple[str, int]:
+    def _tree(self, tag: str, shape: Shape) -> tuple[str, int]:
         """An element with attributes or children, from behind its name."""
-        declared: Mapping[str, PathNode] = {} if node is None else node.children
         attributes = {key: self._attribute(key, entry) for key, entry in shape.entries.items() if key[0] == "@"}
-        children = {
-            key: self._child(key, entry, declared.get(key)) for key, entry in shape.entries.items() if key[0] != "@"
-        }
+        children = {key: self._child(key, entry) for key, entry in shape.entries.items() if key[0] != "@"}
         columns = {key: column for key, (_, column) in (attributes | children).items()}
         space, contents = _SPACE if attributes else "", []
         if children:
@@ -262,11 +255,11 @@ class _Run:
         source = rf"[ \t\n]++{re.escape(key[1:])}={quote}([^{quote}<&\t\n]*+){quote}"
         return _optional(source, shape), self._group()
 
-    def _child(self, name: str, shape: Shape, node: PathNode | None) -> tuple[str, int]:
+    def _child(self, name: str, shape: Shape) -> tuple[str, int]:
         if "repeated" not in shape.forms:
-            source, column = self._element(name, shape, node)
+            source, column = self._element(name, shape)
             return _optional(source, shape), column
-        run = _Run(name, shape, self._spelling, node)
+        run = _Run(name, shape, self._spelling)
         self.size += run.size
         one, start = _CAPTURE.sub("(?:", run.source), f"<{re.escape(name)}"
         source = f"((?>(?:{one})+))"

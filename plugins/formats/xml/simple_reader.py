@@ -20,7 +20,6 @@ from typing import Any, Final
 
 import msgspec
 from esb_plugins.formats.xml.parser import WHITESPACE, Parser, parser_options
-from esb_plugins.formats.xml.path_types import PathNode
 from esb_plugins.formats.xml.reader import TEXT_KEY, Reader, add_value
 from esb_plugins.formats.xml.shape_pattern import OtherShape, Shape, ShapePattern, Spelling, TooVaried, without_entities
 from lxml import etree
@@ -68,13 +67,12 @@ class NotSimple(Exception):
 
 
 class SimpleReader:
-    """Makes the trees of `Reader` for a codec without `prefixes` and `types`. `path_tree` declares the lists."""
+    """Makes the trees of `Reader` for a codec without `prefixes` and `types`."""
 
-    def __init__(self, parser: Parser, path_tree: PathNode | None, depth: int, max_attributes: int) -> None:
+    def __init__(self, parser: Parser, depth: int, max_attributes: int) -> None:
         self._parser = parser
-        self._reader = Reader(path_tree=path_tree, depth=depth, max_attributes=max_attributes)
+        self._reader = Reader(depth=depth, max_attributes=max_attributes)
         self._expects_utf8 = parser.encoding in (None, "utf-8")
-        self._declared = {} if path_tree is None else path_tree.children
         self._depth = depth
         self._max_attributes = max_attributes
         self._tags: dict[str, Tag] = {}
@@ -145,7 +143,7 @@ class SimpleReader:
             shape = known.with_values([value])
             if (shape, spelling) == (known, spelled) or _most_attributes(shape) > self._max_attributes:
                 return
-            pattern = ShapePattern(root, shape, spelling, self._declared.get(root))
+            pattern = ShapePattern(root, shape, spelling)
         except TooVaried:
             return
         if root not in self._shapes and len(self._shapes) >= _MAX_ROOTS:
@@ -164,9 +162,9 @@ class SimpleReader:
 
     def _read(self, pieces: Iterator[str], *, has_entities: bool) -> dict[str, Any]:
         """Each piece is a tag without its "<", with the text behind it."""
-        tags, declared, closing = self._tags, self._declared, ""
+        tags, closing = self._tags, ""
         tree: dict[str, Any] = {}
-        above: list[tuple[dict[str, Any], dict[str, PathNode], str]] = []
+        above: list[tuple[dict[str, Any], str]] = []
         value: Any
         piece = next(pieces)
         while True:
@@ -184,19 +182,18 @@ class SimpleReader:
                 raise NotSimple
             else:
                 value = {**attributes} if end or attributes else ""
-            node = declared.get(name) if declared else None
-            if (node is None and name not in tree) or not above:  # the root is never a list
+            if name not in tree:
                 tree[name] = value
             else:
-                add_value(tree, name, value, node)
+                add_value(tree, name, value)
             if end:
-                above.append((tree, declared, closing))
-                tree, declared, closing = value, {} if node is None else node.children, end
+                above.append((tree, closing))
+                tree, closing = value, end
                 if len(above) > self._depth:
                     raise NotSimple
                 continue
             while above and piece[:1] == "/" and piece.rstrip(WHITESPACE) == closing:
-                (tree, declared, closing), piece = above.pop(), next(pieces)
+                (tree, closing), piece = above.pop(), next(pieces)
             if not above:
                 if piece != _END:
                     raise NotSimple

@@ -204,11 +204,12 @@ SET_DEFAULT = 'add namespaces = { default = "urn:c" } to the write'
 @pytest.mark.parametrize(
     ("options", "key", "hints"),
     [
-        ("", "Doc.Id", [SET_DEFAULT]),
+        ("", "Doc.Id", []),
         (', root = "Doc", namespaces = { default = "urn:x" }', "Id", [SET_DEFAULT]),
         (', namespaces = { default = "urn:c" }', "Doc.Id", []),
         (', root = "c:Doc"', '"c:Id"', []),
-        ("", '"c:Doc".Id', ['write "c:Id", with c = "urn:c" in [namespaces]']),
+        ("", '"c:Doc".Id', []),
+        (', namespaces = { x = "urn:x" }', 'Doc."x:Id"', ['write "c:Id", with c = "urn:c" in [namespaces]']),
     ],
 )
 def test_an_element_in_another_namespace(tmp_path: Path, options: str, key: str, hints: list[str]) -> None:

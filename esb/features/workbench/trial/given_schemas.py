@@ -36,7 +36,9 @@ def open_given_schema(job: Job) -> Schema | None:
     if len(mains) > 1 and file not in choices:
         raise OpenChoice("the folder", "schema", "", sorted(choices), is_file=True)
     main = posixpath.normpath(path := choices.get(file, mains[0]))
-    found = gather_files(main, files[path], lambda one: files.get(one) or by_name.get(posixpath.basename(one)))
+    found = gather_files(
+        main, files[path], lambda one: files.get(one) or by_name.get(posixpath.basename(one)), files.keys
+    )
     return open_schema(found, part, Path(job.main_file).parent, is_input=job.work.is_input)
 
 

@@ -396,7 +396,7 @@ def test_a_part_stands_on_its_own_with_the_namespaces_in_scope(size: int) -> Non
     assert isinstance(last, Part)
     assert first.raw == b'<Line xmlns="urn:d" xmlns:o="urn:o" n="1"><Sku>A</Sku></Line>'
     assert first.tree == codec.decode_part(first.raw).tree == {"@n": "1", "Sku": ["A"]}
-    assert last.tree == ""
+    assert last.tree == {"Sku": []}
     assert not isinstance(bad, Part)
     with pytest.raises(DecodeError, match="is no int"):
         codec.decode_part(bad.raw)
@@ -456,7 +456,7 @@ def test_any_amount_of_content_may_stand_before_the_first_part() -> None:
 def test_elements_of_a_stream_are_freed_after_they_are_read() -> None:
     codec = xml_codec()
     walk = ElementStream(
-        codec._tree_reader, "a.b", encoding=None, read_content=codec._reader.content, make_memory=bytes
+        codec._tree_reader, "a.b", encoding=None, read_content=codec._reader.content, make_memory=lambda raw, tag: raw
     )
     body = b"<a>" + b"<b>1</b><x><y/><y/></x>" * 50_000 + b"<x>" + b"<z/>" * 50_000 + b"</x></a>"
     most = 0

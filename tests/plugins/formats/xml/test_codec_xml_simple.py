@@ -8,7 +8,6 @@ from typing import Any
 
 import pytest
 from esb_plugins.formats.xml.parser import Parser
-from esb_plugins.formats.xml.path_types import build_path_tree
 from esb_plugins.formats.xml.reader import Reader
 from esb_plugins.formats.xml.shape_pattern import OtherShape
 from esb_plugins.formats.xml.simple_reader import CHECK_EVERY, CHECKED_FIRST, LEARNING_CHARS, NotSimple, SimpleReader
@@ -16,7 +15,6 @@ from support.open_codecs import xml_codec
 
 from esb import DecodeError
 
-ARRAYS = build_path_tree(["a.b", "a.c.b", "b"], {})
 SIMPLE = [
     b"<a/>",
     b"<a></a>",
@@ -55,7 +53,7 @@ PIECES = [
 
 
 def simple_reader(depth: int = 100, max_attributes: int = 256) -> SimpleReader:
-    return SimpleReader(Parser(max_attributes=max_attributes), ARRAYS, depth, max_attributes)
+    return SimpleReader(Parser(max_attributes=max_attributes), depth, max_attributes)
 
 
 def outcomes(
@@ -64,7 +62,7 @@ def outcomes(
     """The trees of the fast path (None: it declines) and of the full parser. Keys keep their order."""
     parser = Parser(max_attributes=max_attributes)
     try:
-        reader = Reader(path_tree=ARRAYS, depth=depth, max_attributes=max_attributes)
+        reader = Reader(depth=depth, max_attributes=max_attributes)
         whole = json.dumps(reader.document(parser.parse(body)))
     except DecodeError as error:
         whole = f"refused: {error}"

@@ -21,7 +21,7 @@ FILLING = f"<f>{'x' * 1000}</f>" * 1100
 @pytest.mark.slow
 def test_the_tree_is_the_same_wherever_the_chunks_end() -> None:
     body = '<a xmlns="u" n="1">\n<h><a>ä&amp;<!-- c -->b</a></h> <l><i k="1"><q>2</q></i>\n<i/><j/><i>t</i></l><h/></a>'
-    reader = Reader(path_tree=build_path_tree(["a.l"], {"a.@n": "int", "a.l.i.q": "int"}))
+    reader = Reader(path_tree=build_path_tree({"a.@n": "int", "a.l.i.q": "int"}))
     whole = reader.document(Parser().parse(body.encode()))
     assert {repr(read_in_chunks(body.encode(), reader, size)) for size in range(1, 120)} == {repr(whole)}
 

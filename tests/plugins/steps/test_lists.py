@@ -1,0 +1,275 @@
+"""A list is a list with none, one or many items, and a schema takes a document from XML to JSON and back."""
+
+from __future__ import annotations
+
+import json
+from collections import Counter
+from datetime import datetime
+from decimal import Decimal
+from pathlib import Path
+from typing import Any
+
+import pytest
+from lxml import etree
+from support import held_items
+from support.small_configs import find_problems, registry, written
+from support.written_bodies import route_config
+
+from esb.features.new_map.schemas import write_files
+from esb.plugin.registry import load_plugins
+from esb.testing.harness import open_harness
+
+pytestmark = pytest.mark.slow
+
+CODECS = {item.name for item in load_plugins().components.values() if item.kind == "codec"}
+JSON = [b'{"o": {"k": "1"}}', b'{"o": {"n": "a"}}', b'{"o": {"n": ["a", "b"]}}']
+MSH = b"MSH|^~\\&|||||||ADT^A01|1|P|2.5\r"
+FORMATS = {
+    "json": ("o.n", "body.o.n", JSON),
+    "yaml": ("o.n", "body.o.n", JSON),
+    "jsonl": ("o.n", "body.rows[0].o.n", JSON),
+    "msgpack": ("n", "body.n", [b"\x81\xa1k\x01", b"\x81\xa1n\xa1a", b"\x81\xa1n\x92\xa1a\xa1b"]),
+    "form": ("n", "body.n", [b"k=1", b"n=a", b"n=a&n=b"]),
+    "xml": ("o.n", "body.o.n", [b"<o><k/></o>", b"<o><n>a</n></o>", b"<o><n>a</n><n>b</n></o>"]),
+    "csv": ("n", "body.rows[0].n", [b"k\n1\n", b"n\na\n"]),
+    "hl7": ("ZZZ.2", "body.ZZZ.2", [MSH + b"ZZZ|1\r", MSH + b"ZZZ|1|a\r", MSH + b"ZZZ|1|a~b\r"]),
+    "astm": ("H.M.3", "body.H.M.3", [b"H|\\^&\rM|1%b\rL|1\r" % field for field in (b"", b"|a", b"|a\\b")]),
+}
+"""The path for `arrays` and for an expression, and bodies with none, one and two items."""
+OF_FIXED_FORM = {"avro", "protobuf", "json_schema", "copybook", "fixed", "xlsx", "text", "edifact", "x12"}
+"""Their schema or layout decides what is a list, or their values have no names."""
+TO_JSON = '{ write = "json" }'
+SHAPED = '{ read = "xml", shape = "o@1", arrays = "shape" }'
+XS = 'xmlns:xs="http://www.w3.org/2001/XMLSchema" xmlns:o="urn:o" xmlns:b="urn:b"'
+MANY = 'minOccurs="0" maxOccurs="unbounded"'
+FILES = {
+    "contracts/o@1.xsd": f"""<xs:schema {XS} targetNamespace="urn:o" elementFormDefault="qualified">
+<xs:import namespace="urn:b" schemaLocation="parts/b.xsd"/><xs:include schemaLocation="parts/any.xsd"/>
+<xs:element name="Order"><xs:complexType><xs:sequence>
+  <xs:element ref="b:ID"/><xs:element ref="b:Note" {MANY}/>
+  <xs:choice><xs:element name="Pay" type="b:Pay"/><xs:element name="Free" type="xs:boolean" nillable="true"/></xs:choice>
+  <xs:element name="Lines"><xs:complexType><xs:sequence>
+    <xs:element name="Line" type="o:Line" {MANY}/></xs:sequence></xs:complexType></xs:element>
+  <xs:element ref="o:Tag" minOccurs="0"/>
+</xs:sequence><xs:attribute ref="b:rank"/><xs:attribute name="no"/></xs:complexType></xs:element>
+<xs:complexType name="Line"><xs:sequence>
+  <xs:element name="ID" type="xs:string"/><xs:element name="Qty" type="xs:int" form="unqualified" {MANY}/>
+  <xs:element name="Line" type="o:Line" {MANY}/></xs:sequence></xs:complexType>
+<xs:element name="Two"><xs:complexType><xs:sequence>
+  <xs:element ref="b:ID" minOccurs="0"/><xs:element name="ID" type="xs:string"/><xs:element ref="b:Note" {MANY}/>
+</xs:sequence></xs:complexType></xs:element></xs:schema>""",
+    "contracts/parts/b.xsd": f"""<xs:schema {XS} targetNamespace="urn:b">
+<xs:element name="ID" type="xs:string"/><xs:attribute name="rank" type="xs:int"/>
+<xs:element name="Note"><xs:complexType><xs:simpleContent><xs:extension base="xs:string">
+  <xs:attribute name="lang"/></xs:extension></xs:simpleContent></xs:complexType></xs:element>
+<xs:complexType name="Pay"><xs:sequence><xs:element ref="b:ID"/></xs:sequence></xs:complexType>
+<xs:complexType name="Card"><xs:complexContent><xs:extension base="b:Pay"><xs:sequence>
+  <xs:element name="Digits" type="xs:string" {MANY}/></xs:sequence></xs:extension></xs:complexContent></xs:complexType>
+</xs:schema>""",
+    "contracts/parts/any.xsd": f'<xs:schema {XS}><xs:element name="Tag" type="xs:string"/></xs:schema>',
+}
+NAMES = 'xmlns:p="urn:o" xmlns:q="urn:b" xmlns:i="http://www.w3.org/2001/XMLSchema-instance"'
+SHORT = f'<p:Order {NAMES}><q:ID>1</q:ID><p:Free i:nil="true"/><p:Lines>\n</p:Lines></p:Order>'
+LONG = f"""<p:Order {NAMES} q:rank="2" no="{{}}" i:schemaLocation="urn:o o.xsd"><q:ID>ä</q:ID><q:Note>x</q:Note>
+<q:Note lang="en"/><p:Pay i:type="q:Card"><q:ID>2</q:ID><Digits>007</Digits></p:Pay><p:Lines><p:Line><p:ID>3</p:ID>
+<Qty>4</Qty><p:Line><p:ID>5</p:ID></p:Line></p:Line></p:Lines><p:Tag>t</p:Tag></p:Order>"""
+
+
+async def run(
+    steps: str, *bodies: str | bytes, more: str = "", files: Any = FILES, accepts: str = ""
+) -> tuple[list[str], list[str]]:
+    """The delivered bodies, and the notices and reasons of refusals."""
+    config = route_config(steps, f'accepts = "{accepts}"\n{more}' if accepts else more)
+    async with open_harness(config, files=files) as bus:
+        for body in bodies:
+            await bus.send("r", body)
+        await bus.advance(1)
+        texts = [problem.message for _, problem in bus.bus.notices.list_open()]
+        refused = [item.reason for item in await held_items.found(bus.bus.store, "quarantine")]
+        return [item.decode() for item in bus.targets["out"].bodies], texts + refused
+
+
+def values_of(document: str | bytes) -> Counter[Any]:
+    """Each text and attribute with the tags on its way. Numbers, times and types count by their values."""
+
+    def value(text: str) -> Any:
+        for read in (Decimal, datetime.fromisoformat):
+            try:
+                return read(text.strip())
+            except (ValueError, ArithmeticError):
+                continue
+        return {"true": 1, "false": 0}.get(text.strip(), text.strip())
+
+    root = etree.fromstring(document.encode() if isinstance(document, str) else document)
+    return Counter(
+        (
+            *(one.tag for one in node.iterancestors()),
+            node.tag,
+            name,
+            value(text.split(":")[-1] if name[-5:] == "}type" else text),
+        )
+        for node in root.iter(etree.Element)
+        for name, text in [*node.items(), ("", "".join(node.xpath("text()")))]
+    )
+
+
+def test_each_format_is_tried() -> None:
+    assert {*FORMATS, *OF_FIXED_FORM} == CODECS
+
+
+@pytest.mark.parametrize("name", FORMATS)
+async def test_arrays_gives_a_list_for_none_one_and_two_items(name: str) -> None:
+    path, field, bodies = FORMATS[name]
+    steps = f'{{ read = "{name}", arrays = ["{path}[*]"] }}, {{ map = "m" }}, {TO_JSON}'
+    sent, said = await run(steps, *bodies, more=f"[map.m]\nn = 'toJson({field})'")
+    assert ([json.loads(json.loads(one)["n"]) for one in sent], said) == ([[], ["a"], ["a", "b"]][: len(bodies)], [])
+
+
+@pytest.mark.parametrize("name", ["json", "yaml", "xml"])
+@pytest.mark.parametrize("between", ["", '{ set = { "header.a" = "\'1\'" } },'])
+async def test_a_single_item_is_split_and_its_part_has_lists(name: str, between: str) -> None:
+    body = "<o><l><n>a</n></l></o>" if name == "xml" else '{"o": {"l": {"n": "a"}}}'
+    steps = (
+        f'{{ read = "{name}", arrays = ["o.l", "o.l.n", "o.l.m[*]"] }}, {between} {{ split = "body.o.l" }}, {TO_JSON}'
+    )
+    assert await run(steps, body) == (['{"n":["a"],"m":[]}'], [])
+
+
+async def test_an_empty_element_has_an_empty_list_and_still_no_value() -> None:
+    read, bodies = '{ read = "xml", arrays = ["o.l.n"] }', ("<o><l/></o>", "<o><l>\n </l></o>")
+    assert await run(f"{read}, {TO_JSON}", *bodies) == (['{"o":{"l":{"n":[]}}}'] * 2, [])
+    rules = "[map.m]\nl = 'body.o.l'\nhas = '[has(body.o.l), has(body.o.l.n), isBlank(body.o.l)]'"
+    sent, _ = await run(f'{read}, {{ map = "m" }}, {TO_JSON}', *bodies, more=rules)
+    assert sent == ['{"l":{"n":[]},"has":[false,false,true]}'] * 2
+    sent, _ = await run(f'{read}, {{ set = {{ "body.o.k" = "1" }} }}, {{ write = "xml" }}', *bodies)
+    assert sent == [body.replace("</o>", "<k>1</k></o>") for body in bodies]
+
+
+@pytest.mark.parametrize(
+    ("path", "write", "wanted", "notices"),
+    [("o.n", "", "", 1), ("o.n[*]", "", ',"n":[]', 0), ("o.n", ", omit_empty = true", "", 0)],
+)
+async def test_an_absent_list_stays_absent_with_a_notice(path: str, write: str, wanted: str, notices: int) -> None:
+    sent, said = await run(f'{{ read = "xml", arrays = ["{path}"] }}, {{ write = "json"{write} }}', "<o><k>1</k></o>")
+    assert (sent, len(said)) == ([f'{{"o":{{"k":"1"{wanted}}}}}'], notices)
+
+
+@pytest.mark.parametrize(
+    ("steps", "rule", "warns"),
+    [
+        (TO_JSON, "", True),
+        ('{ write = "yaml" }', "", True),
+        ('{ write = "xml" }', "", False),
+        (f'{{ split = "body.Order.Lines.Line" }}, {TO_JSON}', "", True),
+        (f'{{ map = "m" }}, {TO_JSON}', "body.Order.Lines", True),
+        (f'{{ map = "m" }}, {TO_JSON}', "body.Order.Note", True),
+        (f'{{ map = "m" }}, {TO_JSON}', "body.Order.Note[*]", False),
+        (f'{{ map = "m" }}, {TO_JSON}', "body.Order.ID", False),
+    ],
+)
+def test_a_shape_alone_warns_until_arrays_says_what_is_meant(
+    steps: str, rule: str, warns: bool, tmp_path: Path
+) -> None:
+    write_files(tmp_path, {name: text.encode() for name, text in FILES.items()})
+    for arrays in ("", ", arrays = []", ', arrays = "shape"'):
+        config = route_config(f'{{ read = "xml", shape = "o@1"{arrays} }}, {steps}', rule and f"[map.m]\nx = '{rule}'")
+        codes = [problem.code for problem in find_problems(written(tmp_path, config), registry())]
+        assert [code for code in codes if code != "W322"] == ["W445"] * (warns and not arrays)
+
+
+async def test_a_shape_gives_all_documents_one_form() -> None:
+    sent, said = await run(f"{SHAPED}, {TO_JSON}", SHORT, LONG)
+    short, long = (json.loads(one)["Order"] for one in sent)
+    assert (short, said) == ({"ID": "1", "Free": None, "Lines": {"Line": []}, "Note": []}, [])
+    assert long["Note"] == [{"#text": "x"}, {"@lang": "en", "#text": ""}]
+    assert long["Pay"]["Digits"] == ["007"]
+    assert long["Lines"] == {"Line": [{"ID": "3", "Qty": [4], "Line": [{"ID": "5", "Qty": [], "Line": []}]}]}
+    parts, _ = await run(f'{SHAPED}, {{ split = "body.Order.Lines.Line" }}, {TO_JSON}', LONG)
+    assert list(map(json.loads, parts)) == long["Lines"]["Line"]
+
+
+async def test_the_shape_of_a_soap_response_or_of_json_gives_lists_too() -> None:
+    content = f'<xs:complexType><xs:sequence><xs:element name="n" type="xs:int" {MANY}/></xs:sequence></xs:complexType>'
+    types = f'<types><xs:schema {XS} targetNamespace="urn:o"><xs:element name="R">{content}</xs:element></xs:schema></types>'
+    files = {
+        "contracts/s.wsdl": f'<definitions xmlns="http://schemas.xmlsoap.org/wsdl/">{types}</definitions>',
+        "contracts/o@1.json": '{"properties": {"n": {"type": "array"}}}',
+    }
+    found = await run(f"{SHAPED.replace('o@1', 's.wsdl#R')}, {TO_JSON}", "<R/>", "<R><n>1</n></R>", files=files)
+    assert found == (['{"R":{"n":[]}}', '{"R":{"n":[1]}}'], [])
+    found = await run(f"{SHAPED.replace('xml', 'json')}, {TO_JSON}", "{}", '{"n":null}', '{"n":1}', files=files)
+    assert found == (["{}", '{"n":[]}', '{"n":[1]}'], [])
+
+
+async def test_a_changed_document_keeps_its_spelling_and_a_new_element_gets_its_namespace() -> None:
+    steps = f"""{SHAPED}, {{ set = {{ "body.Order.Note" = '["y"]' }} }}, {{ write = "xml" }}"""
+    assert await run(steps, SHORT, accepts="o@1") == ([SHORT.replace("<p:Free", "<q:Note>y</q:Note><p:Free")], [])
+
+
+@pytest.mark.parametrize("order", ["", ', order = "o@1", namespaces = { default = "urn:o" }'])
+async def test_the_json_becomes_the_same_valid_xml(order: str) -> None:
+    sent, _ = await run(f"{SHAPED}, {TO_JSON}", SHORT, LONG)
+    sent = [json.dumps(json.loads(one), sort_keys=True) for one in sent]
+    steps = f'{{ read = "json" }}, {{ write = "xml", nulls = "nil"{order} }}' + ', { check = "o@1" }' * bool(order)
+    back, said = await run(steps, *sent, accepts="" if order else "o@1")
+    assert (list(map(values_of, back)), said) == ([values_of(SHORT), values_of(LONG)], [])
+    assert "<b:ID>1</b:ID>" in back[0]
+
+
+@pytest.mark.parametrize(("default", "notices"), [(None, 1), ("", 0), ("urn:o:2", 0)])
+async def test_order_keeps_a_root_in_another_namespace(default: str | None, notices: int) -> None:
+    given = "" if default is None else f', namespaces = {{ default = "{default}" }}'
+    steps = f'{{ read = "json" }}, {{ write = "xml", order = "o@1", declaration = false{given} }}'
+    sent, said = await run(steps, '{"Order": {"Lines": "", "ID": 1}}')
+    declared = f' xmlns="{default}"' if default else ""
+    assert (sent, len(said)) == ([f"<Order{declared}><ID>1</ID><Lines/></Order>"], notices)
+
+
+async def test_one_name_in_two_namespaces_needs_prefixes() -> None:
+    document, names = f"<p:Two {NAMES}><q:ID>1</q:ID><p:ID>2</p:ID></p:Two>", '[namespaces]\no = "urn:o"\nb = "urn:b"'
+    sent, _ = await run(f"{SHAPED.replace(' }', ', prefixes = true }')}, {TO_JSON}", document, more=names)
+    assert sent == ['{"o:Two":{"b:ID":"1","o:ID":"2","b:Note":[]}}']
+    steps = '{ read = "json" }, { write = "xml" }'
+    back, said = await run(steps, *sent, '{"Two": {"ID": 1}}', more=names, accepts="o@1")
+    assert (list(map(values_of, back)), len(said)) == ([values_of(document)], 1)
+
+
+@pytest.mark.corpus
+@pytest.mark.parametrize(
+    "schema",
+    [
+        "ubl-2.1/maindoc/UBL-Invoice-2.1.xsd",
+        "camt/camt.053.001.02.xsd",
+        "camt/camt.053.001.04.xsd",
+        "camt/camt.053.001.08.xsd",
+        "cii-d16b/CrossIndustryInvoice_100pD16B.xsd",
+    ],
+)
+async def test_public_documents_come_back_valid_and_with_their_values(corpora: Path, schema: str) -> None:
+    folder = corpora.parent / "mapping" / "schemas"
+    if not folder.is_dir():
+        pytest.skip("the public schemas are missing")
+    files = {
+        f"contracts/{path.relative_to(folder)}": path.read_text()
+        for path in (folder / schema.split("/")[0]).rglob("*.xsd")
+    }
+    files["contracts/o@1.xsd"] = f'<xs:schema {XS}><xs:include schemaLocation="{schema}"/></xs:schema>'
+    check = etree.XMLSchema(parsed := etree.parse(folder / schema))
+    samples = (
+        path
+        for place in (
+            folder.parent / "real",
+            *(corpora / name for name in ("ph-ubl", "genkgo-camt", "EN16931", "prowide-iso20022")),
+        )
+        for path in sorted(place.rglob("*.xml"))
+    )
+    namespace = parsed.getroot().get("targetNamespace").encode()
+    documents = [
+        data for data in map(Path.read_bytes, samples) if namespace in data and check.validate(etree.fromstring(data))
+    ]
+    sent, refused = await run(f"{SHAPED}, {TO_JSON}", *documents, files=files)
+    back, said = await run('{ read = "json" }, { write = "xml" }', *sent, files=files, accepts="o@1")
+    declared = [one for one in documents if b"AnExtension" not in one]  # a name for xs:any needs its prefix
+    assert (refused, bool(said)) == ([], declared != documents)
+    assert {check.validate(etree.fromstring(one.encode())) for one in back} == {True}
+    assert list(map(values_of, back)) == list(map(values_of, declared))
