@@ -11,12 +11,12 @@ from typing import Any, Final, Protocol
 from esb.expressions import presence_codegen
 from esb.expressions import repetition_codegen as repeated
 from esb.expressions.collection_functions import index_in, zip_fields, zip_lists
-from esb.expressions.conversions import to_int
+from esb.expressions.conversions import to_int, to_uint
 from esb.expressions.file_numbers import decimal_of_file
 from esb.expressions.format_function import format_text, format_values
 from esb.expressions.functions import Function, size
 from esb.expressions.list_functions import reverse
-from esb.expressions.number_texts import compile_as_string, compile_as_text
+from esb.expressions.number_texts import compile_as_seconds, compile_as_string, compile_as_text
 from esb.expressions.repetitions import ListUse, as_list, declared_repeat, letters_hint
 from esb.expressions.selectors import has_fields_of_one_list
 from esb.expressions.syntax_tree import Call, Constant, ListLiteral, is_new
@@ -28,7 +28,7 @@ from esb.expressions.value_lists import BY_VALUE, choose_function
 from esb.expressions.values import Optional
 from esb.message.absent_list import is_list_of
 from esb.message.element_text import is_attribute
-from esb.message.guesses import is_noting_guesses, note_guess
+from esb.message.guesses import is_noting_guesses, note_guess, without_guesses
 from esb.message.item_scope import ONE_ITEM, body_scope
 from esb.message.tree_rules import TREE_RULES
 from esb.message.typed_values import with_mark_of
@@ -67,7 +67,7 @@ def compile_conversion(compiler: Compiler, node: Call, function: Function) -> tu
     """Generates `int(x)` and `decimal(x)` with a fast path for texts of digits only, which most fields of XML and CSV
     have. Returns the code of a conversion that has a fast path, and that of its argument. None for any other call."""
     call = function.call_in_scope or function.call
-    if call not in (to_int, decimal_of_file) or len(node.arguments) != 1:
+    if call not in (to_int, decimal_of_file) or len(node.arguments) != 1 or _cuts_quotient(node, call):
         return None
     if isinstance(node.arguments[0], Constant) or node.arguments[0].type not in ("dyn", "string"):
         return None
@@ -79,6 +79,11 @@ def compile_conversion(compiler: Compiler, node: Call, function: Function) -> tu
         short, condition = f"Decimal({name})", f"is_plain_decimal({name})"
     general = f"{compiler.constant(call)}({'' if call is to_int else f'{compiler.scope}, '}{scalar})"
     return f"{short} if type({name}) is str and {condition} else {general}", scalar
+
+
+def _cuts_quotient(node: Call, call: Any) -> bool:
+    """Whether a call is like `int(a / b)`, which is the way to ask for a whole quotient."""
+    return call in (to_int, to_uint) and isinstance(node.arguments[0], Call) and node.arguments[0].name == "/"
 
 
 class Compiler(presence_codegen.Compiler, Protocol):
@@ -129,6 +134,8 @@ def _with_mark(source: Any, made: Any) -> Any:
 
 def _chosen_call(compiler: Compiler, node: Call, function: Function) -> Any:
     call = function.call_in_scope or function.call
+    if _cuts_quotient(node, call):
+        return partial(without_guesses, call)
     if node.rules is not None and call is format_text:
         return rule_of(node).choose("format", call, format_values)
     if call in (reverse, index_in) and repeated.can_repeat(compiler, node.arguments[0]):
@@ -184,6 +191,8 @@ def _read_argument(compiler: Compiler, node: Call, function: Function, index: in
     argument = node.arguments[index]
     if node.name == "string":
         return compile_as_string(compiler, argument, _read_value(compiler, node, function, index))
+    if node.name == "timestamp" and index == 0 and node.rules is not None and not isinstance(argument, Constant):
+        return compile_as_seconds(compiler, node, _read_value(compiler, node, function, index))
     if not _takes_texts(node, function, index):
         return _read_value(compiler, node, function, index)
     if isinstance(argument, ListLiteral) and not argument.optional:

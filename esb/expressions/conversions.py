@@ -19,6 +19,7 @@ from esb.expressions.operators import (
 from esb.expressions.time_arithmetic import checked_duration
 from esb.expressions.time_functions import NS_PER_SECOND, read_duration, write_duration, write_timestamp
 from esb.expressions.values import INT_MAX, INT_MIN, DoubleLiteral, Uint, timestamp_ns
+from esb.message.guesses import note_guess
 from esb.message.typed_values import DeclaredText, declared_text
 
 _INTEGER: Final = re.compile(r"[+-]?\d{1,40}", re.ASCII)
@@ -49,7 +50,7 @@ def to_int(value: Any) -> int:
     if isinstance(value, float):
         if not INT_MIN < value < INT_MAX:
             raise ExpressionError("the double is over 64 bit", code="M255")
-        return int(value)
+        return _truncate(value)
     if kind is Decimal:
         return checked_int(_truncate(value))
     if isinstance(value, datetime):
@@ -57,10 +58,14 @@ def to_int(value: Any) -> int:
     raise TypeMismatch("int()", value)
 
 
-def _truncate(value: Decimal) -> int:
-    if value.adjusted() > 30:
+def _truncate(value: Decimal | float) -> int:
+    """The same value is refused as a text, so the format of a message must not decide in silence."""
+    if isinstance(value, Decimal) and value.adjusted() > 30:
         raise ExpressionError("the decimal is over 64 bit", code="M255")
-    return int(value)
+    if (whole := int(value)) != value:
+        remedy = "write decimal(x) to keep it, round(x) to round it, or int(math.trunc(x)) to cut it"
+        note_guess("int() cuts the fraction off a number", remedy, is_notice=True)
+    return whole
 
 
 def to_uint(value: Any) -> Uint:
@@ -73,7 +78,7 @@ def to_uint(value: Any) -> Uint:
     if isinstance(value, float):
         if not 0 <= value < 2.0**64:
             raise ExpressionError("the double is below 0 or over 64 bit", code="M255")
-        return Uint(int(value))
+        return Uint(_truncate(value))
     if kind is Decimal:
         return checked_uint(_truncate(value))
     if isinstance(value, str):

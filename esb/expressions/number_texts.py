@@ -1,18 +1,36 @@
 """Reads a field with a number that is used as a text. It keeps the digits of the sender: the revision 2.0 is `2.0`.
-But a REAL column and pandas also write the order 4711 as 4711.0, and a shape makes the number 3 of the month `03`."""
+But a REAL column and pandas also write the order 4711 as 4711.0, and a shape makes the number 3 of the month `03`.
+Also checks the digits that are used as seconds."""
 
 from __future__ import annotations
 
+import re
 from decimal import Decimal
-from typing import Any
+from typing import Any, Final
 
 from esb.errors import ExpressionError
+from esb.expressions.date_functions import day_of_number
 from esb.expressions.repetition_codegen import Names, item_origin, known_origins, spelling
 from esb.expressions.selectors import is_plural
 from esb.expressions.syntax_tree import Index, Macro, Name, Select
 from esb.expressions.value_codegen import Compiler, rule_of
 from esb.message.guesses import note_guess
-from esb.message.item_scope import declared_field
+from esb.message.item_scope import body_scope, declared_field
+from esb.message.value_rules import letters_of
+
+_MONTH: Final = "(?:0[1-9]|1[0-2])"
+_DAY: Final = "(?:0[1-9]|[12][0-9]|3[01])"
+_HOUR: Final = "(?:[01][0-9]|2[0-3])"
+_YEAR: Final = "(?:19|20)[0-9][0-9]"
+_OF_CALENDAR: Final = re.compile(
+    rf"""(?:{_DAY}{_MONTH}|{_MONTH}{_DAY})(?:19|20)?\d\d | \d\d{_MONTH}{_DAY} | {_YEAR}{_MONTH}   # 15012026, 260115
+    | [1-9](?:{_MONTH}|{_DAY})(?:19|20)?\d\d                    # 5012026: a number has lost its zero
+    | {_YEAR}{_MONTH}{_DAY}{_HOUR} | [2-9]\d{_MONTH}{_DAY}{_HOUR}[0-5]\d    # 2026011510, 2601151030
+    | [3-5]\d{{4}}(?:\.\d+)?                                    # the day 46037 of a spreadsheet""",
+    re.VERBOSE,
+).fullmatch
+_WITHOUT_SECONDS: Final = ("hl7", "astm", "edifact", "x12")
+"""These formats write each time by the calendar."""
 
 
 def is_field(node: Any) -> bool:
@@ -52,6 +70,26 @@ def check_digits(scope: Any, node: Any, names: Names, value: Any, maker_of_ids: 
         raise ExpressionError(f"{maker_of_ids}() got a whole number with .0; {remedy}", code="M258")
     else:
         note_guess("a whole number keeps its .0 in a text", remedy, place, is_notice=True)
+
+
+def check_seconds(scope: Any, value: Any) -> None:
+    """Reports digits that `timestamp()` takes for seconds since 1970, though they spell a day or a time. Raises
+    ExpressionError where they cannot be seconds."""
+    if isinstance(value, (str, int, float, Decimal)) and _OF_CALENDAR(digits := letters_of(value)):
+        if len(digits) == 8 and digits.isdigit() and day_of_number(int(digits)):
+            return  # it is read as that day
+        remedy = "write date(string(x), FORMAT) or hl7Time(x) for a date, or fromMillis(int(x) * 1000) for seconds"
+        if body_scope(scope).format in _WITHOUT_SECONDS or (isinstance(value, str) and len(digits) in (6, 8)):
+            raise ExpressionError(f"timestamp() got the digits of a date, not seconds; {remedy}", code="M259")
+        note_guess("timestamp() takes digits that spell a date for seconds since 1970", remedy, is_notice=True)
+
+
+def compile_as_seconds(compiler: Compiler, node: Any, name: str) -> str:
+    """Adds `check_seconds` for the argument of a call of `timestamp()`. Returns the name."""
+    if node.arguments[0].type not in ("timestamp", "day"):
+        with compiler.indented(f"if type({name}) is not str or len({name}) < 19:"):  # most texts are RFC 3339
+            compiler.add_line(f"{compiler.constant(check_seconds)}(s, {name})", node)
+    return name
 
 
 def compile_as_string(compiler: Compiler, node: Any, name: str) -> str:

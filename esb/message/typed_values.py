@@ -68,14 +68,20 @@ class NumberText(TypedText):
     """A comma, a point, or "?" for a file that does not say whether 1.250 has thousands or a fraction."""
 
 
-class _CommaText(NumberText):
+class _WithThousands(NumberText):
+    """A text in which a point may separate thousands."""
+
     __slots__ = ()
-    mark = ","
     has_made_thousands: ClassVar[bool] = False
 
     def __init__(self, text: str) -> None:
         if "," not in text and not self.has_made_thousands and text.count(".") == 1 and _THOUSANDS(text):
-            _CommaText.has_made_thousands = True
+            _WithThousands.has_made_thousands = True
+
+
+class _CommaText(_WithThousands):
+    __slots__ = ()
+    mark = ","
 
 
 class _PointText(NumberText):
@@ -83,7 +89,7 @@ class _PointText(NumberText):
     mark = "."
 
 
-class _UnclearText(NumberText):
+class _UnclearText(_WithThousands):
     __slots__ = ()
     mark = "?"
 
@@ -167,13 +173,13 @@ def with_mark_of(source: Any, made: Any) -> Any:
 
 
 def looks_like_fraction(value: Any) -> bool:
-    """Whether a value is a text such as 1.250 from a file with a decimal comma."""
-    return type(value) is _CommaText and _THOUSANDS(value) is not None
+    """Whether a value is a text such as 1.250 from a file with a decimal comma, or with an unclear mark."""
+    return isinstance(value, _WithThousands) and _THOUSANDS(value) is not None
 
 
 def has_made_thousands() -> bool:
     """Whether this process has ever made a text that `looks_like_fraction`. Until then no tree need be searched."""
-    return _CommaText.has_made_thousands
+    return _WithThousands.has_made_thousands
 
 
 def decimal_mark_of(value: Any) -> str:

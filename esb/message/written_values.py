@@ -10,9 +10,11 @@ from typing import Any, Final
 
 from esb.errors import EncodeError
 from esb.message.days import as_day_or_time
+from esb.message.guesses import note_guess
 from esb.message.typed_values import DeclaredText, SchemaText, TimeText, has_made_thousands, looks_like_fraction
 
 _WITHOUT_MARK: Final = frozenset({str, int, bool, Decimal, NoneType, DeclaredText, SchemaText, TimeText})
+_DECLARE: Final = 'write decimal = "," or "." at the read, or the type "text" for a code'
 _NAMES: Final = re.compile(r"\.(\w+)")
 
 
@@ -23,7 +25,8 @@ def time_of(value: Any) -> Any:
 
 def refuse_misread_numbers(tree: Any, place: str = "body", texts: Collection[str] = ()) -> None:
     """Raises EncodeError for a text such as 1.250 from a file with a decimal comma, which a receiver with a decimal
-    point takes for a fraction. Its digits alone would be wrong for a code. The fields in `texts` are codes."""
+    point takes for a fraction. Its digits alone would be wrong for a code. The fields in `texts` are codes.
+    Such a text from a file with an unclear mark makes a notice."""
     if has_made_thousands() and (path := _find_thousands(tree, texts)) is not None:
         raise misread_number(place + path)
 
@@ -44,7 +47,10 @@ def misread_number(place: str, mark: str = ",") -> EncodeError:
 def _find_thousands(tree: Any, texts: Collection[str]) -> str | None:
     is_map = isinstance(tree, dict)
     if not is_map and not isinstance(tree, (list, tuple)):
-        return "" if looks_like_fraction(tree) else None
+        mark = tree.mark if looks_like_fraction(tree) else ""
+        if mark == "?":
+            note_guess("a text such as 1.250 is passed on as a fraction, but can be 1250", _DECLARE, is_notice=True)
+        return "" if mark == "," else None
     for key, value in tree.items() if is_map else enumerate(tree):
         if type(value) in _WITHOUT_MARK or (isinstance(value, str) and value.count(".") != 1):
             continue

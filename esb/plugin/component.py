@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from typing import Any, Final, Generic, Literal, Protocol, TypeVar, runtime_checkable
+from zoneinfo import ZoneInfo
 
 from msgspec import UNSET, Struct, UnsetType
 
@@ -205,6 +206,8 @@ class _CommonFields(Struct, Generic[O], frozen=True, kw_only=True):
     """Raises OptionError for wrong options before anything is opened."""
     warnings: Callable[[O], Iterable[OptionError]] | None = None
     """Yields the warnings of `esb check` about options that are valid, but probably not meant."""
+    zone_warnings: Callable[[O, ZoneInfo], Iterable[OptionError]] | None = None
+    """Like `warnings`, about options that take a time in another zone than that of the bus, which it gets."""
     own_braces: Sequence[str] = ()
     """The options of the type `str` whose braces the component reads itself. In any other, `esb check` warns of a
     placeholder."""

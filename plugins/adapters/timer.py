@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Iterable
 from contextlib import asynccontextmanager
 from datetime import UTC, datetime
+from itertools import product
 from typing import Any, Literal
 from zoneinfo import ZoneInfo
 
@@ -132,6 +133,18 @@ def _warnings(options: TimerOptions) -> Iterable[OptionError]:
         yield OptionError("cron", text, "write minute hour day month weekday", code="W368")
 
 
+def _zone_warnings(options: TimerOptions, bus: ZoneInfo) -> Iterable[OptionError]:
+    """Warns of a tick that falls on another day in the zone of the bus, in winter or in summer."""
+    if options.zone and options.cron:
+        cron, zone = CronSim(options.cron, datetime.now(UTC)), ZoneInfo(options.zone)
+        clocks = product((1, 7), cron.hours, cron.minutes)
+        ticks = (datetime(2025, month, 15, hour, minute, tzinfo=zone) for month, hour, minute in clocks)
+        if any(tick.astimezone(bus).day != tick.day for tick in ticks):
+            text = f"the route takes the day in {bus}, and at a tick that is not the day in {zone}"
+            hint = f'write time_zone = "{zone}" under [bus], or name the zone of the day: plainDate(now, "{zone}")'
+            yield OptionError("zone", text, hint, code="W452")
+
+
 TIMER = Component(
     kind="source",
     name="timer",
@@ -141,6 +154,7 @@ TIMER = Component(
     source_fields=lambda options: ["name", "scheduled"],
     open=_open,
     warnings=_warnings,
+    zone_warnings=_zone_warnings,
     traits=lambda options: [] if options.body else ["no body"],
     trusted=True,
     check=check_options,

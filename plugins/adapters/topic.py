@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Iterable, Sequence
 from contextlib import asynccontextmanager
-from datetime import UTC
 from typing import Any
 
+from esb_plugins.adapters.start_time import read_start_time, start_warnings
 from msgspec import Struct
 
-from esb import Accept, Component, Context, Incoming, OptionError, hook, read_moment
+from esb import Accept, Component, Context, Incoming, OptionError, hook
 
 RETRY_DELAY_S = 1.0
 """Wait before events that were refused are submitted again."""
@@ -29,8 +29,7 @@ class TopicOptions(Struct, frozen=True, forbid_unknown_fields=True):
         """The start position; a time is given as seconds since the epoch. Raises ValueError."""
         if self.start in ("new", "earliest"):
             return self.start
-        moment = read_moment(self.start)
-        return (moment if moment.tzinfo else moment.replace(tzinfo=UTC)).timestamp()
+        return read_start_time(self.start).timestamp()
 
 
 class TopicSubscription:
@@ -85,6 +84,7 @@ TOPIC = Component(
     traits=lambda options: ["subscription"],
     trusted=True,
     check=check_options,
+    zone_warnings=start_warnings,
     source_id_lifetime=lambda options: 6 * 3600.0,
     example='from = { topic = "order.*", name = "billing", start = "earliest" }',
 )

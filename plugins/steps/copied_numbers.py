@@ -36,6 +36,12 @@ _WITHOUT_NUMBERS: Final = ("xml", "csv", "fixed", "form", "hl7", "astm", "edifac
 _REMEDY: Final = "give it a type with types or shape at the read, or with decimal() or string() in the map"
 
 
+def _was_text(text: str, source: str) -> bool:
+    """Whether a text is a cell of that type, or has a last zero in a format with numbers. Many senders of JSON write
+    amounts as texts, so the others are taken for what they spell."""
+    return source == "xlsx" or (source not in ("", *_WITHOUT_NUMBERS) and text.endswith("0"))
+
+
 class CopiedNumbers:
     """XML has no numbers, so `100.50` reaches a writer as a text, while from JSON it is a number.
 
@@ -66,6 +72,9 @@ class CopiedNumbers:
             is_copy = isinstance(text, str) and not isinstance(text, (DeclaredText, ComposedText))
             if is_copy and name not in self._texts and (number := self._number(text, name, source)) is not None:
                 changes[name] = number
+                if _was_text(text, source):
+                    meaning = "a value that its sender calls a text is written as a number, such as 1.10"
+                    self._note(meaning, f"for column {name:.80}, {_REMEDY}", is_notice=True)
             elif type(text) is SchemaText and name not in self._texts and self._mark != "." and _FRACTION(text):
                 note_guess(
                     "a string of a schema that looks like an amount is written as a text", _DECLARE, is_notice=True

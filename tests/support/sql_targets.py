@@ -27,11 +27,12 @@ async def opened(
     clock: Clock | None = None,
     services: FakeServices | None = None,
     timeout: float = 30.0,
+    bus_zone: str = "UTC",
     **options: Any,
 ) -> AsyncIterator[Any]:
     (codec,) = [codec for codec in esb_codecs() if codec.name == "json"]
     services = services or FakeServices(secrets={"db": password})
-    context = make_context(services, every=0.02, clock=clock, timeout=timeout)
+    context = make_context(services, every=0.02, clock=clock, timeout=timeout, time_zone=bus_zone)
     login = {"sql": db.url, **({"password": "secret:db"} if db.port else {})}
     async with (
         codec.open(options_of(codec, **{codec.main: "json"}), context) as services.codecs["json"],

@@ -40,6 +40,7 @@ from esb.config.lint.targets import (
     check_shared_lines,
     check_target_order,
 )
+from esb.config.lint.time_zones import zone_warnings
 from esb.config.lint.unknown_fields import FieldAccessChecker
 from esb.config.lint.untyped_columns import check_untyped_columns
 from esb.config.lint.unused import check_unused, used_targets
@@ -421,7 +422,8 @@ class Linter:
             self._diagnostics.problems += locate_option_error(spec, error, self._config)
             return
         self._exclusive.add(spec, names)
-        for warning in () if component.warnings is None else component.warnings(spec.options):
+        own = () if component.warnings is None else component.warnings(spec.options)
+        for warning in (*own, *zone_warnings(self._config, spec, self._expressions)):
             located = locate_option_error(spec, warning, self._config)
             self._diagnostics.problems += [replace(problem, severity="warning") for problem in located]
 

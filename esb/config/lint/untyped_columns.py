@@ -26,32 +26,37 @@ _LOOKUP: Final = "lookup."
 
 
 def check_untyped_columns(config: Config, diagnostics: Diagnostics, expressions: ExpressionChecker) -> None:
-    """Warns at each read with a decimal mark, and at each lookup, whose columns need a type for a later writer."""
+    """Warns at each read, and at each lookup, whose columns need a type for a later writer."""
     readings: dict[str, list[Reading]] = defaultdict(list)
-    if any("decimal" in text or "xlsx" in text for text in config.file_texts.values()):
+    if any(word in text for word in ("decimal", "xlsx", "delimiter") for text in config.file_texts.values()):
         for route, reading in route_readings(config):
             readings[route.name].append(reading)
-    for found in readings.values():
+    for name, found in readings.items():
+        targets = [config.targets.get(to.target or "") for to in config.routes[name].recipients]
+        has_table = any(target and not target.traits.isdisjoint(("rows", "transactions")) for target in targets)
         for at, (step, *_) in enumerate(found):
             if isinstance(step, StepSpec) and step.effect.body == "read":
-                _check_read(step, found[at + 1 :], diagnostics, expressions)
+                _check_read(step, found[at + 1 :], has_table, diagnostics, expressions)
             elif isinstance(step, StepSpec) and step.effect.body == "written" and config.format > 1:
                 _check_lookups(step, found[:at], config, diagnostics, expressions)
 
 
 def _check_read(
-    read: StepSpec, later: Sequence[Reading], diagnostics: Diagnostics, expressions: ExpressionChecker
+    read: StepSpec, later: Sequence[Reading], has_table: bool, diagnostics: Diagnostics, expressions: ExpressionChecker
 ) -> None:
     """The check cannot know all columns of a file. So one declared text shows that the codes have their type."""
     options = read.options.codec_options
     mark, types = options.get("decimal"), {**getattr(read.options, "types", {}), **options.get("types", {})}
-    if not mark or read.effect.shape or "text" in types.values():
+    if read.effect.shape or ("text" in types.values() if mark else types):
         return
     steps = [item.subject for item in later if isinstance(item.subject, StepSpec)]
     writes = [step for step in steps if step.effect.body == "written"]
+    doubt = None if mark else _doubt_without_mark(read, writes, has_table)
+    if not mark and not doubt:
+        return
     copies = set(_copies_of(later, expressions))
     is_gathered = mark == "," and any(step.effect.body == "tree" for step in steps) and not writes
-    if is_gathered or any(_misreads_thousands(step, mark) for step in writes):
+    if doubt or is_gathered or any(_misreads_thousands(step, mark) for step in writes):
         if not any(
             step.effect.body == "mapped" or ("body" in step.effect.sets and not step.condition) for step in steps
         ):
@@ -67,7 +72,21 @@ def _check_read(
         )
         hint = f'write types = {{ {untyped[-1] or "NAME"} = "text" }} for codes and texts, and "decimal" for numbers'
         hint += "" if named else "; for a file of only numbers, list its columns too"
+        if doubt:
+            message, hint = f"{message_prefix(read.place)}in {columns} {doubt[0]}", doubt[1]
         diagnostics.warn(read.place, "W444", message, hint)
+
+
+def _doubt_without_mark(read: StepSpec, writes: Sequence[StepSpec], has_table: bool) -> tuple[str, str] | None:
+    """The effect and the hint for a read without a decimal mark and without types, if a later number can be wrong."""
+    respelling = [step.options for step in writes if "own numbers" in step.codec_traits]
+    has_comma = any(one.codec_options.get("decimal") == "," and not one.text_columns for one in respelling)
+    if read.main_value == "xlsx" and has_comma:
+        hint = 'write types = { NAME = "text" } for codes and "decimal" for numbers, or text_columns at the write'
+        return "a text cell such as 1.10 gets the decimal comma", hint
+    if has_table and read.options.codec_options.get("delimiter") == ";":
+        return "the table takes 1.250 for a fraction", 'write decimal = "," if that is 1250, else decimal = "."'
+    return None
 
 
 def _misreads_thousands(write: StepSpec, mark: str) -> bool:

@@ -24,6 +24,7 @@ from esb_plugins.adapters.amqp.replies import ReplyingSource
 from esb_plugins.adapters.amqp.stream import Stream, StreamOptions, describe_position, offset_of, parse_start
 from esb_plugins.adapters.amqp.window import MIN_PREFETCH, WINDOW_BYTES, NotAStream, RecentSizes, Window
 from esb_plugins.adapters.broker_replies import sends_replies
+from esb_plugins.adapters.start_time import start_warnings
 from msgspec import Struct
 from msgspec.structs import replace
 from pamqp import commands
@@ -517,6 +518,7 @@ SOURCE = Component(
     open=_open,
     trusted=True,
     check=check_options,
+    zone_warnings=start_warnings,
     position=describe_position,
     lag=read_lag,
     answers=True,

@@ -18,11 +18,12 @@ import msgspec
 from esb_plugins.adapters.amqp.client import ReceivedMessage
 from esb_plugins.adapters.amqp.connection import ConnectionOptions, open_client, translate_setup_errors
 from esb_plugins.adapters.amqp.window import OFFSET_HEADER, StreamOffset, start_consumer
+from esb_plugins.adapters.start_time import read_start_time
 from msgspec import Struct
 from msgspec.structs import replace
 from pamqp import commands
 
-from esb import Context, Incoming, Position, Unavailable, read_moment
+from esb import Context, Incoming, Position, Unavailable
 
 NOTICE_LIFETIME_S: Final = 86_400.0
 """A gap, or a stream that was made again, is shown as a problem for this long."""
@@ -86,8 +87,7 @@ def parse_start(start: str | None) -> StreamOffset:
     """The option `start` as the broker takes it. Raises ValueError."""
     if start is None or start in ("earliest", "latest", "new"):
         return "first" if start == "earliest" else "next"
-    moment = read_moment(start)
-    return max(moment if moment.tzinfo else moment.replace(tzinfo=UTC), datetime.fromtimestamp(0, UTC))
+    return max(read_start_time(start), datetime.fromtimestamp(0, UTC))
 
 
 def _parse_reset(start: str) -> StreamOffset:

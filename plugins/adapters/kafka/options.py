@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
-from datetime import UTC
 from typing import Final, Literal
 
+from esb_plugins.adapters.start_time import read_start_time
 from msgspec import Struct
 
 from esb import (
@@ -18,7 +18,6 @@ from esb import (
     Secret,
     Template,
     Tls,
-    read_moment,
     split_address,
 )
 
@@ -59,8 +58,7 @@ class KafkaSource(Connection, frozen=True, kw_only=True):
         """The start of a group without offsets; a time is given as seconds since the epoch. Raises ValueError."""
         if self.start in ("earliest", "latest", "new"):
             return "earliest" if self.start == "earliest" else "latest"
-        moment = read_moment(self.start)
-        return (moment if moment.tzinfo else moment.replace(tzinfo=UTC)).timestamp()
+        return read_start_time(self.start).timestamp()
 
 
 class KafkaTarget(Connection, frozen=True, kw_only=True):

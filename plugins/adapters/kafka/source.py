@@ -8,6 +8,7 @@ from contextlib import asynccontextmanager
 from esb_plugins.adapters.kafka.options import NEEDS, Connection, KafkaSource, check_source, warnings_of
 from esb_plugins.adapters.kafka.peers import source_peer
 from esb_plugins.adapters.kafka.records import KEY
+from esb_plugins.adapters.start_time import start_warnings
 
 from esb import Component, Context, Lag, Leftover, Location, Reach, Sample, Seek, Source
 
@@ -62,6 +63,7 @@ SOURCE = Component(
     source_fields=lambda options: ["topic", "partition", "offset", "key", "tombstone", "timestamp"],
     key=lambda options: KEY,
     calls=Connection.calls,
+    zone_warnings=start_warnings,
     open=_open,
     trusted=True,
     traits=lambda options: ["login"],

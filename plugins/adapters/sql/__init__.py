@@ -23,6 +23,7 @@ from esb_plugins.adapters.sql.options import (
     responds,
     warnings_of,
     writes,
+    zone_warnings,
 )
 from esb_plugins.adapters.sql.row_keys import accumulates, has_unknown_key, overwrites, table_of
 from msgspec.structs import astuple
@@ -149,6 +150,7 @@ SOURCE: Final = Component(
     trusted=True,
     check=check_source,
     warnings=warnings_of,
+    zone_warnings=zone_warnings,
     needs_with=driver_of,
     probe=probe,
     position=position,
@@ -185,6 +187,7 @@ TARGET: Final = Component(
     trusted=True,
     check=check_target,
     warnings=warnings_of,
+    zone_warnings=zone_warnings,
     needs_with=driver_of,
     probe=probe,
     safe_to_repeat=_is_safe_to_repeat,

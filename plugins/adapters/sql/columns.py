@@ -13,6 +13,7 @@ from typing import Any, Final, Literal
 import msgspec
 from esb_plugins.adapters.sql import moments, numbers
 from esb_plugins.adapters.sql.literals import join_fields, map_elements, map_ranges, split_fields
+from esb_plugins.adapters.sql.zones import Zones
 from msgspec import Struct
 from msgspec.structs import replace
 
@@ -64,6 +65,14 @@ class Column(Struct, frozen=True):
     """A query that takes a list of texts, and has a row if the column would change one of them."""
     compared_as: str = "{}"
     """The SQL for a parameter that is compared with the column."""
+    zones: Zones = Zones()
+    takes_time_texts: bool = False
+    """No type says whether a value is a time, so its letters do."""
+
+    def in_zones(self, zones: Zones) -> Column:
+        """The column with these zones, also for its parts."""
+        parts = [part.in_zones(zones) for part in self.parts]
+        return replace(self, zones=zones, parts=parts, takes_time_texts=zones.has_time_texts)
 
     @property
     def is_plain(self) -> bool:
@@ -249,11 +258,11 @@ _CONVERTERS: Final[dict[Kind, Callable[[Any, Column], Any]]] = {
     "money": lambda value, column: numbers.money(value, column.members[0]),
     "year": _year,
     "date": lambda value, column: moments.day(value),
-    "time": lambda value, column: moments.time_of_day(value, column.scale, has_offset=False),
-    "zoned time": lambda value, column: moments.time_of_day(value, column.scale, has_offset=True),
-    "local": lambda value, column: moments.instant(value, column.scale, column.step_s).replace(tzinfo=None),
-    "instant": lambda value, column: moments.instant(value, column.scale, column.step_s),
-    "zoned": lambda value, column: moments.with_offset(value, column.scale),
+    "time": lambda value, column: moments.time_of_day(value, column.scale, column.zones, has_offset=False),
+    "zoned time": lambda value, column: moments.time_of_day(value, column.scale, column.zones, has_offset=True),
+    "local": lambda value, column: moments.instant(value, column.scale, column.step_s, column.zones, is_local=True),
+    "instant": lambda value, column: moments.instant(value, column.scale, column.step_s, column.zones),
+    "zoned": lambda value, column: moments.with_offset(value, column.scale, column.zones),
     "interval": lambda value, column: moments.interval(_text(value, column), column.scale),
     "range": _range,
     "multirange": _multirange,

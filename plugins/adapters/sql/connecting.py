@@ -7,10 +7,11 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from datetime import UTC
 from typing import TYPE_CHECKING
+from zoneinfo import ZoneInfo
 
 from esb_plugins.adapters.sql.address import Address, parse_address
 from esb_plugins.adapters.sql.database import CONNECT_TIMEOUT_S, Database
-from esb_plugins.adapters.sql.options import SqlOptions, SqlSource, SqlTarget, only_reads
+from esb_plugins.adapters.sql.options import SqlOptions, SqlSource, SqlTarget, named_zone, only_reads
 
 from esb import Context, check_egress, unreachable
 
@@ -63,7 +64,7 @@ async def _connect(address: Address, options: SqlOptions, context: Context) -> D
         case "postgresql":
             from esb_plugins.adapters.sql.postgresql import connect_postgresql
 
-            return await connect_postgresql(address, password, tls)
+            return await connect_postgresql(address, password, tls, options.time_zone)
         case "mariadb":
             from esb_plugins.adapters.sql.mariadb import connect_mariadb
 
@@ -85,7 +86,9 @@ async def _with_zone(database: Mariadb, options: SqlOptions, context: Context) -
     """Applies `time_zone`. Without it, warns when the server has another time than the session."""
     try:
         if options.time_zone == "server":
-            database.follow_server_zone(context.clock.now)
+            database.follow_zone(context.clock.now)
+        elif (name := named_zone(options)) is not None:
+            database.follow_zone(context.clock.now, ZoneInfo(name))
         elif options.time_zone is None and (zone := await database.server_zone()) != UTC:
             context.logger("sql").warning(
                 "%s: W840 the time zone of the server is %s, but NOW(), defaults and triggers get UTC in this "

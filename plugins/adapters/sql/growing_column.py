@@ -223,7 +223,7 @@ class GrowingColumn:
         prefix, follows_changes = self._position.id_prefix, self._known.follows_changes
         while new:
             ids = [f"{prefix} {(row.content if follows_changes else row.place).hex()}" for row in new]
-            messages = pages.messages([row.row for row in new], ids)
+            messages = pages.messages([row.row for row in new], ids, self._context.time_zone)
             if position is not None:
                 messages[-1] = replace(messages[-1], checkpoint=msgspec.json.encode(self._with_versions(position)))
             again, refusals = [], []

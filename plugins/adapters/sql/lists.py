@@ -11,8 +11,9 @@ from esb_plugins.adapters.sql.connecting import connected
 from esb_plugins.adapters.sql.database import Database, UnclearError
 from esb_plugins.adapters.sql.list_bodies import Piece, read_pieces
 from esb_plugins.adapters.sql.options import SqlTarget, names_of, scope_of
-from esb_plugins.adapters.sql.row_writers import BoundRow, TableWriter
+from esb_plugins.adapters.sql.row_writers import BoundRow, TableWriter, open_table_writer
 from esb_plugins.adapters.sql.target import Result, TableTarget
+from esb_plugins.adapters.sql.zones import zones_of
 
 from esb import Context, Delivery, DeliveryError, Receipt, Rejected, Unavailable
 
@@ -88,7 +89,7 @@ class ListWrite:
         database, table = self._database, str(self._options.table)
         if database.dialect.writer_lock:  # an attempt that was given up may still be about to commit
             await database.execute(database.dialect.writer_lock, [table])
-        writer = TableWriter(self._options, database, await database.columns(table))
+        writer = await open_table_writer(self._options, database, zones_of(self._options, self._context.time_zone))
         deleted = await (self._keep_equal(writer) if self._options.upsert else self._replace(writer))
         self._renew_timeout()
         return f"the list has {_rows(self._count)}; {_rows(deleted)} deleted"

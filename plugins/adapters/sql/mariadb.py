@@ -7,7 +7,7 @@ import ssl
 from array import array
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
-from datetime import UTC, datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta, timezone, tzinfo
 from decimal import Decimal
 from itertools import chain
 from typing import Any, Final
@@ -171,6 +171,7 @@ class Mariadb:
         self._is_autocommit = True
         self._zone = UTC
         self._now: Callable[[], float] | None = None
+        self._followed: tzinfo | None = None
         self._zone_minute = -1.0
 
     async def server_zone(self) -> timezone:
@@ -181,10 +182,10 @@ class Mariadb:
                 row = await cursor.fetchone()
         return timezone(timedelta(minutes=row[0])) if row else UTC
 
-    def follow_server_zone(self, now: Callable[[], float]) -> None:
-        """Gives the session the offset of the server from now on. It is read anew in each minute that has a statement,
-        because summer time changes it."""
-        self._now = now
+    def follow_zone(self, now: Callable[[], float], zone: tzinfo | None = None) -> None:
+        """Gives the session the offset of a zone, or else of the server, from now on. It is found anew in each minute
+        that has a statement, because summer time changes it."""
+        self._now, self._followed = now, zone
 
     async def fetch(self, sql: str, values: Values, count: int) -> Rows:
         if dates := await self._returned_dates(sql):
@@ -262,7 +263,8 @@ class Mariadb:
 
     async def _renew_zone(self) -> None:
         if self._now is not None and (minute := self._now() // 60) != self._zone_minute:
-            self._zone_minute, zone = minute, await self.server_zone()
+            offset = datetime.fromtimestamp(minute * 60, self._followed).utcoffset()  # None without a zone
+            self._zone_minute, zone = minute, await self.server_zone() if offset is None else timezone(offset)
             if zone != self._zone:
                 with _errors():
                     await self._connection.query(f"SET time_zone = '{str(zone).removeprefix('UTC') or '+00:00'}'")

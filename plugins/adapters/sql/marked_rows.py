@@ -81,7 +81,8 @@ class MarkedRows:
             self._problem = f"a row is not read, because it cannot be marked or deleted: {refusal}"
             return page
         prefix = f"{self._options.table} {self._round}"
-        messages = pages.messages(page.rows, [f"{prefix} {row.digest(with_content=True).hex()}" for row in page.rows])
+        claims = [f"{prefix} {row.digest(with_content=True).hex()}" for row in page.rows]
+        messages = pages.messages(page.rows, claims, self._context.time_zone)
         try:
             await hand_over(accept, messages)
         except Exception:

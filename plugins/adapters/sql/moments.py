@@ -8,9 +8,12 @@ from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
 from typing import Any, Final
 
+from esb_plugins.adapters.sql.zones import Zones
+
 from esb import read_moment
 
 MICROSECOND_DIGITS: Final = 6
+_DAY_CHARS: Final = len("2026-03-01")
 _ROUNDS: Final = "the column keeps {} digits of a second's fraction, and would round it"
 _FRACTION: Final = re.compile(r"\d\d[.,](\d+)")
 _MISREAD_TIME: Final = re.compile(r"T?(?:24|\d\d(?::?\d\d)?[.,])")
@@ -32,12 +35,16 @@ def day(value: Any) -> date:
     return moment.date()
 
 
-def instant(value: Any, scale: int | None, step_s: float | None) -> datetime:
-    """The time in UTC. With `step_s` the column keeps only multiples of so many seconds, shown to the millisecond."""
+def instant(value: Any, scale: int | None, step_s: float | None, zones: Zones, *, is_local: bool = False) -> datetime:
+    """The time in UTC, or with `is_local` the clock of the database. There a day begins at midnight in every zone.
+    With `step_s` the column keeps only multiples of so many seconds, shown to the millisecond."""
     moment = _parse(value, "2026-03-01T19:30:00Z")
     _check_fraction(_FRACTION.search(value), scale)
     try:
-        moment = moment.replace(tzinfo=UTC) if moment.tzinfo is None else moment.astimezone(UTC)
+        if not is_local:
+            moment = zones.moment(moment).astimezone(UTC)
+        elif len(value) > _DAY_CHARS:
+            moment = zones.clock(moment)
     except OverflowError:
         raise ValueError("in UTC it is outside of the years 1 to 9999") from None
     if step_s is not None:
@@ -47,18 +54,18 @@ def instant(value: Any, scale: int | None, step_s: float | None) -> datetime:
     return moment
 
 
-def with_offset(value: Any, scale: int | None) -> str:
+def with_offset(value: Any, scale: int | None, zones: Zones) -> str:
     """The text for a column that keeps the offset too, and may keep more digits than Python."""
     moment = _parse(value, "2026-03-01T19:30:00+01:00")
     digits = found[1].rstrip("0") if (found := _FRACTION.search(value)) else ""
     if scale is not None and len(digits) > scale:
         raise ValueError(_ROUNDS.format(scale))
-    text = moment.replace(tzinfo=moment.tzinfo or UTC).isoformat(" ", "seconds")
+    text = zones.moment(moment).isoformat(" ", "seconds")
     return f"{text[:19]}{digits and '.'}{digits}{text[19:]}"
 
 
-def time_of_day(value: Any, scale: int | None, *, has_offset: bool) -> time:
-    """The time for a column that keeps an offset, or none. A time without an offset counts as UTC."""
+def time_of_day(value: Any, scale: int | None, zones: Zones, *, has_offset: bool) -> time:
+    """The time for a column that keeps an offset, or none."""
     try:
         moment = time.fromisoformat("" if _MISREAD_TIME.match(value) else value)
     except (TypeError, ValueError):
@@ -66,7 +73,10 @@ def time_of_day(value: Any, scale: int | None, *, has_offset: bool) -> time:
     _check_fraction(_FRACTION.search(value), scale)
     if moment.tzinfo is not None and not has_offset:
         raise ValueError("the column keeps no offset")
-    return moment.replace(tzinfo=UTC) if has_offset and moment.tzinfo is None else moment
+    moment = moment.replace(tzinfo=zones.bus) if has_offset and moment.tzinfo is None else moment
+    if has_offset and moment.utcoffset() is None:
+        raise ValueError(f"the column keeps an offset, and in {zones.bus} that depends on the day; write it")
+    return moment
 
 
 def interval(text: str, scale: int | None) -> str:

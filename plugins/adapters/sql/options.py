@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from typing import Annotated, Final, Literal
+from zoneinfo import ZoneInfo
 
 from esb_plugins.adapters.sql.address import Kind, kind_of, parse_address
 from esb_plugins.adapters.sql.statements import PARAMETER, bind_names, words_of
@@ -39,7 +40,7 @@ class SqlOptions(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     sql: str
     password: Secret | None = None
     tls: Tls | None = None
-    time_zone: Literal["UTC", "server"] | None = None
+    time_zone: str | None = None
     table: str | None = None
 
 
@@ -194,6 +195,23 @@ def warnings_of(options: SqlOptions) -> Iterator[OptionError]:
                 yield OptionError(option, text, hint, code="W840")
 
 
+def named_zone(options: SqlOptions) -> str | None:
+    """The zone of the times in the database. For MariaDB "UTC" and "server" set only the clock of the session."""
+    is_of_session = kind_of(options.sql) == "mariadb" and options.time_zone in ("UTC", "server")
+    return None if is_of_session else options.time_zone
+
+
+def zone_warnings(options: SqlOptions, zone: ZoneInfo) -> Iterator[OptionError]:
+    """Asks for the zone of the database. SQLite keeps the text of a time, and a notification has no columns."""
+    kind, is_notified = kind_of(options.sql), isinstance(options, SqlSource) and not (options.table or options.query)
+    if named_zone(options) is None and kind != "sqlite" and not is_notified:
+        done = "read in" if isinstance(options, SqlSource) else "written in UTC, but the bus is in"
+        text = f"the zone of the database is not named, so times without an offset are {done} {zone}"
+        utc = "Etc/UTC" if kind == "mariadb" else "UTC"
+        hint = f'write time_zone = "{zone}" if its columns keep local time, or "{utc}" if they keep UTC'
+        yield OptionError("time_zone" if options.time_zone else "sql", text, hint, code="W452")
+
+
 def _check_database(options: SqlOptions) -> Kind:
     kind = parse_address(options.sql).kind
     for option in options.__struct_fields__:
@@ -203,8 +221,11 @@ def _check_database(options: SqlOptions) -> Kind:
                 raise OptionError(option, f"{option} is empty, or has a NUL character")
     if options.password is not None and kind == "sqlite":
         raise OptionError("password", "SQLite has no login", "leave it out")
-    if options.time_zone is not None and kind != "mariadb":
-        raise OptionError("time_zone", "time_zone is for MariaDB", "leave it out: the session has the server's zone")
+    try:
+        ZoneInfo(named_zone(options) or "UTC")
+    except (KeyError, ValueError, OSError) as error:
+        hint = 'write a name such as "Europe/Berlin"; "server" is for MariaDB'
+        raise OptionError("time_zone", f'no time zone "{options.time_zone}"', hint, code="E173") from error
     if options.tls is not None:
         if kind in ("sqlite", "odbc"):
             raise OptionError("tls", "tls is for PostgreSQL and MariaDB", "ODBC takes it in the connection string")

@@ -16,6 +16,7 @@ from esb_plugins.adapters.sql.options import SqlSource, names_of
 from esb_plugins.adapters.sql.position import Edge
 from esb_plugins.adapters.sql.row_bodies import JSON, payload_body, row_bodies, row_text
 from esb_plugins.adapters.sql.statements import where
+from esb_plugins.adapters.sql.zones import zones_of
 from msgspec import Raw, Struct
 
 from esb import Incoming, Unavailable
@@ -130,14 +131,15 @@ class Pages:
         found = await in_time(self.database.fetch(sql + self._limit(1), (), 1))
         return f"rows without a value in {' or '.join(self.order)} are not read" if found.values else ""
 
-    def messages(self, rows: Sequence[Row], claims: Iterable[str]) -> list[Incoming]:
+    def messages(self, rows: Sequence[Row], claims: Iterable[str], bus_zone: str) -> list[Incoming]:
         """The messages for rows of one page. With `payload` the other columns are in `source.row`. A row may
         change before it is read again."""
         table, payload = self._options.table or "", self._options.payload
+        shown = zones_of(self._options, bus_zone).read([row.values for row in rows])
         if payload is not None:
-            return [_payload_message(row, claim, table, payload) for row, claim in zip(rows, claims, strict=True)]
-        bodies = row_bodies(rows[0].names, [row.values for row in rows]) if rows else []
-        columns = zip(*[row.values for row in rows], strict=True)
+            return [_payload_message(*three, table, payload) for three in zip(rows, shown, claims, strict=True)]
+        bodies = row_bodies(rows[0].names, shown) if rows else []
+        columns = zip(*shown, strict=True)
         times = [
             rows[0].names[at] for at, column in enumerate(columns) if isinstance(next(filter(None, column), 0), date)
         ]
@@ -235,10 +237,10 @@ def _columns(rows: Sequence[Values], indexes: Sequence[int]) -> list[Values]:
     return list(zip(*(map(itemgetter(index), rows) for index in indexes), strict=True))
 
 
-def _payload_message(row: Row, claim: str, table: str, payload: str) -> Incoming:
+def _payload_message(row: Row, shown: Values, claim: str, table: str, payload: str) -> Incoming:
     index = _index(row.names, payload)
     body = payload_body(row.values[index], payload)
-    others = {name: row_text(row.values[place], name) for place, name in enumerate(row.names) if place != index}
+    others = {name: row_text(shown[place], name) for place, name in enumerate(row.names) if place != index}
     return Incoming(
         body=body,
         media_type="",

@@ -209,10 +209,13 @@ class Postgresql:
             raise Unavailable(f"the driver cannot run the statement: {error}{hint}") from error
 
 
-async def connect_postgresql(address: Address, password: str | None, tls: ssl.SSLContext | None) -> Postgresql:
-    """Raises OSError, Unavailable or Unauthorized."""
+async def connect_postgresql(
+    address: Address, password: str | None, tls: ssl.SSLContext | None, zone: str | None = None
+) -> Postgresql:
+    """Without `zone` the session has that of the server. Raises OSError, Unavailable or Unauthorized."""
     login = {"host": address.host, "port": address.port, "user": address.user, "database": address.name}
     login |= {"password": password or "", "ssl": tls or ("disable" if address.host.startswith("/") else "prefer")}
+    login["server_settings"] = _SETTINGS if zone is None else {**_SETTINGS, "TimeZone": zone}
     try:
         return await _open(login, is_pooled=False)
     except asyncpg.PostgresError as error:
@@ -224,7 +227,7 @@ async def connect_postgresql(address: Address, password: str | None, tls: ssl.SS
 async def _open(login: dict[str, Any], *, is_pooled: bool) -> Postgresql:
     """A pooler is recognised by the id of its own that it gives in place of the server's process id. The driver takes
     the size of its cache only at the login, so the connection is then opened again."""
-    connection = await asyncpg.connect(**login, server_settings=_SETTINGS, statement_cache_size=100 * (not is_pooled))
+    connection = await asyncpg.connect(**login, statement_cache_size=100 * (not is_pooled))
     try:
         has_other_id = f"SELECT 1 WHERE pg_backend_pid() <> {connection.get_server_pid()}"
         if is_pooled:

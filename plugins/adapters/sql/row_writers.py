@@ -18,6 +18,7 @@ from esb_plugins.adapters.sql.moments import UnknownForm
 from esb_plugins.adapters.sql.options import SqlTarget, names_of, only_reads, scope_of
 from esb_plugins.adapters.sql.statement_columns import change_of
 from esb_plugins.adapters.sql.statements import PARAMETER, bind_names, parameters
+from esb_plugins.adapters.sql.zones import Zones
 from msgspec.structs import replace
 
 from esb import Codec, DecodeError, Rejected, Unauthorized, Unavailable
@@ -32,7 +33,8 @@ MIN_COPIED_ROWS: Final = 50
 DELIVERY_ID: Final = "delivery_id"
 """The name of the parameter that takes the id of the delivery."""
 _COMPARISON: Final = re.compile(r"(?:[=<>]|\bLIKE|\bIN\s*\()\s*\Z", re.IGNORECASE)
-_MISREAD: Final = {"mariadb": ("flags", "enum", "set"), "odbc": ("local", "instant", "zoned")}
+_TIMES: Final = ("local", "instant", "zoned")
+_MISREAD: Final = {"mariadb": ("flags", "enum", "set"), "odbc": _TIMES}
 """The kinds of columns that would take an unconverted parameter for another value."""
 
 BoundRow = tuple[tuple[str, ...], Values]
@@ -105,10 +107,10 @@ def field_parameters(options: SqlTarget) -> tuple[str, ...]:
     return tuple(name for name in dict.fromkeys(names) if name != DELIVERY_ID)
 
 
-async def open_writer(options: SqlTarget, database: Database) -> Writer:
+async def open_writer(options: SqlTarget, database: Database, zones: Zones) -> Writer:
     """The writer for one connection, with the types that the database has now."""
     if options.table is not None:
-        return TableWriter(options, database, await database.columns(options.table))
+        return await open_table_writer(options, database, zones)
     if options.procedure is not None:
         names = options.arguments
         call = database.dialect.checked_call if options.return_code == "check" else database.dialect.call
@@ -117,9 +119,17 @@ async def open_writer(options: SqlTarget, database: Database) -> Writer:
         sql = call.format(database.dialect.path(options.procedure), parameters(len(names)))
     else:
         sql, names = bind_names(str(options.statement), parse_address(options.sql).kind)
-    columns = await _assigned_columns(options, database, sql)
-    types = await database.parameters(sql) or [Column("")] * len(names)
+    columns = {at: one.in_zones(zones) for at, one in (await _assigned_columns(options, database, sql)).items()}
+    types = [one.in_zones(zones) for one in await database.parameters(sql)] or [
+        Column("", zones=zones, takes_time_texts=zones.has_time_texts or (zones.is_named and at not in columns))
+        for at in range(len(names))
+    ]
     return StatementWriter(options, database, sql, names, types, columns)
+
+
+async def open_table_writer(options: SqlTarget, database: Database, zones: Zones) -> TableWriter:
+    """Like `open_writer`, for a target with `table`."""
+    return TableWriter(options, database, [one.in_zones(zones) for one in await database.columns(str(options.table))])
 
 
 async def _assigned_columns(options: SqlTarget, database: Database, sql: str) -> dict[int, Column]:
@@ -302,7 +312,8 @@ class StatementWriter:
         values = [_fit(name, [given[name]], kind)[0] for name, kind in zip(self._names, self._types, strict=True)]
         for number, column in self._columns.items():
             (fitted,) = _fit(self._names[number], [given[self._names[number]]], column, takes_any_form=True)
-            if column.kind in self._misread and not isinstance(fitted, dict | list):
+            is_moved = column.zones.is_named and column.kind in _TIMES and self._types[number].kind == "any"
+            if (is_moved or column.kind in self._misread) and not isinstance(fitted, dict | list):
                 values[number] = fitted
         return self._names, values
 
@@ -330,7 +341,7 @@ def _refuse_unused(field: str, reason: str, options: SqlTarget) -> None:
 def _fit(field: str, values: Values, column: Column, *, takes_any_form: bool = False) -> Values:
     """With `takes_any_form` a time that is not written by ISO 8601 is left to the database."""
     try:
-        return fit_all(values, column)
+        return fit_all(list(map(column.zones.written, values)) if column.takes_time_texts else values, column)
     except ValueError as error:
         if takes_any_form and isinstance(error, UnknownForm):
             return values

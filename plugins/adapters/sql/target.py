@@ -26,6 +26,7 @@ from esb_plugins.adapters.sql.row_writers import (
 )
 from esb_plugins.adapters.sql.statements import PARAMETER, without_end
 from esb_plugins.adapters.sql.transaction_size import TransactionSize
+from esb_plugins.adapters.sql.zones import Zones, zones_of
 from msgspec import Struct
 
 from esb import Context, Delivery, DeliveryError, MaybeSent, Receipt, Rejected, Reply, Unavailable
@@ -48,8 +49,9 @@ class Responder:
     """Runs a statement that returns rows, and makes them the response of its delivery. With `response_column` it saves
     each beside the id of its delivery."""
 
-    def __init__(self, options: SqlTarget) -> None:
+    def __init__(self, options: SqlTarget, zones: Zones) -> None:
         self._options = options
+        self._zones = zones
         self._is_single = options.rows == "one"
         self._limit = 1 if options.rows == "one" else options.rows or DEFAULT_MAX_ROWS
         self._only_reads = only_reads(options)
@@ -63,7 +65,7 @@ class Responder:
         bodies: list[bytes] = []
         for _, values in bound:
             found = await database.fetch(sql, values, self._limit + 1)
-            bodies += _objects(await with_partial_dates(database, found, query, values))
+            bodies += _objects(await with_partial_dates(database, found, query, values), self._zones)
             if len(bodies) > self._limit:
                 most = "one row" if self._is_single else f"{self._limit} rows"
                 raise Rejected(f"the statement returns more than {most}; narrow it, or change the option rows")
@@ -87,12 +89,12 @@ class Responder:
         return dialect.path(str(options.id_table)), f"{dialect.name(str(options.id_column))} = {PARAMETER}"
 
 
-def _objects(found: Rows) -> list[bytes]:
+def _objects(found: Rows, zones: Zones) -> list[bytes]:
     names = list(found.names)
     if found.values and len(set(names)) < len(names):
         twice = next(name for name in names if names.count(name) > 1)
         raise Rejected(f"the statement returns two columns named {twice}; rename one with AS")
-    return row_bodies(names, found.values) if found.values else []
+    return row_bodies(names, zones.read(found.values)) if found.values else []
 
 
 def _text(data: bytes) -> str:
@@ -144,7 +146,8 @@ class RowTarget:
         self._idle: list[Session] = []
         self._size = TransactionSize()
         self._closing: Unavailable | None = None
-        self._responder = None if responds(options) == "no" else Responder(options)
+        self._zones = zones_of(options, context.time_zone)
+        self._responder = None if responds(options) == "no" else Responder(options, self._zones)
         self._parameters = field_parameters(options)
         # Until the commit the database undoes everything, but a procedure or a statement may commit by itself.
         self._is_undone = options.table is not None or only_reads(options)
@@ -253,7 +256,7 @@ class RowTarget:
             try:
                 session, now = idle, self._context.clock.now()
                 if session is None or abs(now - session.opened_at) > COLUMNS_MAX_AGE_S:
-                    session = Session(database, await open_writer(self._options, database), now, timer)
+                    session = Session(database, await open_writer(self._options, database, self._zones), now, timer)
                 session.timer = timer
                 # A statement or a procedure may commit by itself: the connection must be known to work before it.
                 await database.begin(lazily=is_table and any(item.rows for item in items))
@@ -272,7 +275,7 @@ class RowTarget:
 
     async def _bind_and_write(self, session: Session, items: Sequence[Item]) -> None:
         if not _bind_all(session.writer, items):
-            session.writer = await open_writer(self._options, session.database)  # the table may have changed
+            session.writer = await open_writer(self._options, session.database, self._zones)  # it may have changed
             _bind_all(session.writer, items)
         await self._write(session, [item for item in items if item.result is None])
         _settle_unclear(items)

@@ -7,9 +7,11 @@ import asyncio
 import json
 from collections.abc import Iterator
 from contextlib import ExitStack
+from datetime import datetime
 from pathlib import Path
 from typing import Any
 from unittest import mock
+from zoneinfo import ZoneInfo
 
 import asyncpg
 import pytest
@@ -17,6 +19,7 @@ from esb_plugins.adapters.sql import SOURCE, TARGET, row_writers
 from esb_plugins.adapters.sql.postgresql import Postgresql
 from esb_plugins.adapters.sql.postgresql_types import COLUMNS, SIMPLE_TYPES
 from esb_plugins.adapters.sql.statements import PARAMETER
+from msgspec.structs import replace
 from support.plugin_context import FakeAccept, FakeServices, options_of, running
 from support.servers.databases import (
     PASSWORD,
@@ -33,6 +36,7 @@ from support.waiting import until
 from esb import OptionError, Receipt, Rejected, Unauthorized, Unavailable
 from esb.clock import VirtualClock
 from esb.features.sql_lookups.lookup_refresh import read_rows
+from esb.message.guesses import Guess, noting_guesses
 from esb.testing.harness import open_harness
 
 MARKS = {
@@ -422,13 +426,86 @@ async def test_an_open_connection_follows_the_server_into_winter_time(db: Server
             db.run("SET GLOBAL time_zone = '+02:00'")
 
 
-def test_check_warns_of_a_clock_without_time_zone_and_refuses_the_option_elsewhere() -> None:
+def test_check_warns_of_a_clock_without_time_zone_and_refuses_the_server_elsewhere() -> None:
     marks = {"sql": "mariadb://a@b/c", "table": "t", "where": "note <> 'now'", "mark": "sent = now()"}
     assert [warning.problems[0].code for warning in SOURCE.warnings(options_of(SOURCE, **marks))] == ["W840"]
     for change in ({"time_zone": "UTC"}, {"sql": "postgresql://a@b/c"}):
         assert not list(SOURCE.warnings(options_of(SOURCE, **marks | change)))
-    with pytest.raises(OptionError, match="is for MariaDB"):
-        TARGET.check(options_of(TARGET, sql="sqlite:///a.db", table="t", time_zone="UTC"))
+    with pytest.raises(OptionError, match="no time zone"):
+        TARGET.check(options_of(TARGET, sql="sqlite:///a.db", table="t", time_zone="server"))
+
+
+TIME_TYPES = {
+    "postgresql": {"timestamp": "{}", "timestamptz": "{} AT TIME ZONE 'UTC'", "timestamp[]": "{}[1]"},
+    "mariadb": {"datetime": "{}", "timestamp NULL": "'1970-01-01' + INTERVAL UNIX_TIMESTAMP({}) SECOND"},
+    "sqlite": {"datetime": "{}", "text": "{}"},
+}
+"""For each type the SQL that gives the clock of a column, or the time in UTC of one that has a zone."""
+ONE_TIME = ["2026-07-03T00:30:00", "2026-07-03T00:30:00+02:00", "2026-07-02T22:30:00Z"]
+CLOCKS = {"Europe/Berlin": "2026-07-03 00:30:00", "Etc/UTC": "2026-07-02 22:30:00", "Asia/Tokyo": "2026-07-03 07:30:00"}
+
+
+@on(*TIME_TYPES)
+@pytest.mark.parametrize("zone", CLOCKS)
+async def test_a_time_of_the_bus_is_the_same_in_each_column_on_each_way_and_when_it_is_read(
+    db: Server, zone: str
+) -> None:
+    zones, berlin = {"time_zone": zone, "bus_zone": "Europe/Berlin"}, ZoneInfo("Europe/Berlin")
+    for type_, shown in TIME_TYPES[db.kind].items():
+        db.run(f"DROP TABLE IF EXISTS t; CREATE TABLE t (id int PRIMARY KEY, at {type_})")
+        ways: list[Any] = [{"table": "t"}, {"statement": "INSERT INTO t VALUES (:id, :at)"}]
+        if db.kind != "sqlite":
+            insert = "INSERT INTO t VALUES (n, a)"
+            body = f"LANGUAGE sql AS '{insert}'" if db.kind == "postgresql" else insert
+            db.run(f"DROP PROCEDURE IF EXISTS p; CREATE PROCEDURE p (n int, a {type_.removesuffix(' NULL')}) {body}")
+            ways.append({"procedure": "p", "arguments": ["id", "at"]})
+        values = [[time] if "[" in type_ else time for time in ONE_TIME]
+        for number, way in enumerate(ways):
+            async with opened(db, **way, **zones) as target:
+                await target.deliver(delivery([{"id": 3 * number + n, "at": at} for n, at in enumerate(values)]))
+        clock = CLOCKS["Etc/UTC" if "UTC" in shown or "UNIX" in shown else zone]
+        assert db.run(f"SELECT {shown.format('at')} FROM t") == [clock] * 3 * len(ways), type_
+        async with opened(db, statement="SELECT at FROM t WHERE at = :at", **zones) as target:
+            # A session of MariaDB has the offset of today, and so has a parameter beside a TIMESTAMP.
+            found = [] if "UNIX" in shown else await response(target, {"at": values[2]})
+        assert len(found) == (0 if "UNIX" in shown else 3 * len(ways)), type_
+        accept = FakeAccept()
+        async with opened(db, SOURCE, table="t", growing="id", **zones) as source, running(source, accept):
+            await until(lambda: accept.taken)  # noqa: B023
+        for row in (*found, json.loads(accept.taken[0].body)):
+            read = datetime.fromisoformat(row["at"][0] if "[" in type_ else row["at"])
+            assert read.replace(tzinfo=read.tzinfo or berlin) == datetime.fromisoformat(ONE_TIME[2]), type_
+
+
+@on("sqlite")
+async def test_a_whole_list_has_the_zones_of_its_target(db: Server) -> None:
+    db.run("CREATE TABLE t (at datetime)")
+    async with opened(db, table="t", replace="all", time_zone="UTC", bus_zone="Europe/Berlin") as target:
+        await target.deliver(replace(delivery([{"at": ONE_TIME[0]}]), values={"list": ""}))
+    assert db.run("SELECT at FROM t") == [CLOCKS["Etc/UTC"]]
+
+
+@on("postgresql", "transaction")
+async def test_a_named_zone_keeps_days_and_refuses_a_time_that_is_not_one_moment(db: Server) -> None:
+    db.run("CREATE TABLE t (at timestamp, clock timetz, made timestamp DEFAULT now())")
+    rows = [{"at": "2026-10-25T02:30:00"}, {"at": "2026-03-29T02:30:00"}, {"clock": "08:00"}]
+    rows += [{"at": "1980-05-01"}, {"at": "9999-12-31T23:59:59"}]
+    async with opened(db, table="t", time_zone="UTC", bus_zone="Europe/Berlin") as target:
+        assert await outcomes(target, rows) == ["Rejected"] * 3 + ["Receipt"] * 2
+    assert db.run("SELECT at FROM t ORDER BY at") == ["1980-05-01 00:00:00", "9999-12-31 23:59:59"]
+    assert db.run("SELECT count(*) FROM t WHERE made <= now() AT TIME ZONE 'UTC'") == ["2"]
+
+
+@on("sqlite")
+@pytest.mark.parametrize(
+    ("zones", "count"), [({"bus_zone": "Asia/Tokyo"}, 1), ({"bus_zone": "Asia/Tokyo", "time_zone": "UTC"}, 0), ({}, 0)]
+)
+async def test_the_clock_of_sqlite_makes_a_notice_on_a_bus_outside_utc(db: Server, zones: Any, count: int) -> None:
+    notes: list[Guess] = []
+    async with opened(db, statement="SELECT CURRENT_TIMESTAMP AS at", **zones) as target:
+        with noting_guesses(notes.append):
+            await response(target, {})
+    assert [note.is_notice for note in notes] == [True] * count
 
 
 @on("psqlodbc")

@@ -1,0 +1,25 @@
+"""A time in the option `start` of a source that reads a log: a topic, Kafka or a stream."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import suppress
+from datetime import UTC, datetime
+from typing import Any
+from zoneinfo import ZoneInfo
+
+from esb import OptionError, read_moment
+
+
+def read_start_time(text: str) -> datetime:
+    """A time without an offset is in UTC. Raises ValueError."""
+    moment = read_moment(text)
+    return moment.replace(tzinfo=moment.tzinfo or UTC)
+
+
+def start_warnings(options: Any, zone: ZoneInfo) -> Iterator[OptionError]:
+    """Asks for the offset that `start` lacks."""
+    with suppress(ValueError):  # a word such as "earliest"
+        if (moment := read_moment(options.start or "")).tzinfo is None:
+            hint = f'write "{moment.replace(tzinfo=zone).isoformat()}", or "{moment.isoformat()}Z" for UTC'
+            yield OptionError("start", f"start is read in UTC, but the bus is in {zone}", hint, code="W452")
