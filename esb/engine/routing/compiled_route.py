@@ -49,6 +49,7 @@ from esb.expressions.url_query import join_filled
 from esb.message.config_format import ConfigFormat
 from esb.message.delivery_marks import placeholder_key
 from esb.message.guesses import Guess
+from esb.message.joined_rows import ANY_KEY
 from esb.message.masking import Mask
 from esb.message.topic_names import topic_matches
 from esb.plugin.component import ListKey, Trait
@@ -513,6 +514,9 @@ class RouteCompiler:
     async def compile_target(self, spec: TargetSpec) -> CompiledTarget:
         """The compiled target; one object for all routes that name it."""
         if spec.name not in self._targets:
+            list_key = spec.overwrites if isinstance(spec.overwrites, ListKey) else None
+            if list_key is not None and not list_key.fields:  # its rows overwrite nothing, and need no keys
+                spec = replace(spec, order_by=Template(ANY_KEY), overwrites=None)
             self._targets[spec.name] = CompiledTarget(
                 name=spec.name,
                 steps=await self._compile_steps(spec.do, f"target.{spec.name}"),
@@ -528,7 +532,7 @@ class RouteCompiler:
                 ),
                 has_key_in_body=callable(spec.overwrites),
                 takes_rows="rows" in spec.traits,
-                list_key=spec.overwrites if isinstance(spec.overwrites, ListKey) else None,
+                list_key=list_key,
                 takes_repeats=takes_repeats(self._config, spec),
             )
         return self._targets[spec.name]

@@ -47,14 +47,12 @@ class RowKey(Struct, frozen=True):
 
 
 class ListKey(RowKey, frozen=True):
-    """The key of a target with `replace`. Without `fields` a single row has none."""
+    """The key of a target with `replace`."""
 
     scope: tuple[str, ...] = ()
 
     def __call__(self, body: bytes) -> str | None:
-        if self.fields:
-            return RowKey.__call__(self, body)
-        return ANY_ROWS if not body.startswith(b"{") or b'"rows"' in body else None
+        return RowKey.__call__(self, body) if self.fields else ANY_ROWS
 
     def read_scopes(self, chunks: Iterable[bytes]) -> set[str]:
         """The keys of the scopes that a list or a row changes."""

@@ -327,6 +327,17 @@ async def test_a_message_with_rows_is_a_list_and_one_row_is_not(tmp_path, db, ke
         assert (shop.rows(), "the body is one row" in reasons, "row 2: the data" in reasons) == ("A3 C4", True, True)
 
 
+@BOTH
+async def test_a_message_with_rows_waits_behind_the_list_of_a_split(tmp_path, db, keys):
+    async with open_shop(tmp_path, db, keys, ROUTE + '\n[route.s]\nfrom = { memory = "s" }\nto = ["db"]') as shop:
+        db.run("ALTER TABLE prices RENAME TO away")
+        await shop.send("A1 B2")
+        db.run("ALTER TABLE away RENAME TO prices")
+        await shop.harness.send("s", '{"rows": [{"sku": "A", "n": 3}, {"sku": "C", "n": 4}]}')
+        await shop.harness.advance(600)
+        assert shop.rows() == "A3 C4"
+
+
 @pytest.mark.postgres
 @pytest.mark.pgbouncer
 @pytest.mark.parametrize("db", ["postgresql"], indirect=True)
