@@ -24,6 +24,17 @@ USUAL_JOBS = tuple(name for name in JOBS if name != FULL_STORE.name)
 ID_COLUMN = "delivery_id text UNIQUE"
 KEEP_PLACES = {"from_queue": 'queue = "orders"', "from_file": 'split = "rows"'}
 """The text of a job's table that `keep` may follow."""
+SALE_MAP = """[map.sale]
+id = 'int(body.id)'
+customer = 'body.customer'
+country = 'body.country'
+sku = 'body.sku'
+qty = 'int(body.qty)'
+price = 'decimal(body.price)'
+sold_on = 'body.sold_on'
+note = 'body.note'
+"""
+"""Three cells become numbers, as in bento/file_to_sql_mapped.yaml."""
 NO_CLOUD = {"AWS_EC2_METADATA_DISABLED": "true", "AWS_ACCESS_KEY_ID": "unused", "AWS_SECRET_ACCESS_KEY": "unused"}
 """Bento's SQL components contain a client of AWS, which must not search for credentials."""
 
@@ -130,7 +141,9 @@ def ways_to_sql() -> list[Product]:
     id_column = 'id_column = "delivery_id"'
     size = {'split = "rows"': 'split = "rows", size = 500'}
     keys = {"[route.sales]": '[route.sales]\nkeys = { sale = "{body.id}" }'}
+    mapped = {"[route.sales]": f"{SALE_MAP}\n[route.sales]", "{ write": '{ map = "sale" }, { write'}
     return [
+        esb_to_sql("esb with size and a map", size | mapped | {id_column: ""}),
         esb_to_sql("esb with batch", {id_column: "batch = { count = 500 }"}),
         esb_to_sql("esb with size", size | {id_column: ""}),
         replace(
@@ -218,6 +231,16 @@ def bento(program: str = "", which: Callable[[str], str | None] = shutil.which) 
     return Product("Bento", keeps, missing, command, jobs, slow_jobs=["from_http"], environment=NO_CLOUD)
 
 
+def with_map(product: Product) -> Product:
+    """Bento at `file_to_sql` with the mapping that esb has there."""
+    return replace(
+        product,
+        name="Bento with a map",
+        command=lambda job, place: product.command(f"{job}_mapped", place),
+        jobs=[FILE_TO_SQL.name],
+    )
+
+
 def faststream(python: str = "", lacks: Callable[[str], str] | None = None) -> Product:
     """FastStream, by the Python that has it. It has no source of files."""
     python = python or sys.executable
@@ -242,6 +265,7 @@ def lacking(python: str) -> str:
 def found(kept: int, cache: Path, options: Mapping[str, str] = os.environ) -> list[Product]:
     """All of them, esb first: PEERS_BENTO and PEERS_FASTSTREAM name a program and a Python that are not on the path."""
     java, python = camel(), faststream(options.get("PEERS_FASTSTREAM", ""))
-    peers = [java, in_batches(java, 2), bento(options.get("PEERS_BENTO", "")), python, in_batches(python, 1)]
+    go = bento(options.get("PEERS_BENTO", ""))
+    peers = [java, in_batches(java, 2), go, with_map(go), python, in_batches(python, 1)]
     stores = [esb_with_store(kept, cache), esb_with_store(0, cache)]
     return [esb(), esb_counting(), esb_with_workers(), *ways_to_sql(), *stores, *peers, bare_loop(), bare_copy()]
