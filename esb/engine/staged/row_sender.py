@@ -34,6 +34,7 @@ class RowSender:
         self._connection = connection
         self._builder = builder
         self._bodies = bodies
+        self._reading = asyncio.Lock()
         self._refusals: dict[str, Rejected] = {}
 
     def send(self, row: StoredDelivery, task: asyncio.Task[Any]) -> Awaitable[Receipt | None]:
@@ -42,7 +43,8 @@ class RowSender:
     async def _send_rows(self, row: StoredDelivery, task: asyncio.Task[Any]) -> Receipt | None:
         rows = DeliveryRows.of(row.values)
         assert rows is not None
-        body = await self._bodies.read(row.body_id) if row.content is None else row.content
+        async with self._reading:  # the parts reach the target in their order, also if a later one is read faster
+            body = await self._bodies.read(row.body_id) if row.content is None else row.content
         delivery = self._builder.build(replace(row, values=planned_values(row.values), content=body))
         row.exchange, row.left_rows = delivery.exchange, None
         prefix = replace(row, uid=rows.whole, round=row.round or rows.round).id

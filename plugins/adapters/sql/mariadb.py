@@ -159,6 +159,8 @@ class Mariadb:
     dialect = Dialect(
         "`",
         lock=" FOR UPDATE",
+        self_reference=f"SELECT 1 FROM information_schema.key_column_usage {OF_TABLE} "
+        "AND referenced_table_schema = table_schema AND referenced_table_name = table_name",
         limited="SET STATEMENT sql_select_limit = {count} FOR {query}",
         is_null="{} <=> NULL",  # IS NULL is also true for the date 0000-00-00
     )

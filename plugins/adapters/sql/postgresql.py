@@ -53,6 +53,8 @@ class Postgresql:
         '"',
         lock=" FOR UPDATE",
         merges=True,
+        self_reference="SELECT 1 FROM pg_constraint WHERE conrelid = confrelid AND conrelid = to_regclass("
+        f"concat_ws('.', quote_ident(nullif({PARAMETER}::text, '')), quote_ident({PARAMETER}::text)))",
         arrays=True,
         limited="SELECT * FROM ({query}\n) AS found LIMIT {count}",
         storage="SELECT relfilenode, pg_stat_get_tuples_deleted(oid) || ' ' || pg_postmaster_start_time() "

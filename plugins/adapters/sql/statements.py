@@ -71,6 +71,8 @@ class Dialect(Struct, frozen=True):
     limited: str = "{query}"
     is_null: str = "{} IS NULL"
     storage: str = ""
+    self_reference: str = ""
+    """A query that takes a schema, or "", and a table. It has a row if the table has a foreign key to itself."""
     fold: Callable[[str], str] = str
     table_lock: str = ""
     checked_call: str = ""

@@ -142,7 +142,9 @@ class RowTarget:
         self._json = context.codec("json")
         address = parse_address(options.sql)
         self.address = f"{address} {options.table or options.procedure or 'statement'}"
-        self._free = asyncio.Semaphore(1 if address.kind == "sqlite" else options.connections)
+        connections = 1 if address.kind == "sqlite" else options.connections
+        self._held_back = 0 if options.table is None else connections - 1
+        self._free = asyncio.Semaphore(connections - self._held_back)
         self._idle: list[Session] = []
         self._size = TransactionSize()
         self._closing: Unavailable | None = None
@@ -188,17 +190,17 @@ class RowTarget:
         """Writes the items in their order, in as few transactions as the time allows. After a timeout one item goes
         alone: if the table is locked, halving down to that item would hide the lock for many timeouts."""
         is_probe = False
-        while waiting := [item for item in items if item.result is None]:
-            try:
-                async with self._free:
+        try:
+            async with self._free:
+                while waiting := [item for item in items if item.result is None]:
                     if self._closing is not None and self.keeps_timeout(len(items)):
                         raise self._closing
                     is_probe = not await self._is_in_time(waiting[: 1 if is_probe else self._size.most])
-            except MaybeSent:
-                for item in waiting:
-                    if item.result is None and item.is_unsent:
-                        item.result = Unavailable("not sent, because the transaction before it has an unknown outcome")
-                raise
+        except MaybeSent:
+            for item in items:
+                if item.result is None and item.is_unsent:
+                    item.result = Unavailable("not sent, because the transaction before it has an unknown outcome")
+            raise
 
     async def _is_in_time(self, items: Sequence[Item]) -> bool:
         """Tries one transaction. Returns False if it has run out of time, and can be tried again in halves. Items that
@@ -257,6 +259,7 @@ class RowTarget:
                 session, now = idle, self._context.clock.now()
                 if session is None or abs(now - session.opened_at) > COLUMNS_MAX_AGE_S:
                     session = Session(database, await open_writer(self._options, database, self._zones), now, timer)
+                    await self._allow_more_connections(database)
                 session.timer = timer
                 # A statement or a procedure may commit by itself: the connection must be known to work before it.
                 await database.begin(lazily=is_table and any(item.rows for item in items))
@@ -272,6 +275,15 @@ class RowTarget:
             else:
                 self._idle.append(session)
                 return
+
+    async def _allow_more_connections(self, database: Database) -> None:
+        """A table begins with one connection. It keeps that if it refers to itself, so that no row overtakes the one
+        that it needs."""
+        query, names = database.dialect.self_reference, ["", *str(self._options.table).split(".")][-2:]
+        if self._held_back and not (query and (await database.fetch(query, names, 1)).values):
+            for _ in range(self._held_back):
+                self._free.release()
+            self._held_back = 0
 
     async def _bind_and_write(self, session: Session, items: Sequence[Item]) -> None:
         if not _bind_all(session.writer, items):

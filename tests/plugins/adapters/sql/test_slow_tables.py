@@ -125,6 +125,20 @@ async def test_a_slow_table_gets_each_row_once(db, way):
     assert counts(db) == (ROWS, ROWS)
 
 
+@on("postgresql", "mariadb")
+@pytest.mark.parametrize("keys", ["", 'id_column = "id"'])
+async def test_a_table_that_refers_to_itself_gets_the_parts_of_a_file_in_their_order(db, keys):
+    """The first part is large enough for a file of its own, so its body is read last."""
+    columns = "n int PRIMARY KEY, above int, note text, id varchar(200)"
+    db.run(f"CREATE TABLE t ({columns}, FOREIGN KEY (above) REFERENCES t (n))")
+    rows = [{"n": n, "above": n - 1 if n else None, "note": "x" * 2000 * (n < 50)} for n in range(400)]
+    text = config(db.url, keys, ", size = 50", "60s")
+    async with open_harness(text, files={"password": PASSWORD}, real=["db"]) as bus:
+        await bus.send("rows", json.dumps(rows))
+        await bus.settled()
+    assert counts(db) == (400, 400)
+
+
 @on("postgresql", "psqlodbc", "mariadb")
 async def test_the_database_gives_up_the_locks_of_a_transaction_that_ran_out_of_time(db):
     make_slow_table(db, "PRIMARY KEY")
