@@ -30,6 +30,9 @@ UNSTORED_KEY: Final = "unstored"
 """In the decision log of a split message: how many rows were only counted, as delivered and as duplicates."""
 _FIRST_LINE: Final = re.compile(rb"[^\n]*\n")
 
+RowPlace = tuple[int, int | None, bool, int | None]
+"""The index of a row, the number of all rows, whether it is the last one, and its line."""
+
 
 class Layout(Struct, frozen=True, array_like=True):
     """The rows are the items of a JSON array, or follow a `head` of so many bytes with which each of them begins."""
@@ -77,7 +80,7 @@ class PartRows(Struct, frozen=True, array_like=True):
     layout: Layout
     keys: tuple[str, ...] = ()
 
-    def places(self, count: int | None, has_last: bool) -> list[tuple[int, int | None, bool, int | None]]:
+    def places(self, count: int | None, has_last: bool) -> list[RowPlace]:
         """The `DecisionLog.part` of each row."""
         last = sum(self.index_steps) if has_last else 0
         pairs = zip(accumulate(self.index_steps), accumulate(self.line_steps), strict=True)

@@ -316,6 +316,7 @@ def _constant(value: Any, item: Any) -> Any:
 
 _CELLS: Final = ("head", "foot")
 """The fields of `source` that have cells of the file."""
+_OF_ONE_ROW: Final = ("raw", "part", "message")
 
 
 class MessageScope(BodyScope):
@@ -398,6 +399,23 @@ class MessageScope(BodyScope):
     def today(self) -> date:
         """The date of acceptance in the bus's time zone."""
         return datetime.fromtimestamp(self._message.accepted_at, self._zone).date()
+
+
+class RowScope(MessageScope):
+    """The variables of many rows that differ only in their bodies. Its user sets `body` for each row. The other
+    variables of a row are seldom read, and then come from the message that `own` makes."""
+
+    __slots__ = ("_own",)
+
+    def __init__(self, shared: MessageScope, own: Callable[[], Message]) -> None:
+        super().__init__(shared._message, shared["var"], shared._zone, shared._format)
+        self.update(shared)
+        self._own = own
+        for name in _OF_ONE_ROW:
+            self.pop(name, None)
+
+    def __missing__(self, name: str) -> Any:
+        return MessageScope(self._own(), {}, self._zone)[name] if name in _OF_ONE_ROW else super().__missing__(name)
 
 
 class Delivery(Struct, frozen=True, kw_only=True):

@@ -170,6 +170,10 @@ class StepMembers(_Members, frozen=True, kw_only=True):
     """Is called in place of `apply`, and returns notes too. `esb trace` and `esb test` show them with the message."""
     apply_with_version: Callable[[Message, Callable[[Version], None]], Sequence[Message]] | None = None
     """Is called in place of `apply`, with a function to which it gives the version of the message."""
+    for_rows: Callable[[Message, Callable[[], Message]], tuple[Callable[[Any], Any], Message] | None] | None = None
+    """A trusted step without effects, behind a split with `size`. It gets a message that stands for many rows, and a
+    function that makes the message of the current row. It returns a function from the body of a row to its new body,
+    and the message that stands for the results; or None if it must see each message."""
     fields_read: Callable[[], Iterable[str]] | None = None
     """The paths of the body that the step reads. `esb explain` names the other fields as never used."""
     programs: Sequence[Any] = ()
@@ -190,6 +194,7 @@ class StepMembers(_Members, frozen=True, kw_only=True):
         "contract": _CONTRACT,
         "explain_result": _METHOD,
         "fields_read": _METHOD,
+        "for_rows": _METHOD,
         "allows_bad": _METHOD,
         "key_ends": _METHOD,
         "apply_with_version": _METHOD,

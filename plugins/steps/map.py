@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext
 from typing import Any, Literal, Protocol
 
@@ -16,6 +16,8 @@ class CompiledMap(Protocol):
     """The map that `context.mapping` returns."""
 
     def apply(self, message: Message, /) -> Any: ...
+
+    def for_rows(self, message: Message, own: Callable[[], Message], /) -> Callable[[Any], Any]: ...
 
     def drop_attributes(self, tree: Any, /, *, warn: bool) -> None: ...
 
@@ -49,11 +51,17 @@ class Map:
         made = self._mapping.apply(message)
         if self._attributes in (False, "warn") and message.format == "xml":
             self._mapping.drop_attributes(made, warn=self._attributes == "warn")
-        plain = self._mapping.plain
         if into is not None:
-            return (message.with_fields([(into, made)], "map", plain=plain),)
-        mark = message.mark_of_codec(message.decimal_mark)
-        mapped = replace(
+            return (message.with_fields([(into, made)], "map", plain=self._mapping.plain),)
+        return (self._mapped(message, made),)
+
+    def for_rows(self, message: Message, own: Callable[[], Message]) -> tuple[Callable[[Any], Any], Message] | None:
+        if self._into is not None or message.format == "xml":
+            return None
+        return self._mapping.for_rows(message, own), self._mapped(message, None)
+
+    def _mapped(self, message: Message, made: Any) -> Message:
+        return replace(
             message,
             body=made,
             format="",
@@ -62,11 +70,10 @@ class Map:
             media_type="",
             changed=True,
             head=0,
-            plain=plain and message.plain,
-            decimal_mark=mark,
+            plain=self._mapping.plain and message.plain,
+            decimal_mark=message.mark_of_codec(message.decimal_mark),
             mapped_from=message.format or message.mapped_from,
         )
-        return (mapped,)
 
 
 def _effect(options: MapOptions) -> StepEffect:

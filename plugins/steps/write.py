@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext
 from typing import Any, Final
 
@@ -137,6 +137,19 @@ class Write:
         head = 0 if self._header_codec is None else len(self._header_codec.head(written))
         media_type = self.codec.media_type
         return (replace(message, body=data, tree=tree, media_type=media_type, changed=True, head=head, plain=False),)
+
+    def for_rows(self, message: Message, own: Callable[[], Message]) -> tuple[Callable[[Any], Any], Message] | None:
+        """Only where `apply` needs nothing but the tree."""
+        has_rules = self._options.omit_empty or self._numbers or self._spells_days or not self._has_point
+        if has_rules or self._header_codec or self._memory_of or message.format == self.format:
+            return None
+        codec, texts = self.codec, self._options.text_columns
+
+        def encode(tree: Any) -> bytes:
+            refuse_misread_numbers(tree, texts=texts)
+            return codec.encode(tree_for(codec, tree), None)
+
+        return encode, message.with_(body=b"")
 
     def _without_empty(self, tree: Any, memory: Any) -> Any:
         """The root element of XML and the rows of JSON Lines stay, also when they are empty."""

@@ -23,7 +23,7 @@ from esb_plugins.formats.xml.simple_reader import NotSimple, SimpleReader
 
 from esb.engine.ingress import preparer
 from esb.engine.routing import planner
-from esb.engine.staged import part_reader
+from esb.engine.staged import alike_rows, part_reader
 from esb.engine.store.sqlite import body_files
 from esb.engine.store.sqlite.body_file import BodyFile
 from esb.message.csv_reader import CsvReader
@@ -137,6 +137,12 @@ WAYS = (
 )
 
 
+ALIKE_ROWS = Way(
+    "alike rows", (alike_rows.AlikeRows, "to_row"), off=[(part_reader, "treats_rows_alike", lambda route: False)]
+)
+"""Needs a split with `size`, and so has routes of its own."""
+
+
 def ways_of(format: str) -> list[Way]:
     return [way for way in WAYS if format in way.formats or not way.formats]
 
@@ -155,8 +161,8 @@ def taking(way: Way) -> Iterator[Counter[str]]:
         return counting
 
     with pytest.MonkeyPatch.context() as patch:
-        for one in WAYS:
+        for one in (*WAYS, ALIKE_ROWS):
             patch.setattr(*one.proof, counted(one, getattr(*one.proof)))
-        for change in [*(change for other in WAYS if other is not way for change in other.off), *way.on]:
+        for change in [*(change for other in (*WAYS, ALIKE_ROWS) if other is not way for change in other.off), *way.on]:
             patch.setattr(*change)
         yield proofs

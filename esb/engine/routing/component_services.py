@@ -53,7 +53,7 @@ from esb.message.element_text import operand_text
 from esb.message.item_scope import ONE_ITEM, ItemScope
 from esb.message.masking import Mask
 from esb.message.masking.secret_search import search_for
-from esb.message.message import Message, MessageScope
+from esb.message.message import Message, MessageScope, RowScope
 from esb.message.sent_secrets import SentSecrets
 from esb.network.callers.gate import Gate
 from esb.network.egress import enforce_egress
@@ -174,6 +174,16 @@ class ScopedMapping:
     def apply(self, message: Message, /) -> Any:
         tree = self._mapping.apply(self._services.scope(message))
         return with_composed_texts(tree, self._composed) if self._composed else tree
+
+    def for_rows(self, message: Message, own: Callable[[], Message], /) -> Callable[[Any], Any]:
+        """Like `apply`, for the bodies of many rows. See `StepMembers.for_rows`."""
+        scope, apply, composed = RowScope(self._services.scope(message), own), self._mapping.apply, self._composed
+
+        def convert(body: Any) -> Any:
+            scope["body"] = body
+            return with_composed_texts(apply(scope), composed) if composed else apply(scope)
+
+        return convert
 
     def drop_attributes(self, tree: Any, /, *, warn: bool) -> None:
         """Replaces the XML elements in a result of `apply` by their texts."""

@@ -210,6 +210,10 @@ class Planner:
         """The work on a message outside of its steps, by which its guesses are located."""
         return Work(self._report, self._work_place, self.spec.name, uid)
 
+    def is_watched(self, step: CompiledStep) -> bool:
+        """Whether the step reads names that no message has had yet, so that messages are searched for them."""
+        return id(step) in self._steps.watch.points
+
     def begins_on_loop(self, size: int) -> bool:
         """Whether the planning of a small body of this size begins on the event loop."""
         if self.affinity.is_bound:

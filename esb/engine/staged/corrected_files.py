@@ -51,10 +51,10 @@ class Correction(Struct, frozen=True):
     originals: Mapping[int, int] = {}
     written: str = ""
 
-    def hold_repeats(self, parts: Sequence[NewMessage], policy: DuplicatePolicy) -> list[NewMessage]:
+    def hold_repeats(self, parts: Sequence[NewMessage], policy: DuplicatePolicy) -> Sequence[NewMessage]:
         """The parts, of which the repeated ones are parked or dropped. With a doubt all are parked."""
         if not (self.doubt or self.repeated):
-            return list(parts)
+            return parts
         reason = self.doubt or f"duplicate: this row came before in the file {self.name!r}, which this file corrects"
         cause: Cause = "" if self.doubt else "duplicate"
         return [

@@ -17,11 +17,13 @@ from esb.engine.routing.compiled_route import all_steps
 from esb.engine.routing.message_keys import content_digest
 from esb.engine.routing.planner import Planner, Unplanned
 from esb.engine.routing.step_runner import DecisionLog, PlanListener
+from esb.engine.staged.alike_rows import AlikeRows, treats_rows_alike
 from esb.engine.staged.carry import Carried, Carry, branches
 from esb.engine.staged.chunk_limit import MAX_CHUNK_PARTS as MAX_CHUNK_PARTS
 from esb.engine.staged.decimal_marks import marks_of
 from esb.engine.staged.resume import message_at_stage, part_variables, read_step, stored_message
 from esb.engine.staged.row_likeness import DESCRIBED_ROWS, LikenessDigests, Rows, describe_cells
+from esb.engine.staged.row_parts import PlannedRows, Row, read_row
 from esb.engine.staged.stored_types import encode_types
 from esb.engine.staged.stored_variables import source_with_variables
 from esb.engine.staged.typed_parts import typed_parts, types_of_parts
@@ -32,6 +34,7 @@ from esb.engine.store.staged.stages import OpenMessage
 from esb.errors import DecodeError, MessageError, Problem
 from esb.message.absent_list import check_absent_list
 from esb.message.content_type import ContentType
+from esb.message.guesses import WORK, call_with
 from esb.message.ids import NumberedUids
 from esb.message.joined_rows import name_part
 from esb.message.message import PROBE_HEADER, BadPart, Message, Part
@@ -134,6 +137,7 @@ class PartReader:
         self._whole_source = self._message.source
         self._about: Mapping[str, Any] = {}
         is_file = bool(file_name(row.source)) and row.made == "source" and PROBE_HEADER not in row.headers
+        self._alike: AlikeRows | None = None
         self.may_have_bad_parts = False  # one that it has planned has ended, or waits at a later stage
         self.may_write = any(to.may_change for step in planner.route.steps for to in step.request_targets.values())
         may_double = planner.route.part_once is None and (self.may_write or not planner.route.only_overwrites)
@@ -155,7 +159,7 @@ class PartReader:
 
     def close(self) -> None:
         """Ends the streams of the codec that are not read to their end."""
-        self._parts = iter(())
+        self._parts, self._alike = iter(()), None
         while self._streams:
             if isinstance(stream := self._streams.pop(), Generator):
                 stream.close()
@@ -213,6 +217,9 @@ class PartReader:
             whole, changed=False, tree=None, head=0, plain=False, codec=codec, raw_is_json=self._raw_json, parent={}
         )
         self._pattern = replace(self._pattern, types=self._part_types())
+        is_followed = self._listener or self._planner.listener or PROBE_HEADER in self._row.headers
+        if not (is_followed or self._raw_json or self._split.carry) and treats_rows_alike(self._planner.route):
+            self._alike = AlikeRows(self._planner, self._to_message)
         call = self._watchdog.thread_call
         for _ in range(skip):
             call.renew(self._row.size)  # a packed body has more parts than its size allows time for
@@ -428,40 +435,55 @@ class PartReader:
                     return [replace(part, count=len(items)) for part in parts]
         return None
 
-    def next_chunk(self, *, only_one: bool = False) -> tuple[list[NewMessage], MessageError | None, bool]:
+    def next_chunk(self, *, only_one: bool = False) -> tuple[Sequence[NewMessage], MessageError | None, bool]:
         """Plans the next parts. Returns them, the error that ends the input, and whether the input is finished."""
-        made: list[NewMessage] = []
+        made: list[Any] = []
+        plans = made if self._alike is None else PlannedRows(made)
         row, size = self._row, part_size(self._planner.spec)
         max_parts = 1 if only_one else max(size, MAX_CHUNK_PARTS // size * size)
         try:
             finished = self._watchdog.guard_in_thread(f"route {row.route}", row.size, self._fill, made, max_parts)
         except MessageError as error:
-            return made, error, False
-        self.may_have_bad_parts |= any(new.stage or new.state != "open" for new in made)
-        return made, None, finished
+            return plans, error, False
+        own = made if self._alike is None else [item.plan for item in made if item.kind is None]
+        self.may_have_bad_parts |= any(new.stage or new.state != "open" for new in own)
+        return plans, None, finished
 
-    def _fill(self, made: list[NewMessage], max_parts: int) -> bool:
+    def _fill(self, made: list[Any], max_parts: int) -> bool:
         """Adds the parts of a chunk, also those before an error of the input; returns whether the input is finished.
         They are read and planned in batches. A listener follows one part to its end before the next."""
         batch_parts = BATCH_PARTS if self._listener is None and self._planner.listener is None else 1
         room, is_finished = MAX_CHUNK_BYTES, False
         while not is_finished and len(made) < max_parts and room > 0:
-            parts: list[Unplanned] = []
+            parts: list[Any] = []
             try:
                 is_finished, room = self._read_batch(parts, min(batch_parts, max_parts - len(made)), room)
             finally:
-                made += self._planner.plan_parts(parts, self._take_turns)
+                made += self._plan_rows(self._alike, parts) if self._alike else self._plan_parts(parts)
         return is_finished
 
-    def _read_batch(self, parts: list[Unplanned], count: int, room: int) -> tuple[bool, int]:
+    def _plan_parts(self, parts: Sequence[Unplanned]) -> list[NewMessage]:
+        return self._planner.plan_parts(parts, self._take_turns)
+
+    def _plan_rows(self, alike: AlikeRows, items: list[Any]) -> list[Row]:
+        """Rows share the plan of the model if they can. Without a model the last row may become one."""
+        call_with(WORK, WORK.get(), alike.plan, items, self._watchdog.thread_call)
+        plans = iter(self._plan_parts([item for item in items if type(item) is Unplanned]))
+        targets = self._planner.route.row_targets
+        rows = [item if type(item) is Row else read_row(next(plans), targets) for item in items]
+        if rows and alike.source is not self._pattern.source:
+            alike.follow(rows[-1], self._pattern)
+        return rows
+
+    def _read_batch(self, parts: list[Row | Unplanned], count: int, room: int) -> tuple[bool, int]:
         """Adds the next parts, each within a time limit of its own, until they fill `room` bytes. Returns whether the
         input is finished, and the room that is left."""
-        call, last = self._watchdog.thread_call, True
+        call, last, begin = self._watchdog.thread_call, True, self._to_row if self._alike else self._to_message
         meter, renewed_s = call.meter, call.meter.used_s
         call.renew(self._row.size)
         for part, last in islice(self._parts, count):
             self._index += 1
-            parts.append(self._to_message(part, last))
+            parts.append(begin(part, last))
             room -= len(part.raw)
             if room <= 0:
                 break
@@ -471,6 +493,19 @@ class PartReader:
         if not self._index:
             self._require_list()
         return last, room
+
+    def _to_row(self, part: Part | BadPart, last: bool) -> Row | Unplanned:
+        """A row can share the plan of the model if it differs from that only in its tree and its place."""
+        alike, index, pattern = self._alike, self._index, self._pattern
+        if alike is None or alike.source is not pattern.source or type(part) is not Part:
+            return self._to_message(part, last)
+        if self._has_new_about(part) or part.memory is not None or part.annotate is not None:
+            return self._to_message(part, last)
+        place = index, self._count or part.count, last, part.line
+        return alike.to_row(part, place, self._uids.uid(index), tree_from(pattern.codec, part.tree))
+
+    def _has_new_about(self, part: Part) -> bool:
+        return part.about is not self._about and bool(part.about or self._about)
 
     def _take_turns(self, parts: Sequence[Unplanned]) -> Iterator[Unplanned]:
         """Gives each part the rest of its own time limit, which holds for all its stages together."""
@@ -486,8 +521,8 @@ class PartReader:
                 part.used_s += meter.used_s - began_s - (call.deadline - deadline)
         renew(0)
 
-    def _to_message(self, part: Part | BadPart, last: bool) -> Unplanned:
-        index, pattern, raw = self._index, self._pattern, part.raw
+    def _to_message(self, part: Part | BadPart, last: bool, index: int = 0) -> Unplanned:
+        index, pattern, raw = index or self._index, self._pattern, part.raw
         uid, place, begin = self._uids.uid(index), (self._row.uid, index, last), self._planner.begin_part
         body = NewBody(data=raw, size=len(raw), media=pattern.media_type)
         count = self._count or (part.count if isinstance(part, Part) else None)
@@ -497,7 +532,7 @@ class PartReader:
             decisions.types = encode_types(part.tree, decisions.marks), b""
         if not isinstance(part, Part):
             return begin(self._bad_message(part, uid), body, place, decisions, part.error)
-        if part.about is not self._about and (part.about or self._about):
+        if self._has_new_about(part):
             pattern = self._renew_pattern(part.about)
         if self._split.carry:
             carried, decisions.carry, error, types = part.outer

@@ -1,15 +1,16 @@
-"""Parts of many rows, for a split with `size`. Each row is planned alone. Rows with the same plan are then stored as
-one part, so that `size` changes no result. `row_sender.py` sends them, and `store/left_rows.py` takes out those that
+"""Parts of many rows, for a split with `size`. Rows with the same plan are stored as one part, so that `size` changes
+no result. `alike_rows.py` plans them quickly, `row_sender.py` sends them, and `store/left_rows.py` takes out those that
 a target refuses."""
 
 from __future__ import annotations
 
 import re
 from collections.abc import Hashable, Iterator, Mapping, Sequence
+from typing import Any
 
 import msgspec
 from msgspec import Struct
-from msgspec.structs import astuple, replace
+from msgspec.structs import replace
 
 from esb.config.sections.part_keys import part_size
 from esb.engine.routing.compiled_route import CompiledRoute, CompiledTarget
@@ -18,48 +19,99 @@ from esb.engine.store.outbox.rows import HELD_STATES, pack
 from esb.engine.store.records import BusinessKeys, NewBody, NewDelivery, NewMessage
 from esb.engine.store.staged.stages import OpenMessage
 from esb.message.ids import NumberedUids
-from esb.message.joined_rows import ANY_KEY, DeliveryRows, PartRows, join_bodies, name_row, to_steps
-from esb.message.message import PROBE_HEADER
+from esb.message.joined_rows import ANY_KEY, DeliveryRows, PartRows, RowPlace, join_bodies, name_row, to_steps
+from esb.message.message import PROBE_HEADER, Part
 
 _decode = msgspec.msgpack.Decoder(DecisionLog).decode
 _encode = msgspec.msgpack.Encoder().encode
 
 
-class _Row(Struct, frozen=True):
+class Row(Struct):
+    """A planned row. Rows of one `kind` can share a part; one without a kind stays alone. With `data` the `plan` is
+    that of another row: this one has that body in each delivery, and the `order_keys` at the targets that overwrite."""
+
     plan: NewMessage
-    number: int
-    line: int
+    kind: Hashable
+    place: RowPlace
+    uid: str
+    raw: bytes
+    keys: BusinessKeys
+    data: bytes | None = None
+    order_keys: Mapping[str, str | None] | None = None
+    part: Part | None = None
+
+    @property
+    def is_usual(self) -> bool:
+        """Whether its own plan has only deliveries, and no decisions such as notes."""
+        return self.kind is not None and self.plan.trace == _encode(DecisionLog(part=self.place))
+
+    def own_plan(self) -> NewMessage:
+        """The plan that the row would get alone."""
+        if self.data is None:
+            return self.plan
+        plan, (index, _, last, _) = self.plan, self.place
+        sent = NewBody(data=self.data, size=len(self.data), media=plan.deliveries[0].media)
+        deliveries = [
+            replace(item, body=None if self.data == self.raw else sent, order_key=self.order_key(item))
+            for item in plan.deliveries
+        ]
+        body, trace = replace(plan.body, data=self.raw, size=len(self.raw)), _encode(DecisionLog(part=self.place))
+        return replace(
+            plan, uid=self.uid, body=body, part=index, last=last, trace=trace, keys=self.keys, deliveries=deliveries
+        )
+
+    def order_key(self, item: NewDelivery) -> str | None:
+        return self.order_keys.get(item.target, item.order_key) if self.order_keys else item.order_key
+
+    def body_of(self, at: int) -> bytes:
+        """The body of a delivery, for a row without `data`."""
+        return (self.plan.deliveries[at].body or self.plan.body).data or b""
+
+    @property
+    def name(self) -> str:
+        return name_row(self.place[0], self.place[3])
+
+
+class PlannedRows(Sequence[NewMessage]):
+    """The plans of `rows`. Each is made only when it is asked for, which `join_rows` does not need."""
+
+    def __init__(self, rows: Sequence[Row]) -> None:
+        self.rows = rows
+
+    def __len__(self) -> int:
+        return len(self.rows)
+
+    def __getitem__(self, at: Any) -> Any:
+        return PlannedRows(self.rows[at]) if isinstance(at, slice) else self.rows[at].own_plan()
 
 
 def join_rows(route: CompiledRoute, plans: Sequence[NewMessage], each_alone: bool = False) -> list[NewMessage]:
     """The parts for these planned rows, in the order of their first rows. A row that has ended stays alone."""
     if not plans or PROBE_HEADER in plans[0].headers:
         return list(plans)
-    groups = [[_read_row(new)[0]] for new in plans] if each_alone else _group(route, plans)
-    parts = [_join(rows) if len(rows) > 1 else _with_line(_alone(route, rows[0]), rows[0]) for rows in groups]
+    rows = plans.rows if isinstance(plans, PlannedRows) else [read_row(new, route.row_targets) for new in plans]
+    groups = [[row] for row in rows] if each_alone else _group(route, rows)
+    parts = [_join(rows) if len(rows) > 1 else _with_line(_alone(rows[0]), rows[0].name) for rows in groups]
     return [with_any_key(route, part) for part in parts]
 
 
-def _with_line(part: NewMessage, row: _Row) -> NewMessage:
+def _with_line(part: NewMessage, place: str) -> NewMessage:
     """A held row with its place in its reason. The error of a reader has it already."""
-    place = name_row(row.number, row.line)
     if part.state not in HELD_STATES or re.search(rf"\b{place}\b", part.reason):
         return part
     return replace(part, reason=f"{part.reason} ({place})")
 
 
-def _group(route: CompiledRoute, plans: Sequence[NewMessage]) -> list[list[_Row]]:
+def _group(route: CompiledRoute, rows: Sequence[Row]) -> list[list[Row]]:
     """A row joins an earlier part only if it overtakes no row of its order key. A part has one value of a key that
     overwrites, so a refused row can be tried again behind its part."""
-    groups: list[list[_Row]] = []
+    groups: list[list[Row]] = []
     filling: dict[Hashable, int] = {}
     earliest: dict[tuple[str, str], int] = {}
     targets, size = route.row_targets, part_size(route.spec)
-    for new in plans:
-        row, decisions = _read_row(new)
-        way = _way_of(new, targets)
-        kind = way and (way, decisions, id(new.source), _count_keys(new.keys) if new.keys else None)
-        lines = _lines_of(new) if route.is_ordered else ()
+    for row in rows:
+        kind = (row.kind, _count_keys(row.keys)) if row.kind and row.keys else row.kind
+        lines = _lines_of(row) if route.is_ordered else ()
         at = filling.get(kind, -1) if kind else -1
         if at < 0 or len(groups[at]) == size or (lines and any(earliest.get(it, 0) > at for it in lines)):
             at = filling[kind] = len(groups)
@@ -70,16 +122,16 @@ def _group(route: CompiledRoute, plans: Sequence[NewMessage]) -> list[list[_Row]
     return groups
 
 
-def _lines_of(new: NewMessage) -> list[tuple[str, str]]:
-    return [(item.target, item.order_key) for item in new.deliveries if item.order_key is not None]
+def _lines_of(row: Row) -> list[tuple[str, str]]:
+    return [(item.target, key) for item in row.plan.deliveries if (key := row.order_key(item)) is not None]
 
 
-def _read_row(new: NewMessage) -> tuple[_Row, bytes]:
-    """A row, and its decisions without its place."""
-    decisions = _decode(new.trace)
+def read_row(new: NewMessage, targets: Mapping[str, CompiledTarget] | None = None) -> Row:
+    """The row with this plan of its own. Its kind is its way, its decisions without its place, and its source."""
+    decisions, way = _decode(new.trace), _way_of(new, targets)
     assert decisions.part is not None
-    (index, _, _, line), decisions.part = decisions.part, None
-    return _Row(new, index, line or 0), _encode(decisions)
+    place, decisions.part = decisions.part, None
+    return Row(new, way and (way, _encode(decisions), id(new.source)), place, new.uid, new.body.data or b"", new.keys)
 
 
 def _way_of(new: NewMessage, targets: Mapping[str, CompiledTarget] | None) -> bytes | None:
@@ -115,40 +167,43 @@ def with_any_key(route: CompiledRoute, part: NewMessage) -> NewMessage:
     return replace(part, deliveries=deliveries)
 
 
-def _join(rows: Sequence[_Row]) -> NewMessage:
-    plans, indexes, lines = zip(*map(astuple, rows), strict=True)
-    first, whole, steps = rows[0].plan, rows[0].plan.parent or "", to_steps(indexes)
-    data, layout = join_bodies([new.body.data for new in plans])
+def _join(rows: Sequence[Row]) -> NewMessage:
+    indexes, _, lasts, lines = zip(*[row.place for row in rows], strict=True)
+    first, whole, steps = rows[0].own_plan(), rows[0].plan.parent or "", to_steps(indexes)
+    data, layout = join_bodies([row.raw for row in rows])
     decisions = _decode(first.trace)
-    decisions.rows = PartRows(steps, to_steps(lines), layout, tuple(first.keys))
+    decisions.rows = PartRows(steps, to_steps([line or 0 for line in lines]), layout, tuple(first.keys))
     return replace(
         first,
         uid=NumberedUids(whole, "rows").uid(indexes[0]),
         body=NewBody(data=data, size=len(data), media=first.body.media),
-        keys=join_keys([new.keys for new in plans]),
+        keys=join_keys([row.keys for row in rows if row.keys]),
         trace=_encode(decisions),
-        last=plans[-1].last,
-        deliveries=list(_join_deliveries(plans, DeliveryRows(whole, steps), data)),
+        last=lasts[-1],
+        deliveries=list(_join_deliveries(first, rows, DeliveryRows(whole, steps), data)),
     )
 
 
-def _alone(route: CompiledRoute, row: _Row) -> NewMessage:
+def _alone(row: Row) -> NewMessage:
     """A row that shares no part, as after a crash. It has the delivery id and the line that it would have in one."""
-    if _way_of(row.plan, route.row_targets) is None:
-        return row.plan
-    place = DeliveryRows(row.plan.parent or "", [row.number], line=row.line or None)
-    deliveries = [replace(item, values=place.added_to(item.values)) for item in row.plan.deliveries]
-    return replace(row.plan, deliveries=deliveries)
+    plan = row.own_plan()
+    if row.kind is None:
+        return plan
+    place = DeliveryRows(plan.parent or "", [row.place[0]], line=row.place[3] or None)
+    return replace(plan, deliveries=[replace(item, values=place.added_to(item.values)) for item in plan.deliveries])
 
 
-def _join_deliveries(plans: Sequence[NewMessage], rows: DeliveryRows, own: bytes) -> Iterator[NewDelivery]:
+def _join_deliveries(first: NewMessage, rows: Sequence[Row], places: DeliveryRows, own: bytes) -> Iterator[NewDelivery]:
     """Equal bodies are stored once, also that of the part itself."""
     bodies: dict[bytes, NewBody | None] = {own: None}
-    for at, item in enumerate(plans[0].deliveries):
-        data, layout = join_bodies([(new.deliveries[at].body or new.body).data or b"" for new in plans])
+    for at, item in enumerate(first.deliveries):
+        data, layout = join_bodies([row.body_of(at) if row.data is None else row.data for row in rows])
         body = bodies.setdefault(data, NewBody(data=data, size=len(data), media=item.media))
-        key = item.order_key if len({new.deliveries[at].order_key for new in plans}) == 1 else ANY_KEY
-        yield replace(item, body=body, order_key=key, values=replace(rows, layout=layout).added_to(item.values))
+        has_others = item.order_key is not None and any(
+            row.order_key(row.plan.deliveries[at]) != item.order_key for row in rows
+        )
+        key = ANY_KEY if has_others else item.order_key
+        yield replace(item, body=body, order_key=key, values=replace(places, layout=layout).added_to(item.values))
 
 
 def join_keys(of_rows: Sequence[BusinessKeys]) -> BusinessKeys:
@@ -176,10 +231,9 @@ def divide_part(part: OpenMessage, data: bytes) -> list[OpenMessage]:
 def join_again(plans: Sequence[NewMessage]) -> NewMessage:
     """The new plan of a stored part. It fails unless all rows go the same way: a replay or an update replaces whole
     deliveries, and would lose the rows that have left one."""
-    rows, way = [row for row, _ in map(_read_row, plans)], _way_of(plans[0], None)
+    rows, way = list(map(read_row, plans)), _way_of(plans[0], None)
     odd = next((row for row in rows if way is None or _way_of(row.plan, None) != way), None)
     if odd is None:
         return _join(rows)
-    place = name_row(odd.number, odd.line)
-    reason = f"{place} no longer goes with the other rows of its part: {odd.plan.reason or 'it has another way'}"
+    reason = f"{odd.name} no longer goes with the other rows of its part: {odd.plan.reason or 'it has another way'}"
     return odd.plan.ended("quarantined", reason)

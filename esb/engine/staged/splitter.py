@@ -452,7 +452,7 @@ class Splitter:
 
 def _next_chunk(
     reader: PartReader, row: OpenMessage, done: int, only_one: bool
-) -> tuple[list[NewMessage], MessageError | None, bool]:
+) -> tuple[Sequence[NewMessage], MessageError | None, bool]:
     """The next chunk. Once parts are made, a failure ends the split like bad input, so that its file is remembered."""
     try:
         return reader.next_chunk(only_one=only_one)

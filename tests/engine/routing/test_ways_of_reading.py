@@ -8,11 +8,19 @@ from random import Random
 from typing import Any
 
 import pytest
+from esb_plugins.formats.json import JsonCodec, Options
 from support.varied_documents import FILES, KINDS, Kind
-from support.ways import PLAIN, WAYS, Way, taking, ways_of
+from support.ways import ALIKE_ROWS, PLAIN, WAYS, Way, taking, ways_of
 
 from esb import Incoming
+from esb.engine.routing.guess_places import MadeGuess, add_origin
+from esb.engine.routing.planner import Planner
+from esb.engine.staged.part_reader import PartReader
+from esb.engine.staged.row_parts import join_rows
+from esb.engine.store.staged.stages import OpenMessage
+from esb.message.guesses import noting_guesses
 from esb.plugin.registry import load_plugins
+from esb.plugin.watchdog import Watchdog
 from esb.testing.harness import Harness, open_harness
 
 STEP_BETWEEN = """{ set = { "header.x" = '"1"' } }, """
@@ -114,6 +122,109 @@ async def test_all_ways_give_the_same_results(name: str) -> None:
 @pytest.mark.parametrize("name", KINDS)
 async def test_all_ways_give_the_same_results_for_all_expressions(name: str, seed: int) -> None:
     await compare_ways(name, seed, ways_of(KINDS[name].format), documents=6, splits=len(KINDS[name].values))
+
+
+ROW_TARGETS = """
+[defaults]
+owner = "tests@example.org"
+[target.table]
+sql = "sqlite:///shop.db"
+table = "stock"
+[target.keyed]
+sql = "sqlite:///shop.db"
+table = "stock"
+upsert = "key"
+[target.lines]
+file = "out"
+name = "rows.txt"
+append = true
+order_by = "all"
+[map.again]
+key = 'body.key'
+before = '[body, part.index]'
+"""
+ROW_KEYS = ("string(part.index % 4)", "part.index % 5 == 3 ? dyn(null) : dyn(part.index)", "10 / (part.index % 4 - 3)")
+ROW_VALUES = (
+    "body",
+    "[part, has(part.line), part.?count.orValue(0)]",
+    '[uuid(), uuid("x"), message.id, now, today]',
+    "[size(raw), source, header]",
+    "[1, 2].map(n, [n, body, part.index])",
+    "part.index % 3 == 0 ? double('NaN') : 1.0",
+    "[body.sku < '5', body.n == 5]",
+)
+ROW_STEPS = ('{ write = "json" }', '{ map = "again" }, { write = "jsonl" }', '{ write = "json", omit_empty = true }')
+WITH_ALIKE_ROWS = ("json", "jsonl", "csv", "csv foot", "xlsx", "text", "fixed", "copybook")
+"""The parts of other kinds may have more than a tree, or not be streamed."""
+
+
+def sized_config(kind: Kind, chance: Random, version: int) -> str:
+    """A route for each of ROW_VALUES. The first one is the most usual."""
+    text = f"esb = {version}{ROW_TARGETS}"
+    for at, value in enumerate(ROW_VALUES):
+        keys = chance.choice(("", ', keys = { at = "{part.index}" }', ', keys = { at = "{6 / (part.index - 2)}" }'))
+        steps, to = chance.choice(ROW_STEPS[: at + 1]), chance.sample(["table", "keyed", "lines"], 1 + at % 3)
+        split = f'{{ split = "{kind.path}", size = {chance.choice((3, 500))}{keys} }}'
+        text += f"[map.row{at}]\nkey = '{chance.choice(ROW_KEYS)}'\nvalue = '''{value} '''\n"
+        text += f'[route.rows{at}]\nfrom = {{ memory = "rows{at}" }}\nto = {json.dumps(to)}\n'
+        text += f'do = [{{ read = "{kind.format}"{kind.options} }}, {split}, {{ map = "row{at}" }}, {steps}]\n'
+    return text
+
+
+def planned_rows(planner: Planner, bus: Harness, body: bytes) -> list[Any]:
+    """All that a split decides: the plan of each row, the parts, the error of the input, and each guess with its row."""
+    row = OpenMessage(
+        row=1,
+        uid="file",
+        made="source",
+        route=planner.spec.name,
+        caller="",
+        accepted_at=1.0,
+        stage="split:1",
+        headers={"x": "1"},
+        source={"from": "a"},
+        config_hash="",
+        body=body,
+        body_file=None,
+        media="",
+        size=len(body),
+    )
+    guesses: set[MadeGuess] = set()
+    reader, found = PartReader(planner, row, JsonCodec(Options()), Watchdog(10)), []
+    with noting_guesses(lambda guess: guesses.add(add_origin(guess))):
+        error, is_finished = reader.start(0), False
+        while error is None and not is_finished:
+            plans, error, is_finished = reader.next_chunk()
+            found += [list(plans), join_rows(planner.route, plans), join_rows(planner.route, plans, each_alone=True)]
+    reader.close()
+    return [found, str(error), guesses, reader.may_have_bad_parts]
+
+
+async def compare_sized_ways(name: str, seed: int, documents: int) -> None:
+    kind, chance = KINDS[name], Random(f"{name} {seed}")
+    bodies = [max((kind.make(chance) for _ in range(6)), key=len) for _ in range(documents)]
+    config = sized_config(kind, chance, 2 - seed % 2)
+    async with open_harness(config, files=FILES, real=["table", "keyed", "lines"]) as bus:
+        planners, results = [bus.bus.planners.current(route) for route in bus.bus.config.routes], []
+        for way in (PLAIN, ALIKE_ROWS):
+            with taking(way) as proofs:
+                results.append([planned_rows(planner, bus, body) for planner in planners for body in bodies])
+            assert bool(proofs[ALIKE_ROWS.name]) == (way is ALIKE_ROWS) or name not in WITH_ALIKE_ROWS
+    for alone, alike in zip(*results, strict=True):
+        assert alike == alone, config
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", ["json", "csv", "csv foot", "fixed"])
+async def test_rows_that_share_a_plan_get_the_plans_that_they_get_alone(name: str) -> None:
+    await compare_sized_ways(name, 0, documents=2)
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("seed", [1, 2, 3])
+@pytest.mark.parametrize("name", KINDS)
+async def test_rows_that_share_a_plan_get_these_plans_in_both_formats(name: str, seed: int) -> None:
+    await compare_sized_ways(name, seed, documents=8)
 
 
 def test_each_way_is_proved_by_some_documents() -> None:

@@ -169,6 +169,13 @@ async def test_size_changes_no_result_and_the_newest_value_wins(tmp_path, format
     assert messages[1] < messages[0]
 
 
+async def test_a_step_with_an_effect_sees_each_row_once_beside_a_bad_row(tmp_path, caplog):
+    caplog.set_level("INFO")
+    async with running(tmp_path, ('{ map = "row" }', '{ log = "seen {body.sku}" }, { map = "row" }')) as bus:
+        await load(bus, file_of(120, A70="many"))
+    assert caplog.text.count("seen A") == 120
+
+
 async def test_an_appended_file_has_its_header_once(tmp_path):
     changes = ('["db"]', '["log"]'), ('write = "json"', 'write = "csv", header = "once"'), ("size = 10", "size = 50")
     async with running(tmp_path, *changes) as bus:

@@ -1,0 +1,99 @@
+"""The quick way of a split with `size`, for a route that treats all rows alike. One row is planned as usual, and is the
+model. Of the others the steps make only the body (`StepMembers.for_rows`), and they share the plan of the model. A row
+for which that fails gets a plan of its own."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+from msgspec.structs import astuple, replace
+
+from esb.engine.routing.compiled_route import CompiledRecipients, CompiledRoute
+from esb.engine.routing.message_keys import fill_business_keys
+from esb.engine.routing.planner import Planner, Unplanned
+from esb.engine.routing.step_runner import PLUGIN_ERRORS
+from esb.engine.staged.row_parts import Row
+from esb.message.guesses import WORK, Work
+from esb.message.joined_rows import RowPlace
+from esb.message.message import Message, Part, RowScope
+from esb.plugin.watchdog import GuardedCall
+
+
+def treats_rows_alike(route: CompiledRoute) -> bool:
+    """Whether all rows pass the same steps, of which only the last writes, and go directly to the same targets."""
+    steps, _ = route.section_after(route.split_index or 0)
+    targets = [to.direct if isinstance(to, CompiledRecipients) else None for to in route.always]
+    return (
+        bool(steps and targets)
+        and not route.cases
+        and [step for step in steps if step.effect.body == "written"] == [steps[-1]]
+        and all(step.members.for_rows and step.condition is None and not step.foreign for step in steps)
+        and all(it is not None and it.name in route.row_targets and not it.placeholders for it in targets)
+    )
+
+
+class AlikeRows:
+    """Plans the rows of one message. `begin` prepares a row for a plan of its own. Only rows with this `source` can
+    share the plan of the model; it is None without a model."""
+
+    def __init__(self, planner: Planner, begin: Callable[[Part, bool, int], Unplanned]) -> None:
+        self._planner = planner
+        self._begin = begin
+        self._finders = {name: to.overwrite_key for name, to in planner.route.row_targets.items() if to.overwrite_key}
+        self.source: object = None
+
+    def follow(self, model: Row, pattern: Message) -> None:
+        """Takes this row as the model, if others can share its plan. `pattern` has the values that all rows share."""
+        planner, message, self.source = self._planner, pattern, None
+        has_keys = all(item.order_key for item in model.plan.deliveries if item.target in self._finders)
+        if not (model.is_usual and has_keys and model.plan.source is pattern.source):
+            return
+        self._model, self._scope = model, RowScope(planner.scope(pattern), self._own_message)
+        self._stages = [(planner.work_on(""), self._fill_keys)] if planner.route.part_keys else []
+        for step in planner.route.section_after(planner.route.split_index or 0)[0]:
+            found = step.members.for_rows and step.members.for_rows(message, self._own_message)
+            if not found or planner.is_watched(step):
+                return
+            self._stages.append((replace(planner.work_on(""), place=step.spec.place), found[0]))
+            message = found[1]
+        if self._finders:
+            self._stages.append((planner.work_on(""), self._find_order_keys))
+        self.source = pattern.source
+
+    def to_row(self, part: Part, place: RowPlace, uid: str, tree: Any) -> Row:
+        """A row for `plan`. Its `data` is its body between the steps."""
+        return Row(self._model.plan, self._model.kind, place, uid, part.raw, {}, tree, None, part)
+
+    def plan(self, items: list[Row | Unplanned], call: GuardedCall) -> None:
+        """Passes the rows through one stage after the other, each row within a time limit. One that fails is replaced
+        by an `Unplanned`: its own plan has the error again, and names the cause. The caller restores `WORK`."""
+        for work, convert in self._stages if self.source is not None else ():
+            report, place, route, _ = astuple(work)
+            for at, row in enumerate(items):
+                if type(row) is Row:
+                    self._row = row
+                    call.renew(len(row.raw))
+                    WORK.set(Work(report, place, route, row.uid))
+                    try:
+                        row.data = convert(row.data)
+                    except PLUGIN_ERRORS:
+                        items[at] = self._begin_alone()
+
+    def _fill_keys(self, body: Any) -> Any:
+        self._scope["body"] = body
+        self._row.keys = fill_business_keys(self._planner.route.part_keys, self._scope)
+        return body
+
+    def _find_order_keys(self, body: bytes) -> bytes:
+        self._row.order_keys = {name: find({}, body) for name, find in self._finders.items()}
+        if None in self._row.order_keys.values():
+            raise LookupError("a row without an order key has another plan")
+        return body
+
+    def _begin_alone(self) -> Unplanned:
+        assert self._row.part is not None
+        return self._begin(self._row.part, self._row.place[2], self._row.place[0])
+
+    def _own_message(self) -> Message:
+        return self._begin_alone().message
