@@ -32,6 +32,8 @@ from esb.plugin.registry import is_unchanged
 
 _CONSTANT: Final = re.compile(r"""\s*("([^"\\]|\\.)+"|'([^'\\]|\\.)+')\s*""")
 _TEMPLATE_PLACE: Final = re.compile(r" \((?:goes into|used in) [^()\n]{1,1000}:\d+\)")
+_USER_ONLY: Final = re.compile(r"^((?:postgres(?:ql)?|mariadb|mysql|sftp|ftps?)://)[\w.-]+@")
+"""A user without a password. With other schemes, such as https, that name may be a token."""
 _FIELD_PATH: Final = re.compile(r"body(\.\w+|\[[^\]]*\])+")
 """As in `tokenize = ["body.iban"]`, whose key looks like that of a secret."""
 
@@ -60,7 +62,8 @@ def find_hidden(bus: Bus, file: str, text: str) -> HiddenTexts:
         is_computed = is_computed or ("do" in item.place and _FIELD_PATH.fullmatch(str(item.value)) is not None)
         names_field = is_computed or section in ("lookup", "decision") or key == "key" or "keys" in item.place
         key = "password" if section == "secrets" else "" if names_field else key
-        return bool(mask_value(key, item.value, mask) != item.value)
+        value = _USER_ONLY.sub(r"\1", item.value) if isinstance(item.value, str) else item.value
+        return bool(mask_value(key, value, mask) != value)
 
     try:
         return HiddenTexts(text, file, is_secret)

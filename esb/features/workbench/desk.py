@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import Awaitable, Callable, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
@@ -44,6 +44,7 @@ from esb.features.workbench.requests import (
     Varied,
     WorkRequest,
 )
+from esb.features.workbench.stand_ins import StandIn
 from esb.features.workbench.trial.job import MAX_SAMPLE_BYTES, Action
 
 MAX_TABLE_BYTES: Final = 50_000
@@ -58,6 +59,7 @@ class FileText(Struct, frozen=True):
     on_disk: str
     shown: str
     tried: str
+    stand_ins: Sequence[StandIn] = ()
 
 
 class Change(Struct, frozen=True):
@@ -200,6 +202,7 @@ class Desk:
             "main_file": str(self._file),
             "is_guarded": self._is_in_bus,
             "texts": {name: item.tried for name, item in texts.items()},
+            "stand_ins": [one for item in texts.values() for one in item.stand_ins],
             "work": {name: request[name] for name in _WORK_FIELDS if name in request},
         }
         process = self._process.second if action == "vary" else self._process

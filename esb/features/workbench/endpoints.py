@@ -8,6 +8,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from esb.admin.changes.config_view import mask_of, mask_value
 from esb.admin.control_bus import ControlBus
 from esb.admin.endpoints.endpoint import Endpoint
 from esb.admin.request_parsing import BadRequest, NotFound
@@ -30,17 +31,22 @@ from esb.features.workbench.requests import (
     Varied,
     WorkRequest,
 )
+from esb.features.workbench.stand_ins import make_stand_in
 
 _UNREACHABLE_KINDS: Final = ("auth", "secrets")
 """No expression reads these sections, and they would not load without their hidden values."""
 
 
 def _hide(bus: Bus, name: str, text: str) -> FileText:
-    shown = find_hidden(bus, name, text).hide()
-    pairs = zip(split_sections(text), split_sections(shown), strict=True)
-    return FileText(
-        text, shown, "".join((one if one.kind in _UNREACHABLE_KINDS else other).text for one, other in pairs)
-    )
+    hidden, mask = find_hidden(bus, name, text), mask_of(bus)
+    pairs = zip(split_sections(text), split_sections(shown := hidden.hide()), strict=True)
+    tried = "".join((one if one.kind in _UNREACHABLE_KINDS else other).text for one, other in pairs)
+    stand_ins = [
+        make_stand_in(name, mark, item, mask_value(item.role[1], str(item.value), mask))
+        for mark, item in hidden.list_values()
+        if item.keys[0] not in _UNREACHABLE_KINDS
+    ]
+    return FileText(text, shown, tried, stand_ins)
 
 
 async def _read_hidden_texts(control: ControlBus) -> dict[str, FileText]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import base64
 import json
+import re
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
@@ -53,6 +54,29 @@ place = '"in " + body.found.City'
 from = { memory = "decides" }
 do = [{ read = "xml" }, { decide = "a", into = "body.found" }, { map = "place" }, { write = "json" }]
 to = ["books"]
+"""
+WITH_FORMS = """
+[target.postgres]
+sql = "postgresql://erp@127.0.0.1:1/erp"
+password = "secret:field-key"
+table = "prices"
+[target.maria]
+sql = "mariadb://erp%40site@127.0.0.1:1/erp"
+password = "secret:field-key"
+table = "prices"
+[target.hook]
+http = "POST http://127.0.0.1:1/in?name=Qzaddress7"
+headers = { name = "Qzheader7" }
+[target.files]
+file = "forms"
+name = "{body.card}.json"
+[route.forms]
+from = { memory = "forms" }
+do = [{ read = "json", types = { card = "int" } }, { set = { "body.token" = '"Qzset7"' } }, { write = "json" }]
+cases = [
+  { name = "known", when = 'body.iban == "x"', to = ["hook", "files"] },
+  { name = "rest", otherwise = true, to = ["postgres", "maria"] },
+]
 """
 PEOPLE = USERS + user_section("adam", "admin") + limited_user("olaf", 'other = ["payloads"]', "admin")
 ARTICLE = "article = 'item.Article'"
@@ -163,6 +187,19 @@ class TestInOneProcess:
         shown = json.loads(tried["outputs"][0]["text"])["lines"][0]["city"][::-1]
         assert "Weber" in shown and "Bonn" not in shown
         assert f"/messages/{own}" in str(await call(bus, "/actions"))
+
+    @pytest.mark.slow
+    async def test_a_route_whose_hidden_values_have_a_form_is_tried_and_keeps_its_secrets(self, tmp_path: Path) -> None:
+        text = CONFIG + PROTECTED.replace('"City"', '"name"') + WITH_FORMS + PEOPLE
+        async with open_page_bus(tmp_path, text, {"key": "k" * 40}) as bus:
+            opened, given = await call(bus, "open", {"route": "forms"}), [sample('{"iban": "x", "card": "7"}')]
+            assert "postgresql://erp@" in opened["text"] and "Qz" not in str(opened)
+            tried = await call(bus, "try", edited(opened, samples=given))
+            assert [str(fault) for fault in tried["faults"] if fault["severity"] == "error"] == []
+            assert {item["target"] for item in tried["outputs"]} >= {"hook", "files"} and "Qz" not in str(tried)
+            for mark in re.findall(r'"\*\*\*\d+"', opened["text"]):
+                copied = edited(opened, "{ write =", f'{{ set = {{ "body.x" = {mark} }} }}, {{ write =', samples=given)
+                assert "Qz" not in str(await call(bus, "try", copied))
 
     async def test_no_expression_reaches_a_secret_variable_or_the_value_of_a_token(self, bus: PageBus) -> None:
         await bus.harness.send("protect", '{"iban": "Qziban7"}')

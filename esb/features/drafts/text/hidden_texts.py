@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
 from typing import Final
 
 from msgspec import Struct
@@ -35,6 +36,11 @@ class WrittenValue(Struct, frozen=True):
         keys = [part for part in self.place if isinstance(part, str)]
         return self.place[0], keys[-2] if keys[::2] == ["template", "params", "default"] else keys[-1]
 
+    @property
+    def keys(self) -> tuple[str, ...]:
+        """Its place without the name of its section, and without the numbers of items."""
+        return tuple(part for part in (self.place[0], *(self.place[2:] or self.place[1:])) if isinstance(part, str))
+
 
 def _list_literals(text: str, file: str) -> Iterator[WrittenValue]:
     values = syntax.parse(text, file)
@@ -60,6 +66,10 @@ class HiddenTexts:
     def hide(self) -> str:
         """The text with marks."""
         return _replace(self._text, [(item, f'"{HIDDEN}{number}"') for number, item in self._hidden.items()])
+
+    def list_values(self) -> list[tuple[str, WrittenValue]]:
+        """Each hidden value after its mark."""
+        return [(f"{HIDDEN}{number}", item) for number, item in self._hidden.items()]
 
     def hide_in(self, message: str) -> str:
         """A message without these values."""
@@ -90,6 +100,16 @@ class HiddenTexts:
                 raise ConfigError(Problem("C951", message, hint, self._file, line, column))
             changes.append((item, value))
         return _replace(edited, changes)
+
+
+def fill_marks(text: str, literals: Mapping[tuple[tuple[str, ...], str], str]) -> str:
+    """The text with a literal for each pair of keys and mark. A mark that was moved to other keys stays, and so do all
+    marks of a text that is not TOML."""
+    with suppress(ConfigError):
+        items = _list_literals(text, "") if literals and _MARK.search(text) else ()
+        found = ((item, literals.get((item.keys, str(item.value)))) for item in items)
+        return _replace(text, [(item, literal) for item, literal in found if literal])
+    return text
 
 
 def without_numbers(text: str) -> str:

@@ -8,6 +8,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.admin.request_parsing import BadRequest
+from esb.features.workbench.stand_ins import StandIn
 
 MAX_SAMPLE_BYTES: Final = 10_000_000
 MAX_REMEMBERED_BYTES: Final = 100_000_000
@@ -79,6 +80,7 @@ class Job(Struct, frozen=True, kw_only=True):
     texts: dict[str, str]
     is_guarded: bool
     work: Work
+    stand_ins: tuple[StandIn, ...] = ()
 
 
 class DataLacking(Exception):

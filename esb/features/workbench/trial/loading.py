@@ -23,6 +23,7 @@ from esb.errors import ConfigError, Problem
 from esb.features.drafts.text.guard import guard_draft
 from esb.features.workbench.excerpt import EDITED_KINDS, choose_route, keep_sections, select_needed, split_sections
 from esb.features.workbench.requests import Fault
+from esb.features.workbench.stand_ins import fill_texts, select_real
 from esb.features.workbench.trial.job import Job
 from esb.message.masking import Mask
 from esb.plugin.registry import Registry
@@ -132,7 +133,7 @@ def load_with_tests(job: Job, registry: Registry) -> Config:
 
 
 def _fill_marks(text: str) -> str:
-    """The text with `***` for the mark of each hidden value; in a map and in a `set` as an expression."""
+    """The text with `***` for each mark that has no stand-in; in a map and in a `set` as an expression."""
 
     def fill(kind: str, mark: re.Match[str]) -> str:
         return (mark[1] or "") + """'"***"'""" if kind == "map" or mark[1] else '"***"'
@@ -171,11 +172,11 @@ class _ExcerptLoader:
         needed, name = frozenset(keys), job.work.file
         on_disk = {file: keep_sections(text, needed) for file, text in job.texts.items()}
         above = keep_sections(job.texts[name], needed.difference(job.work.sections))
-        self._lacks_values = job.is_guarded and _uses_marks([*{**on_disk, name: above}.values(), job.work.text])
-        fill = _fill_marks if job.is_guarded else str  # only a bus hides values
-        self._on_disk = {file: fill(text) for file, text in on_disk.items()}
-        self._above = fill(above) + "\n"
-        self._lines = fill(job.work.text).split("\n")
+        self._lacks_values = False
+        self._real = select_real(self._main, registry, on_disk, job.stand_ins)
+        self._on_disk = on_disk
+        self._above = above + "\n"
+        self._lines = job.work.text.split("\n")
         self._path = self._main.parent / name
         self._offset = self._above.count("\n")
 
@@ -213,8 +214,11 @@ class _ExcerptLoader:
     def load_once(self, *, include_tests: bool = False) -> tuple[Config | None, Sequence[Problem]]:
         texts = {**self._on_disk, self._job.work.file: self._above + "\n".join(self._lines)}
         try:
-            if self._job.is_guarded:
-                guard_draft(self._main, self._registry, self._on_disk, texts)
+            if self._job.is_guarded:  # only a bus hides values
+                on_disk, texts = (fill_texts(one, self._real, is_real=True) for one in (self._on_disk, texts))
+                self._lacks_values |= _uses_marks(texts.values())
+                on_disk, texts = (self._fill_masked(one) for one in (on_disk, texts))
+                guard_draft(self._main, self._registry, on_disk, texts)
         except ConfigError as error:
             return None, error.problems
         tables = encode_tables(self._job.work.tables)
@@ -228,6 +232,9 @@ class _ExcerptLoader:
         return config, [
             item for item in problems if self._index(item) >= 0 or not item.place.startswith(("user.", "group."))
         ]
+
+    def _fill_masked(self, texts: Mapping[str, str]) -> dict[str, str]:
+        return {name: _fill_marks(text) for name, text in fill_texts(texts, self._job.stand_ins, is_real=False).items()}
 
     def _remove_syntax_errors(self) -> list[Problem]:
         """TOML is read up to its first error, so each one takes a round."""
