@@ -97,7 +97,11 @@ def _print_status(response: BusStatus) -> None:
     ]
     print_table(targets, ["target", "delivered", "waiting", "parked", "dead", "oldest", "paused"])
     for item in response["targets"]:
-        print_forecast(item["name"], item["waiting"], item.get("pace"))
+        if in_turn := item.get("in_turn"):
+            waiting = counted(in_turn, "more message waits for its turn", "more messages wait for their turn")
+            print_line(f"backlog of {item['name']}: {waiting} (order_by of a route)")
+        else:
+            print_forecast(item["name"], item["waiting"], item.get("pace"))
         if item["in_broker"]:
             verb = "is" if item["in_broker"] == 1 else "are"
             print_line(f"{counted(item['in_broker'], 'delivery', 'deliveries')} to {item['name']} {verb} in the broker")

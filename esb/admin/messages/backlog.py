@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable, Mapping
 from time import time
 from typing import Any, NotRequired, TypedDict
@@ -27,7 +28,9 @@ from esb.admin.store import message_queries, waiting_queries
 from esb.admin.store_access import StoreAccess
 from esb.config.head import bus_time_zone
 from esb.config.model import Config
+from esb.config.route_graph import DIRECT_EDGES, RouteGraph
 from esb.config.sections.part_keys import part_size
+from esb.config.tools.graph import list_recipients, list_targets
 from esb.engine.bus import Bus
 from esb.engine.delivery.flow_control import BY_OPENING_HOURS
 from esb.engine.store.journeys import DeliveryRow, MessageRow
@@ -164,6 +167,15 @@ class Backlog:
                 asked = waiting_queries.count_joined_rows, name, state, known.get((name, state), {})
                 known[name, state] = await self._query(*asked) if counts[name] else {}
                 found[name] = sum(known[name, state].values()) + with_own * counts[name]
+        return found
+
+    async def count_in_turn(self) -> Counter[str]:
+        """For each target, the messages that wait for their turn on a route that may lead to it."""
+        found, config = Counter[str](), self._config
+        for name, count in await self._query(waiting_queries.count_in_turn):
+            routes = RouteGraph(config.routes, DIRECT_EDGES).reached([name])
+            names = {item for route in routes for item in list_recipients(route, config)}
+            found.update(dict.fromkeys(list_targets(names, config), count))
         return found
 
     def measure_pace(self, target: str, halt: Halt | None) -> PaceJson:

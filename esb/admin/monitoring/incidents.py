@@ -132,18 +132,21 @@ def _severity_of(state: str) -> Severity:
 
 def _of_alerts(status: BusStatus, shown: Collection[tuple[str, str]] = ()) -> Iterator[Incident]:
     """The open incidents of `[alert.*]`, except incidents whose cause is `shown` as a component with a severity."""
+    working = {(f"target.{item['name']}", "down") for item in status["targets"] if item.get("works")}
     for item in status.get("alerts", ()):
-        component = (
-            item["subject"].replace("source.", "route.", 1) if item["severity"] == "failing" else item["subject"]
-        )
-        if (component, item["severity"]) not in shown and item["condition"] != "draft":  # the status lists drafts
+        severity, summary = item["severity"], item["summary"]
+        # An alert stays open for `resolve_after`, although messages flow again.
+        if severity == "failing" and (item.get("over") or (item["subject"], item["condition"]) in working):
+            severity, summary = "attention", f"Recovered, but its alert is still open: {summary}"
+        component = item["subject"].replace("source.", "route.", 1) if severity == "failing" else item["subject"]
+        if (component, severity) not in shown and item["condition"] != "draft":  # the status lists drafts
             notified = f"; notified: {', '.join(item['notified'])}" if item["notified"] else ""
             reason = "; ".join([f"Alert {', '.join(item['alerts'])}{notified}", *item["also"]])
-            line = f"incident {item['name']} since {item['since']}: {item['summary']}{notified}"
+            line = f"incident {item['name']} since {item['since']}: {summary}{notified}"
             yield Incident(
-                cast(Severity, item["severity"]),
+                cast(Severity, severity),
                 item["subject"],
-                item["summary"],
+                summary,
                 reason,
                 item["command"],
                 item["since"],
@@ -204,8 +207,10 @@ def _of_target(target: TargetStatus, problems: Sequence[ProblemJson]) -> Iterato
         yield Incident("failing", component, title, halt["why"], halt["type"], halt["since"], line)
     if error := target.get("failing"):
         retrying = f"; deliveries that wait for a retry: {target['retrying']}" if target.get("retrying") else ""
-        line = f"{component} fails: {error}{retrying}"
-        yield Incident("failing", component, f"Target {name} fails", error, f"esb waiting --target {name}", line=line)
+        severity: Severity = "attention" if target.get("works") else "failing"
+        what = "works, but earlier deliveries have failed" if target.get("works") else "fails"
+        line = f"{component} {what}: {error}{retrying}"
+        yield Incident(severity, component, f"Target {name} {what}", error, f"esb waiting --target {name}", line=line)
     for kind, words in (("dead", "dead letters"), ("parked", "parked deliveries")):
         if count := target.get(kind):
             what, command = f"has {words}: {count}", f"esb {kind} list --target {name}"

@@ -14,6 +14,7 @@ from esb.admin.control_bus import ControlBus
 from esb.admin.messages.backlog import WaitingRows
 from esb.admin.messages.waiting_reasons import Halt, HaltJson, halt_json, last_error_text
 from esb.admin.monitoring.backlog_forecast import PaceJson
+from esb.admin.monitoring.traffic_meter import TrafficMeter
 from esb.admin.serializers import format_time
 from esb.admin.store import message_queries, waiting_queries
 from esb.admin.store.part_activity import read_last_messages
@@ -104,14 +105,18 @@ class TargetCounts(TypedDict):
 
 
 class TargetFailures(TypedDict):
+    """`works` is true when nothing has failed, or the newest attempt has succeeded."""
+
     retrying: int
     failing: str
+    works: NotRequired[bool]
 
 
 class TargetStatus(TargetCounts, TargetFailures, WaitingRows):
     joined: NotRequired[dict[str, int]]
     halt: HaltJson | None
     pace: PaceJson | None
+    in_turn: NotRequired[int]
 
 
 class StoredFigures(Struct, frozen=True):
@@ -124,6 +129,7 @@ class StoredFigures(Struct, frozen=True):
     halts: Mapping[str, Halt]
     rows: Mapping[str, WaitingRows]
     joined: Mapping[str, dict[str, int]]
+    in_turn: Mapping[str, int]
 
 
 async def read_stored_figures(control: ControlBus) -> StoredFigures:
@@ -137,6 +143,7 @@ async def read_stored_figures(control: ControlBus) -> StoredFigures:
         await control.backlog.read_halts(),
         await control.backlog.count_waiting_rows(targets),
         await _count_joined(control, targets),
+        await control.backlog.count_in_turn(),
     )
 
 
@@ -218,6 +225,7 @@ def list_targets(control: ControlBus, stored: StoredFigures) -> list[TargetStatu
             **_failure_status(control, name, stored),
             **stored.rows.get(name, WaitingRows()),
             "joined": stored.joined.get(name, {}),
+            "in_turn": stored.in_turn.get(name, 0),
             "halt": halt_json(name, stored.halts.get(name)),
             "pace": control.backlog.measure_pace(name, stored.halts.get(name)) if name in waiting else None,
         }
@@ -256,7 +264,10 @@ def _failure_status(control: ControlBus, name: str, stored: StoredFigures) -> Ta
         error = f"{last.code} {last_error_text(last)}"
     if error and lane is not None and lane.outcomes.outage.is_open:
         error += " (circuit open)"
-    return {"retrying": count, "failing": "" if paused else error}
+    meter = None if control.bus is None else control.bus.parts[TrafficMeter]
+    has_recovered = meter is not None and name in meter.succeeded and name not in meter.failing_since
+    works = name not in stored.halts and (has_recovered or not error)
+    return {"retrying": count, "failing": "" if paused else error, "works": works}
 
 
 def _polling_nodes(bus: Bus | None, sources: Sequence[SourceState]) -> list[str]:

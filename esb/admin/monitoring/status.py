@@ -117,6 +117,7 @@ class IncidentJson(TypedDict):
     condition: str
     severity: str
     summary: str
+    over: NotRequired[bool]
     also: list[str]
     alerts: list[str]
     since: str

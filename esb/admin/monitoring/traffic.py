@@ -7,7 +7,7 @@ import asyncio
 import math
 from collections import defaultdict
 from datetime import datetime
-from typing import Any, NotRequired, TypedDict
+from typing import Any, Final, NotRequired, TypedDict
 
 from msgspec.structs import replace
 
@@ -19,11 +19,13 @@ from esb.admin.serializers import NamedTime, format_time
 from esb.admin.store import route_figures
 from esb.config.head import bus_time_zone
 from esb.config.hidden_rows import hide_rows
-from esb.config.model import Config
+from esb.config.model import Config, RouteSpec
+from esb.config.tools.describe import describe_value, non_default_fields
 from esb.config.tools.graph import RouteLinks, System, build_graph
 from esb.engine.bus import Bus
 from esb.engine.store.outbox.accounting import HOUR_S
 from esb.message.masking import mask
+from esb.message.topic_names import TOPIC_PREFIX
 
 
 class RatesJson(TypedDict):
@@ -62,7 +64,12 @@ class GraphJson(TypedDict):
     systems: list[System]
     routes: list[RouteLinks]
     endings: list[Ending]
+    sources: NotRequired[dict[str, list[str]]]
 
+
+SOURCE_SEPARATOR: Final = " · "
+_PLACE_KEYS: Final = ("queue", "topic", "table", "cron")
+"""Options of a source that say what it reads at its address, or when."""
 
 Figures = defaultdict[Any, RatesJson]
 
@@ -132,7 +139,7 @@ def _list_failing(bus: Bus) -> list[NamedTime]:
 
 async def read_graph(control: ControlBus, request: NoParameters) -> GraphJson:
     """The systems and routes of the running configuration, without logins. `endings` are the cases that lead to no
-    recipient."""
+    recipient. `sources` has those of each route with their queue, topic or table."""
     config = control.config
     return await control.remember("graph", lambda: asyncio.to_thread(_describe_graph, config))
 
@@ -148,4 +155,14 @@ def _describe_graph(config: Config) -> GraphJson:
     ]
     systems = [replace(item, name=mask(item.name), about=mask(item.about)) for item in graph.systems]
     routes = [replace(item, sources=[mask(source) for source in item.sources]) for item in graph.routes]
-    return {"systems": systems, "routes": routes, "endings": endings}
+    sources = {item.name: _describe_sources(config.routes[item.name], item) for item in routes}
+    return {"systems": systems, "routes": routes, "endings": endings, "sources": sources}
+
+
+def _describe_sources(route: RouteSpec, links: RouteLinks) -> list[str]:
+    texts = []
+    for source in (item for item in route.sources if "subscription" not in item.traits):
+        options = non_default_fields(source.options)
+        places = [f"{key} {describe_value(options[key])}" for key in _PLACE_KEYS if options.get(key)]
+        texts.append(SOURCE_SEPARATOR.join(map(mask, [f"{source.component.name} {source.main_value}", *places])))
+    return [*texts, *(name for name in links.sources if name.startswith(TOPIC_PREFIX))]

@@ -23,7 +23,8 @@ Event = tuple[Literal["accepted", "delivered", "failed"], str, str]
 
 class TrafficMeter:
     """Forwards every event to other counters. `failing_since` has the first failure of each target after its last
-    success, `failed_attempts` its failures since the start. `joined` gets the further rows of parts of many rows."""
+    success, `failed_attempts` its failures since the start. `joined` gets the further rows of parts of many rows.
+    `succeeded` has the targets that took a delivery."""
 
     def __init__(self, counters: Counters, clock: Clock, joined: TrafficMeter | None = None) -> None:
         self.joined = joined
@@ -35,6 +36,7 @@ class TrafficMeter:
         self._second = 0
         self._series: dict[str, dict[str, int]] = {}
         self.failing_since: dict[str, float] = {}
+        self.succeeded: set[str] = set()
         self.failed_attempts: Counter[str] = Counter()
         self.duplicate, self.refused = counters.duplicate, counters.refused
         self.ended, self.stalled = counters.ended, counters.stalled
@@ -46,11 +48,13 @@ class TrafficMeter:
     def delivered(self, route: str, target: str, seconds: float, waited: float, /) -> None:
         self._present()["delivered", route, target] += 1
         self.failing_since.pop(target, None)
+        self.succeeded.add(target)
         self._counters.delivered(route, target, seconds, waited)
 
     def delivered_all(self, route: str, target: str, seconds: float, waited: Sequence[float], /) -> None:
         self._present()["delivered", route, target] += len(waited)
         self.failing_since.pop(target, None)
+        self.succeeded.add(target)
         self._counters.delivered_all(route, target, seconds, waited)
 
     def failed(self, route: str, target: str, kind: str, /) -> None:

@@ -83,6 +83,15 @@ def first_in_line(db: sqlite3.Connection, target: str, key: str) -> tuple[str, s
     return delivery_id(*parts), state
 
 
+def count_in_turn(db: sqlite3.Connection) -> list[tuple[str, int]]:
+    """The route of each line, and its messages behind the first of their key. They may be very many, so only the index
+    of the lines is read."""
+    return db.execute(
+        "SELECT m.route, l.n FROM (SELECT max(seq) AS s, count(*) - count(DISTINCT key) AS n FROM turn GROUP BY line)"
+        " AS l CROSS JOIN turn t ON t.seq = l.s CROSS JOIN message m ON m.id = t.message WHERE l.n > 0"
+    ).fetchall()
+
+
 def holder_of_turn(db: sqlite3.Connection, message: int) -> tuple[str, MessageRow] | None:
     """The id of the message that this one waits for, and the message that is not finished: the same, or one that was
     made of it."""

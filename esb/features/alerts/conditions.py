@@ -351,7 +351,9 @@ def _check_disk(spec: AlertSpec, seen: Observation) -> Iterator[Result]:
 def _list_problems(status: BusStatus) -> Iterator[Symptom]:
     """The problems of the status, without their reasons: a reason may repeat a part of a message."""
     without_broker = {f"target.{item['name']}" for item in status["targets"] if halt_kind(item) == "broker"}
-    for item in list_incidents({**status, "alerts": []}):
+    # A delivery that keeps failing is worth its alert, also while the target takes others.
+    targets: list[TargetStatus] = [{**item, "works": False} for item in status["targets"]]
+    for item in list_incidents({**status, "alerts": [], "targets": targets}):
         command = item.command or "esb status"
         if item.severity == "attention":
             yield Symptom(item.component, "notice", item.title, command)

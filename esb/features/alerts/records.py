@@ -168,6 +168,7 @@ def incident_json(incident: AlertIncident) -> IncidentJson:
         "condition": leading.kind,
         "severity": leading.severity,
         "summary": leading.title,
+        "over": all(item.clear_since is not None for item in incident.findings if item.severity == leading.severity),
         "also": list_other_titles(incident),
         "alerts": sorted({item.alert for item in incident.findings or (leading,)}),
         "since": format_time(incident.opened),

@@ -6,6 +6,7 @@ shared. A route or topic that is a recipient appears again as a source, so that 
 from __future__ import annotations
 
 import math
+import textwrap
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from statistics import fmean
@@ -16,25 +17,28 @@ from aiohttp import web
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb.admin.monitoring.traffic import Ending, GraphJson
-from esb.config.tools.graph import RouteLinks
+from esb.admin.monitoring.traffic import SOURCE_SEPARATOR, Ending, GraphJson
+from esb.config.tools.graph import RouteLinks, System
 from esb.features.page.figures import Overview, Row, State, filter_rows
 from esb.features.page.formats import format_count, format_number, format_percent
 from esb.features.page.overview import parse_paging, read_overview
 from esb.features.page.rendering import url
 from esb.features.page.visit import Visit
+from esb.redaction import printable
 
 Column = Literal["source", "route", "case", "target"]
 
-WIDTH: Final = 1160
+WIDTH: Final = 1240
 COLUMNS: Final[Mapping[Column, tuple[int, int, int]]] = {
-    "source": (16, 176, 44),
-    "route": (228, 290, 56),
-    "case": (562, 200, 28),
-    "target": (864, 280, 56),
+    "source": (16, 264, 44),
+    "route": (312, 300, 56),
+    "case": (648, 200, 28),
+    "target": (924, 300, 56),
 }
 """The left edge, the width and the height of the boxes of each column."""
 _TOP, _GAP, _BAND_GAP = 44, 8, 20
+_SOURCE_CHARS, _LINE_HEIGHT = 30, 15
+"""A longer source gets further lines."""
 _WITHOUT_CASE: Final = "all messages"
 _ENDINGS: Final = {
     "drop": "dropped",
@@ -49,7 +53,7 @@ ROUTES_OF_PAGE: Final = 30
 
 
 class Box(Struct, frozen=True):
-    """`y` is the middle of its height."""
+    """`y` is the middle of its height. `kind` is the adapter of a target, `lines` the wrapped title of a source."""
 
     column: Column
     y: float
@@ -58,6 +62,12 @@ class Box(Struct, frozen=True):
     address: str = ""
     state: State | None = None
     symbol: str = ""
+    kind: str = ""
+    lines: Sequence[str] = ()
+
+    @property
+    def height(self) -> int:
+        return COLUMNS[self.column][2] + _LINE_HEIGHT * len(self.lines[1:])
 
 
 class Line(Struct, frozen=True):
@@ -104,8 +114,17 @@ def _connect(left: Box, right: Box, per_minute: int, tone: str = "") -> Line:
     return Line(path, tone or ("flowing" if per_minute else "idle"), round(1.25 + math.log10(1 + per_minute) / 1.5, 1))
 
 
-def _stack(column: Column, count: int, middle: float) -> list[float]:
-    return spread([middle] * count, COLUMNS[column][2] + _GAP, 0)
+def _source_box(name: str) -> Box:
+    """The box of a source, which has no place yet."""
+    kind, _, place = printable(name).partition(" ")
+    box = _inner_box("source", 0, name) or Box("source", 0, place, kind, symbol="source")
+    parts = box.title.split(SOURCE_SEPARATOR)
+    return replace(box, lines=[line for part in parts for line in textwrap.wrap(part, _SOURCE_CHARS)])
+
+
+def _measure(boxes: Sequence[Box]) -> int:
+    """The height of boxes that stand below each other."""
+    return sum(box.height + _GAP for box in boxes) - _GAP
 
 
 def _describe(row: Row, waiting: int) -> str:
@@ -133,6 +152,9 @@ class _Sketch:
         self._overview = overview
         self._routes = {item.name: item for item in msgspec.convert(graph["routes"], list[RouteLinks])}
         self._targets = {row.name: row for row in overview.targets}
+        systems = msgspec.convert(graph["systems"], list[System])
+        self._kinds = {item.name: item.kind.removeprefix("to ") for item in systems if item.kind.startswith("to ")}
+        self._sources = graph.get("sources", {})
         self._callers: dict[str, list[str]] = {}
         for item in self._routes.values():
             for name in item.to:
@@ -151,22 +173,23 @@ class _Sketch:
 
     def add_route(self, row: Row) -> None:
         links = self._routes.get(row.name)  # another node may run other routes
-        sources = [*(links.sources if links else ()), *self._callers.get(f"route:{row.name}", ())]
+        own_sources = self._sources.get(row.name, links.sources if links else ())  # a node of 0.5.0 has only the links
+        sources = [_source_box(name) for name in (*own_sources, *self._callers.get(f"route:{row.name}", ()))]
         endings = self._endings.get(row.name, [])
         cases = self._group_by_case(links.to if links else {})
-        counts: Mapping[Column, int] = {"source": len(sources), "route": 1, "case": len(cases) + len(endings)}
-        height = max(count * (COLUMNS[column][2] + _GAP) - _GAP for column, count in counts.items())
+        count, distance = len(cases) + len(endings), COLUMNS["case"][2] + _GAP
+        height = max(_measure(sources), COLUMNS["route"][2], count * distance - _GAP)
         note, address = _describe(row, row.route["open"]), url("/ui/routes", row.name)
         route = Box("route", self._bottom + height / 2, row.name, note, address, row.state)
         self._bottom += height + _BAND_GAP
         self._add_sources(route, sources, row.rates.per_minute if len(sources) == 1 else 0)
         self._boxes.append(route)
-        places = iter(_stack("case", counts["case"], route.y))
+        places = iter(spread([route.y] * count, distance, 0))
         lines = Counter(name for recipients in cases.values() for name in recipients)
         for title, recipients in cases.items():
             rates = {name: self._rate(row.name, name) for name in recipients}
             own = [rate for name, rate in rates.items() if lines[name] == 1 and name in self._targets]
-            is_direct = title == _WITHOUT_CASE and counts["case"] == 1
+            is_direct = title == _WITHOUT_CASE and count == 1
             case = Box(
                 "case", next(places), "" if is_direct else title, f"{format_number(max(own))}/min" if own else ""
             )
@@ -175,10 +198,11 @@ class _Sketch:
             self._boxes.append(Box("case", y, ending["case"], _ENDINGS[ending["outcome"]]))
             self._lines.append(_connect(route, self._boxes[-1], 0))
 
-    def _add_sources(self, route: Box, sources: Sequence[str], per_minute: int) -> None:
-        for name, y in zip(sources, _stack("source", len(sources), route.y), strict=True):
-            kind, _, place = name.partition(" ")
-            self._boxes.append(_inner_box("source", y, name) or Box("source", y, place, kind, symbol="source"))
+    def _add_sources(self, route: Box, sources: Sequence[Box], per_minute: int) -> None:
+        top = route.y - _measure(sources) / 2
+        for box in sources:
+            self._boxes.append(replace(box, y=top + box.height / 2))
+            top += box.height + _GAP
             self._lines.append(_connect(self._boxes[-1], route, per_minute))
 
     def _group_by_case(self, cases_of: Mapping[str, Sequence[str]]) -> dict[str, list[str]]:
@@ -224,10 +248,12 @@ class _Sketch:
     def _recipient_box(self, name: str, y: float) -> Box:
         if (row := self._targets.get(name)) is None:
             return _inner_box("target", y, name) or Box("target", y, name, symbol="target")
-        return Box("target", y, name, _describe(row, row.target["waiting"]), url("/ui/targets", name), row.state)
+        note = _describe(row, row.target["waiting"] + row.target.get("in_turn", 0))
+        return Box("target", y, name, note, url("/ui/targets", name), row.state, kind=self._kinds.get(name, ""))
 
 
 async def show_map(visit: Visit) -> web.Response:
+    """The page, or with `save` its diagram as a file."""
     overview, query = await read_overview(visit), visit.request.query
     text = query.get("filter", "")
     routes = filter_rows(overview.routes, text)
@@ -235,8 +261,8 @@ async def show_map(visit: Visit) -> web.Response:
     place = {item["name"]: number for number, item in enumerate(overview.status["routes"])}
     shown = sorted(routes[paging.start : paging.end], key=lambda row: place[row.name])  # a new state moves no box
     drawing = draw_map(await visit.get(GraphJson, "/graph"), overview, shown)
-    return visit.render(
-        "map.html",
+    response = visit.render(
+        "map.svg" if "save" in query else "map.html",
         drawing=drawing,
         width=WIDTH,
         columns=COLUMNS,
@@ -246,3 +272,7 @@ async def show_map(visit: Visit) -> web.Response:
         problems=[item for item in overview.problems if item.stops_bus],
         status=overview.status,
     )
+    if "save" in query:
+        response.content_type = "image/svg+xml"
+        response.headers["Content-Disposition"] = 'attachment; filename="flow.svg"'
+    return response

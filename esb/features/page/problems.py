@@ -154,21 +154,23 @@ def _from_incident(
 
 
 def _with_target(problem: Problem, target: TargetStatus) -> Problem:
-    halt, waiting = target.get("halt"), target["waiting"]
+    halt, waiting, in_turn = target.get("halt"), target["waiting"], target.get("in_turn", 0)
+    counts = [(waiting, "delivery waits", "deliveries wait"), (in_turn, "waits for its turn", "wait for their turn")]
     cause = {"target": target["name"]}
     if halt is not None and halt["why"] == problem.reason:
         cause = cause if halt["kind"] in ("bus", "probed") else {}
         advice = "" if halt["do"] == problem.command else halt["do"]
     else:
-        cause = {**cause, "retried": "1"} if target.get("failing") and problem.severity == "failing" else {}
-        advice = _RETRY_ADVICE if target.get("failing") else ""
+        is_of_retries = problem.severity == "failing" or problem.reason == target.get("failing")
+        cause = {**cause, "retried": "1"} if target.get("failing") and is_of_retries else {}
+        advice = _RETRY_ADVICE if target.get("failing") and not target.get("works") else ""
     return replace(
         problem,
         since=problem.since or (target["oldest"] if target.get("failing") else None),
         advice=advice,
         cause=cause,
-        messages=waiting,
-        impact=format_count(waiting, "delivery waits", "deliveries wait") if waiting else "Nothing waits",
+        messages=waiting + in_turn,
+        impact=", and ".join(format_count(*item) for item in counts if item[0]) or "Nothing waits",
     )
 
 

@@ -16,6 +16,7 @@ from urllib.parse import quote, urlencode
 from esb.admin.held.body_editing import readable_text
 from esb.features.page import formats
 from esb.hooks import list_features
+from esb.redaction import printable
 
 if TYPE_CHECKING:
     import jinja2
@@ -87,6 +88,7 @@ def _environment() -> jinja2.Environment:
         size=formats.format_size,
         curve=formats.format_curve,
         largest=max,
+        printable=printable,
         duration=formats.format_duration,
         counted=formats.format_count,
         age=jinja2.pass_context(_age),

@@ -55,6 +55,8 @@ def draw_backlog(minutes: Mapping[str, int], started: float, waiting: int, now: 
 
 def estimate_end(target: TargetStatus) -> tuple[str, str]:
     """Estimates when the backlog will be empty, and names the basis of the estimate."""
+    if target.get("in_turn"):
+        return "Unknown", "messages wait for their turn"
     if not target["waiting"] or not (pace := target.get("pace")):
         return ("Unknown", "its rate is not measured") if target["waiting"] else ("Now", "nothing waits")
     end = forecast_end(target["waiting"], pace)

@@ -89,7 +89,7 @@ _TARGET_COLUMNS: Final = (
     _STATE,
     Column("delivered", 6, lambda row: format_number(row.target["delivered"])),
     *_RATES,
-    Column("waiting", 1, lambda row: format_number(row.target["waiting"])),
+    Column("waiting", 1, lambda row: format_number(row.target["waiting"] + row.target.get("in_turn", 0))),
     Column("oldest", 5, _oldest),
     _held("dead", "dead", 2),
     _held("parked", "parked", 4),

@@ -81,6 +81,34 @@ async function copyCommand(button) {
   setTimeout(() => button.classList.remove("ok"), 1500);
 }
 
+// Colours for XML and JSON. The pieces become text nodes, so that the text stays as it is and is never markup.
+
+const MAX_COLOURED_CHARS = 100000;
+const JSON_PIECE = /(?<key>"(?:[^"\\\n]|\\.)*"(?=\s*:))|(?<string>"(?:[^"\\\n]|\\.)*"?)|(?<number>-?\b\d[\d.eE+-]*|\b(?:true|false|null)\b)/g;
+const XML_PIECE = /(?<comment><!--.*?(?:-->|$)|<\?.*?(?:\?>|$))|<!\[CDATA\[.*?(?:\]\]>|$)|(?<tag><[^<>]*>?)/gs;
+const TAG_PIECE = /(?<key>^<[^\s>]*|\/?>$)|(?<string>"[^"]*"?|'[^']*'?)|(?<number>[^\s="'/>]+)/g;
+
+function appendColoured(parent, text, pattern) {
+  let done = 0;
+  for (const { 0: piece, index, groups } of text.matchAll(pattern)) {
+    const kind = Object.keys(groups).find((name) => groups[name]);
+    if (!kind) continue;
+    parent.append(text.slice(done, index));
+    if (kind === "tag") appendColoured(parent, piece, TAG_PIECE);
+    else parent.append(Object.assign(document.createElement("span"), { className: `syntax-${kind}`, textContent: piece }));
+    done = index + piece.length;
+  }
+  parent.append(text.slice(done));
+}
+
+function colourCode(code) {
+  const text = code.textContent;
+  const pattern = { "<": XML_PIECE, "{": JSON_PIECE, "[": JSON_PIECE }[text.trimStart()[0]];
+  if (!pattern || text.length > MAX_COLOURED_CHARS) return;
+  code.replaceChildren();
+  appendColoured(code, text, pattern);
+}
+
 // Patching: elements stay in place, and with them focus, selection, scrolling and typed text.
 
 function patchAttributes(old, fresh) {
@@ -254,6 +282,7 @@ document.addEventListener("input", (event) => {
 
 document.addEventListener("DOMContentLoaded", () => {
   fillCommands();
+  document.querySelectorAll("pre.code[data-verbatim]:not(:has(*))").forEach(colourCode);
   const commands = document.querySelector("#show-commands:enabled");
   if (commands) commands.checked = stored("commands") === "shown";
   const button = document.getElementById("freshness");

@@ -408,6 +408,7 @@ function showResult() {
   target.reveal();
   byId("result").classList.toggle("is-stale", view.isStale);
   Object.assign(byId("result-text"), { hidden: !asText, textContent: asText ? output.text : "" });
+  colourCode(byId("result-text")); // of page.js
   showVerdict(output);
   const notes = [
     output && view.isStale && "This is the last result before the error.",
