@@ -24,6 +24,7 @@ from esb_plugins.adapters.remote_files import source as file_source
 from esb_plugins.adapters.remote_files.address import Address
 from esb_plugins.adapters.remote_files.session import Session, Sessions
 from esb_plugins.file_kit.archives import Unpack
+from esb_plugins.file_kit.file_order import Order
 from msgspec import Struct
 from msgspec.structs import replace
 
@@ -35,7 +36,7 @@ class S3SourceOptions(BucketOptions, frozen=True, kw_only=True):
 
     match: str | tuple[str, ...] = "*"
     settled: Duration = Duration(1)
-    order: Literal["name", "mtime"] = "name"
+    order: Order = "path"
     trigger: str | None = None
     recursive: bool = False
     unpack: bool | Unpack = False
@@ -66,7 +67,7 @@ def check_options(options: S3SourceOptions) -> None:
         raise OptionError("trigger", "a trigger is possible only where objects stay and are listed", hint)
     if options.notifications is not None:
         check_queue("notifications", options.notifications, _queue_options(options))
-        if options.order != "name":
+        if options.order not in ("path", "name"):
             raise OptionError("order", "notifications come in no order", "leave out one of them")
 
 

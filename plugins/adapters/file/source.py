@@ -6,12 +6,12 @@ import asyncio
 import errno
 import os
 import stat
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
-from contextlib import aclosing, asynccontextmanager, nullcontext, suppress
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, Mapping, Sequence
+from contextlib import aclosing, asynccontextmanager, contextmanager, nullcontext, suppress
 from functools import partial
 from os import scandir
 from pathlib import Path
-from typing import Literal
+from typing import TypeVar
 from zoneinfo import ZoneInfo
 
 from esb_plugins.adapters.file import claimed_files
@@ -23,6 +23,7 @@ from esb_plugins.adapters.file.triggers import claim_release, find_releases, fin
 from esb_plugins.file_kit import file_names, source_rules
 from esb_plugins.file_kit.archives import Unpack
 from esb_plugins.file_kit.file_names import check_match, display_name
+from esb_plugins.file_kit.file_order import Order, latest_readable, order_warnings, runs_in_order
 from esb_plugins.file_kit.markers import Trigger, check_trigger
 from esb_plugins.file_kit.source_rules import RECHECK_FACTOR, TODAY_PLACEHOLDER
 from esb_plugins.file_kit.unpacking import check_unpack, file_fields, limits_of
@@ -30,6 +31,8 @@ from msgspec import Struct
 
 from esb import Accept, Component, Context, Duration, Location, OptionError, Reach, Sample
 
+T = TypeVar("T")
+Listing = Mapping[Path, Sequence[FileState]]
 SEARCH_INTERVAL_S = 60.0
 """Time between two searches, because a folder can have many files."""
 MAX_NAMES = 100
@@ -75,7 +78,7 @@ class FileOptions(Struct, frozen=True, forbid_unknown_fields=True):
     folder: str
     match: str | tuple[str, ...] = "*"
     settled: Duration = Duration(2)
-    order: Literal["name", "mtime"] = "name"
+    order: Order = "path"
     trigger: str | None = None
     recursive: bool = False
     unpack: bool | Unpack = False
@@ -105,7 +108,7 @@ class FileSource:
         self._share = context.share
         self._lock = FolderLock(self._folder / "work", context)
         self._share_device: int | None = None
-        self._unchanged_since: dict[Path, tuple[FileState, float]] = {}
+        self._unchanged_since: dict[tuple[Path, FileState], float] = {}
         self._blocked: dict[str, str] = {}
         self._special: dict[str, str] = {}
         self._unread: dict[str, str] = {}
@@ -155,34 +158,53 @@ class FileSource:
         self._context.health("degraded", f"{problems[0]}{more}")
 
     async def _poll(self, folders: Sequence[Path], accept: Accept) -> None:
-        """Submits the files of the watched folder, and with `recursive` of its subfolders. A subfolder that cannot be
-        used does not affect the others."""
-        for folder in folders:
-            try:
-                await self._poll_folder(folder, accept)
-            except OSError as error:
-                if folder == self._folder:
-                    raise
-                self._block(folder.parent, folder.name, error)
+        """Submits the leftover files of earlier runs, then the settled ones, each in the order of the whole source."""
+        await self._submit_claimed(await self._context.thread(self._for_each, folders, self._list_leftover), accept)
+        present, ready = await self._context.thread(self._scan, folders)
+        if self._trigger is not None:
+            await self._submit_claimed(await self._claim_released(self._trigger, present, ready), accept)
+        else:
+            for folder, files in runs_in_order(ready, self._options.order):
+                with self._skipping(folder):
+                    async with aclosing(self._claim_batches(folder, files)) as batches:
+                        async for batch in batches:
+                            await self._submit(batch, folder, accept)
         await self._handover.return_refused()
         await self._handover.recheck_accepted(self._folder)
         if self._context.clock.now() >= self._next_search:
             self._next_search = self._context.clock.now() + SEARCH_INTERVAL_S
             self._unread = await self._context.thread(self._find_unread, folders)
 
-    async def _poll_folder(self, folder: Path, accept: Accept) -> None:
-        """Submits the leftover files of earlier runs, then the settled ones."""
-        await self._submit(await self._context.thread(self._list_leftover, folder), folder, accept)
-        present, ready = await self._context.thread(self._scan, folder)
-        if self._trigger is None:
-            async with aclosing(self._claim_batches(folder, ready)) as batches:
-                async for batch in batches:
-                    await self._submit(batch, folder, accept)
-            return
-        for release in await self._context.thread(find_releases, self._trigger, folder, present, ready):
-            on_error = partial(self._block, folder)
-            claimed = await self._context.thread(claim_release, folder, folder / "work", release, on_error)
-            await self._submit(claimed, folder, accept)
+    @contextmanager
+    def _skipping(self, folder: Path) -> Iterator[None]:
+        """A subfolder that cannot be used does not affect the others."""
+        try:
+            yield
+        except OSError as error:
+            if folder == self._folder:
+                raise
+            self._block(folder.parent, folder.name, error)
+
+    def _for_each(self, folders: Sequence[Path], list_files: Callable[[Path], list[T]]) -> dict[Path, list[T]]:
+        found = {}
+        for folder in folders:
+            with self._skipping(folder):
+                found[folder] = list_files(folder)
+        return found
+
+    async def _claim_released(self, trigger: Trigger, present: Listing, ready: Listing) -> dict[Path, list[Path]]:
+        claimed: dict[Path, list[Path]] = {folder: [] for folder in ready if ready[folder]}
+        for folder, paths in claimed.items():
+            with self._skipping(folder):
+                on_error, listed = partial(self._block, folder), (present[folder], ready[folder])
+                for release in await self._context.thread(find_releases, trigger, folder, *listed):
+                    paths += await self._context.thread(claim_release, folder, folder / "work", release, on_error)
+        return claimed
+
+    async def _submit_claimed(self, claimed: Mapping[Path, Sequence[Path]], accept: Accept) -> None:
+        for folder, paths in await self._context.thread(runs_in_order, claimed, self._options.order, _name_and_time):
+            with self._skipping(folder):
+                await self._submit(paths, folder, accept)
 
     def _block(self, folder: Path, name: str, error: OSError) -> None:
         """Records a file or a subfolder that cannot be used now. The others are processed."""
@@ -326,29 +348,31 @@ class FileSource:
         hidden = folder.name == "work" or folder.name.startswith(".")
         return hidden or self._done.matches(folder, parent) or self._bad.matches(folder, parent)
 
-    def _scan(self, folder: Path) -> tuple[list[FileState], list[FileState]]:
-        """Returns all files of the folder, and the settled ones, whose size and time did not change for `settled`,
-        measured by the clock of the bus. Both lists have the configured order."""
-        begun = self._context.clock.now()
-        trigger = self._trigger
+    def _list_files(self, folder: Path) -> list[FileState]:
         takes, pass_over = partial(self._takes, folder), partial(self._pass_over, folder)
-        present = [
-            item
-            for item in claimed_files.scan_folder(folder, self._options.match, takes, pass_over)
-            if not (trigger and trigger.is_marker(item.name))
-        ]
+        found = claimed_files.scan_folder(folder, self._options.match, takes, pass_over)
+        return [item for item in found if not (self._trigger and self._trigger.is_marker(item.name))]
+
+    def _scan(self, folders: Sequence[Path]) -> tuple[Listing, Listing]:
+        """Returns all files, and those that can be read: their size and time did not change for `settled`, measured by
+        the clock of the bus, and they overtake no other file."""
+        begun = self._context.clock.now()
+        present = self._for_each(folders, self._list_files)
         now = self._context.clock.now()  # a listing may be slow: only the time between two of them is certain
-        unchanged: dict[Path, tuple[FileState, float]] = {}
-        for item in present:
-            before = self._unchanged_since.get(folder / item.name)
-            since = before[1] if before is not None and before[0] == item else now
-            unchanged[folder / item.name] = (item, since)
-        others = {path: entry for path, entry in self._unchanged_since.items() if path.parent != folder}
-        self._unchanged_since = {**others, **unchanged}
-        if self._options.order == "mtime":
-            present.sort(key=lambda item: (item.mtime, item.name))
-        settled = self._options.settled
-        return present, [item for item in present if max(begun - unchanged[folder / item.name][1], 0) >= settled]
+        keys = ((folder, item) for folder, items in present.items() for item in items)
+        since = self._unchanged_since = {key: self._unchanged_since.get(key, now) for key in keys}
+        unsettled = {key for key, time in since.items() if max(begun - time, 0) < self._options.settled}
+        latest = latest_readable((item.mtime for _, item in unsettled), self._options.order)
+        return present, {
+            folder: [item for item in items if item.mtime <= latest and (folder, item) not in unsettled]
+            for folder, items in present.items()
+        }
+
+
+def _name_and_time(claimed: Path) -> tuple[str, float]:
+    with suppress(OSError):  # the handover reports a file that cannot be read
+        return claimed_files.split_claimed(claimed)[1], claimed.lstat().st_mtime_ns
+    return "", 0
 
 
 def _fits(options: FileOptions, name: str, *, capitals: bool) -> bool:
@@ -425,6 +449,7 @@ SOURCE = Component(
     traits=lambda options: ["files", "waits"],
     trusted=True,
     check=check_options,
+    warnings=order_warnings,
     exclusive_names=exclusive_names,
     sample=Sample(
         body=b'{"id":"A-1"}',

@@ -30,6 +30,7 @@ from esb_plugins.adapters.remote_files.options import (
     exclusive_names,
 )
 from esb_plugins.adapters.remote_files.session import Refused, Session, Sessions
+from esb_plugins.file_kit.file_order import order_warnings
 from esb_plugins.file_kit.target_rules import overwritten_key, path_pattern, path_warnings
 from esb_plugins.file_kit.unpacking import file_fields
 
@@ -202,6 +203,7 @@ def _source(name: str, about: str, options: type[Any], library: str, server: str
         traits=lambda options: ["waits"],  # some servers let a file be read only once
         trusted=True,
         check=check_options,
+        warnings=order_warnings,
         exclusive_names=exclusive_names,
         locations=lambda options: _locations(options, options.match, options.recursive),
         probe=probe,

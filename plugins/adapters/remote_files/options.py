@@ -11,6 +11,7 @@ from esb_plugins.adapters.remote_files.address import IMPLICIT_TLS_PORT, SMB_HIN
 from esb_plugins.file_kit import file_names
 from esb_plugins.file_kit.archives import Unpack
 from esb_plugins.file_kit.file_names import check_match
+from esb_plugins.file_kit.file_order import Order
 from esb_plugins.file_kit.markers import check_trigger
 from esb_plugins.file_kit.source_rules import TODAY_PLACEHOLDER
 from esb_plugins.file_kit.target_rules import Compression, check_marker, fixed_folder
@@ -39,7 +40,7 @@ class SourceOptions(ServerOptions, frozen=True, kw_only=True):
 
     match: str | tuple[str, ...] = "*"
     settled: Duration = Duration(10)
-    order: Literal["name", "mtime"] = "name"
+    order: Order = "path"
     trigger: str | None = None
     recursive: bool = False
     unpack: bool | Unpack = False

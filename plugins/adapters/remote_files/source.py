@@ -25,6 +25,7 @@ from esb_plugins.adapters.remote_files.remote_file import RemoteFile, new_claim,
 from esb_plugins.adapters.remote_files.session import Entry, InUse, Refused, Session, Sessions, check_count
 from esb_plugins.file_kit import file_names, source_rules
 from esb_plugins.file_kit.file_names import display_name
+from esb_plugins.file_kit.file_order import latest_readable, runs_in_order
 from esb_plugins.file_kit.markers import Trigger
 from esb_plugins.file_kit.source_rules import MAX_BATCH_FILES, UNREAD_AFTER_S
 from esb_plugins.file_kit.unpacking import remove_stale_scratch
@@ -52,7 +53,7 @@ class Release(Struct, frozen=True):
 
 
 class Selection:
-    """The rules of `match`, `trigger` and `order`."""
+    """The rules of `match` and `trigger`."""
 
     def __init__(self, options: SourceOptions) -> None:
         self._options = options
@@ -65,9 +66,8 @@ class Selection:
         return file_names.matches(name, self._options.match) and not self.is_marker(name)
 
     def in_order(self, files: Sequence[RemoteFile]) -> list[RemoteFile]:
-        """Sorts files by `order`. Files that were renamed earlier come first."""
-        by_time = self._options.order == "mtime"
-        return sorted(files, key=lambda file: (not file.claim, file.mtime if by_time else 0, file.name, file.mtime))
+        """Sorts the files of one folder by name. Files that were renamed earlier come first."""
+        return sorted(files, key=lambda file: (not file.claim, file.name, file.mtime))
 
     def releases(self, files: Sequence[RemoteFile], unsettled: Sequence[RemoteFile]) -> list[Release]:
         """The releases in one folder. A marker waits until all its files are settled. A marker that is renamed already
@@ -190,20 +190,29 @@ class RemoteSource:
         await self._recheck_pending(session, present, now)
         await self._return_refused(session)
         folders = [[file for file in files if split_pending_delete(file.name) is None] for files in folders]
-        waiting: list[RemoteFile] = []
-        for files in folders:
-            wanted = [file for file in files if self._selection.reads(file.name) and not self._is_stored(file)]
-            unsettled = [file for file in wanted if max(begun - self._since[file], 0) < self._options.settled]
-            waiting += unsettled
-            ready = self._selection.in_order(await self._released(session, files, wanted, unsettled))
-            readable = deque(file for file in ready if self._fits(file) and self._breaks[file] < MAX_BREAKS)
-            await self._submit(session, readable, accept)
+        wanted = {file for files in folders for file in files if self._is_wanted(file)}
+        waiting = [file for file in present if file in wanted and self._is_unsettled(file, begun)]
+        latest = latest_readable((file.mtime for file in waiting), self._options.order)
+        readable: dict[int, list[RemoteFile]] = {}
+        for number, files in enumerate(folders):
+            own = [file for file in files if file in wanted]
+            later = [file for file in own if self._is_unsettled(file, begun) or file.mtime > latest]
+            ready = self._selection.in_order(await self._released(session, files, own, later))
+            readable[number] = [file for file in ready if self._fits(file) and self._breaks[file] < MAX_BREAKS]
             self._report_unread([file for file in set(files).difference(ready) if not self._is_stored(file)], now)
+        for _, run in runs_in_order(readable, self._options.order):
+            await self._submit(session, deque(run), accept)
         for file, count in reversed(self._breaks.most_common()):
             if count >= MAX_BREAKS:
                 await self._submit(session, deque([file]), accept)
         self._report_changing(waiting, now)
         return bool(waiting)
+
+    def _is_wanted(self, file: RemoteFile) -> bool:
+        return self._selection.reads(file.name) and not self._is_stored(file)
+
+    def _is_unsettled(self, file: RemoteFile, listed_at: float) -> bool:
+        return max(listed_at - self._since[file], 0) < self._options.settled
 
     def _remember(self, present: Sequence[RemoteFile], now: float) -> None:
         """Notes the files of a listing, and forgets all others."""

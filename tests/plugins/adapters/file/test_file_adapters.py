@@ -205,11 +205,11 @@ def test_a_file_is_settled_when_it_was_seen_unchanged_for_that_long(
         (tmp_path / "a").write_text(text)
         with monkeypatch.context() as patch:
             patch.setattr(claimed_files, "scan_folder", lambda *given: clock.advance(listing_s) or scan(*given))
-            assert source._scan(tmp_path)[1] == []
+            assert source._scan([tmp_path])[1][tmp_path] == []
         clock.advance(9)
-        assert source._scan(tmp_path)[1] == []
+        assert source._scan([tmp_path])[1][tmp_path] == []
     clock.advance(1)
-    assert [item.name for item in source._scan(tmp_path)[1]] == ["a"]
+    assert [item.name for item in source._scan([tmp_path])[1][tmp_path]] == ["a"]
 
 
 @pytest.mark.slow

@@ -1,0 +1,42 @@
+"""The option `order`: which file of a source is read first, across all its folders."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from itertools import groupby
+from math import inf
+from operator import attrgetter, itemgetter
+from typing import Any, Final, Literal, TypeVar
+
+from esb import OptionError
+
+Order = Literal["path", "name", "filename", "mtime"]
+Folder = TypeVar("Folder")
+File = TypeVar("File")
+_NAME_AND_TIME: Final = attrgetter("name", "mtime")
+
+
+def runs_in_order(
+    folders: Mapping[Folder, Iterable[File]],
+    order: Order,
+    name_and_time: Callable[[File], tuple[str, float]] = _NAME_AND_TIME,
+) -> list[tuple[Folder, list[File]]]:
+    """Sorts the files of all folders, which come sorted by name. Returns the runs of files that have one folder."""
+    files = [(folder, file) for folder, listed in folders.items() for file in listed]
+    if order in ("filename", "mtime"):
+        sort_key = itemgetter(1, 0) if order == "mtime" else itemgetter(0)
+        files.sort(key=lambda pair: sort_key(name_and_time(pair[1])))
+    return [(folder, [file for _, file in run]) for folder, run in groupby(files, itemgetter(0))]
+
+
+def latest_readable(unsettled_times: Iterable[float], order: Order) -> float:
+    """The latest modification time that may be read now. A newer file would overtake one that has not settled."""
+    return min(unsettled_times, default=inf) if order == "mtime" else inf
+
+
+def order_warnings(options: Any) -> Iterator[OptionError]:
+    """Warns of the one order that has two meanings."""
+    if options.recursive and options.order == "name":
+        message = 'with recursive, order = "name" reads one subfolder after the other'
+        hint = 'write order = "path" for that, or "filename" to sort the files of all subfolders by their names'
+        yield OptionError("order", message, hint, code="W787")

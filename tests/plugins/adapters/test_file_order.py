@@ -1,0 +1,148 @@
+"""`order` holds across subfolders, at every source that reads files."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
+from email.utils import formatdate
+from pathlib import Path
+from typing import Any
+
+import pytest
+from esb_plugins.adapters.aws.peers import Answer, serve_requests
+from esb_plugins.adapters.aws.s3_peer import MemoryBucket, StoredObject
+from esb_plugins.adapters.remote_files.components import SECRET, _server
+from support.plugin_context import FakeAccept, FakeServices, make_context, options_of, running
+from support.remote_folders import COMPONENTS
+from support.waiting import pace, until
+
+from esb.clock import SystemClock
+
+SOURCES = [
+    name
+    for (kind, name), item in COMPONENTS.items()
+    if kind == "source" and "recursive" in item.options.__struct_fields__
+]
+BY_AGE = ["south/d", "north/b", "south/a", "north/c"]
+ORDERS = {"mtime": "dbac", "filename": "abcd", "path": "bcad", "name": "bcad"}
+
+
+class BucketWithFolders(MemoryBucket):
+    def _page(self, bucket: str, prefix: str, after: str) -> Answer:
+        below = (path.removeprefix(bucket + prefix) for path in self.objects if path.startswith(bucket + prefix))
+        names = {path.partition("/")[0] for path in below if "/" in path}
+        text = "".join(f"<CommonPrefixes><Prefix>{prefix}{name}/</Prefix></CommonPrefixes>" for name in names)
+        return Answer(body=super()._page(bucket, prefix, after).body.replace(b"</List", text.encode() + b"</List"))
+
+
+class SteppedClock(SystemClock):
+    seconds = 1_800_000_000.0
+
+    def now(self) -> float:
+        return self.seconds
+
+    async def sleep(self, seconds: float) -> None:
+        await pace(min(seconds, 0.02))
+
+
+@asynccontextmanager
+async def folder_of(kind: str, root: Path) -> AsyncIterator[tuple[dict[str, Any], Callable[[str], None]]]:
+    """The options that lead to a folder, and a function that puts a file of BY_AGE there."""
+    bucket = BucketWithFolders()
+
+    def put(name: str) -> None:
+        content, time = name.partition("/")[2].encode(), 1_700_000_000 + 86400 * BY_AGE.index(name.removesuffix(".ok"))
+        bucket.objects[f"/shop/in/{name}"] = StoredObject(content, modified=formatdate(time, usegmt=True))
+        (path := root / "server/in" / name).parent.mkdir(parents=True, exist_ok=True)
+        path.write_bytes(content)
+        os.utime(path, (time, time))
+
+    if kind == "file":
+        yield {"folder": str(root / "server/in")}, put
+    elif kind == "s3":
+        async with serve_requests(bucket.answer) as server:
+            keys = {"access_key": "secret:login", "secret_key": "secret:login"}
+            yield {"url": "s3://shop/in", "endpoint": f"http://{server.address}", **keys}, put
+    else:
+        async with _server(kind, root, lambda path: "yes") as options:
+            login = {"password": "secret:login"} | {key: value for key, value in options.items() if value is not None}
+            login |= {"user": "esb"} if kind == "smb" else {}
+            yield {"url": login.pop(kind).rstrip("/") + "/in", **login}, put
+
+
+@asynccontextmanager
+async def reading(kind: str, clock: Any = None, **given: Any) -> AsyncIterator[tuple[FakeAccept, FakeServices]]:
+    component, accept = COMPONENTS["source", kind], FakeAccept()
+    services = FakeServices(secrets={"login": SECRET})
+    options = options_of(component, recursive=True, **{"settled": "0s"} | given)
+    async with (
+        component.open(options, make_context(services, every=0.02, clock=clock)) as source,
+        running(source, accept),
+    ):
+        yield accept, services
+
+
+async def arrived(accept: FakeAccept) -> str:
+    await until(lambda: len(accept.taken) == len(BY_AGE))
+    return b"".join(item.body for item in accept.taken).decode()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", SOURCES)
+@pytest.mark.parametrize("order", ORDERS)
+async def test_the_order_holds_across_subfolders_and_only_name_is_warned_of(
+    tmp_path: Path, kind: str, order: str
+) -> None:
+    async with folder_of(kind, tmp_path) as (place, put):
+        for name in BY_AGE:
+            put(name)
+        async with reading(kind, order=order, **place) as (accept, _):
+            assert await arrived(accept) == ORDERS[order]
+    component = COMPONENTS["source", kind]
+    warnings = component.warnings(options_of(component, recursive=True, order=order, **place))
+    assert ("W787" in [item.problems[0].code for item in warnings]) == (order == "name")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", SOURCES)
+async def test_a_newer_file_waits_until_an_older_one_has_settled(tmp_path: Path, kind: str) -> None:
+    async def pass_time(seconds: int) -> None:
+        for step in (0, seconds):
+            clock.seconds += step
+            polls = len(services.healths) + 2
+            await until(lambda: len(services.healths) >= polls)  # noqa: B023
+
+    clock = SteppedClock()
+    async with folder_of(kind, tmp_path) as (place, put):
+        for name in BY_AGE[1:]:
+            put(name)
+        async with reading(kind, clock, order="mtime", settled="10s", **place) as (accept, services):
+            await pass_time(6)
+            put(BY_AGE[0])
+            await pass_time(6)
+            await pass_time(6)
+            assert await arrived(accept) == ORDERS["mtime"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", SOURCES)
+async def test_the_order_holds_for_files_with_markers(tmp_path: Path, kind: str) -> None:
+    async with folder_of(kind, tmp_path) as (place, put):
+        for name in BY_AGE:
+            put(name)
+            put(f"{name}.ok")
+        place |= {"after": "leave"} if kind == "s3" else {}
+        async with reading(kind, order="mtime", trigger="NAME.ok", **place) as (accept, _):
+            assert await arrived(accept) == ORDERS["mtime"]
+
+
+async def test_the_order_holds_for_files_that_were_claimed_before_a_crash(tmp_path: Path) -> None:
+    async with folder_of("file", tmp_path) as (place, put):
+        for number, name in enumerate(BY_AGE):
+            put(name)
+            path = tmp_path / "server/in" / name
+            (path.parent / "work").mkdir(exist_ok=True)
+            path.rename(path.parent / "work" / f"{number:032}.{path.name}")
+        async with reading("file", order="mtime", **place) as (accept, _):
+            assert await arrived(accept) == ORDERS["mtime"]
