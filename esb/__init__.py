@@ -36,6 +36,7 @@ __all__ = [
     "BadPart",
     "BatchTarget",
     "Block",
+    "BodyLines",
     "BrokenFrame",
     "BrokerSession",
     "Busy",

@@ -39,6 +39,7 @@ from esb.errors import (
 from esb.expressions.values import Optional
 from esb.keys import Key, Keys
 from esb.message.arrays import Arrays
+from esb.message.body_lines import BodyLines
 from esb.message.chunk_reader import file_of
 from esb.message.compression import Decompressor
 from esb.message.config_format import ConfigFormat

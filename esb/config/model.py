@@ -446,6 +446,12 @@ class TargetSpec(ComponentSpec, frozen=True, kw_only=True):
         """`Component.responds` for its options; "" when that is unknown."""
         return "" if self.component.responds is None else self.component.responds(self.options)
 
+    @property
+    def joins_lines(self) -> bool:
+        """Whether it writes several bodies one after the other, into a file or a batch."""
+        is_appending = self.component.heads is not None and self.component.heads(self.options)
+        return is_appending or (self.batch is not None and self.batch.form == "lines")
+
 
 class TlsOptions(Struct, frozen=True, forbid_unknown_fields=True):
     """The certificate of a listener. `cert` and `key` are PEM files; `client_ca` makes client certificates

@@ -25,6 +25,8 @@ AGREED_KEY: Final = "esb agreed"
 AMONG_GOOD_KEY: Final = "esb among good rows"
 """Marks a row that failed while its target took others of its part. Such rows end one after the other, but were not
 rejected in a row."""
+JOINING_KEY: Final = "esb joining"
+"""The `Message.joining` of the body, for a target that joins bodies as lines."""
 FURTHER_KEY: Final = "esb further page"
 """In the `source` of a response that is only one page of a list: the sign of that."""
 RELEASED_KEY: Final = "esb released"
@@ -38,6 +40,7 @@ _MARKS: Final = frozenset(
     (
         AGREED_KEY,
         AMONG_GOOD_KEY,
+        JOINING_KEY,
         LISTED_KEY,
         PAIR_KEY,
         REPEATABLE_KEY,

@@ -211,6 +211,9 @@ class Message(Struct, frozen=True, kw_only=True):
     """The variables that steps of this route have set. No target gets them."""
     types: TreeTypes | None = None
     """The `types` and the `shape` of the last read; in a part, those of the part."""
+    joining: str = ""
+    """The layout that a write has given the bytes: "header" begins with a header of CSV that a file needs once, "rows"
+    is CSV to be joined as it is, and "indented" is JSON on several lines. "" is unknown."""
 
     @property
     def types_of_body(self) -> TreeTypes | None:
@@ -239,7 +242,7 @@ class Message(Struct, frozen=True, kw_only=True):
 
     def with_body(self, body: Any) -> Message:
         """The same message with another tree, or other bytes, as its body."""
-        return replace(self, body=body, changed=True, head=0, plain=False)
+        return replace(self, body=body, changed=True, head=0, joining="", plain=False)
 
     def with_fields(self, fields: Sequence[tuple[TreePath, Any]], step: str, *, plain: bool = False) -> Message:
         """The same message with a value at each of these paths of its body or its variables. Values that are not known
@@ -256,7 +259,7 @@ class Message(Struct, frozen=True, kw_only=True):
             body = TREE_RULES[self.format].with_value(body, path, partial(_constant, value))
         media_type = self.codec.media_type if self.codec is not None else self.media_type
         plain = self.plain and (plain or all(levels_of(value) for _, value in fields))
-        return replace(self, body=body, changed=True, head=0, media_type=media_type, plain=plain)
+        return replace(self, body=body, changed=True, head=0, joining="", media_type=media_type, plain=plain)
 
     def annotated(self, tree: Any) -> Any:
         """A tree that was made of the body, as it is stored or written in another format (`Decoded.annotate`)."""
@@ -303,10 +306,9 @@ class Message(Struct, frozen=True, kw_only=True):
         return replace(self, local={**self.local, name: value})
 
     def with_(self, **fields: Any) -> Message:
-        """The same message with other fields. A new body resets `head` and `plain`, unless they are given too."""
+        """The same message with other fields. A new body resets `head`, `joining` and `plain`, unless they are given too."""
         if "body" in fields:
-            fields.setdefault("head", 0)
-            fields.setdefault("plain", False)
+            fields = {"head": 0, "joining": "", "plain": False, **fields}
         return replace(self, **fields)
 
 
@@ -446,6 +448,8 @@ class Delivery(Struct, frozen=True, kw_only=True):
     exchange: Exchange = field(default_factory=Exchange)
     trace_headers: Mapping[str, str] = {}
     wants_response: bool = False
+    joining: str = ""
+    """For `BodyLines`: the `Message.joining` of the body, at a target that joins bodies as lines."""
 
     @property
     def hops(self) -> int:

@@ -70,6 +70,7 @@ class Map:
             media_type="",
             changed=True,
             head=0,
+            joining="",
             plain=self._mapping.plain and message.plain,
             decimal_mark=message.mark_of_codec(message.decimal_mark),
             mapped_from=message.format or message.mapped_from,

@@ -96,6 +96,7 @@ class Read:
                 body=tree_from(self.codec, decoded.tree),
                 tree=None,
                 head=0,
+                joining="",
                 format=self.format,
                 codec=self.codec,
                 memory=decoded.memory,

@@ -66,6 +66,7 @@ class Write:
         self._has_warned = False
         self._spells_days = options.format in _WITH_OWN_DAYS or "dates" in options.codec_options
         self._header_codec = codec if isinstance(codec, HeadedCodec) else None
+        self._joining = _joining(options)
         members = CodecMembers.of(codec)
         self._encode_plain, self._keeps = members.encode_plain, members.keeps
         self._memory_of = members.memory_of
@@ -136,7 +137,18 @@ class Write:
             data = self.codec.encode(written, memory)
         head = 0 if self._header_codec is None else len(self._header_codec.head(written))
         media_type = self.codec.media_type
-        return (replace(message, body=data, tree=tree, media_type=media_type, changed=True, head=head, plain=False),)
+        return (
+            replace(
+                message,
+                body=data,
+                tree=tree,
+                media_type=media_type,
+                changed=True,
+                head=head,
+                joining=self._joining,
+                plain=False,
+            ),
+        )
 
     def for_rows(self, message: Message, own: Callable[[], Message]) -> tuple[Callable[[Any], Any], Message] | None:
         """Only where `apply` needs nothing but the tree."""
@@ -177,6 +189,14 @@ def _note_absent_list(arrays: Arrays | None, tree: Any) -> None:
     if arrays and (path := arrays.absent_in(tree)):
         remedy = f"end {path} in arrays with [*] to write an empty list, or write omit_empty = true to leave it out"
         note_guess("a list of arrays is left out, because it has no elements", remedy, is_notice=True)
+
+
+def _joining(options: WriteOptions) -> str:
+    """The `Message.joining` of the written bytes. `header = true` may mean one header or many, so it stays unknown."""
+    given = options.codec_options
+    if options.format == "csv":
+        return {None: "header", False: "rows", "each": "rows"}.get(given.get("header"), "")
+    return "indented" if given.get("indent") else ""
 
 
 def _may_have_untyped_days(message: Message, format: str) -> bool:

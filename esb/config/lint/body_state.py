@@ -508,7 +508,7 @@ class BodyFlow:
         warning."""
         name = to.target or to.name.replace(":", " ")
         target = self._config.targets.get(to.target or "")
-        if body.header_once and not (target and target.component.heads and target.component.heads(target.options)):
+        if body.header_once and not (target and target.joins_lines):
             message = f'{self._prefix}header = "once" needs a target that appends to one file, not {name}'
             self._diagnostics.add(to.place, "E186", message, "give a file target append = true, or write header = true")
         if body.kind == "mapped":

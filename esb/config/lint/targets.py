@@ -198,12 +198,12 @@ def _check_steps(
     last = next((step for step in _last_shaping(steps) if "packed" in step.codec_traits), None)
     if last is None:
         return
-    prefix, appends = f'route "{route.name}": ', target.component.heads
+    prefix = f'route "{route.name}": '
     if shaping[-1].effect.body == "parts":
         if not any(step.effect.edits for step in steps):  # a changed body has this warning already
             message = f"{prefix}the rows of {last.main_value} for {target.name} are sent as JSON"
             diagnostics.warn(to.place, "W301", message, 'write it explicitly: { write = "json" }')
-    elif target.batch is not None or (appends is not None and appends(target.options)):
+    elif target.batch is not None or target.joins_lines:
         message = f"{prefix}{target.name} joins its bodies, and those of {last.main_value} cannot be joined"
         hint = "remove append or batch, and collect the rows with a gather"
         diagnostics.add_for_step(to.place, "E890", message, hint, is_inner=last not in steps)

@@ -12,6 +12,7 @@ import msgspec
 from esb.config.model import BATCH_FORMS, TargetSpec
 from esb.errors import MessageError, Rejected
 from esb.message.batch_envelope import BatchEnvelope, xml_element
+from esb.message.body_lines import BodyLines
 from esb.message.bulk_items import bulk_lines
 from esb.message.message import HOPS_HEADER, Delivery, hops_of
 from esb.plugin.codecs import Codec, Envelope, EnvelopeCodec
@@ -72,6 +73,7 @@ async def join_deliveries(name: str, deliveries: Sequence[Delivery], joiner: Bod
         size=len(joined.content),
         media_type=joined.media_type,
         head=joined.head,
+        joining=first.joining,
         values=first.values,
         trace_headers=first.trace_headers,
         content=joined.content,
@@ -126,12 +128,12 @@ class _Lines:
     """Writes the bodies one after the other, with their common header (such as a CSV header) once."""
 
     async def join(self, name: str, deliveries: Sequence[Delivery], bodies: Sequence[bytes], /) -> Joined:
+        lines = [BodyLines.of(delivery, body) for delivery, body in zip(deliveries, bodies, strict=True) if body]
+        begin = lines[0].data if lines else b""
         heads = {body[: delivery.head] for delivery, body in zip(deliveries, bodies, strict=True)}
-        if len(heads) > 1:
+        if len(heads) > 1 or any(item.has_other_header(begin) for item in lines):
             raise Rejected("the bodies of the batch begin with different headers", code="D640")
-        (head,) = heads
-        rest = [body[len(head) :] for body in bodies]
-        content = head + b"".join(body if not body or body.endswith(b"\n") else body + b"\n" for body in rest)
+        content = begin + b"".join(item.behind(begin) for item in lines[1:])
         return Joined(content, deliveries[0].media_type, deliveries[0].head)
 
 

@@ -15,7 +15,7 @@ from esb.engine.store.records import StoredDelivery
 from esb.engine.store.store import Store
 from esb.expressions import TemplateProgram
 from esb.expressions.secret_references import SecretWriter
-from esb.message.delivery_marks import AGREED_KEY, REQUEST_ID_KEY, RESPONSE_ROUTE_KEY, ROWS_KEY
+from esb.message.delivery_marks import AGREED_KEY, JOINING_KEY, REQUEST_ID_KEY, RESPONSE_ROUTE_KEY, ROWS_KEY
 from esb.message.exchange import Exchange
 from esb.message.joined_rows import has_joined_rows
 from esb.message.message import Delivery
@@ -112,6 +112,8 @@ class DeliveryBuilder:
                 partial(self._store.body_rows.stream, row.body_id),
             )
             delivery = replace(delivery, load=load, stream=stream)
+        if JOINING_KEY in row.values:
+            delivery = replace(delivery, joining=row.values[JOINING_KEY])
         if self._responds and self._wants_response(row):
             delivery = replace(delivery, id=row.values.get(REQUEST_ID_KEY, row.id), wants_response=True)
         return replace(delivery, trace_headers=row.trace_headers) if row.trace_headers else delivery

@@ -152,6 +152,7 @@ class CompiledTarget(Struct, frozen=True, kw_only=True):
     overwrite_key: FindKey | None = None
     former_overwrite_key: FindKey | None = None
     has_key_in_body: bool = False
+    joins_lines: bool = False
     takes_rows: bool = False
     takes_repeats: bool = False
     """It overwrites by a key, so a repeated row changes nothing."""
@@ -531,6 +532,7 @@ class RouteCompiler:
                     compile_overwrite_key(spec.former_overwrites, self.environment) if spec.former_overwrites else None
                 ),
                 has_key_in_body=callable(spec.overwrites),
+                joins_lines=spec.joins_lines,
                 takes_rows="rows" in spec.traits,
                 list_key=list_key,
                 takes_repeats=takes_repeats(self._config, spec),

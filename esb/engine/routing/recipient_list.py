@@ -31,7 +31,7 @@ from esb.engine.store.outbox.facts import slip_key
 from esb.engine.store.records import NewBody, NewDelivery, NewMessage
 from esb.errors import Invalid, MessageError, NotReady, describe
 from esb.expressions.key_template import FilledKey
-from esb.message.delivery_marks import RESPONSE_ROUTE_KEY, VARIABLES_KEY, with_pair, without_variables
+from esb.message.delivery_marks import JOINING_KEY, RESPONSE_ROUTE_KEY, VARIABLES_KEY, with_pair, without_variables
 from esb.message.element_text import element_text
 from esb.message.ids import derived_uid
 from esb.message.masking import searchable_text
@@ -189,6 +189,8 @@ class RecipientList:
             former_key = receiver.former_overwrite_key(values, b"")
         if response is not None and receiver.name == target.name:
             values = {**values, **self._response_marks(response, message)}
+        if receiver.joins_lines and (joining := _joining(message)):
+            values = {**values, JOINING_KEY: joining}
         name, counters = receiver.name, context.counters
         counters[name] = number = counters[name] + 1 if name in counters else 1
         is_limited = self._spec.expires is not None or target.expires is not None
@@ -321,6 +323,12 @@ class RecipientList:
             return message.written()
         except MessageError as error:
             raise self._steps.bad_data_error(error, None) from error
+
+
+def _joining(message: Message) -> str:
+    """The layout of the bytes for a target. Without a write they are those of the codec that has read the body."""
+    is_as_read = type(message.body) is not bytes or (message.body is message.raw and not message.changed)
+    return getattr(message.codec, "joining", "") if is_as_read and not message.raw_is_json else message.joining
 
 
 def _holds_back(recipients: Sequence[CompiledRecipients], context: PlanContext) -> bool:

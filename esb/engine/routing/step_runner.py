@@ -555,7 +555,7 @@ def _copy_for_plugin(message: Message) -> Message:
     """The message with copies of its trees, which a step may change in place."""
     local = copy_tree(message.local) if message.local else {}
     source = with_caseless_headers(message.source)
-    return replace(message, body=copy_tree(message.body), head=0, plain=False, local=local, source=source)
+    return replace(message, body=copy_tree(message.body), head=0, joining="", plain=False, local=local, source=source)
 
 
 def _with_lower_case_headers(after: Message, before: Message) -> Message:

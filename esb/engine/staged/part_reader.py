@@ -214,7 +214,15 @@ class PartReader:
         self._whole_source = whole.source
         codec = self._json if self._raw_json and whole.codec is None else whole.codec
         self._pattern = replace(
-            whole, changed=False, tree=None, head=0, plain=False, codec=codec, raw_is_json=self._raw_json, parent={}
+            whole,
+            changed=False,
+            tree=None,
+            head=0,
+            joining="",
+            plain=False,
+            codec=codec,
+            raw_is_json=self._raw_json,
+            parent={},
         )
         self._pattern = replace(self._pattern, types=self._part_types())
         is_followed = self._listener or self._planner.listener or PROBE_HEADER in self._row.headers

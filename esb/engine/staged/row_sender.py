@@ -15,7 +15,7 @@ from esb.engine.delivery.sender import Result, Sender
 from esb.engine.store.body_rows import BodyRows
 from esb.engine.store.records import StoredDelivery
 from esb.errors import DeliveryError, MaybeSent, Rejected, Unavailable, counted
-from esb.message.delivery_marks import ROWS_KEY, planned_values
+from esb.message.delivery_marks import JOINING_KEY, ROWS_KEY, planned_values
 from esb.message.joined_rows import DeliveryRows, Layout, name_row
 from esb.message.message import Delivery
 from esb.plugin.targets import Receipt
@@ -46,6 +46,7 @@ class RowSender:
         async with self._reading:  # the parts reach the target in their order, also if a later one is read faster
             body = await self._bodies.read(row.body_id) if row.content is None else row.content
         delivery = self._builder.build(replace(row, values=planned_values(row.values), content=body))
+        delivery = replace(delivery, joining=row.values.get(JOINING_KEY, ""))
         row.exchange, row.left_rows = delivery.exchange, None
         prefix = replace(row, uid=rows.whole, round=row.round or rows.round).id
         ids = [f"{prefix}/{index}" for index in accumulate(rows.index_steps)]

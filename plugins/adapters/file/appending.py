@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import codecs
 import os
 from collections import defaultdict, deque
 from collections.abc import Mapping, Sequence
@@ -14,53 +13,18 @@ from typing import Final
 from zoneinfo import ZoneInfo
 
 from esb_plugins.adapters.file import durable_files
-from esb_plugins.adapters.file.journal import HeadMismatch, Journal, Lines, journal_name
+from esb_plugins.adapters.file.journal import HeadMismatch, Journal, journal_name
 from esb_plugins.adapters.file.rolling import Roll, RolledNames
 from esb_plugins.file_kit.new_names import MAX_NAME_BYTES
 from esb_plugins.file_kit.target_rules import FilePaths
 from msgspec import Struct
 
-from esb import Context, Delivery, Receipt, Rejected, Unavailable
-
-_MARKS: Final = (
-    (codecs.BOM_UTF8, "utf-8"),
-    (codecs.BOM_UTF32_LE, "utf-32-le"),  # begins with the mark of UTF-16
-    (codecs.BOM_UTF32_BE, "utf-32-be"),
-    (codecs.BOM_UTF16_LE, "utf-16-le"),
-    (codecs.BOM_UTF16_BE, "utf-16-be"),
-)
-_ZERO_BYTES: Final = {
-    (False, True, True, True): "utf-32-le",
-    (True, True, True, False): "utf-32-be",
-    (False, True, False, True): "utf-16-le",
-    (True, False, True, False): "utf-16-be",
-}
-"""The zero bytes of two or one letters of ASCII, by encoding (RFC 4627, 3)."""
+from esb import BodyLines, Context, Delivery, Receipt, Rejected, Unavailable
 
 _MAX_OPEN_INDEXES: Final = 16
 """Appended files whose index of ids stays open. Names by day or customer would use up the file descriptors."""
 _MAX_ROLL_SUFFIX_BYTES: Final = 40
 """Maximum length that `roll` adds to a name."""
-
-
-def mark_length(body: bytes) -> int:
-    """The length of the byte order mark at the beginning, 0 without one."""
-    return next((len(mark) for mark, _ in _MARKS if body.startswith(mark)), 0)
-
-
-def line_end(body: bytes) -> bytes:
-    """A line feed in the encoding of the text."""
-    return "\n".encode(_encoding(body))
-
-
-def _encoding(body: bytes) -> str:
-    for mark, name in _MARKS:
-        if body.startswith(mark):
-            return name
-    found = _ZERO_BYTES.get(tuple(byte == 0 for byte in body[:4]))  # type: ignore[arg-type]
-    if found is None and len(body) % 2 == 0 and body.endswith(b"\n\0"):
-        return "utf-16-le"
-    return found or "utf-8"
 
 
 class Waiting(Struct):
@@ -69,11 +33,6 @@ class Waiting(Struct):
     delivery: Delivery
     body: bytes
     result: Receipt | Exception | None = None
-
-    def lines(self) -> Lines:
-        """A body with a header ends its lines itself. A byte order mark is written only at the beginning of a file."""
-        body, head, end = self.body, self.delivery.head, line_end(self.body)
-        return Lines(self.delivery.id, body if head or body.endswith(end) else body + end, head or mark_length(body))
 
 
 class AppendingTarget:
@@ -147,7 +106,9 @@ class AppendingTarget:
                     self._succeed(left.popleft(), name, ", written before")
                     continue
                 try:
-                    entries = journal.append_all((item.lines() for item in left), skip=written, now=now)
+                    entries = journal.append_all(
+                        (BodyLines.of(item.delivery, item.body) for item in left), skip=written, now=now
+                    )
                 except HeadMismatch as error:
                     reason = f"{error.file} begins with another header than this message"
                     self._fail(name, [left.popleft()], Rejected(reason, code="D473"))

@@ -19,6 +19,8 @@ from esb_plugins.adapters.file import durable_files
 from esb_plugins.adapters.file.rolling import RolledNames
 from msgspec import Struct
 
+from esb import BodyLines
+
 MEMORY_S = 90 * 86400
 """Seconds for which an id is remembered."""
 CLOCK_SKEW_S = 60
@@ -121,19 +123,6 @@ class HeadMismatch(Exception):
     def __init__(self, file: str) -> None:
         super().__init__(file)
         self.file = file
-
-
-class Lines(Struct, frozen=True):
-    """The lines of one delivery. `data` begins with `head` bytes of header, which are written only at the beginning of
-    a file."""
-
-    delivery_id: str
-    data: bytes
-    head: int = 0
-
-    @property
-    def count(self) -> int:
-        return max(self.data.count(b"\n", self.head), 1)
 
 
 class JournalEntry(Struct, frozen=True):
@@ -246,10 +235,10 @@ class Journal:
 
     def append(self, delivery_id: str, data: bytes, *, head: int = 0, now: float = 0.0) -> JournalEntry:
         """`append_all` for one delivery."""
-        return self.append_all(iter([Lines(delivery_id, data, head)]), now=now)[0]
+        return self.append_all(iter([BodyLines(delivery_id, data, head)]), now=now)[0]
 
     def append_all(
-        self, waiting: Iterator[Lines], *, skip: Container[str] = (), now: float = 0.0
+        self, waiting: Iterator[BodyLines], *, skip: Container[str] = (), now: float = 0.0
     ) -> list[JournalEntry]:
         """Appends the first lines, and the following ones as far as they belong in the same file and are not in `skip`.
         Returns their entries when they are on disk, after one sync of the journal and one of the file.
@@ -266,9 +255,9 @@ class Journal:
         _create_file(path)
         inode, start = _inode_and_size(path)
         before = JournalEntry(file, inode, start, start, self._count_lines(file, inode), "")
-        entries, data = _lay_out(
-            before, first, takewhile(lambda item: item.delivery_id not in skip, waiting), self._names
-        )
+        begin = _read_begin(path)
+        following = takewhile(lambda item: item.delivery_id not in skip, waiting)
+        entries, data = _lay_out(before, first, following, self._names, begin, self._is_mixed(first, begin))
         journal_size = _inode_and_size(self._journal)[1]
         # Set before the first byte is written, so that the next call or the next start truncates an incomplete write.
         self._unfinished = (path, inode, start, journal_size)
@@ -280,6 +269,16 @@ class Journal:
         self._last_entry = entries[-1]
         self._confirm()
         return entries
+
+    def _is_mixed(self, lines: BodyLines, begin: bytes) -> bool:
+        """Whether the file with this beginning has several headers, once it has these lines. An empty file beside the
+        journal remembers that."""
+        marker = self._journal.with_suffix(".mixed")
+        if not begin:
+            marker.unlink(missing_ok=True)
+        elif lines.has_other_header(begin):
+            _create_file(marker)
+        return marker.exists()
 
     def _confirm(self) -> None:
         """Records that the last lines are on disk, in case their file is moved away before the next start. No fsync is
@@ -331,18 +330,25 @@ class Journal:
 
 
 def _lay_out(
-    last: JournalEntry, first: Lines, following: Iterable[Lines], names: RolledNames | None
+    last: JournalEntry,
+    first: BodyLines,
+    following: Iterable[BodyLines],
+    names: RolledNames | None,
+    begin: bytes,
+    is_mixed: bool,
 ) -> tuple[list[JournalEntry], bytes]:
-    """The entries and the bytes of one write behind `last`. It ends in front of another header, a repeated id, and
-    lines for which the file is too full."""
+    """The entries and the bytes of one write behind `last`, in a file with this beginning. It ends in front of
+    another header, a repeated id, and lines for which the file is too full."""
     entries: dict[str, JournalEntry] = {}
     pieces, limit, heads = [], last.end + MAX_WRITE_BYTES, (b"", codecs.BOM_UTF8, first.data[: first.head])
     for item in chain([first], following):
         count = item.count
         is_full = last.end > limit or (names is not None and names.is_full(last.lines, count))
-        if entries and (is_full or item.delivery_id in entries or item.data[: item.head] not in heads):
+        is_other = item.data[: item.head] not in heads or (not is_mixed and item.has_other_header(begin))
+        if entries and (is_full or item.delivery_id in entries or is_other):
             break
-        pieces.append(piece := item.data[item.head :] if last.end else item.data)
+        pieces.append(piece := item.behind(begin, is_mixed=is_mixed))
+        begin = begin or piece
         last = JournalEntry(
             last.file, last.inode, last.end, last.end + len(piece), last.lines + count, item.delivery_id
         )
@@ -392,10 +398,12 @@ def _parse_entry(line: str) -> JournalEntry | None:
 
 def _begins_with(path: Path, head: bytes) -> bool:
     """Whether a file is empty or begins with this header. A mark of UTF-8 alone fits every file."""
-    if head in (b"", codecs.BOM_UTF8) or not _inode_and_size(path)[1]:
-        return True
+    return head in (b"", codecs.BOM_UTF8) or not _inode_and_size(path)[1] or _read_begin(path, len(head)) == head
+
+
+def _read_begin(path: Path, size: int = BodyLines.HEADER_BYTES) -> bytes:
     with path.open("rb") as file:
-        return file.read(len(head)) == head
+        return file.read(size)
 
 
 def _inode_and_size(path: Path) -> tuple[int, int]:

@@ -62,9 +62,9 @@ class Options(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     delimiter."""
     encoding: Encoding = Encoding("utf-8")
     """A UTF-8 BOM is accepted."""
-    header: bool | Literal["once"] = True
-    """Whether the first line has the column names. "once" is for a target that appends: the header is written only at
-    the beginning of each new file."""
+    header: bool | Literal["once", "each"] = True
+    """Whether the first line has the column names. A target that joins bodies writes that line once. With "once" it
+    also refuses other columns, and with "each" it repeats the line."""
     columns: list[str] = []
     """Reading: the names that the header must have, or the names for a file without a header. Writing: the columns in
     their order."""
@@ -112,7 +112,8 @@ class Options(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
 
 class CsvCodec:
     """Reads and writes CSV. `whole`: the foot is read, and the totals are checked, before the first part is used.
-    `decimal_mark`: how `decimal(x)` reads the texts of a file. It is "?" if 1.234 can be thousands."""
+    `decimal_mark`: how `decimal(x)` reads the texts of a file. It is "?" if 1.234 can be thousands. `joining`: the
+    `Message.joining` of a body that it has read."""
 
     wants_types = True
 
@@ -137,6 +138,8 @@ class CsvCodec:
         self.encoding: str = options.encoding
         self.columns = tuple(options.columns)
         self.decimal_mark = options.decimal or ("" if options.delimiter == "," else "?")
+        has_other_lines = options.skip_first or options.head or options.comment
+        self.joining = "rows" if not options.header else "" if has_other_lines else "header"
         self.media_type = "text/csv; header=present" if options.header == "once" else "text/csv"
         self._read_options = ReadOptions(
             dialect=dialect,
@@ -314,7 +317,7 @@ def _traits(options: Options) -> Iterable[Trait]:
         yield "own days"
     if options.decimal:
         yield "own numbers"
-    if options.header is True and not options.columns:
+    if options.header in (True, "each") and not options.columns:
         yield "inferred columns"
 
 

@@ -8,9 +8,11 @@ from pathlib import Path
 
 import pytest
 from esb_plugins.adapters.file import journal as module
-from esb_plugins.adapters.file.journal import Journal, Lines
+from esb_plugins.adapters.file.journal import Journal
 from hypothesis import given, settings
 from hypothesis import strategies as st
+
+from esb import BodyLines
 
 NOTES = ".esb-all.jsonl.journal"
 
@@ -184,7 +186,11 @@ def test_a_half_line_of_another_worker_is_cut_off_before_the_next_line(tmp_path:
     assert (tmp_path / "all.jsonl").read_text() == "first\nsecond\n"
 
 
-THREE = [Lines("1.book", b"h\none\n", 2), Lines("2.book", b"h\ntwo\n", 2), Lines("3.book", b"h\nthree\n", 2)]
+THREE = [
+    BodyLines("1.book", b"h\none\n", 2),
+    BodyLines("2.book", b"h\ntwo\n", 2),
+    BodyLines("3.book", b"h\nthree\n", 2),
+]
 
 
 @pytest.mark.slow
