@@ -223,6 +223,7 @@ __all__ = [
     "lazy_peer",
     "levels_of",
     "misread_number",
+    "note_empty_key",
     "note_guess",
     "one_line",
     "open_ldap",

@@ -14,14 +14,14 @@ from esb.expressions.conversions import to_decimal
 from esb.expressions.list_functions import refuse_colliding
 from esb.expressions.operators import ABSENT, Meter, TypeMismatch, UnreadableValue
 from esb.expressions.spellings import mark_of_scope
-from esb.expressions.syntax_tree import Constant, ListLiteral, Macro, MapLiteral
+from esb.expressions.syntax_tree import Call, Constant, ListLiteral, Macro, MapLiteral
 from esb.expressions.values import KeyedMap, describe_value, type_name
 from esb.message.config_format import ConfigFormat
 from esb.message.element_text import element_text, operand_text
 from esb.message.item_scope import body_scope
 from esb.message.typed_keys import is_typed_key, note_missed_key, sent_key
 from esb.message.typed_values import DeclaredText, SchemaText
-from esb.message.value_rules import guessed_key, has_no_value, key_of, keys_of, letters_of
+from esb.message.value_rules import guessed_key, has_no_value, key_of, keys_of, letters_of, note_empty_key
 
 _SINGLE_VALUES: Final = (str, int, float, Decimal, date, timedelta, type(None))
 _MIN_INDEXED_CODES: Final = 8
@@ -97,9 +97,11 @@ class KeyFunctions:
             self._indexes[id(codes)] = codes, index  # the reference keeps the id from being used again
         return index
 
-    def group_by(self, scope: Any, meter: Meter, pairs: Sequence[Any], _as_texts: bool) -> dict[Any, list[Any]]:
+    def group_by(self, scope: Any, meter: Meter, pairs: Sequence[Any], may_be_empty: bool) -> dict[Any, list[Any]]:
         """`list.groupBy(x, x.field)`: a map from each key to its items, in the order of the list."""
         meter.charge(len(pairs))
+        if pairs and not may_be_empty:
+            note_empty_key([key for key, _ in pairs])
         mark = mark_of_scope(scope)
         if self._is_by_value or any(type(key) is list for key, _ in pairs):
             return _group_by_key(pairs, mark)
@@ -181,6 +183,13 @@ def with_optional_key(name: str, call: Any, arguments: tuple[Any, ...]) -> tuple
         case "lookup", (lookup, key, *rest):
             return (lookup, or_null(key), *rest)
     return arguments
+
+
+def has_default(key: Any) -> bool:
+    """Whether the node of a key, or of one in a list of keys, says what a missing value means."""
+    if isinstance(key, ListLiteral):
+        return any(map(has_default, key.items))
+    return isinstance(key, (Macro, Call)) and key.name in ("default", "orValue")
 
 
 def or_null(key: Any) -> Any:

@@ -10,14 +10,23 @@ from msgspec import Struct
 
 from esb.errors import MessageError, MissingField
 from esb.expressions.escaping import placeholder_text, require_value
+from esb.expressions.key_functions import has_default
 from esb.expressions.program import Program, TemplateProgram, root_of
 from esb.expressions.spellings import mark_of_scope
-from esb.expressions.syntax_tree import Call, ListLiteral, Macro
+from esb.expressions.syntax_tree import ListLiteral
 from esb.expressions.values import Optional
 from esb.message.config_format import ConfigFormat
 from esb.message.element_text import element_text, key_text
 from esb.message.typed_values import DeclaredText, plain_tree
-from esb.message.value_rules import TRUTH_KEYS, SharedKey, guessed_key, has_no_value, has_thousands, key_of
+from esb.message.value_rules import (
+    TRUTH_KEYS,
+    SharedKey,
+    guessed_key,
+    has_no_value,
+    has_thousands,
+    key_of,
+    note_empty_key,
+)
 
 MAX_REMEMBERED_KEYS: Final = 4096
 """In format 1, two spellings of a key are noticed when no more keys than this lie between them."""
@@ -74,10 +83,6 @@ def value_or_null(program: Program, scope: Mapping[str, Any]) -> Any:
     return None if type(value) is list and not value else value
 
 
-def _has_default(program: Program) -> bool:
-    return isinstance(program.tree, (Macro, Call)) and program.tree.name in ("default", "orValue")
-
-
 class KeyTemplate:
     """A template as a key. In format 2 each placeholder is written by `key_of`."""
 
@@ -97,6 +102,13 @@ class KeyTemplate:
         if self._template.constant is not None:
             return FilledKey(self._template.constant, None, self.is_by_value)
         return self._fill_with(self._values(scope, required), scope, required=required)
+
+    def fill_order(self, scope: Mapping[str, Any]) -> FilledKey:
+        """Like `fill`, for a key that puts messages in one line. One without a value makes a notice."""
+        if self._template.constant is not None:
+            return self.fill(scope)
+        self._note_empty(values := self._values(scope, False))
+        return self._fill_with(values, scope, required=False)
 
     def fill_once(self, scope: Mapping[str, Any]) -> FilledKey:
         """Like `fill`, for an idempotency key, which the store may have from before its texts had types."""
@@ -209,11 +221,18 @@ class KeyTemplate:
         """Messages without a value would all have one key. Format 1 only notes them."""
         empty = [program for program, value in zip(self._programs, values, strict=True) if _is_empty(value)]
         if len(empty) < len(values):
-            empty = [program for program in empty if not _has_default(program)]
+            empty = [program for program in empty if type(program.tree) is ListLiteral or not has_default(program.tree)]
         if empty and self.is_by_value:
             raise MissingField(f"{{{empty[0].text}}} has no value", place=empty[0].text[:80])
         if empty:
             self._format.note("no value in keys", self.text)
+        else:
+            self._note_empty(values)
+
+    def _note_empty(self, values: Sequence[Any]) -> None:
+        for program, value in zip(self._programs, values, strict=True):
+            if not has_default(program.tree):
+                note_empty_key(value, self.text)
 
     def _watch(self, written: str, key: str) -> None:
         """Notes a key that comes in a second spelling. Only hashes are remembered, no values of messages."""

@@ -14,7 +14,7 @@ from esb.expressions import operator_types as signatures
 from esb.expressions.call_rules import as_optional, call_findings, index_findings, with_meaning
 from esb.expressions.cleansing import dialling_rules
 from esb.expressions.functions import Function
-from esb.expressions.key_functions import or_null, with_optional_key
+from esb.expressions.key_functions import has_default, or_null, with_optional_key
 from esb.expressions.macros import FOLDS, expand_unknown_call
 from esb.expressions.pattern_functions import parse_replacement, wanted_group
 from esb.expressions.selector_types import check_presence, check_selector
@@ -257,14 +257,15 @@ class TypeChecker:
             self.add_finding(node, "E223", f"{node.name} is not written like this", usage(function))
             return node
         operand, variable, key = given
+        flag = has_default(key) if function.name == "groupBy" else _is_written_as_text(key)
         if function.name == "groupBy" and self.format.applies("no value in tables"):
             key = or_null(key)
         span: dict[str, Any] = {"start": node.start, "end": node.end}
         pair = ListLiteral(items=(key, variable), **span)
         pairs = Macro(name="map", operand=operand, variables=(variable.name,), arguments=(pair,), **span)
-        as_texts = Constant(value=_is_written_as_text(key), **span)
+        flag_node = Constant(value=flag, **span)
         return replace(
-            node, operand=None, arguments=(self.check(pairs), self.check(as_texts)), type=function.result_type
+            node, operand=None, arguments=(self.check(pairs), self.check(flag_node)), type=function.result_type
         )
 
     def _resolve_function(self, node: Call) -> tuple[Function | None, tuple[Any, ...]]:

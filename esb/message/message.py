@@ -306,7 +306,7 @@ class Message(Struct, frozen=True, kw_only=True):
         return replace(self, local={**self.local, name: value})
 
     def with_(self, **fields: Any) -> Message:
-        """The same message with other fields. A new body resets `head`, `joining` and `plain`, unless they are given too."""
+        """The same message with other fields. A new body resets `head`, `joining` and `plain`, unless given."""
         if "body" in fields:
             fields = {"head": 0, "joining": "", "plain": False, **fields}
         return replace(self, **fields)

@@ -25,6 +25,7 @@ _NANOSECONDS: Final = re.compile(r"[.,][0-9]{7}")
 """Python would drop these digits, and two times would get one key."""
 TRUTH_KEYS: Final = {"True": "true", "TRUE": "true", "False": "false", "FALSE": "false"}
 _DECLARE_KEY: Final = "write string(FIELD) for a code, or decimal(FIELD) for a number"
+_GIVE_KEY: Final = 'refuse or filter such data first, or write default(x, "") if it belongs together'
 _MAX_KEY_EXPONENT: Final = 1000
 _MAX_USUAL_DECIMALS: Final = 6
 
@@ -49,6 +50,17 @@ def has_no_value(value: Any) -> bool:
             return all(item == [] for item in value.values())
         return str(first)[:2] == "@x" and all(is_attribute(key) and key.startswith(("@xml", "@xsi:")) for key in value)
     return value is None or (type(value) is list and not value)
+
+
+def note_empty_key(value: Any, place: str = "", remedy: str = _GIVE_KEY) -> None:
+    """Makes a notice if a key, or one of a list of keys, has no value: unrelated items would share it. Call it where
+    such a key is not refused."""
+    if _lacks_value(value):
+        note_guess("a key without a value is the same key for all that have none", remedy, place, is_notice=True)
+
+
+def _lacks_value(value: Any) -> bool:
+    return any(map(_lacks_value, value)) if type(value) in (list, tuple) and value else has_no_value(value)
 
 
 def _without_layout(element: Any) -> Any:

@@ -9,6 +9,7 @@ from esb.errors import ExpressionError, MissingField
 from esb.expressions import Program
 from esb.expressions.error_mapping import LazyMissingField
 from esb.expressions.invariants import Failure, memo_of
+from esb.expressions.key_functions import has_default
 from esb.expressions.repetition_codegen import Names, fields_of_variable, item_origin, list_use, origin
 from esb.expressions.repetitions import ListUse, as_list, refuse_member
 from esb.expressions.selectors import split_path
@@ -18,7 +19,7 @@ from esb.expressions.tree_access import unwrap_optional
 from esb.message.absent_list import find_similar_name
 from esb.message.item_scope import ONE_ITEM, InnerScope, ItemScope, body_scope, full_names
 from esb.message.tree_rules import TREE_RULES
-from esb.message.value_rules import guessed_key
+from esb.message.value_rules import guessed_key, note_empty_key
 
 Scope = Mapping[str, Any]
 
@@ -91,15 +92,19 @@ def _grouped(scopes: Sequence[ItemScope], by: Sequence[Program], origins: Mappin
 def _keys(program: Program, scopes: Sequence[ItemScope]) -> list[str]:
     """The key of each item. An absent field has the key of an empty one. A field that all items lack is probably
     misspelt, and would make one group of them."""
-    keys, missing = list[str](), 0
+    keys, values, missing = list[str](), list[Any](), 0
     for scope in scopes:
         try:
-            keys.append(guessed_key(unwrap_optional(program.evaluate(scope)), mark_of_scope(scope)))
+            value = unwrap_optional(program.evaluate(scope))
         except MissingField:
             missing += 1
             if missing == len(scopes):
                 raise
-            keys.append("")
+            value = None
+        values.append(value)
+        keys.append(guessed_key(value, mark_of_scope(scope)))
+    if scopes and not has_default(program.tree):
+        note_empty_key(values, program.text)
     return keys
 
 

@@ -28,7 +28,7 @@ from esb.message.typed_keys import (
     sent_spellings,
 )
 from esb.message.typed_values import DeclaredText
-from esb.message.value_rules import has_no_value, key_of, letters_of
+from esb.message.value_rules import has_no_value, key_of, letters_of, note_empty_key
 
 Key = tuple[str, ...]
 _MISSING: Final = object()
@@ -75,6 +75,9 @@ class Lookup(Struct, frozen=True, dict=True):
             self.on_miss(written)
             text = ", ".join(written)
             raise MissingField(f'lookup {self.name} has no row "{text}"', code="M350", place=f"lookup.{self.name}")
+        if self.has_empty_key and not any(found):
+            remedy = 'remove the row without a key, or call it "none" and look up default(x, "none")'
+            note_empty_key(found, f"lookup.{self.name}", remedy)
         self.on_hit(found)
         return self.rows[found]
 

@@ -38,7 +38,7 @@ def fill_turn(line: str, text: KeyTemplate, scope: MessageScope, route: RouteSpe
     """The turn of a message. Its key is that of format 2 in both formats, so that a line outlasts a change of the
     format. Raises MessageError, which names the option."""
     try:
-        key = text.fill(scope, required=False)
+        key = text.fill_order(scope)
     except MessageError as error:
         raise _named("order_by", error, hint) from error
     return Turn(line, key.text if key.is_by_value or key.other is None else key.other, route.when_stuck)

@@ -298,8 +298,10 @@ class RecipientList:
         scope = self._scope(message)
         try:
             values = {item.key: item.fill(scope) for item in target.placeholders}
-            key = None if target.order_by is None else target.order_by.fill(scope, required=False)
-            return values, None if target.has_default_order and not (key and key.text) else key
+            if target.order_by is None or not target.has_default_order:
+                return values, target.order_by and target.order_by.fill_order(scope)
+            key = target.order_by.fill(scope, required=False)
+            return values, key if key.text else None
         except MessageError as error:
             raise self._steps.bad_data_error(error, None) from error
 

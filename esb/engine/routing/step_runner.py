@@ -463,7 +463,7 @@ class StepRunner:
     def fill_option(self, option: str, text: KeyTemplate, scope: MessageScope) -> str:
         """The key that a configuration option gives. An error names the option."""
         try:
-            return text.fill(scope, required=False).text
+            return text.fill_order(scope).text
         except MessageError as error:
             named = MessageError(f"{option}: {error}", code=error.code, place=error.place)
             raise self.bad_data_error(named, None) from error

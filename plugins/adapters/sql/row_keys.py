@@ -71,7 +71,7 @@ def overwrites(options: SqlTarget) -> RowKey | None:
     """The value for `Component.overwrites`."""
     if options.replace:
         return ListKey(names_of(options.upsert), table_of(options).lower(), scope_of(options))
-    fields = names_of(options.upsert) or _statement_key(options)
+    fields = names_of(options.upsert) or statement_key(options)
     return RowKey(fields, table_of(options).lower()) if fields else None
 
 
@@ -86,18 +86,18 @@ def table_of(options: SqlTarget) -> str:
 
 def has_unknown_key(options: SqlTarget) -> bool:
     """Whether the statement overwrites rows, and does not show by which key. It may delete them in a WITH part."""
-    key, kind = _statement_key(options), kind_of(options.sql)
+    key, kind = statement_key(options), kind_of(options.sql)
     return key == () or (key is None and kind is not None and "DELETE" in words_of(options.statement or "", kind))
 
 
 def accumulates(options: SqlTarget) -> bool:
     """Whether a statement that overwrites may build on the old value, as `SET qty = qty + :qty` does."""
-    if options.statement is None or not _statement_key(options) or (kind := kind_of(options.sql)) is None:
+    if options.statement is None or not statement_key(options) or (kind := kind_of(options.sql)) is None:
         return False
     return not _COMBINING.isdisjoint(map(str.upper, tokens_of(options.statement, kind)))
 
 
-def _statement_key(options: SqlTarget) -> tuple[str, ...] | None:
+def statement_key(options: SqlTarget) -> tuple[str, ...] | None:
     """The fields that choose the row of a statement; None if it overwrites nothing with values of the message."""
     if options.statement is None or (kind := kind_of(options.sql)) is None:
         return None

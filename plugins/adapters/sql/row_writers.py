@@ -16,13 +16,15 @@ from esb_plugins.adapters.sql.database import ConnectionLost, CopyingDatabase, D
 from esb_plugins.adapters.sql.literals import literals
 from esb_plugins.adapters.sql.moments import UnknownForm
 from esb_plugins.adapters.sql.options import SqlTarget, names_of, only_reads, scope_of
+from esb_plugins.adapters.sql.row_keys import statement_key
 from esb_plugins.adapters.sql.statement_columns import change_of
 from esb_plugins.adapters.sql.statements import PARAMETER, bind_names, parameters
 from esb_plugins.adapters.sql.zones import Zones
 from msgspec.structs import replace
 
-from esb import Codec, DecodeError, Rejected, Unauthorized, Unavailable
+from esb import Codec, DecodeError, Rejected, Unauthorized, Unavailable, note_empty_key
 
+_GIVE_KEY: Final = "refuse or filter rows without {} first, or give them a value: each replaces the one before it"
 MAX_JOINED_BYTES: Final = 1_000_000
 _check_syntax: Final = msgspec.json.Decoder(msgspec.Raw).decode
 
@@ -191,6 +193,7 @@ class TableWriter:
             for name in self._key:
                 if name not in columns or None in columns[name]:
                     raise Rejected(f"the row has no value for its key {name}")
+                note_empty_key(columns[name], remedy=_GIVE_KEY.format(name))
             for name in self._scope:
                 if name not in columns or None in columns[name] or "" in columns[name]:
                     raise Rejected(f"the row has no value for {name}, which chooses the rows that are replaced")
@@ -288,6 +291,7 @@ class StatementWriter:
         self._names = names
         self._types = types
         self._columns = columns
+        self._key = statement_key(options) or ()
         self._misread = _MISREAD.get(parse_address(options.sql).kind, ())
         places = zip(names, types, sql.split(PARAMETER), strict=False) if only_reads(options) else ()
         self._compared = [
@@ -306,6 +310,8 @@ class StatementWriter:
         given = {**row, DELIVERY_ID: row_id}
         if missing := [name for name in self._names if name not in given]:
             raise Rejected(f"the row has no field {missing[0]}; set it to null if it has no value")
+        for name in self._key:
+            note_empty_key(given[name], remedy=_GIVE_KEY.format(name))
         for name in self._compared:
             if isinstance(given[name], dict | list):  # as a text of JSON it would be equal to nothing
                 raise Rejected(f"the field {name} is a list or a map, and the query compares it with one value")

@@ -40,6 +40,7 @@ BOM = codecs.BOM_UTF8
 JSON, CSV = [b'{\n "a": 1.10\n}\n', b'{\r\n "a": "\xc3\xa4 \\n"\r\n}'], [b"a,b\n1,2\n", b"a,b\n3,4\n"]
 LINES, ROWS = b'{"a":1.10}\n{"a":"\xc3\xa4 \\n"}\n', b"a,b\n1,2\n3,4\n"
 READ = '{ read = "csv" }'
+GATHER = '{ gather = "all", until = { count = "1", idle = "1h" } }'
 
 
 def written(options: str = "") -> str:
@@ -60,12 +61,7 @@ WAYS = {
     "a header on two lines": (READ, [b'"a\nb"\n1\n', b'"a\nb"\n2\n'], b'"a\nb"\n1\n2\n', False),
     "UTF-16": (written(', encoding = "utf-16"'), CSV, ROWS.decode().encode("utf-16"), False),
     "split rows": (f'{READ}, {{ split = "body.rows" }}', [ROWS], ROWS, False),
-    "rows that become JSON": (
-        f'{READ}, {{ split = "body.rows.map(r, r)" }}',
-        [b"a\n1\n1\n"],
-        b'{"a":"1"}\n' * 2,
-        False,
-    ),
+    "gathered rows": (f'{READ}, {{ split = "body.rows" }}, {GATHER}', [b"a\n1\n1\n"], b'[{"a":"1"}]\n' * 2, False),
     "once": (written(', header = "once"'), CSV, ROWS, False),
     "each": (written(', header = "each"'), CSV, b"".join(CSV), False),
     "true": (written(", header = true"), CSV, b"".join(CSV), True),

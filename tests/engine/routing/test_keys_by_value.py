@@ -161,6 +161,54 @@ async def test_all_spellings_of_no_value_have_one_effect(name: str) -> None:
     assert await effects(USERS[name], NO_VALUES) == [USERS[name].no_value] * len(NO_VALUES)
 
 
+GROUP_MAP = "[map.m]\nn = 'size(group)'"
+JOINING = {
+    "by": User("", None, """{ map = "m", each = '[body, {"k": 1}]', by = 'KEY' }, { write = "json" }""", GROUP_MAP),
+    "by of two": User(
+        "", None, """{ map = "m", each = '[body, {"k": 1}]', by = ['1', 'KEY'] }, { write = "json" }""", GROUP_MAP
+    ),
+    "groupBy": expression("size([body].groupBy(item, KEY))"),
+    "groupBy of two": expression("size([body].groupBy(item, [item.n, KEY]))"),
+    "order_by of a target": User("", None, target="order_by = '{KEY}'"),
+    "order_by of a route": User("", None, route="order_by = '{KEY}'"),
+    "order_by of two": User("", None, route="order_by = '{body.n}-{KEY}'"),
+    "order_by of parts": User(
+        "", None, """{ set = { "body.rows" = "[body]" } }, { split = "body.rows", order_by = '{KEY}' }"""
+    ),
+    "partition_by": User(
+        "", None, route="[topic.t]\npartition_by = '{KEY}'\n" + SUBSCRIBER.replace("events", "t"), to="topic:t"
+    ),
+    "once of a list": User("", None, route="once = '{[body.n, KEY]}'"),
+    "gather of a list": User("", None, """{ gather = '{[body.n, KEY]}', until = { count = "1", idle = "1h" } }"""),
+    "lookup": expression('lookup("blank", KEY, "other")'),
+    "enrich": enrich("blank", "{KEY}"),
+}
+"""The places where a key without a value is not refused."""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", JOINING)
+@pytest.mark.parametrize("has_default", [False, True])
+async def test_no_empty_key_joins_in_silence_unless_it_has_a_default(name: str, has_default: bool) -> None:
+    field = "item.k" if name.startswith(("by", "groupBy")) else "body.k"
+    default = '"none"' if name in ("lookup", "enrich") else '""'
+    text = JOINING[name].config().replace("KEY", f"default({field}, {default})" if has_default else field)
+    text += '[lookup.blank]\ncsv = "blank.csv"\nkey = "code"\nvalue = "town"\n'
+    async with open_harness(text, files=FILES | {"lookups/blank.csv": "code,town\n,Ulm\n7,Bonn\n"}) as bus:
+        for spelling in ["7", *NO_VALUES[name.endswith("of a list") :]]:
+            bus.bus.notices.clear()
+            await bus.send(
+                "r",
+                body(spelling).replace('"n": 1', f'"n": {len(spelling or "") + (spelling == "null") * 9}'),
+                can_reject=False,
+            )
+            await bus.settled()
+            said = [
+                problem.message for _, problem in bus.bus.notices.list_open() if "without a value" in problem.message
+            ]
+            assert len(said) == (spelling != "7" and not has_default), spelling
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("name", ["order_by", "business key"])
 async def test_all_spellings_of_true_and_false_are_one_key_each(name: str) -> None:
