@@ -7,6 +7,7 @@ import logging
 import re
 from base64 import b64decode
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from datetime import datetime
 from fnmatch import translate
 from functools import lru_cache
 from typing import Any, Final, Literal
@@ -24,6 +25,9 @@ PROPERTY_PREFIX: Final = "esb-property-"
 """Begins the header that holds a property of the source's protocol, such as a correlation id."""
 PROPERTY: Final = "property"
 """The native type of such a header."""
+BY_NAME_PREFIX: Final = "source-"
+"""Begins the name of a property that describes the first sending, such as its time. A target has its own value,
+so `*` alone does not pass it."""
 LEFT_OUT: Final = "(left out)"
 """Stands for the name of a header in the record of an attempt. Its value names the headers that were not sent."""
 MAX_LOGGED_NAMES: Final = 200
@@ -111,6 +115,7 @@ class HeaderFilter:
     ) -> None:
         self._is_used = bool(patterns)
         self._passes = _matcher(patterns)
+        self._is_named = _matcher([pattern for pattern in patterns if pattern != "*"])
         self._log = log
         self._refusal = refusal
         self._repeats = repeats
@@ -130,7 +135,8 @@ class HeaderFilter:
         chosen: list[PassedHeader] = []
         left_out: dict[str, str] = {}
         found = [one for one in _restored(delivery.headers, self._restores) if self._passes(one.name)]
-        properties = {one.name: one.text for one in found if one.native == PROPERTY and one.name in self._properties}
+        given = (one for one in found if one.native == PROPERTY and not self._needs_name(one))
+        properties = {one.name: one.text for one in given if one.name in self._properties}
         found = [one for one in found if one.native != PROPERTY or one.name not in properties]
         last = {} if self._repeats else {header.name: header for header in found}
         for header in found:
@@ -146,7 +152,12 @@ class HeaderFilter:
                 self._log.warning('D550 the header "%.200s" is left out: %s', name, reason)
         return PassedHeaders(chosen, left_out, properties)
 
+    def _needs_name(self, header: PassedHeader) -> bool:
+        return header.native == PROPERTY and header.name.startswith(BY_NAME_PREFIX) and not self._is_named(header.name)
+
     def _reason(self, header: PassedHeader, last: Mapping[str, PassedHeader], *, is_full: bool) -> str:
+        if self._needs_name(header):
+            return "it passes only by its name"
         if header.kind == "lost":
             return "its source could not read it"
         if last.get(header.name, header) is not header:
@@ -164,7 +175,7 @@ def header_forms(
 ) -> dict[str, str]:
     """The headers that a message gets beside those of its source, so that a target can restore names and types."""
     more = {name: text for name, text in headers.items() if name.startswith(PROPERTY_PREFIX)}  # an event of a topic
-    more |= {PROPERTY_PREFIX + name: str(value) for name, value in properties.items() if value}
+    more |= {PROPERTY_PREFIX + name: _spell(value) for name, value in properties.items() if value}
     forms: dict[str, _Form] = {name.lower(): (name, "text", "") for name in headers if name != name.lower()}
     for name, type_ in types.items():
         lowered = name.lower()
@@ -174,6 +185,10 @@ def header_forms(
     if forms or more or FORMS_HEADER in headers:
         more[FORMS_HEADER] = _encode({**_forms_of(headers.get(FORMS_HEADER, "{}")), **forms})
     return more
+
+
+def _spell(value: Any) -> str:
+    return value.isoformat() if isinstance(value, datetime) else str(value)
 
 
 def with_header_names(headers: Mapping[str, str], names: Iterable[str]) -> dict[str, str]:

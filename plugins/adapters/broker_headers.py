@@ -5,7 +5,8 @@ from __future__ import annotations
 import hashlib
 import re
 from base64 import b64encode
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
+from datetime import datetime
 from typing import Final
 
 from esb import ContentType, Context, Delivery, HeaderType
@@ -21,6 +22,20 @@ TEXT: Final = HeaderType("text")
 """Keeps the capitals of a header that a source gives in lower case."""
 PROPERTY: Final = HeaderType("text", "property")
 """The type of a header that stands for a field of the protocol."""
+TIME_PROPERTY: Final = "source-timestamp"
+
+
+def source_properties(*fields: str) -> dict[str, str]:
+    """The `Incoming.properties` for fields of `source` that describe the first sending, and pass only by name."""
+    return {f"source-{field.replace('_', '-')}": field for field in fields}
+
+
+def passed_time_ms(properties: Mapping[str, str]) -> int:
+    """The time of the first sending among the passed properties; 0 without one."""
+    try:
+        return max(0, round(datetime.fromisoformat(properties.get(TIME_PROPERTY, "")).timestamp() * 1000))
+    except ValueError:
+        return 0
 
 
 def as_bytes(data: bytes, native: str = "") -> HeaderType:

@@ -13,7 +13,7 @@ import msgspec
 from esb_plugins.adapters.amqp.client import ReceivedMessage
 from esb_plugins.adapters.amqp.header_fields import type_of
 from esb_plugins.adapters.amqp.properties import Properties
-from esb_plugins.adapters.broker_headers import ENCODING_HEADER, PROPERTY, as_bytes
+from esb_plugins.adapters.broker_headers import ENCODING_HEADER, PROPERTY, as_bytes, source_properties
 from msgspec.structs import replace
 
 from esb import ContentType, Decompressor, HeaderType, Incoming, Problem, one_line
@@ -36,7 +36,7 @@ MAX_HEADER_CHARS: Final = 16_384
 
 _PROPERTIES: Final = {
     name.replace("_", "-"): name for name in ("correlation_id", "reply_to", "type", "priority", "expiration")
-}
+} | source_properties("timestamp", "message_id", "user_id", "app_id")
 _NO_HEADERS: Final[tuple[dict[str, str], dict[str, HeaderType]]] = ({}, {})
 _encode = msgspec.json.Encoder().encode
 _LINE_BREAKS: Final = re.compile(r"[\r\n\0]")
@@ -97,6 +97,8 @@ def to_incoming(
             "correlation_id": properties.correlation_id,
             "reply_to": properties.reply_to,
             "type": properties.type,
+            "user_id": properties.user_id,
+            "app_id": properties.app_id,
             "priority": properties.priority or 0,
             "expiration": properties.expiration and f"{properties.expiration}ms",
             "content_type": properties.content_type,

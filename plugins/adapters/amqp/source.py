@@ -480,6 +480,8 @@ _SOURCE_FIELDS = (
     "correlation_id",
     "reply_to",
     "type",
+    "user_id",
+    "app_id",
     "priority",
     "expiration",
     "content_type",

@@ -29,7 +29,7 @@ from esb_plugins.adapters.amqp.header_fields import encode_field, refusal
 from esb_plugins.adapters.amqp.methods import DeclareExchange
 from esb_plugins.adapters.amqp.peers import target_peer
 from esb_plugins.adapters.amqp.properties import HeaderPattern, Properties, TooLong, encode_short_string
-from esb_plugins.adapters.broker_headers import ENCODING_HEADER, packing_headers
+from esb_plugins.adapters.broker_headers import ENCODING_HEADER, TIME_PROPERTY, packing_headers, passed_time_ms
 from esb_plugins.adapters.broker_replies import is_reply_address
 from esb_plugins.cloudevents.bindings import AMQP, KNATIVE, to_binary
 from msgspec import Struct
@@ -63,7 +63,7 @@ MAX_EXPIRATION_S: Final = 315_360_000.0
 """The broker refuses a message with a longer expiration."""
 _TEMPORARY_QUEUE_PREFIX: Final = "amq.gen-"
 _PROPERTY_OPTIONS: Final = ("correlation_id", "reply_to", "type", "priority", "expiration")
-_PROPERTIES: Final = (*(name.replace("_", "-") for name in _PROPERTY_OPTIONS), ENCODING_HEADER)
+_PROPERTIES: Final = (*(name.replace("_", "-") for name in _PROPERTY_OPTIONS), ENCODING_HEADER, TIME_PROPERTY)
 _NO_ATTRIBUTES: Final[Mapping[str, str]] = {}
 
 
@@ -108,6 +108,8 @@ class Envelope(Struct, frozen=True):
     receipt: Receipt
     is_reply: bool
     has_one_queue: bool
+    timestamp: int = 0
+    """The time of the first sending, if it is passed on."""
 
 
 class AmqpPublisher:
@@ -216,7 +218,7 @@ class AmqpPublisher:
                 exchange.address, exchange.headers = envelope.address, envelope.shown_headers
             else:
                 envelope = self._last_envelope = self._make_envelope(delivery, attributes, packing or {}, made_of)
-            header = envelope.header.encode(len(body), delivery.id, int(delivery.created))
+            header = envelope.header.encode(len(body), delivery.id, envelope.timestamp or int(delivery.created))
         except TooLong as error:
             raise Rejected(str(error), code="D486") from error
         if len(header) > client.max_payload_bytes:
@@ -258,6 +260,7 @@ class AmqpPublisher:
             receipt,
             is_reply,
             not self._options.exchange,
+            passed_time_ms(passed.properties) // 1000 if self._options.pass_headers else 0,
         )
 
     def _own_headers(self, delivery: Delivery, attributes: Mapping[str, str]) -> dict[str, str]:

@@ -13,7 +13,13 @@ from typing import Final
 from esb_plugins.adapters.aws.options import AwsOptions
 from esb_plugins.adapters.aws.sqs_leases import Leases, SqsMessage, open_leases
 from esb_plugins.adapters.aws.sqs_queue import ID_ATTRIBUTE, is_fifo, queue_name
-from esb_plugins.adapters.broker_headers import LINE_BREAKS, as_bytes, lasting_digest, media_type_of_text
+from esb_plugins.adapters.broker_headers import (
+    LINE_BREAKS,
+    as_bytes,
+    lasting_digest,
+    media_type_of_text,
+    source_properties,
+)
 from msgspec.structs import replace
 
 from esb import BrokerSession, Consumer, Context, DeliveryError, HeaderType, Incoming, Problem, Source
@@ -94,6 +100,7 @@ def to_incoming(queue: str, message: SqsMessage) -> Incoming:
         body=body,
         headers=headers,
         header_types=_types(message.get("MessageAttributes", {}), headers),
+        properties=source_properties("timestamp"),
         about={
             "queue": queue,
             "message_id": message["MessageId"],

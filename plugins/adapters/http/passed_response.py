@@ -1,8 +1,10 @@
-"""Converts the response to a request that was passed on to the reply for its caller. Pure functions."""
+"""Passes a response on to the caller: whole for a request that was passed on, else with some of its headers."""
 
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
+from fnmatch import fnmatchcase
 from typing import Final
 from urllib.parse import urlsplit
 
@@ -11,11 +13,45 @@ from esb_plugins.adapters.http.connection import Response
 from esb_plugins.adapters.http.options import CONTROL_CHARACTER
 from esb_plugins.adapters.http.outcome import describe_incomplete
 from esb_plugins.adapters.http.passed_request import hop_by_hop
+from msgspec.structs import replace
 
-from esb import Receipt, Reply
+from esb import Context, Delivery, Receipt, Reply
 
 _NOT_COPIED: Final = frozenset({"content-type", "set-cookie", "proxy-authenticate", "alt-svc"})
 """Headers that have a field of `Reply`, and those about the way to the backend, which is not the caller's."""
+_OF_SERVER: Final = frozenset({"content-length", "content-type", "date", "server"})
+"""Headers that esb writes for its own response."""
+_MAX_LOGGED_NAMES: Final = 200
+
+
+class ResponseHeaders:
+    """The option `response_headers`. Without it the log names each header that is left out, once."""
+
+    def __init__(self, patterns: Sequence[str] | None, context: Context) -> None:
+        self._patterns = patterns
+        self._log = context.logger("http")
+        self._logged: set[str] = set()
+
+    def add(self, receipt: Receipt, response: Response, delivery: Delivery) -> Receipt:
+        """The receipt with the listed headers in its reply. The record of the attempt names the others."""
+        if (reply := receipt.reply) is None:
+            return receipt
+        others = response.headers.keys() - reply.headers.keys() - hop_by_hop(response.headers) - _OF_SERVER
+        listed = {name for name in others - _NOT_COPIED for it in self._patterns or () if fnmatchcase(name, it.lower())}
+        passed = {
+            name: _as_text(text)
+            for name, text in response.headers.items()
+            if name in listed and not CONTROL_CHARACTER.search(text)
+        }
+        if left_out := sorted(others - passed.keys()):
+            exchange = delivery.exchange
+            exchange.headers = {**exchange.headers, "(left out of the response)": ", ".join(left_out)}
+        if self._patterns is None and not self._logged.issuperset(left_out) and len(self._logged) < _MAX_LOGGED_NAMES:
+            self._logged.update(left_out)
+            self._log.info(
+                "D550 headers of the response are left out: %.500s; see response_headers", ", ".join(left_out)
+            )
+        return replace(receipt, reply=replace(reply, headers={**reply.headers, **passed})) if passed else receipt
 
 
 def passed_receipt(response: Response, method: str, base: str, prefix: str) -> Receipt:

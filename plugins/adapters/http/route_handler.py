@@ -251,9 +251,9 @@ class RouteHandler:
             accepted = self._context.accepted_format().media_type
             body = await check_beginning(body, lambda begin: check_no_form(form, begin, accepted))
         elif form:
-            body, media, name = await self._convert_form(media, await collect(body))
+            body, media, beside = await self._convert_form(media, await collect(body))
             forwarded["content-type"] = media
-            about |= {"name": name}
+            about |= beside
         return Incoming(
             body=body,
             headers=forwarded,
@@ -277,22 +277,24 @@ class RouteHandler:
         except ValueError as error:
             raise RequestRefused("A316", str(error)) from error
 
-    async def _convert_form(self, content_type: str, body: bytes) -> tuple[bytes, str, str]:
+    async def _convert_form(self, content_type: str, body: bytes) -> tuple[bytes, str, dict[str, Any]]:
         """Reads large forms in a thread, and one at a time, so that other requests go on and memory is bounded."""
         if len(body) <= MAX_INLINE_FORM_BYTES:
             return self._read_form(content_type, body)
         async with self._form_turn:
-            return cast("tuple[bytes, str, str]", await self._context.thread(self._read_form, content_type, body))
+            return cast(
+                "tuple[bytes, str, dict[str, Any]]", await self._context.thread(self._read_form, content_type, body)
+            )
 
-    def _read_form(self, content_type: str, body: bytes) -> tuple[bytes, str, str]:
-        """Returns the message body that the option `form` makes of a form, its media type, and the name of the file."""
+    def _read_form(self, content_type: str, body: bytes) -> tuple[bytes, str, dict[str, Any]]:
+        """Returns the message body that the option `form` makes of a form, its media type, and fields for `source`."""
         try:
             if self._options.form == "fields":
-                return _json(read_fields(content_type, body)), "application/json", ""
-            file = read_file(content_type, body)
+                return _json(read_fields(content_type, body)), "application/json", {"name": ""}
+            file, fields, left_out = read_file(content_type, body)
         except DecodeError as error:
             raise RequestRefused("A316", str(error)) from error
-        return file.content, file.media_type, file.file or ""
+        return file.content, file.media_type, {"name": file.file or "", "fields": fields, "left_out": left_out}
 
     async def _verify(self, rule: Verify, headers: Mapping[str, str], body: bytes, address: str) -> str | None:
         """`verify_signature`. A wrong signature is a refused login."""

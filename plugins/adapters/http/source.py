@@ -36,7 +36,7 @@ def traits_of(options: HttpSource) -> list[Trait]:
 def source_fields(options: HttpSource) -> list[str]:
     """The fields of `source`, with each parameter of the path. Raises OptionError."""
     parameters = [f"path.{name}" for name in parse_pattern(options.http).parameters]
-    upload = [] if options.form is None else ["name"]
+    upload = {None: [], "fields": ["name"], "file": ["name", "fields", "left_out"]}[options.form]
     return [*(parameters or ["path"]), *upload, "query", "peer", "key", "method", "url"]
 
 

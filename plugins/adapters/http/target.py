@@ -25,7 +25,7 @@ from esb_plugins.adapters.http.connection import Response
 from esb_plugins.adapters.http.outcome import OutcomeClassifier, classify_response, delivery_error, without_part
 from esb_plugins.adapters.http.page_requests import for_page, page_receipt
 from esb_plugins.adapters.http.passed_request import read_request
-from esb_plugins.adapters.http.passed_response import passed_receipt
+from esb_plugins.adapters.http.passed_response import ResponseHeaders, passed_receipt
 from esb_plugins.adapters.http.passing import NEVER_PASSED, coding_of, header_filter, headers_of_caller
 from esb_plugins.adapters.http.peers import target_peer
 from esb_plugins.adapters.http.redirects import (
@@ -98,6 +98,7 @@ class HttpCaller:
         self._classifier = classifier
         self._has_warned = False
         self._echoes = EchoNotice(context)
+        self._response_headers = ResponseHeaders(options.response_headers, context)
         self._has_host_from_message = not Remote.of_url(split_call(options.http)[1]).host
         self._seconds = max(context.timeout * 0.95, context.timeout - 0.5)
         self._limit = int(options.max_reply)
@@ -112,7 +113,8 @@ class HttpCaller:
         delivery = for_page(delivery, self._options.http)
         response = await self.call(delivery)
         if delivery.wants_response:
-            return page_receipt(delivery, response, partial(self._check, delivery), takes_part=self._options.partial)
+            receipt = page_receipt(delivery, response, partial(self._check, delivery), takes_part=self._options.partial)
+            return self._response_headers.add(receipt, response, delivery)
         return self._check(delivery, response)
 
     async def _pass_request(self, delivery: Delivery) -> Receipt:

@@ -67,6 +67,7 @@ class HttpTarget(Struct, frozen=True, forbid_unknown_fields=True):
     pass_headers: list[str] = []
     partial: bool = False
     reason: Expression | None = None
+    response_headers: list[str] | None = None
 
     @property
     def passes_requests(self) -> bool:

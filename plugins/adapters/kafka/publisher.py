@@ -9,7 +9,7 @@ from typing import Any, Final
 
 import confluent_kafka
 from confluent_kafka import KafkaError, KafkaException, Message
-from esb_plugins.adapters.broker_headers import packing_headers
+from esb_plugins.adapters.broker_headers import TIME_PROPERTY, packing_headers, passed_time_ms
 from esb_plugins.adapters.kafka.cluster import Cluster, Faults
 from esb_plugins.adapters.kafka.options import TOPIC_RULE, KafkaTarget, is_topic
 from esb_plugins.adapters.kafka.records import (
@@ -82,6 +82,8 @@ class Record(Struct, frozen=True):
     key: bytes | None
     headers: RecordHeaders
     partition: int = BY_KEY
+    time_ms: int = 0
+    """0 stands for the time of the sending."""
 
 
 class Reports:
@@ -122,6 +124,7 @@ class Producer:
                     item.value,
                     item.key,
                     item.partition,
+                    timestamp=item.time_ms,
                     headers=item.headers,
                     on_delivery=partial(add, key),
                 )
@@ -201,7 +204,9 @@ class Publisher:
     def __init__(self, options: KafkaTarget, context: Context) -> None:
         self._options = options
         self._context = context
-        make_filter = partial(HeaderFilter, options.pass_headers, context.logger("kafka"), repeats=True)
+        make_filter = partial(
+            HeaderFilter, options.pass_headers, context.logger("kafka"), repeats=True, properties=[TIME_PROPERTY]
+        )
         self._restoring, self._plain = make_filter(), make_filter(restores=False)
         self._id_header = context.id_header or ID_HEADER
         self._link: Link | None = None
@@ -252,8 +257,10 @@ class Publisher:
         exchange = delivery.exchange
         exchange.address, exchange.headers = f'{self._options.brokers} topic "{topic}"', own
         encoded: RecordHeaders = [(name, header_bytes(text)) for name, text in own.items()]
+        time_ms = 0
         if self._options.pass_headers:
             passed = self._passed(delivery, own)
+            time_ms = passed_time_ms(passed.properties)
             encoded[:0] = [(header.name, passed_bytes(header)) for header in passed.headers]
             exchange.headers = {**passed.texts, **own, **passed.remark}
         if attributes:  # passed headers may have those of another event
@@ -261,7 +268,7 @@ class Publisher:
             encoded = [pair for pair in encoded if pair[0] in own or not pair[0].lower().startswith(KAFKA.prefix)]
             encoded += [(name, text.encode()) for name, text in attributes.items()]
         partition = _partition(values["partition"]) if "partition" in values else BY_KEY
-        return Record(topic, None if is_tombstone else body, key_bytes(key), encoded, partition)
+        return Record(topic, None if is_tombstone else body, key_bytes(key), encoded, partition, time_ms)
 
     def _passed(self, delivery: Delivery, own: Mapping[str, str]) -> PassedHeaders:
         config_format, passed = self._context.config_format, self._restoring.select(delivery, own)
@@ -269,7 +276,7 @@ class Publisher:
             return passed
         if (plain := self._plain.select(delivery, own)).texts != passed.texts:
             config_format.note("passed_names", self._context.name)
-        return PassedHeaders(plain.headers, passed.left_out)
+        return PassedHeaders(plain.headers, passed.left_out, passed.properties)
 
     def _own_headers(self, delivery: Delivery, media_type: str) -> dict[str, str]:
         headers = {"content-type": media_type} if media_type else {}

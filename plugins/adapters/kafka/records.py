@@ -11,6 +11,7 @@ from operator import methodcaller
 from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
+from esb_plugins.adapters.broker_headers import source_properties
 
 from esb import HeaderType, Incoming, PassedHeader, Position, Problem
 
@@ -30,6 +31,7 @@ MAX_TIME_MS: Final = 253_402_300_800_000
 
 RecordHeaders = list[tuple[str, str | bytes | None]]
 
+_PROPERTIES: Final = source_properties("timestamp")
 _UNREADABLE: Final[RecordHeaders] = []
 """Stands for the headers of a record that the library could not read."""
 _NO_TYPES: Final[dict[str, HeaderType]] = {}
@@ -91,6 +93,7 @@ def to_incoming(record: Message, topic: str, partition: str, id_prefix: str) -> 
         header_types={name: _BYTES for name, text in headers.items() if text.startswith(BINARY)}
         if pairs
         else _NO_TYPES,
+        properties=_PROPERTIES,
         about={
             "topic": topic,
             "partition": record.partition(),

@@ -132,6 +132,7 @@ def to_received(message: paho.MQTTMessage) -> Received:
         content_type=getattr(properties, "ContentType", ""),
         response_topic=getattr(properties, "ResponseTopic", ""),
         correlation_data=bytes(getattr(properties, "CorrelationData", b"")),
+        expiry_s=getattr(properties, "MessageExpiryInterval", None),
     )
 
 

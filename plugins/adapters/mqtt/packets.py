@@ -21,6 +21,7 @@ class Received(Struct, frozen=True, kw_only=True):
     content_type: str = ""
     response_topic: str = ""
     correlation_data: bytes = b""
+    expiry_s: int | None = None
 
 
 class Publication(Struct, frozen=True, kw_only=True):

@@ -10,7 +10,7 @@ from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING, Final
 from uuid import uuid4
 
-from esb_plugins.adapters.broker_headers import LINE_BREAKS, TEXT, as_bytes, valid_media_type
+from esb_plugins.adapters.broker_headers import LINE_BREAKS, TEXT, as_bytes, source_properties, valid_media_type
 from esb_plugins.adapters.mqtt.kept_session import MAX_PREFETCH, Identifier, Losses, Record, publisher_id
 from esb_plugins.adapters.mqtt.options import NEEDS, BrokerOptions, check_broker, split_url
 from esb_plugins.adapters.mqtt.packets import ClosedByBroker, ConnectRequest, Received
@@ -40,7 +40,9 @@ from esb import (
     one_line,
 )
 
-_PROPERTIES: Final = {"response-topic": "response_topic", "correlation-data": "correlation_data"}
+_PROPERTIES: Final = {"response-topic": "response_topic", "correlation-data": "correlation_data"} | source_properties(
+    "expiry"
+)
 
 log = logging.getLogger("esb.mqtt")
 
@@ -77,6 +79,7 @@ def to_incoming(message: Received, source_id: str, doubt: str = "") -> Incoming:
             "content_type": message.content_type,
             "response_topic": message.response_topic,
             "correlation_data": message.correlation_data.hex(),
+            "expiry": message.expiry_s,
         },
         source_id=source_id,
         notes=notes,
@@ -398,6 +401,7 @@ _SOURCE_FIELDS = (
     "content_type",
     "response_topic",
     "correlation_data",
+    "expiry",
 )
 
 

@@ -13,7 +13,7 @@ from functools import partial
 from typing import Final
 
 import msgspec
-from esb_plugins.adapters.broker_headers import PROPERTY, lasting_digest
+from esb_plugins.adapters.broker_headers import PROPERTY, lasting_digest, source_properties
 from esb_plugins.adapters.broker_replies import STATUS_HEADER, ReplyingAccept, ReplyRefused, sends_replies
 from esb_plugins.adapters.shared_client import SharedClient
 from esb_plugins.adapters.stomp.broker import (
@@ -93,7 +93,7 @@ _ALSO_PROPERTIES: Final = ("priority", "subscription", "timestamp")
 """A sender may use these names for its properties. Artemis writes such a property behind its own header."""
 _OWN_NAMES: Final = {jms: own for own, jms in JMS_NAMES.items()}
 _HEADER_TYPES: Final = dict.fromkeys(("correlation-id", "type"), PROPERTY)
-_PROPERTIES: Final = {"priority": "priority"}
+_PROPERTIES: Final = {"priority": "priority"} | source_properties("timestamp", "expires")
 _CHANGING_PREFIXES: Final = ("_", "JMSX")
 """Headers that may differ between two deliveries by the broker."""
 
@@ -327,7 +327,6 @@ def _has_own_headers(frame: Frame) -> bool:
 
 
 def _about(headers: Mapping[str, str], message_id: str) -> dict[str, object]:
-    priority, milliseconds = _number(headers.get("priority", "")), _number(headers.get("timestamp", ""))
     return {
         "destination": headers.get("destination", ""),
         "message_id": message_id,
@@ -337,9 +336,14 @@ def _about(headers: Mapping[str, str], message_id: str) -> dict[str, object]:
         "type": headers.get("type", ""),
         "content_type": headers.get("content-type", ""),
         "redelivered": headers.get("redelivered") == "true",
-        "priority": priority,
-        "timestamp": datetime.fromtimestamp(milliseconds / 1000, UTC) if milliseconds else None,
+        "priority": _number(headers.get("priority", "")),
+        "timestamp": _time(headers.get("timestamp", "")),
+        "expires": _time(headers.get("expires", "")),
     }
+
+
+def _time(text: str) -> datetime | None:
+    return datetime.fromtimestamp(milliseconds / 1000, UTC) if (milliseconds := _number(text)) else None
 
 
 def _number(text: str) -> int | None:
@@ -427,6 +431,7 @@ _SOURCE_FIELDS = (
     "redelivered",
     "priority",
     "timestamp",
+    "expires",
 )
 
 

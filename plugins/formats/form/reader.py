@@ -18,6 +18,8 @@ from esb_plugins.formats.form.writer import MULTIPART, URLENCODED, FormField
 from esb import ContentType, DecodeError, refuse_other_format
 
 MAX_FIELDS: Final = 1000
+MAX_BYTES_BESIDE_FILE: Final = 65_536
+"""These fields are stored with every part of the message, and are always in memory."""
 _PIECE_BYTES: Final = 65_536
 _PAIR: Final = re.compile(rb"[^&]+")
 _FIRST_BOUNDARY: Final = re.compile(rb"\s*--([0-9A-Za-z'()+_,./:=? -]{1,70}?)(?:[ \t]*\r\n(?=.)|--\s*\Z)", re.DOTALL)
@@ -40,27 +42,38 @@ def read_fields(content_type: str, body: bytes) -> dict[str, Any]:
     type and its content in Base64. Raises DecodeError."""
     fields: dict[str, Any] = {}
     for field in _read_form(content_type, body):
-        value: Any
-        if field.file is None:
-            value = _decode(
-                field.content,
-                ContentType.parse(field.media_type).encoding or ContentType.parse(content_type).encoding or "utf-8",
-            )
-        else:
-            value = {"name": field.file, "type": field.media_type, "content": b64encode(field.content).decode()}
-        earlier = fields.get(field.name)
-        fields[field.name] = (
-            value if earlier is None else [*(earlier if isinstance(earlier, list) else [earlier]), value]
-        )
+        _add_field(fields, field, content_type)
     return fields
 
 
-def read_file(content_type: str, body: bytes) -> FormField:
-    """Returns the only file of a form. Raises DecodeError."""
-    files = [field for field in _read_form(content_type, body) if field.file is not None]
+def read_file(content_type: str, body: bytes) -> tuple[FormField, dict[str, Any], list[str]]:
+    """Returns the only file of a form, its other fields, and the names of those that are left out, each with its
+    reason. Raises DecodeError."""
+    found = _read_form(content_type, body)
+    files = [field for field in found if field.file is not None]
     if len(files) != 1:
         raise DecodeError(f"this route takes a form with one file, and this form has {len(files)}")
-    return files[0]
+    fields, left_out, room = dict[str, Any](), list[str](), MAX_BYTES_BESIDE_FILE
+    for field in (field for field in found if field.file is None):
+        try:
+            if (size := len(field.name) + len(field.content)) > room:
+                raise DecodeError(f"the fields have over {MAX_BYTES_BESIDE_FILE} bytes")
+            _add_field(fields, field, content_type)
+            room -= size
+        except DecodeError as error:
+            left_out.append(f"the field {field.name:.80}: {error}")
+    return files[0], fields, left_out
+
+
+def _add_field(fields: dict[str, Any], field: FormField, content_type: str) -> None:
+    value: Any
+    if field.file is None:
+        encoding = ContentType.parse(field.media_type).encoding or ContentType.parse(content_type).encoding
+        value = _decode(field.content, encoding or "utf-8")
+    else:
+        value = {"name": field.file, "type": field.media_type, "content": b64encode(field.content).decode()}
+    earlier = fields.get(field.name)
+    fields[field.name] = value if earlier is None else [*(earlier if isinstance(earlier, list) else [earlier]), value]
 
 
 def _read_form(content_type: str, body: bytes) -> list[FormField]:

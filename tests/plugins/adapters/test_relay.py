@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import gzip
 import logging
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from decimal import Decimal
 from uuid import uuid4
 
@@ -108,6 +108,23 @@ async def test_headers_come_back_from_a_broker_and_one_that_it_cannot_carry_is_n
     assert delivery.hops == 1
 
 
+@pytest.mark.parametrize("kind", BROKERS)
+async def test_the_time_of_a_message_is_passed_on_by_its_name_and_else_named(kind, server, format_2, tmp_path, caplog):
+    """MQTT has no time, so there it stays a header."""
+    out, back, sections = await ends(kind, server, tmp_path)
+    text = f"""{sections}{ERP}{target("out", out)}pass_headers = ["*", "source-timestamp"]
+[route.go]\nfrom = {{ memory = "in" }}\nto = "out"\n[route.back]\nfrom = {{ {back} }}\nto = "erp"\n"""
+    time = datetime.now(UTC).replace(microsecond=0) - timedelta(hours=1)
+    async with amqp_bus.running(tmp_path, text) as (_, doubles):
+        await send(Incoming(body=b"{}", properties={"source-timestamp": "at"}, about={"at": time}))
+        [arrived] = await until(lambda: doubles["erp"].taken)
+    assert "D550" not in caplog.text
+    delivery = Delivery(id="d", message_id="m", route="r", target="t", headers=arrived.headers)
+    named, star = (HeaderFilter([it], logging.getLogger()).select(delivery) for it in ("source-*", "*"))
+    assert named.texts["source-timestamp"] == time.isoformat()
+    assert ("source-timestamp" in star.left_out) == (kind != "mqtt")
+
+
 @pytest.mark.parametrize("kind", [item for item in BROKERS if item.values[0] in ("kafka", "sqs", "stomp")])
 async def test_in_format_2_a_relay_keeps_keys_and_their_order(kind, server, format_2, tmp_path):
     first_out, first_in, sections = await ends(kind, server, tmp_path, fifo=True)
@@ -145,14 +162,16 @@ async def test_from_queue_to_queue_types_properties_and_the_packing_stay(broker,
     }
     await amqp_bus.publish(broker, second)
     await amqp_bus.publish(
-        broker, first, aio_pika.Message(gzip.compress(b"{}"), headers=headers, expiration=600, **properties)
+        broker,
+        first,
+        aio_pika.Message(gzip.compress(b"{}"), headers=headers, expiration=600, app_id="shop", **properties),
     )
-    text = f"""[target.out]\namqp = "{url}"\nrouting_key = "{second}"\npass_headers = ["*"]\n{options}
+    text = f"""[target.out]\namqp = "{url}"\nrouting_key = "{second}"\npass_headers = ["*", "source-app-id"]\n{options}
 [route.relay]\nfrom = {{ amqp = "{url}", queue = "{first}", unpack = false }}\nto = "out"\n"""
     async with amqp_bus.running(tmp_path, text), amqp_bus.channel(broker) as channel:
         queue = await channel.get_queue(second)
         got = await until(lambda: queue.get(no_ack=True, fail=False), pause=0.05)
-    assert got.headers == {**headers, "esb-hops": "1"}
+    assert got.headers == {**headers, "esb-hops": "1", "source-app-id": "shop"}
     assert ({name: getattr(got, name) for name in properties}, got.expiration) == (properties, 600)
 
 

@@ -51,10 +51,12 @@ to = ["out"]
 SHEET = b"sku,name\r\nA-1,Bolt\r\nB-2,Nut\r\n"
 
 
-async def posted(folder: Path, path: str, data: Any, media: str = "", *, files: int = 0) -> tuple[int, str, list[Any]]:
+async def posted(
+    folder: Path, path: str, data: Any, media: str = "", *, files: int = 0, config: str = CONFIG
+) -> tuple[int, str, list[Any]]:
     """The status, the detail of a refusal, and what came out."""
     port = free_port()
-    async with file_bus(folder, CONFIG.replace("PORT", str(port))), aiohttp.ClientSession() as client:
+    async with file_bus(folder, config.replace("PORT", str(port))), aiohttp.ClientSession() as client:
         headers = {"Content-Type": media} if media else {}
         (await connect_when_open(port))[1].close()
         async with client.post(f"http://127.0.0.1:{port}{path}", data=data, headers=headers) as output:
@@ -128,8 +130,8 @@ def part(name: str, content: bytes, more: str = "") -> bytes:
 def test_fields_keep_their_content() -> None:
     binary = bytes(range(256)) + b"\r\n--x78\r\n--x7 \n"
     body = part("a", "Grüße\r\n".encode()) + part("b", b"1") + part("b", b"") + part("f", binary, '; filename="ü.bin"')
-    assert read_file(BOUNDARY, body + b"--x7--\r\n").content == binary
-    assert read_file(BOUNDARY, body + b"--x7--").file == "ü.bin"
+    assert read_file(BOUNDARY, body + b"--x7--\r\n")[0].content == binary
+    assert read_file(BOUNDARY, body + b"--x7--")[0].file == "ü.bin"
     fields = read_fields(BOUNDARY, part("a", "Grüße\r\n".encode()) + part("b", b"1") + part("b", b"") + b"--x7--")
     assert fields == {"a": "Grüße\r\n", "b": ["1", ""]}
 
@@ -154,3 +156,22 @@ def test_a_form_with_two_files_is_refused() -> None:
     both = part("a", b"1", '; filename="a"') + part("b", b"1", '; filename="b"') + b"--x7--"
     with pytest.raises(DecodeError, match="this form has 2"):
         read_file(BOUNDARY, both)
+
+
+async def test_the_fields_beside_a_file_are_kept(tmp_path: Path) -> None:
+    config = CONFIG.partition("[route.sheet]")[0].replace("{message.id}", "{source.fields.centre}-{message.id}")
+    config += '[route.upload]\nfrom = { http = "POST /upload", form = "file" }\nto = ["out"]'
+    assert (await posted(tmp_path, "/upload", uploaded(centre="CC-1"), files=1, config=config))[0] == 202
+    assert len(list(tmp_path.glob("out/CC-1-*"))) == 1
+
+
+def test_a_field_beside_a_file_that_cannot_be_kept_is_named() -> None:
+    parts = [('"a"', b"1"), ('"raw"', b"\xff"), ('"long"', b"x" * 70_000), ('"a"', b"2"), ('"f"; filename="f"', b"")]
+    body = b"".join(
+        b"--b\r\nContent-Disposition: form-data; name=%b\r\n\r\n%b\r\n" % (name.encode(), it) for name, it in parts
+    )
+    _, fields, left_out = read_file("multipart/form-data; boundary=b", body + b"--b--")
+    assert (fields, [item.partition(":")[0] for item in left_out]) == (
+        {"a": ["1", "2"]},
+        ["the field raw", "the field long"],
+    )

@@ -193,3 +193,17 @@ def test_a_rule_of_a_contract_keeps_the_cookie(tmp_path, holds, is_stored):
     files = {"contracts/order@1.toml": f'[[rule]]\nname = "no cookie"\nholds = "{holds}"'}
     config, _ = load_with_problems(write_config(tmp_path, f"{BEGIN}{OUT}{route}", files), load_plugins(), {})
     assert ("r" not in config.routes_without_cookie) == is_stored
+
+
+@pytest.mark.parametrize("listed", [None, [], ["X-Total-*", "set-cookie"]])
+async def test_each_header_of_a_response_is_passed_on_or_named(listed, caplog):
+    caplog.set_level("INFO")
+    raw = b"HTTP/1.1 200 OK\r\nX-Total-Count: 7\r\nSet-Cookie: a=b\r\nETag: 1\r\nServer: s\r\nContent-Length: 0\r\n\r\n"
+    delivery = Delivery(id="1", message_id="1", route="r", target="t", wants_response=True)
+    async with peer(raw) as there:
+        given = options_of(TARGET, http=f"GET {there.url()}", response_headers=listed)
+        async with TARGET.open(given, make_context(FakeServices(), "target.t")) as target:
+            receipt = await target.deliver(delivery)
+    assert receipt.reply.headers == {"etag": "1"} | ({"x-total-count": "7"} if listed else {})
+    assert ("x-total-count" in delivery.exchange.headers.get("(left out of the response)", "")) == (not listed)
+    assert ("x-total-count" in caplog.text) == (listed is None)

@@ -5,8 +5,9 @@ from __future__ import annotations
 
 import asyncio
 import json
+import sqlite3
 from collections.abc import Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from datetime import datetime
 from pathlib import Path
 from typing import Any
@@ -20,6 +21,7 @@ from esb_plugins.adapters.sql.postgresql import Postgresql
 from esb_plugins.adapters.sql.postgresql_types import COLUMNS, SIMPLE_TYPES
 from esb_plugins.adapters.sql.statements import PARAMETER
 from msgspec.structs import replace
+from support.file_bus import file_bus
 from support.plugin_context import FakeAccept, FakeServices, options_of, running
 from support.servers.databases import (
     PASSWORD,
@@ -30,10 +32,11 @@ from support.servers.databases import (
     postgresql_server,
     sqlite_file,
 )
+from support.small_configs import BEGIN
 from support.sql_targets import delivery, opened, outcomes, response
 from support.waiting import until
 
-from esb import OptionError, Receipt, Rejected, Unauthorized, Unavailable
+from esb import Incoming, OptionError, Receipt, Rejected, Unauthorized, Unavailable
 from esb.clock import VirtualClock
 from esb.features.sql_lookups.lookup_refresh import read_rows
 from esb.message.guesses import Guess, noting_guesses
@@ -694,3 +697,21 @@ async def test_deliveries_share_a_transaction_only_if_a_repeat_is_harmless_or_th
         await bus.settled()
     assert db.run("SELECT count(*) FROM t") == ["30"]
     assert (db.run("SELECT count(DISTINCT xmin::text) FROM t") != ["30"]) == is_shared
+
+
+@pytest.mark.parametrize("key", ["", " ", "7"])
+@pytest.mark.parametrize(
+    "way",
+    [
+        'table = "t"\nupsert = ["site", "no"]',
+        'statement = "INSERT INTO t (site, no) VALUES (:site, :no) ON CONFLICT (site, no) DO UPDATE SET n = 1"',
+    ],
+)
+async def test_an_upsert_by_an_empty_key_makes_a_notice(tmp_path: Path, way: str, key: str) -> None:
+    with closing(sqlite3.connect(tmp_path / "a.db")) as db:
+        db.execute("CREATE TABLE t (site text, no text, n int, PRIMARY KEY (site, no))")
+        text = f'{BEGIN}[target.out]\nsql = "sqlite:a.db"\n{way}\n[route.r]\nfrom = {{ memory = "in" }}\nto = ["out"]\n'
+        async with file_bus(tmp_path, text) as bus:
+            await bus.inbound.inject("r", Incoming(body=json.dumps({"site": "DE", "no": key}).encode()))
+            await until(lambda: db.execute("SELECT * FROM t").fetchall())
+            await until(lambda: len(bus.notices.list_open()) == (key != "7"))
