@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequenc
 from typing import Any, Final, Literal
 
 from esb_plugins.adapters.sql.row_writers import Fields, rows_in
+from esb_plugins.adapters.sql.target import MAX_BODY_BYTES
 from msgspec import Struct
 
 from esb import Codec, DecodeError, Delivery, Rejected
@@ -41,6 +42,8 @@ class ListReader:
 
     def add(self, chunk: bytes) -> Iterator[Piece]:
         self._rest += chunk
+        if len(self._rest) > MAX_BODY_BYTES:
+            raise Rejected(f"the body is larger than {MAX_BODY_BYTES // 10**6} MB; split it")
         while self._rest.startswith(LINES_BEGIN) and (end := self._rest.find(b"\n")) > 0:
             tree = self._decode(bytes(self._rest[:end]))
             del self._rest[: end + 1]
