@@ -8,9 +8,8 @@ from __future__ import annotations
 
 import re
 import time
-from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
+from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import suppress
-from itertools import accumulate
 from typing import Final
 
 import msgspec
@@ -23,7 +22,7 @@ from esb.engine.routing.step_runner import DecisionLog
 from esb.engine.staged.part_reader import PartReader, TooManyBadParts
 from esb.engine.staged.reader_thread import ReaderThread
 from esb.engine.staged.resume import decode_part, stored_message
-from esb.engine.staged.row_parts import join_rows, with_any_key
+from esb.engine.staged.row_parts import PlannedRows, Row, read_row, with_any_key
 from esb.engine.staged.stage_context import RESUMING, StageContext
 from esb.engine.store.outbox.rows import HELD_STATES
 from esb.engine.store.records import NewDelivery, NewMessage
@@ -31,7 +30,7 @@ from esb.engine.store.sqlite.body_files import ORPHAN_AGE_S
 from esb.engine.store.staged.stages import OpenMessage
 from esb.errors import MessageError
 from esb.message.delivery_marks import LISTED_KEY
-from esb.message.joined_rows import ANY_KEY, DeliveryRows, name_row, to_steps
+from esb.message.joined_rows import ANY_KEY, DeliveryRows, RowPlace, to_steps
 from esb.message.message import PROBE_HEADER
 
 NAMED_ROWS: Final = 10
@@ -115,31 +114,37 @@ class _ListWriter:
         plans, error, is_finished = self.reader.next_chunk()
         if error is not None:
             raise error
-        bodies: list[bytes] = []
-        places: list[tuple[int, int]] = []
-        unknown: list[tuple[int, int]] = []
-        for new in join_rows(self._planner.route, plans) if self._planner.route.row_targets else plans:
-            own = _places_of(new)
-            self.rows += len(own)
-            listed = [item for item in new.deliveries if item.target == self._target.name]
-            for item in listed:
-                body = (item.body or new.body).data or b""
-                bodies.append(body[1:-1] if len(own) > 1 else body)
-                places += own
-                self.first = self.first or item
-            if new.state in HELD_STATES and not listed:
-                self._note_held(new, own)
-                key = self._key_of_held(new)
-                (unknown if key is None else places).extend(own)
-                bodies += [] if key is None else [key]
-            self.needs_parts |= len(listed) < len(new.deliveries) or bool(new.made_messages or new.keys)
-            self.needs_parts |= new.state in HELD_STATES
-        if places and not self._target.merges_rows:
-            first, *rest = to_steps([index for index, _ in places])
+        listed: list[tuple[RowPlace, bytes]] = []
+        unknown: list[tuple[RowPlace, bytes]] = []
+        for row in plans.rows if isinstance(plans, PlannedRows) else map(read_row, plans):
+            if row.data is not None:  # it has the plan of an earlier row
+                listed.append((row.place, row.data))
+            elif (bodies := self._read_bodies(row)) is None:
+                unknown.append((row.place, b"{}"))
+            else:
+                listed += [(row.place, body) for body in bodies]
+        self.rows += len(plans)
+        if listed and not self._target.merges_rows:
+            first, *rest = to_steps([place[0] for place, _ in listed])
             self.steps += first - self._last_listed, *rest
-            self._last_listed = places[-1][0]
-        piece = _line("sent" if self._target.merges_rows else "new", places, bodies)
-        return piece + _line("unknown", unknown, []) if unknown else piece, is_finished
+            self._last_listed = first + sum(rest)
+        piece = _line("sent" if self._target.merges_rows else "new", listed)
+        return piece + _line("unknown", unknown) if unknown else piece, is_finished
+
+    def _read_bodies(self, row: Row) -> list[bytes] | None:
+        """The bodies of a row with a plan of its own. A held row has only its key; None if that is not known."""
+        new = row.plan
+        own = [item for item in new.deliveries if item.target == self._target.name]
+        is_held = new.state in HELD_STATES
+        self.needs_parts |= is_held or len(own) < len(new.deliveries) or bool(new.made_messages or new.keys)
+        self.first = self.first or next(iter(own), None)
+        if own or not is_held:
+            return [(item.body or new.body).data or b"" for item in own]
+        self._held_count += 1
+        if len(self._held) < NAMED_ROWS:  # only the first has its reason, in which a reader has named the line
+            has_place = re.search(rf"\b{row.name}\b", new.reason)
+            self._held.append(row.name if self._held else new.reason if has_place else f"{row.name}: {new.reason}")
+        return None if (key := self._key_of_held(new)) is None else [key]
 
     def _key_of_held(self, new: NewMessage) -> bytes | None:
         """The fields by which the target would have found a held row, as JSON; None if they cannot be computed."""
@@ -156,27 +161,9 @@ class _ListWriter:
                 return json.encode(guard(f"route {new.route}", new.body.size, find, planner.scope(message)))
         return None
 
-    def _note_held(self, new: NewMessage, places: Sequence[tuple[int, int]]) -> None:
-        """Only the first row is named with its reason. That may have its place already."""
-        self._held_count += len(places)
-        place = name_row(*places[0])
-        if not self._held:
-            self._held.append(new.reason if re.search(rf"\b{place}\b", new.reason) else f"{place}: {new.reason}")
-        elif len(self._held) < NAMED_ROWS:
-            self._held.append(place)
 
-
-def _places_of(new: NewMessage) -> list[tuple[int, int]]:
-    """The number of each row in a plan, with its line or 0."""
-    decisions = _decode(new.trace)
-    if (rows := decisions.rows) is not None:
-        return list(zip(accumulate(rows.index_steps), accumulate(rows.line_steps), strict=True))
-    assert decisions.part is not None
-    index, _, _, line = decisions.part
-    return [(index, line or 0)]
-
-
-def _line(kind: str, places: Iterable[tuple[int, int]], bodies: Sequence[bytes]) -> bytes:
+def _line(kind: str, rows: Sequence[tuple[RowPlace, bytes]]) -> bytes:
     """A row without a line has the negative of its number. In JSON a line break is only a space."""
-    lines, rows = _encode([line or -index for index, line in places]), b",".join(bodies).replace(b"\n", b" ")
-    return b'{"esb list":"%b","lines":%b,"rows":[%b]}\n' % (kind.encode(), lines, rows)
+    lines = _encode([line or -index for (index, _, _, line), _ in rows])
+    bodies = b",".join([body for _, body in rows]).replace(b"\n", b" ")
+    return b'{"esb list":"%b","lines":%b,"rows":[%b]}\n' % (kind.encode(), lines, bodies)
