@@ -368,6 +368,14 @@ def test_the_job_keep_a_table_equal(reader: Reader) -> None:
     job(reader, "keep-a-table-equal")
 
 
+def test_the_job_head_and_lines(reader: Reader) -> None:
+    job(reader, "head-and-lines")
+
+
+def test_the_job_export_a_query(reader: Reader) -> None:
+    job(reader, "export-a-query")
+
+
 def test_the_job_cobol_file_to_csv(reader: Reader) -> None:
     job(reader, "cobol-file-to-csv")
 

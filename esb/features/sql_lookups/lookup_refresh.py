@@ -29,8 +29,7 @@ QUERY_TIMEOUT_S: Final = 30.0
 """The longest time of a query."""
 MAX_ROWS: Final = 1_000_000
 """The rows of a lookup are all kept in memory."""
-
-
+PAGE_ROWS: Final = 2000
 RETRY_DELAY_S: Final = 60.0
 """Before a database is read again after an error, when the schedule names a later time."""
 MAX_CHECK_INTERVAL_S: Final = 5.0
@@ -60,31 +59,34 @@ def read_rows(url: str, sql: str, password: str | None, folder: Path) -> bytes:
         raise LookupUnavailable(f"PostgreSQL needs: {install_hint('postgres')}") from error
     except (OSError, sqlite3.Error, ValueError, TimeoutError) as error:
         raise LookupUnavailable(f"the database returned no rows: {describe(error)}") from error
-    if len(rows) > MAX_ROWS:
-        raise LookupUnavailable(f"the query returns more than {MAX_ROWS} rows")
-    _refuse_nul(columns, rows)
     return _write_csv(columns, rows)
 
 
-def _refuse_nul(columns: Sequence[str], rows: Iterable[Sequence[Any]]) -> None:
+def _add_rows(lines: list[str], columns: Sequence[str], rows: Iterable[Sequence[Any]]) -> None:
+    """Keeps each row as one text with NUL between its cells, which takes a fraction of the memory."""
     for row in rows:
+        if len(lines) >= MAX_ROWS:
+            raise LookupUnavailable(f"the query returns more than {MAX_ROWS} rows")
         for column, value in zip(columns, row, strict=True):
             if isinstance(value, str) and "\0" in value:
                 place = f"{column} of the row with {columns[0]} {shown(row[0], columns[0])}"
                 raise LookupUnavailable(f"{place} has a NUL character: correct it, or remove it in the query")
+        lines.append("\0".join(map(_format_cell, row)))
 
 
-def _sqlite(file: Path, sql: str) -> tuple[Sequence[str], list[Sequence[Any]]]:
+def _sqlite(file: Path, sql: str) -> tuple[Sequence[str], list[str]]:
     if not file.is_file():
         raise OSError(f"there is no file {file.name}")
     with closing(sqlite3.connect(f"{file.resolve().as_uri()}?mode=ro", uri=True, timeout=5.0)) as db:
         found = db.execute(sql)
         if found.description is None:
             raise ValueError("the query returns no rows; write SELECT ...")
-        return [column[0] for column in found.description], found.fetchmany(MAX_ROWS + 1)
+        columns, lines = [column[0] for column in found.description], list[str]()
+        _add_rows(lines, columns, found)
+        return columns, lines
 
 
-async def _postgres(url: str, sql: str, password: str | None) -> tuple[Sequence[str], list[Sequence[Any]]]:
+async def _postgres(url: str, sql: str, password: str | None) -> tuple[Sequence[str], list[str]]:
     import asyncpg
 
     try:
@@ -99,20 +101,22 @@ async def _postgres(url: str, sql: str, password: str | None) -> tuple[Sequence[
                 async with db.transaction(readonly=True):
                     query = await db.prepare(sql, name=f"esb_{uuid4().hex}")
                     columns = [column.name for column in query.get_attributes()]
-                    cursor = await query.cursor()
-                    return columns, [tuple(row) for row in await cursor.fetch(MAX_ROWS + 1)]
+                    cursor, lines = await query.cursor(), list[str]()
+                    while rows := await cursor.fetch(PAGE_ROWS):
+                        _add_rows(lines, columns, rows)
+                    return columns, lines
             finally:
                 await db.close(timeout=5.0)
     except (asyncpg.PostgresError, asyncpg.InterfaceError) as error:
         raise ValueError(f"{type(error).__name__}: {error}") from error
 
 
-def _write_csv(columns: Sequence[str], rows: Iterable[Sequence[Any]]) -> bytes:
+def _write_csv(columns: Sequence[str], lines: Iterable[str]) -> bytes:
     """Quotes every cell, because a text may contain a line break."""
     text = io.StringIO()
     writer = csv.writer(text, quoting=csv.QUOTE_ALL, lineterminator="\n")
     writer.writerow(columns)
-    writer.writerows(sorted([_format_cell(value) for value in row] for row in rows))
+    writer.writerows(line.split("\0") for line in sorted(lines))
     return text.getvalue().encode()
 
 

@@ -33,10 +33,11 @@ from esb import Component, Context, Location, Reach, Remote, Sample, Script, Sou
 
 @asynccontextmanager
 async def open_source(options: SqlSource, context: Context) -> AsyncIterator[Source]:
+    from esb_plugins.adapters.sql.export import Export
     from esb_plugins.adapters.sql.source import RowSource
 
     check_source(options)
-    yield RowSource(options, context)
+    yield (RowSource if options.export is None else Export)(options, context)
 
 
 @asynccontextmanager
@@ -50,6 +51,14 @@ async def open_target(options: SqlTarget, context: Context) -> AsyncIterator[Tar
         yield target
     finally:
         await target.close()
+
+
+def check_export(options: SqlSource, context: Context) -> None:
+    """The schedule and the options of CSV can be checked only with a context."""
+    if options.export is not None:
+        from esb_plugins.adapters.sql.export import Export
+
+        Export(options, context)
 
 
 async def probe(options: SqlSource | SqlTarget, context: Context) -> str:
@@ -133,6 +142,8 @@ def _traits(options: SqlTarget) -> list[Trait]:
 
 
 def _source_fields(options: SqlSource) -> list[str]:
+    if options.export is not None:
+        return ["scheduled"]
     return ["table", "row" if options.payload else "times", *(["channel"] if options.listen else [])]
 
 
@@ -149,6 +160,7 @@ SOURCE: Final = Component(
     open=open_source,
     trusted=True,
     check=check_source,
+    check_files=check_export,
     warnings=warnings_of,
     zone_warnings=zone_warnings,
     needs_with=driver_of,

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import AsyncGenerator, Mapping, Sequence
+from contextlib import AbstractContextManager
 from typing import Any, Final, Literal, Protocol, runtime_checkable
 
 from esb_plugins.adapters.sql.columns import Column
@@ -71,6 +72,10 @@ class NoResult(Rejected):
         super().__init__("the statement or its driver gives no rows at all; end it with SELECT or RETURNING")
 
 
+class TooLarge(Exception):
+    """A result was given up at its limit. The connection can only be closed."""
+
+
 class RowRefused(Rejected):
     """A refusal of many rows, with the one that has probably caused it. Only a try of that row alone decides."""
 
@@ -96,6 +101,15 @@ class Database(Protocol):
 
     async def fetch(self, sql: str, values: Values, count: int, /) -> Rows:
         """The first `count` rows of a query."""
+        ...
+
+    def limit_bytes(self, size: int, /) -> AbstractContextManager[None]:
+        """Within the block `fetch` stops reading, and raises TooLarge, when its rows are far over `size` in JSON."""
+        ...
+
+    def pages(self, query: str, count: int, /) -> AsyncGenerator[Rows]:
+        """All rows of a query from one snapshot, `count` at a time, and then pages without rows. Afterwards the
+        connection can only be closed."""
         ...
 
     async def execute(self, sql: str, values: Values, /) -> int:

@@ -5,17 +5,20 @@ from __future__ import annotations
 import re
 import ssl
 from array import array
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import AsyncGenerator, Callable, Iterator, Sequence
+from contextlib import AbstractContextManager, contextmanager
 from datetime import UTC, datetime, timedelta, timezone, tzinfo
 from decimal import Decimal
 from itertools import chain
+from types import SimpleNamespace
 from typing import Any, Final
 
 import asyncmy
 from asyncmy.constants import CLIENT, FIELD_TYPE, FLAG
+from asyncmy.cursors import SSCursor
 from asyncmy.errors import MySQLError, NotSupportedError
 from esb_plugins.adapters.sql.address import Address
+from esb_plugins.adapters.sql.byte_limit import limit_received
 from esb_plugins.adapters.sql.column_traits import with_exact_values
 from esb_plugins.adapters.sql.columns import Column, Kind
 from esb_plugins.adapters.sql.database import ConnectionLost, NoResult, Rows, Trait, Values, error_of
@@ -35,6 +38,11 @@ ARGUMENTS: Final = f"""SELECT parameter_name, data_type, dtd_identifier, coalesc
   character_maximum_length, 0, 1, 0
 FROM information_schema.parameters {OF_TABLE.replace("table_", "specific_")} AND routine_type = 'PROCEDURE'
 ORDER BY ordinal_position"""
+_KEYS: Final = f"information_schema.key_column_usage {OF_TABLE}"
+_PRIMARY_KEY: Final = f"SELECT column_name FROM {_KEYS} AND constraint_name = 'PRIMARY'"
+_REFERENCED: Final = f"""SELECT DISTINCT referenced_column_name FROM (
+  SELECT *, max(column_name = {PARAMETER}) OVER (PARTITION BY constraint_name) AS has_column FROM {_KEYS}
+) AS found {OF_TABLE.replace("table_", "referenced_table_")} AND has_column"""
 
 _KINDS: Final[dict[str, Kind]] = {
     **dict.fromkeys(("tinyint", "smallint", "mediumint", "int", "bigint", "decimal"), "exact"),
@@ -163,6 +171,8 @@ class Mariadb:
         "AND referenced_table_schema = table_schema AND referenced_table_name = table_name",
         limited="SET STATEMENT sql_select_limit = {count} FOR {query}",
         is_null="{} <=> NULL",  # IS NULL is also true for the date 0000-00-00
+        primary_key=_PRIMARY_KEY,
+        referenced=_REFERENCED,
     )
 
     def __init__(self, connection: Any) -> None:
@@ -197,6 +207,25 @@ class Mariadb:
             raise NoResult
         found = rows_of(result, count, self._zone)
         return _with_date_texts(found, list(dates)) if dates else found
+
+    def limit_bytes(self, size: int) -> AbstractContextManager[None]:
+        return limit_received(self._connection._transport, size)
+
+    async def pages(self, query: str, count: int) -> AsyncGenerator[Rows]:
+        """Only a statement that is not prepared gives its rows piece by piece. It sends a FLOAT with six digits, so
+        that is asked for as a DOUBLE. The inner LIMIT keeps the order."""
+        fields = (await self._run(f"SELECT * FROM ({query}\n) AS found LIMIT 0", ())).fields
+        if "single" in map(_trait, fields):
+            names = (self.dialect.name(field.name) + " + 0e0" * (_trait(field) == "single") for field in fields)
+            query = f"SELECT {', '.join(names)} FROM (({query}\n) LIMIT {2**63}) AS found"
+        cursor, transport = self._connection.cursor(SSCursor), self._connection._transport
+        with _errors():
+            await cursor.execute(query)
+            while True:
+                rows = await cursor.fetchmany(count)
+                transport.pause_reading()  # the driver would buffer all that the server sends
+                yield rows_of(SimpleNamespace(fields=fields, rows=rows), count, self._zone)
+                transport.resume_reading()
 
     async def execute(self, sql: str, values: Values) -> int:
         return int((await self._run(sql, values)).affected_rows)

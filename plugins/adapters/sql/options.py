@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from typing import Annotated, Final, Literal
+from typing import Annotated, Any, Final, Literal
 from zoneinfo import ZoneInfo
 
 from esb_plugins.adapters.sql.address import Kind, kind_of, parse_address
@@ -58,6 +58,7 @@ class SqlSource(SqlOptions, frozen=True, forbid_unknown_fields=True, kw_only=Tru
     listen: str | None = None
     payload: str | None = None
     page: Annotated[int, Meta(ge=1, le=10_000)] = 500
+    export: dict[str, Any] | None = None
 
 
 class SqlTarget(SqlOptions, frozen=True, forbid_unknown_fields=True, kw_only=True):
@@ -65,6 +66,7 @@ class SqlTarget(SqlOptions, frozen=True, forbid_unknown_fields=True, kw_only=Tru
 
     upsert: str | tuple[str, ...] = ()
     replace: str | tuple[str, ...] | None = None
+    lines: dict[str, str] = {}
     procedure: str | None = None
     arguments: tuple[str, ...] = ()
     return_code: Literal["check", "ignore"] | None = None
@@ -130,6 +132,9 @@ def responds(options: SqlTarget) -> Literal["no", "yes", "once"]:
 def check_source(options: SqlSource) -> None:
     """Raises OptionError."""
     kind = _check_database(options)
+    if options.export is not None:
+        _check_export(options, kind)
+        return
     if options.listen is not None and kind != "postgresql":
         raise OptionError("listen", "only PostgreSQL sends notifications", "leave it out, and set every")
     if options.listen is not None and options == SqlSource(
@@ -162,6 +167,7 @@ def check_target(options: SqlTarget) -> None:
         raise OptionError("replace", "replace is for PostgreSQL, MariaDB and SQLite", "use their own addresses")
     if options.replace and options.id_column is not None:
         raise OptionError("id_column", "with replace a repeat does no harm", "leave id_column out")
+    _check_lines(options, kind)
     _need_beside(options, "arguments", "procedure")
     _need_beside(options, "return_code", "procedure")
     if options.return_code is not None and kind != "odbc":
@@ -212,6 +218,29 @@ def zone_warnings(options: SqlOptions, zone: ZoneInfo) -> Iterator[OptionError]:
         yield OptionError("time_zone" if options.time_zone else "sql", text, hint, code="W452")
 
 
+def _check_export(options: SqlSource, kind: Kind) -> None:
+    if kind == "odbc":
+        raise OptionError("export", "an export is for PostgreSQL, MariaDB and SQLite", "read the rows with growing")
+    if not is_select(words_of(options.query or "", kind)) or bind_names(str(options.query), kind)[1]:
+        raise OptionError("export", "an export needs a query without parameters", 'write query = "SELECT ..."')
+    plain = SqlSource(sql=options.sql)
+    for option in ("table", "where", "key", "growing", "overlap", "start", "mark", "delete", "listen", "payload"):
+        if getattr(options, option) != getattr(plain, option):
+            raise OptionError(option, f"an export takes all rows of its query, and no {option}", "leave it out")
+
+
+def _check_lines(options: SqlTarget, kind: Kind) -> None:
+    _need_beside(options, "lines", "table")
+    if options.lines and options.replace:
+        raise OptionError("lines", "replace and lines exclude each other", "write upsert, which replaces the lines")
+    if options.lines and kind == "odbc":
+        raise OptionError("lines", "lines is for PostgreSQL, MariaDB and SQLite", "call a procedure")
+    tables = [str(options.table).lower(), *(place.rpartition(".")[0].lower() for place in options.lines.values())]
+    if "" in tables or len(set(tables)) < len(tables):
+        hint = 'write for example lines = { lines = "order_lines.order_id" }'
+        raise OptionError("lines", "each field of lines needs a table of its own, and a column", hint)
+
+
 def _check_database(options: SqlOptions) -> Kind:
     kind = parse_address(options.sql).kind
     for option in options.__struct_fields__:
@@ -237,7 +266,7 @@ def _check_database(options: SqlOptions) -> Kind:
 
 def _is_given(options: SqlOptions, option: str) -> bool:
     value = getattr(options, option)
-    return value is not None and value is not False and value != ()
+    return value is not None and value is not False and value not in ((), {})
 
 
 def _need_one(options: SqlOptions, *choices: str) -> None:

@@ -5,13 +5,14 @@ from __future__ import annotations
 import asyncio
 import re
 import ssl
-from collections.abc import AsyncIterator, Callable, Iterator, Sequence
-from contextlib import asynccontextmanager, contextmanager, suppress
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, Sequence
+from contextlib import AbstractContextManager, asynccontextmanager, contextmanager, suppress
 from typing import Any, Final
 from uuid import uuid4
 
 import asyncpg
 from esb_plugins.adapters.sql.address import Address
+from esb_plugins.adapters.sql.byte_limit import limit_received
 from esb_plugins.adapters.sql.columns import Column
 from esb_plugins.adapters.sql.database import ConnectionLost, RowRefused, Rows, Values, error_of
 from esb_plugins.adapters.sql.literals import literal, literals
@@ -38,6 +39,12 @@ AND NOT EXISTS (SELECT FROM pg_attribute a WHERE attrelid = c.oid AND attname = 
 AND (attidentity = 'a' OR (atthasdef AND to_jsonb(a) ->> 'attgenerated' <> '')))"""
 """COPY ignores rules and GENERATED ALWAYS, and refuses views and row policies. Its triggers, and a foreign key to the
 table itself, see later rows."""
+_TABLE: Final = f"concat_ws('.', quote_ident(nullif({PARAMETER}, '')), quote_ident({PARAMETER}))::regclass"
+_PRIMARY_KEY: Final = f"""SELECT attname::text FROM pg_constraint, pg_attribute
+WHERE contype = 'p' AND attrelid = conrelid AND attnum = ANY(conkey) AND conrelid = {_TABLE}"""
+_REFERENCED: Final = f"""SELECT DISTINCT head.attname::text FROM pg_constraint, pg_attribute head, pg_attribute line
+WHERE head.attrelid = confrelid AND head.attnum = ANY(confkey) AND line.attrelid = conrelid
+AND line.attnum = ANY(conkey) AND line.attname::text = {PARAMETER} AND conrelid = {_TABLE} AND confrelid = {_TABLE}"""
 _COPY_LINE: Final = re.compile(r"COPY [^,]+, \D+(\d+)")
 _COPY_ESCAPES: Final = str.maketrans({"\\": "\\\\", "\t": "\\t", "\n": "\\n", "\r": "\\r"})
 
@@ -61,6 +68,8 @@ class Postgresql:
         f"FROM pg_class WHERE oid = {PARAMETER}::regclass",
         fold=str.lower,
         writer_lock=f"SELECT pg_advisory_xact_lock(hashtext('esb ' || {PARAMETER}))",
+        primary_key=_PRIMARY_KEY,
+        referenced=_REFERENCED,
     )
 
     def __init__(self, connection: Any, *, is_pooled: bool) -> None:
@@ -73,6 +82,18 @@ class Postgresql:
         async with self._session():
             records = await self._connection.fetch(*await self._bind(sql, values))
         return Rows(list(records[0].keys()) if records else [], plain_rows(records[:count]))
+
+    def limit_bytes(self, size: int) -> AbstractContextManager[None]:
+        return limit_received(self._connection._transport, size)
+
+    async def pages(self, query: str, count: int) -> AsyncGenerator[Rows]:
+        await self.begin()
+        await self.execute(f"SET LOCAL cursor_tuple_fraction = 1; DECLARE esb_rows NO SCROLL CURSOR FOR {query}", ())
+        sql = f"FETCH {count} FROM esb_rows"
+        with self._errors():
+            names = [column.name for column in (await self._connection.prepare(sql, name="")).get_attributes()]
+        while True:
+            yield Rows(names, (await self.fetch(sql, (), count)).values)
 
     async def execute(self, sql: str, values: Values) -> int:
         async with self._session():

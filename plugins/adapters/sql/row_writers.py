@@ -206,10 +206,7 @@ class TableWriter:
         dialect = self._database.dialect
         for names, group in groupby(rows, key=itemgetter(0)):
             alike = list(map(itemgetter(1), group))
-            for column in self._checked:
-                if column.name in names:
-                    given = list(map(itemgetter(names.index(column.name)), alike))
-                    await _let_database_check(self._database, column.name, given, column)
+            await self._check(names, alike)
             if self._key and (is_last_try or not dialect.merges or not self._required.issubset(names)):
                 for values in alike:
                     await self._update_or_insert(dict(zip(names, values, strict=True)))
@@ -229,6 +226,26 @@ class TableWriter:
         """The condition that compares each of these columns with a parameter."""
         quote = self._database.dialect.name
         return " AND ".join(f"{quote(name)} = {self._columns[name].compared_as.format(PARAMETER)}" for name in names)
+
+    async def write_returning(self, row: BoundRow, columns: Sequence[str], *, is_last_try: bool) -> Values:
+        """Writes one row, and returns its values in these columns. The row stays locked."""
+        (names, values), dialect = row, self._database.dialect
+        if self._key:
+            await self.write([row], is_last_try=is_last_try)
+            has_key, values = self.has_values(self._key), [values[names.index(name)] for name in self._key]
+            sql = f"SELECT {dialect.names(columns)} FROM {dialect.path(self._table)} WHERE {has_key}{dialect.lock}"
+        else:
+            await self._check(names, [values])
+            sql = f"{dialect.insert(self._table, names)} RETURNING {dialect.names(columns)}"
+        if len(found := (await self._database.fetch(sql, values, 2)).values) != 1:
+            raise Rejected(f"the table {self._table} has not exactly one row for this head")
+        return found[0]
+
+    async def _check(self, names: Sequence[str], rows: Sequence[Values]) -> None:
+        for column in self._checked:
+            if column.name in names:
+                given = list(map(itemgetter(names.index(column.name)), rows))
+                await _let_database_check(self._database, column.name, given, column)
 
     async def _update_or_insert(self, row: Mapping[str, Any]) -> None:
         """MariaDB's own upsert is not used: it would change a row that has another key, if any unique column agrees."""
@@ -264,6 +281,7 @@ class TableWriter:
         return layout
 
     def column_name(self, name: str) -> str:
+        """The column that an option names. Raises Unavailable."""
         column = self._columns.get(name) or self._folded.get(name.lower())
         if column is None:
             raise Unavailable(f"the table {self._table} has no column {name}")

@@ -14,14 +14,18 @@ from typing import Any, Final
 
 from esb_plugins.adapters.sql.columns import Column, Kind
 from esb_plugins.adapters.sql.database import ConnectionLost, UnclearError, Values
-from esb_plugins.adapters.sql.statements import Dialect
+from esb_plugins.adapters.sql.statements import PARAMETER, Dialect, parameters
 from esb_plugins.adapters.sql.threaded import ThreadedDatabase
 
 from esb import DeliveryError, Rejected, Unavailable
 
 LOCK_TIMEOUT_S: Final = 5.0
 
-DIALECT: Final = Dialect("`", merges=True)
+_PRIMARY_KEY: Final = f"SELECT name, {PARAMETER} FROM pragma_table_info({PARAMETER}) WHERE pk"
+_REFERENCED: Final = f"""WITH given (name, line_schema, line, head_schema, head) AS (VALUES ({parameters(5)}))
+SELECT DISTINCT whole.`to` FROM given, pragma_foreign_key_list(line) AS own, pragma_foreign_key_list(line) AS whole
+WHERE own.id = whole.id AND own.`table` = head COLLATE NOCASE AND own.`from` = given.name COLLATE NOCASE"""
+DIALECT: Final = Dialect("`", merges=True, primary_key=_PRIMARY_KEY, referenced=_REFERENCED)
 """SQLite takes an unknown name in double quotes for a text, but not one in back quotes."""
 _INTEGERS: Final = range(-(2**63), 2**63)
 _UNIQUE: Final = """SELECT max(part.name)

@@ -60,7 +60,10 @@ class Dialect(Struct, frozen=True):
     its first value changes with TRUNCATE, its second soon after DELETE or a restore. `fold` gives the case of a name
     without quotes. `table_lock` follows the table of a SELECT, and also locks a key that no row has. `checked_call` is
     a `call` that fails on a return code other than 0. `writer_lock` takes the name of a table, and waits for
-    other transactions that have run it."""
+    other transactions that have run it.
+    `primary_key` is a query for these columns of a table,
+    which is given as its schema, or "", and its name. `referenced` takes a column, its table and a second table, and
+    gives the columns of the second table that the foreign keys with that column name."""
 
     quote: str
     limits: bool = True
@@ -77,6 +80,8 @@ class Dialect(Struct, frozen=True):
     table_lock: str = ""
     checked_call: str = ""
     writer_lock: str = ""
+    primary_key: str = ""
+    referenced: str = ""
 
     def name(self, name: str) -> str:
         """The quoted name of a column."""

@@ -11,7 +11,16 @@ from typing import Final
 from esb_plugins.adapters.sql.address import parse_address
 from esb_plugins.adapters.sql.column_traits import with_partial_dates
 from esb_plugins.adapters.sql.connecting import connect, disconnect
-from esb_plugins.adapters.sql.database import ConnectionLost, Database, OutOfTime, RowRefused, Rows, UnclearError
+from esb_plugins.adapters.sql.database import (
+    ConnectionLost,
+    Database,
+    OutOfTime,
+    RowRefused,
+    Rows,
+    TooLarge,
+    UnclearError,
+)
+from esb_plugins.adapters.sql.line_writer import open_line_writer
 from esb_plugins.adapters.sql.options import SqlTarget, only_reads, responds
 from esb_plugins.adapters.sql.row_bodies import row_bodies
 from esb_plugins.adapters.sql.row_writers import (
@@ -20,7 +29,6 @@ from esb_plugins.adapters.sql.row_writers import (
     StatementWriter,
     Writer,
     field_parameters,
-    open_writer,
     parameters_of,
     rows_of,
 )
@@ -33,6 +41,9 @@ from esb import Context, Delivery, DeliveryError, MaybeSent, Receipt, Rejected, 
 
 DEFAULT_MAX_ROWS: Final = 1000
 MAX_RESPONSE_BYTES: Final = 8_000_000
+_SLACK_BYTES: Final = 100_000
+"""A database also sends the description of its columns."""
+_TOO_LARGE: Final = f"the rows of the statement have more than {MAX_RESPONSE_BYTES // 10**6} MB; select less"
 _NO_ROW: Final = "null"
 
 MAX_BODY_BYTES: Final = 64_000_000
@@ -63,9 +74,12 @@ class Responder:
         if query is not None:
             sql = database.dialect.limited.format(query=query, count=self._limit + 1)
         bodies: list[bytes] = []
+        room = MAX_RESPONSE_BYTES
         for _, values in bound:
-            found = await database.fetch(sql, values, self._limit + 1)
-            bodies += _objects(await with_partial_dates(database, found, query, values), self._zones)
+            with database.limit_bytes(max(room, 0) + _SLACK_BYTES):
+                found = await database.fetch(sql, values, self._limit + 1)
+            bodies += (new := _objects(await with_partial_dates(database, found, query, values), self._zones))
+            room -= sum(map(len, new))
             if len(bodies) > self._limit:
                 most = "one row" if self._is_single else f"{self._limit} rows"
                 raise Rejected(f"the statement returns more than {most}; narrow it, or change the option rows")
@@ -99,7 +113,7 @@ def _objects(found: Rows, zones: Zones) -> list[bytes]:
 
 def _text(data: bytes) -> str:
     if len(data) > MAX_RESPONSE_BYTES:
-        raise Rejected(f"the rows of the statement have more than {MAX_RESPONSE_BYTES // 10**6} MB; select less")
+        raise Rejected(_TOO_LARGE)
     try:
         return data.decode()
     except UnicodeDecodeError:
@@ -258,7 +272,8 @@ class RowTarget:
             try:
                 session, now = idle, self._context.clock.now()
                 if session is None or abs(now - session.opened_at) > COLUMNS_MAX_AGE_S:
-                    session = Session(database, await open_writer(self._options, database, self._zones), now, timer)
+                    writer = await open_line_writer(self._options, database, self._zones)
+                    session = Session(database, writer, now, timer)
                     await self._allow_more_connections(database)
                 session.timer = timer
                 # A statement or a procedure may commit by itself: the connection must be known to work before it.
@@ -267,6 +282,9 @@ class RowTarget:
                 await self._bind_and_write(session, items)
             except BaseException as error:
                 await disconnect(database, self._context)
+                if isinstance(error, TooLarge):  # its item has a result, and the others are written again
+                    _set_unsent(items, True)
+                    return
                 is_lost = idle is not None and isinstance(error, ConnectionLost)
                 if not (is_lost and can_repeat) or any(isinstance(item.result, Receipt) for item in items):
                     raise
@@ -287,20 +305,21 @@ class RowTarget:
 
     async def _bind_and_write(self, session: Session, items: Sequence[Item]) -> None:
         if not _bind_all(session.writer, items):
-            session.writer = await open_writer(self._options, session.database, self._zones)  # it may have changed
+            # The table may have changed.
+            session.writer = await open_line_writer(self._options, session.database, self._zones)
             _bind_all(session.writer, items)
         await self._write(session, [item for item in items if item.result is None])
         _settle_unclear(items)
 
     async def _write(self, session: Session, items: Sequence[Item], *, is_last_try: bool = False) -> None:
         """Writes the items in the open transaction, and ends it. A single item is tried twice if it may be a
-        repeat, or may have met another connection that wrote the same key."""
+        repeat, or may have met another connection that wrote the same key. The second try also finds a refused line."""
         try:
             await self._commit(session, items, is_last_try=is_last_try)
         except (Rejected, UnclearError) as refusal:
             await session.database.rollback()
             _set_unsent(items, True)
-            has_key = self._options.id_column is not None or bool(self._options.upsert)
+            has_key = self._options.id_column is not None or bool(self._options.upsert or self._options.lines)
             if len(items) == 1 and (is_last_try or not has_key):
                 if isinstance(refusal, UnclearError):
                     items[0].unclear = refusal
@@ -376,7 +395,11 @@ async def _respond(responder: Responder, session: Session, item: Item, known: se
     if name in known:
         return Receipt(note=_REPEAT.note, reply=await responder.saved(session.database, name))
     if item.delivery.wants_response:
-        return await responder.run(session.database, writer.sql, item.bound, name)
+        try:
+            return await responder.run(session.database, writer.sql, item.bound, name)
+        except TooLarge:
+            item.result = Rejected(_TOO_LARGE)
+            raise
     return _receipts([item], known, await writer.write(item.bound))[0]
 
 

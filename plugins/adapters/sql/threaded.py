@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import AsyncGenerator, Callable, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, suppress
+from contextlib import closing, contextmanager, suppress
 from datetime import datetime
-from itertools import takewhile
+from itertools import islice, takewhile
 from typing import Any, Final, Protocol, TypeVar
 
 from esb_plugins.adapters.sql.columns import Column
-from esb_plugins.adapters.sql.database import NoResult, Rows, Trait, Values
+from esb_plugins.adapters.sql.database import NoResult, Rows, TooLarge, Trait, Values
 from esb_plugins.adapters.sql.statements import PARAMETER, Dialect
 
 from esb import DeliveryError
@@ -65,6 +65,7 @@ class ThreadedDatabase:
         self._cursor: Any = None
         self._must_begin = False
         self._is_closed = False
+        self._max_bytes: int | None = None
 
     async def open(self) -> ThreadedDatabase:
         def connect() -> None:
@@ -85,12 +86,28 @@ class ThreadedDatabase:
             if cursor.description is None:
                 raise NoResult
             names, traits = [column[0] for column in cursor.description], _traits(cursor.description)
-            found = Rows(names, list(map(tuple, cursor.fetchmany(count))), traits)
+            limit = self._max_bytes
+            rows = cursor.fetchmany(count) if limit is None else islice(_within(limit, names, cursor), count)
+            found = Rows(names, list(map(tuple, rows)), traits)
             while len(found.values) < count and _next_result(cursor):
                 pass  # its error may follow them
             return found
 
         return await self._with_cursor(read)
+
+    @contextmanager
+    def limit_bytes(self, size: int) -> Iterator[None]:
+        self._max_bytes = size
+        try:
+            yield
+        finally:
+            self._max_bytes = None
+
+    async def pages(self, query: str, count: int) -> AsyncGenerator[Rows]:
+        cursor = self._cursor = await self._call(self._connection.cursor)
+        await self._call(lambda: cursor.execute(query))
+        while True:
+            yield Rows([column[0] for column in cursor.description], await self._call(lambda: cursor.fetchmany(count)))
 
     async def execute(self, sql: str, values: Values) -> int:
         def run(cursor: Any) -> int:
@@ -161,6 +178,8 @@ class ThreadedDatabase:
     def _close(self) -> None:
         if self._connection is not None:
             with suppress(self._driver.error), closing(self._connection):
+                if self._cursor is not None:  # an unfinished query keeps its lock
+                    self._cursor.close()
                 self._connection.rollback()
 
     async def _with_cursor(self, use: Callable[[Any], T]) -> T:
@@ -179,6 +198,16 @@ class ThreadedDatabase:
             return await asyncio.get_running_loop().run_in_executor(self._thread, call)
         except self._driver.error as error:
             raise self._driver.error_of(error) from error
+
+
+def _within(size: int, names: Sequence[str], cursor: Any) -> Iterable[Values]:
+    """The rows of a cursor. Raises TooLarge as soon as their names and texts alone have more than `size` bytes."""
+    of_names = sum(len(name) + len('"":0,') for name in names)
+    for row in iter(cursor.fetchone, None):
+        size -= of_names + sum(len(value) for value in row if isinstance(value, str | bytes))
+        if size < 0:
+            raise TooLarge
+        yield row
 
 
 def _traits(description: Sequence[Values]) -> dict[int, Trait]:

@@ -1,0 +1,57 @@
+"""Ends a connection that receives too much. The drivers of servers read a whole result before they return a row, and no
+LIMIT applies to the size of a row, to RETURNING or to a procedure."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Any, Final
+
+from esb_plugins.adapters.sql.database import TooLarge
+
+from esb import DeliveryError
+
+WIRE_FACTOR: Final = 2.5
+"""A row of small numbers is larger on the wire than in JSON."""
+
+
+class _Meter(asyncio.Protocol):
+    """Counts the bytes on their way from a transport to the protocol of the driver."""
+
+    def __init__(self, transport: asyncio.Transport, room: float) -> None:
+        self._transport = transport
+        self.driver: Any = transport.get_protocol()
+        self.room = room
+        for name in ("connection_lost", "eof_received", "pause_writing", "resume_writing"):
+            setattr(self, name, getattr(self.driver, name, None) or getattr(self, name))
+
+    def data_received(self, data: bytes) -> None:
+        self.room -= len(data)
+        if self.room < 0:
+            self._transport.abort()
+        elif not isinstance(self.driver, asyncio.BufferedProtocol):
+            self.driver.data_received(data)
+        else:
+            while data:
+                buffer = memoryview(self.driver.get_buffer(len(data)))
+                count = min(len(buffer), len(data))
+                buffer[:count], data = data[:count], data[count:]
+                self.driver.buffer_updated(count)
+
+
+@contextmanager
+def limit_received(transport: asyncio.Transport, size: int) -> Iterator[None]:
+    """`Database.limit_bytes` for the connection that has this transport."""
+    meter = _Meter(transport, size * WIRE_FACTOR)
+    transport.set_protocol(meter)
+    try:
+        yield
+    except DeliveryError:
+        if meter.room >= 0:
+            raise
+    finally:
+        if not transport.is_closing():
+            transport.set_protocol(meter.driver)
+    if meter.room < 0:
+        raise TooLarge

@@ -1,0 +1,412 @@
+"""A head and its lines are written together, a query becomes one whole file, and a result ends at its limit. Against
+PostgreSQL, MariaDB and SQLite."""
+
+from __future__ import annotations
+
+import json
+import re
+import tracemalloc
+from collections.abc import AsyncIterator, Iterator
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from pathlib import Path
+from typing import Any
+
+import pytest
+from esb_plugins.adapters.sql import export, target
+from msgspec.structs import replace
+from support.bus_process import BusProcess
+from support.servers.databases import PASSWORD, Server, mariadb_server, pgbouncer_server, postgresql_server, sqlite_file
+from support.servers.sshd import running_sshd
+from support.small_configs import registry, written
+from support.sql_targets import delivery, opened, outcomes, response
+from support.waiting import until
+
+from esb import Rejected, Unavailable
+from esb.cli import main
+from esb.config.loader import load
+from esb.features.sql_lookups import lookup_refresh
+from esb.testing.harness import Harness, open_config_harness
+
+pytestmark = pytest.mark.slow
+
+MARKS = {"postgresql": [pytest.mark.postgres], "mariadb": [pytest.mark.mariadb], "sqlite": []}
+GENERATED = {"postgresql": "serial", "mariadb": "integer AUTO_INCREMENT", "sqlite": "integer"}
+LINES = {"table": "orders", "lines": {"lines": "items.order_id"}}
+ALL_LINES = "SELECT number, sku FROM orders LEFT JOIN items ON order_id = id ORDER BY number, sku"
+
+
+def on(*names: str) -> Any:
+    return pytest.mark.parametrize("db", [pytest.param(name, marks=MARKS[name]) for name in names], indirect=True)
+
+
+on_all = on(*MARKS)
+
+
+@pytest.fixture(scope="module")
+def postgresql() -> Iterator[Server]:
+    with postgresql_server() as server:
+        yield server
+
+
+@pytest.fixture(scope="module")
+def mariadb() -> Iterator[Server]:
+    with mariadb_server() as server:
+        yield server
+
+
+@pytest.fixture
+def db(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Server:
+    monkeypatch.setenv("DB_PASSWORD", PASSWORD)
+    name = getattr(request, "param", "sqlite")
+    server = sqlite_file(tmp_path / "shop.db") if name == "sqlite" else request.getfixturevalue(name)
+    server.run("".join(f"DROP TABLE IF EXISTS {table};" for table in ("items", "notes", "orders", "ids", "t")))
+    return server
+
+
+# A head and its lines.
+
+
+def create_orders(db: Server, key: str = ", FOREIGN KEY (order_id) REFERENCES orders (id)") -> None:
+    db.run(f"""CREATE TABLE orders (id {GENERATED[db.kind]} PRIMARY KEY, number varchar(9) UNIQUE, did varchar(99) UNIQUE);
+        CREATE TABLE items (order_id integer, sku varchar(9) CHECK (sku <> 'bad'), price decimal(9,2){key});
+        CREATE TABLE ids (id varchar(99) PRIMARY KEY)""")
+
+
+def order(number: str, *skus: str) -> dict[str, Any]:
+    return {"number": number, "lines": [{"sku": sku} for sku in skus]}
+
+
+@on_all
+@pytest.mark.parametrize("key", [{}, {"key": ""}], ids=["foreign key", "primary key"])
+async def test_none_one_or_many_lines_get_the_id_of_their_head(db: Server, key: dict[str, str]) -> None:
+    create_orders(db, **key)
+    bodies = [[order("A", "x", "y"), order("B")], {"number": "C", "lines": {"sku": "z"}}, {"number": "D"}]
+    bodies += [{"number": "E", "lines": ""}, {"id": 70, **order("F", "w")}]
+    async with opened(db, **LINES) as table:
+        assert await outcomes(table, bodies) == ["Receipt"] * 5
+    assert db.run(ALL_LINES) == ["A|x", "A|y", "B|NULL", "C|z", "D|NULL", "E|NULL", "F|w"]
+
+
+@on_all
+async def test_a_refused_line_is_named_and_undoes_only_its_own_delivery(db: Server) -> None:
+    create_orders(db)
+    many = order("B", *["x"] * 59, "bad")
+    bodies = [order("A", "x"), many, {"number": "C", "lines": [{"sku": "x"}, {"size": 1}]}, order("D", "y")]
+    bodies += [{"number": "E", "lines": [{"sku": "x"}, 5]}, {"number": "F", "lines": {"sku": "x", "order_id": 1}}]
+    async with opened(db, **LINES) as table:
+        results = await table.deliver_many([delivery(body) for body in bodies])
+        with pytest.raises(Rejected, match="item 1 of lines: the field 'price' does not fit"):
+            await table.deliver(delivery('{"number": "G", "lines": [{"price": 1234567890123456.005}]}'))
+    reasons = [str(result)[:16] for result in results if isinstance(result, Rejected)]
+    assert reasons == ["item 60 of lines", "item 2 of lines:", "item 2 of lines:", "item 1 of lines:"]
+    assert db.run(ALL_LINES) == ["A|x", "D|y"]
+
+
+@on_all
+@pytest.mark.parametrize(
+    "once", [{"id_column": "did"}, {"id_column": "id", "id_table": "ids"}], ids=["column", "table"]
+)
+async def test_a_repeat_doubles_no_line(db: Server, once: dict[str, str]) -> None:
+    create_orders(db)
+    sent = delivery([{"number": None, "lines": [{"sku": sku}]} for sku in "xy"])
+    async with opened(db, **LINES, **once) as table:
+        for _ in range(2):
+            await table.deliver(sent)
+    assert db.run(ALL_LINES) == ["NULL|x", "NULL|y"]
+
+
+@on_all
+async def test_an_upsert_replaces_the_lines_but_not_by_a_missing_field(db: Server) -> None:
+    create_orders(db)
+    bodies = [order("A", "x", "y"), order("B", "x"), order("C", "x"), order("A", "z"), order("B"), {"number": "D"}]
+    async with opened(db, **LINES, upsert="number") as table:
+        assert await outcomes(table, bodies) == ["Receipt"] * 6
+        assert await outcomes(table, [{"number": "C"}, order("A", "bad")]) == ["Rejected"] * 2
+    assert db.run(ALL_LINES) == ["A|z", "B|NULL", "C|x", "D|NULL"]
+
+
+@on_all
+async def test_each_table_of_lines_gets_the_column_that_its_foreign_key_names(db: Server) -> None:
+    create_orders(db)
+    db.run("CREATE TABLE notes (of_order varchar(9), note text, FOREIGN KEY (of_order) REFERENCES orders (number))")
+    lines = {"lines": "items.order_id", "notes": "notes.of_order"}
+    async with opened(db, table="orders", lines=lines, ignore=["notes.by"]) as table:
+        await table.deliver(delivery({**order("A", "x"), "notes": [{"note": "fast", "by": "me"}]}))
+    assert db.run(ALL_LINES) + db.run("SELECT * FROM notes") == ["A|x", "A|fast"]
+
+
+@on_all
+async def test_a_key_of_two_columns_is_not_taken_for_the_id_of_a_head(db: Server) -> None:
+    db.run("""CREATE TABLE orders (id integer PRIMARY KEY, shop integer, number integer, UNIQUE (shop, number));
+        CREATE TABLE items (shop integer, order_id integer,
+          FOREIGN KEY (shop, order_id) REFERENCES orders (shop, number))""")
+    async with opened(db, **LINES) as table:
+        with pytest.raises(Unavailable, match="refers to no single column of orders"):
+            await table.deliver(delivery({"id": 1, "shop": 1, "number": 1}))
+
+
+# An export.
+
+HEAD = 'esb = 2\n[bus]\ntime_zone = "Europe/Berlin"\n[defaults]\nowner = "a@example.org"\n'
+FOLDER = '[target.out]\nfile = "out"\nname = "stock-{today}.csv"\n'
+DAY_S = 86_400
+
+
+def source(db: Server, keys: str) -> str:
+    login = 'password = "secret:db", ' if db.port else ""
+    return f'from = {{ sql = "{db.url}", {login}time_zone = "America/New_York", {keys} }}'
+
+
+def config(db: Server, keys: str, out: str = FOLDER, secrets: str = "") -> str:
+    route = f'[route.stock]\n{source(db, keys)}\nto = ["out"]\n'
+    return f'{HEAD}[secrets]\ndb = "env:DB_PASSWORD"\n{secrets}{out}{route}'
+
+
+def nightly(options: str = "", query: str = "SELECT * FROM t ORDER BY id DESC") -> str:
+    return f'query = "{query}", page = 2, export = {{ cron = "0 2 * * *"{options} }}'
+
+
+def files(folder: Path) -> list[bytes]:
+    return [file.read_bytes() for file in sorted(folder.glob("stock-*.csv"))]
+
+
+def health(bus: Harness) -> str:
+    return str(bus.bus.services.healths)
+
+
+def started(text: str, folder: Path, clock: Any = None) -> AbstractAsyncContextManager[Harness]:
+    loaded = load(written(folder, text), registry())
+    return open_config_harness(loaded, registry(), folder / "var", clock=clock, real=["out"], sources=True)
+
+
+@asynccontextmanager
+async def after_a_night(text: str, folder: Path) -> AsyncIterator[Harness]:
+    async with started(text, folder) as bus:
+        await until(lambda: bus.bus.services.checkpoint("route.stock", ""))
+        await bus.settled()
+        bus.clock.advance(DAY_S)
+        yield bus
+
+
+def fill(db: Server, count: int, text: str = "'some remark about the sale'") -> None:
+    numbers = {
+        "postgresql": f"generate_series(1, {count}) AS n (i)",
+        "mariadb": f"(SELECT seq AS i FROM seq_1_to_{count}) AS n",
+        "sqlite": f"(WITH RECURSIVE n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < {count}) SELECT i FROM n)",
+    }
+    db.run(f"""CREATE TABLE t AS SELECT i AS id, 'R-1000' AS receipt, '2026-01-05' AS day, 'store-17' AS store,
+        'ART-4711' AS sku, i % 9 AS quantity, i * 0.25 AS amount, {text} AS note FROM {numbers[db.kind]}""")
+
+
+@on_all
+async def test_an_export_has_the_values_that_single_rows_get(db: Server, tmp_path: Path) -> None:
+    moment = {"postgresql": "timestamptz", "mariadb": "timestamp(6) NULL", "sqlite": "text"}[db.kind]
+    single = "float" if db.kind == "mariadb" else "real"
+    db.run(f"""CREATE TABLE t (id integer, name text, price decimal(9,2), day date, at {moment}, x {single}, b time,
+          local {"datetime" if db.kind == "mariadb" else "timestamp"});
+        INSERT INTO t VALUES (1, 'Zoë;"', 1.50, '2026-03-01', '2026-03-01 23:30:00', 52.52001, '07:00:00', '2026-03-01 20:00:00'),
+          (2, NULL, NULL, NULL, NULL, NULL, NULL, NULL),
+          (3, '', -0.05, '2026-12-31', '2026-07-01 10:00:00.5', 0.1, NULL, NULL)""")
+    form = 'delimiter = ";", decimal = ",", dates = "%d.%m.%Y %H:%M", null = "NULL"'
+    types = ', types = { day = "date" }' if db.kind == "sqlite" else ""
+    rows = source(db, 'table = "t", growing = "id"')
+    steps = f'do = [{{ read = "json"{types} }}, {{ write = "csv", {form} }}]'
+    text = config(db, nightly(f', encoding = "utf-16", {form}{types}'))
+    text += f'[target.rows]\nmemory = "rows"\n[route.rows]\n{rows}\n{steps}\nto = ["rows"]\n'
+    async with after_a_night(text.replace('growing = "id"', 'growing = "id", every = "1h"'), tmp_path) as bus:
+        (data,) = await until(lambda: files(tmp_path / "out"))
+        await until(lambda: len(bus.targets["rows"].bodies) == 3)
+        singles = [body.decode().splitlines() for body in bus.targets["rows"].bodies]
+    assert data.decode("utf-16").splitlines() == [singles[0][0], *sorted((row for _, row in singles), reverse=True)]
+    assert ";02.03.2026 02:00\r" in data.decode("utf-16")
+    assert ";-0,05;31.12.2026 00:00;" in data.decode("utf-16")
+
+
+@on_all
+async def test_an_export_without_rows_has_its_header(db: Server, tmp_path: Path) -> None:
+    db.run("CREATE TABLE t (id integer, name text)")
+    async with after_a_night(config(db, nightly()), tmp_path):
+        assert await until(lambda: files(tmp_path / "out")) == [b"id,name\r\n"]
+
+
+@on_all
+async def test_an_export_is_one_snapshot(db: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    fill(db, 5)
+    db.run("PRAGMA journal_mode = WAL" if db.kind == "sqlite" else "SELECT 1")
+    write = export.Export._write
+    monkeypatch.setattr(export.Export, "_write", lambda *given: (db.run("DELETE FROM t"), write(*given))[1])
+    async with after_a_night(config(db, nightly(query="SELECT id FROM t")), tmp_path):
+        assert await until(lambda: files(tmp_path / "out")) == [b"id\r\n1\r\n2\r\n3\r\n4\r\n5\r\n"]
+
+
+@pytest.mark.postgres
+@pytest.mark.pgbouncer
+@on("postgresql")
+async def test_an_export_passes_a_pooler(db: Server, tmp_path: Path) -> None:
+    fill(db, 3)
+    with pgbouncer_server(db, "transaction") as pooler:
+        async with after_a_night(config(pooler, nightly(query="SELECT id FROM t")), tmp_path):
+            assert await until(lambda: files(tmp_path / "out")) == [b"id\r\n1\r\n2\r\n3\r\n"]
+
+
+@pytest.mark.parametrize(
+    ("fault", "reason"),
+    [
+        ("UPDATE t SET note = 'ж' WHERE id = 1", "row 5 note: U+0436 is not in"),
+        ("UPDATE t SET note = hex(zeroblob(500)) WHERE id = 3", "the export has more than"),
+        ("ALTER TABLE t RENAME note TO other", "no such column"),
+    ],
+)
+async def test_a_failed_export_leaves_no_file_and_is_made_after_a_restart(
+    db: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, fault: str, reason: str
+) -> None:
+    monkeypatch.setattr(export, "MAX_EXPORT_BYTES", 1000)
+    fill(db, 5)
+    db.run(fault)
+    text = config(db, nightly(', encoding = "latin-1"', "SELECT id, note FROM t ORDER BY id DESC"))
+    async with after_a_night(text, tmp_path) as bus:
+        await until(lambda: reason in health(bus))
+        assert not files(tmp_path / "out")
+        db.run("DROP TABLE t")
+    fill(db, 1, "'a'")
+    async with started(text, tmp_path, bus.clock):
+        assert await until(lambda: files(tmp_path / "out")) == [b"id,note\r\n1,a\r\n"]
+
+
+async def test_an_outage_of_two_nights_leads_to_one_file(db: Server, tmp_path: Path) -> None:
+    async with after_a_night(config(db, nightly(query="SELECT id FROM t")), tmp_path) as bus:
+        await until(lambda: "no such table" in health(bus))
+        fill(db, 1)
+        bus.clock.advance(DAY_S)
+
+        async def is_exported() -> bool:
+            await bus.advance(60)
+            return bool(files(tmp_path / "out"))
+
+        await until(is_exported)
+        await bus.settled()
+        assert files(tmp_path / "out") == [b"id\r\n1\r\n"] and "no such table" not in health(bus)
+
+
+@pytest.mark.sshd
+async def test_an_export_goes_to_sftp(db: Server, tmp_path: Path) -> None:
+    fill(db, 3)
+    with running_sshd() as sshd:
+        folder = sshd.folder()
+        out = FOLDER.replace('file = "out"', f'sftp = "{sshd.url(folder)}"\nhost_key = "{sshd.host_key}"')
+        keys = nightly(query="SELECT id FROM t")
+        async with after_a_night(
+            config(db, keys, f'{out}key = "secret:key"\n', f'key = "file:{sshd.key}"\n'), tmp_path
+        ):
+            assert await until(lambda: files(folder)) == [b"id\r\n1\r\n2\r\n3\r\n"]
+
+
+@pytest.mark.soak
+@on_all
+async def test_a_million_rows_are_exported_in_little_memory_in_spite_of_a_kill(db: Server, tmp_path: Path) -> None:
+    fill(db, 1_000_000)
+    written(tmp_path, config(db, 'query = "SELECT * FROM t", every = "5s", export = {}'))
+    bus = BusProcess(tmp_path, fork=False)
+    async with bus.running():
+        await until(lambda: any(file.stat().st_size > 10**6 for file in (tmp_path / "var/bodies").rglob("*")))
+        bus.kill()
+    assert not files(tmp_path / "out")
+    async with bus.running():
+        (data,) = await until(lambda: files(tmp_path / "out"), seconds=900, pause=0.5)
+        peak_kb = int(re.findall(r"VmHWM:\s+(\d+)", Path(f"/proc/{bus.process.pid}/status").read_text())[0])
+        print("PEAK", db.kind, peak_kb, Path(f"/proc/{bus.process.pid}/stat").read_text().split()[13:15])
+    assert data.count(b"\n") == 1_000_001 and peak_kb < 200_000
+
+
+QUERY = 'sql = "sqlite:///shop.db", query = "SELECT * FROM t"'
+TABLE = 'sql = "sqlite:///shop.db"\ntable = "t"'
+
+
+@pytest.mark.parametrize(
+    ("keys", "out", "reason"),
+    [
+        (f"{QUERY}, export = {{}}", TABLE, "either every or cron"),
+        (f'{QUERY}, export = {{ cron = "0 2" }}', TABLE, "invalid cron"),
+        (f'{QUERY}, every = "1h", export = {{ delimiter = ";;" }}', TABLE, "is not one character"),
+        (f'{QUERY}, every = "1h", export = {{ delimter = ";" }}', TABLE, "delimter"),
+        (f'{QUERY}, every = "1h", export = {{ foot = 1 }}', TABLE, "foot is not for writing"),
+        (f'{QUERY}, every = "1h", export = {{}}, growing = "id"', TABLE, "and no growing"),
+        ('sql = "sqlite:///shop.db", table = "t", every = "1h", export = {}', TABLE, "needs a query"),
+        ('sql = "odbc:DSN=a", query = "SELECT 1", every = "1h", export = {}', TABLE, "an export is for"),
+        ('file = "in"', f'{TABLE}\nlines = {{ lines = "items" }}', "a table of its own"),
+        ('file = "in"', f'{TABLE}\nlines = {{ lines = "t.parent" }}', "a table of its own"),
+        ('file = "in"', f'{TABLE}\nlines = {{ lines = "a.b" }}\nreplace = "all"', "exclude each other"),
+        ('file = "in"', 'sql = "odbc:DSN=a"\ntable = "t"\nlines = { lines = "a.b" }', "lines is for"),
+        ('file = "in"', 'sql = "sqlite:///a"\nstatement = "SELECT :a"\nlines = { lines = "a.b" }', "lines needs table"),
+    ],
+)
+def test_the_check_refuses_what_cannot_work(
+    tmp_path: Path,
+    capsys: pytest.CaptureFixture[str],
+    monkeypatch: pytest.MonkeyPatch,
+    keys: str,
+    out: str,
+    reason: str,
+) -> None:
+    file = written(tmp_path, f'{HEAD}[target.out]\n{out}\n[route.r]\nfrom = {{ {keys} }}\nto = ["out"]\n')
+    monkeypatch.setattr("sys.argv", ["esb", "check", "-f", str(file)])
+    with pytest.raises(SystemExit, match="[12]"):
+        main()
+    assert reason in "".join(capsys.readouterr())
+
+
+# A limit is tested while the rows are read.
+
+WIDE = {"postgresql": "repeat('x', 100000)", "mariadb": "repeat('x', 100000)", "sqlite": "hex(zeroblob(50000))"}
+
+
+async def assert_refused_early(db: Server, **options: Any) -> None:
+    """The whole result for 1000 has 100 MB."""
+    async with opened(db, rows=1000, **options) as query:
+        assert len(await response(query, {"n": 2})) == 2
+        asked = [replace(delivery({"n": n}), wants_response=True) for n in (1, 1000, 3)]
+        tracemalloc.start()
+        try:
+            first, large, last = await query.deliver_many(asked)
+            peak = tracemalloc.get_traced_memory()[1]
+        finally:
+            tracemalloc.stop()
+    assert isinstance(large, Rejected) and "more than 8 MB" in str(large)
+    assert [len(json.loads(one.reply.body)) for one in (first, last)] == [1, 3]
+    assert peak < 4 * target.MAX_RESPONSE_BYTES
+
+
+@on_all
+async def test_a_query_stops_reading_at_its_limit(db: Server) -> None:
+    fill(db, 1000)
+    await assert_refused_early(db, statement=f"SELECT {WIDE[db.kind]} AS wide FROM t WHERE id <= :n LIMIT 5000")
+
+
+@on_all
+async def test_a_change_that_returns_too_much_stops_reading_and_is_undone(db: Server) -> None:
+    fill(db, 1000)
+    db.run("CREATE TABLE ids (id integer)")
+    sql = f"INSERT INTO ids SELECT id FROM t WHERE id <= :n RETURNING {WIDE[db.kind]} AS wide"
+    await assert_refused_early(db, statement=sql)
+    assert db.run("SELECT count(*) FROM ids") == ["6"]
+
+
+@on("mariadb")
+async def test_a_procedure_stops_reading_at_its_limit(db: Server) -> None:
+    fill(db, 1000)
+    db.run(f"CREATE OR REPLACE PROCEDURE wide (n integer) SELECT {WIDE[db.kind]} AS wide FROM t WHERE id <= n")
+    await assert_refused_early(db, procedure="wide", arguments=["n"])
+
+
+@on("postgresql", "sqlite")
+def test_a_lookup_holds_little_until_its_limit(db: Server, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    monkeypatch.setattr(lookup_refresh, "MAX_ROWS", 10_000)
+    monkeypatch.setattr(lookup_refresh, "PAGE_ROWS", 100)
+    fill(db, 20_000)
+    tracemalloc.start()
+    try:
+        with pytest.raises(lookup_refresh.LookupUnavailable, match="more than 10000 rows"):
+            lookup_refresh.read_rows(db.url, "SELECT * FROM t", PASSWORD if db.port else None, Path("/"))
+        assert tracemalloc.get_traced_memory()[1] < 10_000 * 250
+    finally:
+        tracemalloc.stop()
