@@ -9,7 +9,7 @@ from typing import Any, Final
 import msgspec
 from esb_plugins.adapters.sql.address import kind_of
 from esb_plugins.adapters.sql.options import SqlTarget, names_of, scope_of
-from esb_plugins.adapters.sql.statement_columns import change_of, key_parameters
+from esb_plugins.adapters.sql.statement_columns import change_of, statement_key
 from esb_plugins.adapters.sql.statements import bind_names, tokens_of, words_of
 from msgspec import Struct
 
@@ -95,12 +95,3 @@ def accumulates(options: SqlTarget) -> bool:
     if options.statement is None or not statement_key(options) or (kind := kind_of(options.sql)) is None:
         return False
     return not _COMBINING.isdisjoint(map(str.upper, tokens_of(options.statement, kind)))
-
-
-def statement_key(options: SqlTarget) -> tuple[str, ...] | None:
-    """The fields that choose the row of a statement; None if it overwrites nothing with values of the message."""
-    if options.statement is None or (kind := kind_of(options.sql)) is None:
-        return None
-    sql, names = bind_names(options.statement, kind)
-    numbers = key_parameters(sql, kind) if names else None
-    return None if numbers is None else tuple(names[number] for number in numbers)

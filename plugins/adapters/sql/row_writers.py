@@ -16,8 +16,7 @@ from esb_plugins.adapters.sql.database import ConnectionLost, CopyingDatabase, D
 from esb_plugins.adapters.sql.literals import literals
 from esb_plugins.adapters.sql.moments import UnknownForm
 from esb_plugins.adapters.sql.options import SqlTarget, names_of, only_reads, scope_of
-from esb_plugins.adapters.sql.row_keys import statement_key
-from esb_plugins.adapters.sql.statement_columns import change_of
+from esb_plugins.adapters.sql.statement_columns import change_of, statement_key
 from esb_plugins.adapters.sql.statements import PARAMETER, bind_names, parameters
 from esb_plugins.adapters.sql.zones import Zones
 from msgspec.structs import replace

@@ -10,8 +10,9 @@ from collections.abc import Callable, Iterator
 from itertools import count, pairwise, takewhile
 from typing import Final
 
-from esb_plugins.adapters.sql.address import Kind
-from esb_plugins.adapters.sql.statements import PARAMETER, tokens_of
+from esb_plugins.adapters.sql.address import Kind, kind_of
+from esb_plugins.adapters.sql.options import SqlTarget
+from esb_plugins.adapters.sql.statements import PARAMETER, bind_names, tokens_of
 from msgspec import Struct
 
 _NAME: Final = re.compile(r'[^\W\d]\w*|"[^".]+"|`[^`.]+`|\[[^].]+]')
@@ -70,6 +71,15 @@ def change_of(sql: str, kind: Kind, fold: Callable[[str], str] = str) -> Change 
     assigned = _paired([], rest[0].inner) if verb == "CALL" and rest else _assigned(verb, rest)
     name = ".".join(fold(node.name) if node.name == node.text else node.name for node in path)
     return Change(name, verb == "CALL", dict(assigned), dict(_returned(rest)))
+
+
+def statement_key(options: SqlTarget) -> tuple[str, ...] | None:
+    """The fields that choose the row of a statement; None if it overwrites nothing with values of the message."""
+    if options.statement is None or (kind := kind_of(options.sql)) is None:
+        return None
+    sql, names = bind_names(options.statement, kind)
+    numbers = key_parameters(sql, kind) if names else None
+    return None if numbers is None else tuple(names[number] for number in numbers)
 
 
 def key_parameters(sql: str, kind: Kind) -> list[int] | None:
