@@ -14,8 +14,8 @@ from esb.admin.messages.message_words import release_command
 from esb.cli.client import call_api
 from esb.cli.local_time import with_local_times
 from esb.cli.options import config_option, json_option, table_options
-from esb.cli.output import CommandError, format_next, print_next, print_response, print_table
-from esb.cli.terminal import print_line
+from esb.cli.output import CommandError, format_next, print_next, print_response, print_table, print_with_next
+from esb.cli.terminal import print_line, print_lines
 from esb.cli.waiting_update import can_ask, offer_update, update_option
 from esb.errors import counted
 
@@ -117,8 +117,7 @@ def approve(plan: str, moves: tuple[str, ...], why: str | None, file: Path | Non
         raise CommandError("the key is missing: set ESB_KEY", 2)
     request = {"plan": plan, "moved": _parse_moves(moves), "key": key, "reason": why, "actor": None}
     response: Approved = call_api(file, "POST", "/approve", request, local=False)
-    print_response(response, as_json, lambda result: print_line(f"signed by {', '.join(result['signed'])}"))
-    print_next(response)
+    print_with_next(response, as_json, lambda result: print_line(f"signed by {', '.join(result['signed'])}"))
 
 
 @click.command(epilog="Example: esb rollback")
@@ -141,8 +140,7 @@ def rollback(
     if kept := response.get("kept"):  # a bus of 0.4 may still run
         print_line(f"! access is not rolled back, and what was removed stays removed: {', '.join(kept)}", err=True)
         print_line(f"! to take one back: esb rollback {response['earlier'][:12]} --restore NAME", err=True)
-    for warning in response.get("warnings", ()):
-        print_line(f"! {warning}", err=True)
+    print_lines(response.get("warnings", ()), prefix="! ", err=True)
     _finish_change(file, response, as_json, update, why)
 
 
@@ -152,8 +150,7 @@ def _finish_change(file: Path | None, response: Applied, as_json: bool, update: 
     if response["disk"]:
         print_line(f"! {response['disk']}", err=True)
         print_line('! until then esb status says "degraded"; messages are processed as usual', err=True)
-    for line in response.get("leftovers", ()):  # an older bus has none
-        print_line(f"! {line}", err=True)
+    print_lines(response.get("leftovers", ()), prefix="! ", err=True)  # an older bus has none
     for item in response["back"]:
         homeless = counted(item["homeless"], "delivery is", "deliveries are")
         result = f"{homeless} parked for {item['target']}, which exists again"
@@ -177,7 +174,6 @@ def history(limit: int, file: Path | None, as_json: bool) -> None:
         [item["at"], item["what"], item["table"][:12], item["actor"], item["why"], item["plan"][:12]]
         for item in with_local_times(response)["changes"]
     ]
-    print_response(
+    print_with_next(
         response, as_json, lambda result: print_table(rows, ["since", "by", "configuration", "who", "why", "plan"])
     )
-    print_next(response)

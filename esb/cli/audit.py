@@ -6,7 +6,7 @@ import hmac
 import json
 import re
 import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -19,11 +19,11 @@ from esb.admin.plain_values import format_time
 from esb.cli.bus_config import find_bus, load_reachable_config
 from esb.cli.client import call_api
 from esb.cli.connection import BusConfig
-from esb.cli.options import config_option, json_option, table_options
-from esb.cli.output import CommandError, print_response, print_table
+from esb.cli.options import combine_options, config_option, json_option, table_options
+from esb.cli.output import CommandError, as_command_errors, print_response, print_table
 from esb.cli.terminal import print_json, print_line
 from esb.config.durable_write import write_whole
-from esb.errors import SecretMissing, counted
+from esb.errors import counted
 from esb.keys import Key, Keys, parse_keys
 from esb.redaction import Secrets
 
@@ -36,13 +36,13 @@ MAX_HEAD_BYTES: Final = 1_000_000
 PAGE_RECORDS = 200
 MAX_NAMED_RECORDS = 20
 _INCOMPLETE = "C872 the journal of a worker or node is missing here; run the command again when all of them respond"
-_FILTERS = {
-    "--who": "Only records of this person.",
-    "--what": 'Only records of this kind, such as "view payloads".',
-    "--text": "Only records with this text in their object or reason.",
-    "--since": "Only records from this time on, such as 2026-03-01T02:10:00+01:00.",
-    "--until": "Only records before this time.",
-}
+_filter_options = combine_options(
+    click.option("--who", help="Only records of this person."),
+    click.option("--what", help='Only records of this kind, such as "view payloads".'),
+    click.option("--text", "q", help="Only records with this text in their object or reason."),
+    click.option("--since", help="Only records from this time on, such as 2026-03-01T02:10:00+01:00."),
+    click.option("--until", help="Only records before this time."),
+)
 
 
 if TYPE_CHECKING:
@@ -87,10 +87,8 @@ def signing_keys(config: Config) -> Keys:
     name = config.bus.audit_key
     if name is None:
         raise CommandError('C871 a head is signed with a key: write audit_key = "secret:NAME" under [bus]', 2)
-    try:
+    with as_command_errors():
         return parse_keys(Secrets(config.secrets, config.folder).read(name), name)
-    except SecretMissing as error:
-        raise CommandError(f"{error.code} {error}", 2) from error
 
 
 def save_heads(file: Path, stores: Mapping[str, str], keys: Keys) -> None:
@@ -125,12 +123,6 @@ def read_heads(file: Path, keys: Keys) -> Mapping[str, str]:
 @click.group(epilog="Example: esb audit verify")
 def audit() -> None:
     """List, verify and export the journal: actions, views of payloads and refused attempts, as a hash chain."""
-
-
-def _filter_options(command: Callable[..., None]) -> Callable[..., None]:
-    for name, about in reversed(_FILTERS.items()):
-        command = click.option(name, "q" if name == "--text" else name.removeprefix("--"), help=about)(command)
-    return command
 
 
 @audit.command("list", epilog='Example: esb audit list --what "refused login"')

@@ -16,9 +16,8 @@ import msgspec
 from esb.cli.cli_part import require_workers
 from esb.cli.client import call_api
 from esb.cli.options import config_option, json_option
-from esb.cli.output import CommandError, print_next, print_response
+from esb.cli.output import CommandError, as_command_errors, print_next, print_response, print_with_next
 from esb.cli.terminal import print_line
-from esb.errors import StoreError
 
 if TYPE_CHECKING:
     from esb.admin.operation.backup import BackedUp
@@ -79,11 +78,9 @@ def restore(place: Path, file: Path | None, as_json: bool) -> None:
     from esb.clock import SystemClock
 
     config, _ = load_config(file)
-    try:
+    with as_command_errors():
         check_bus_keys(place, config.data_folder)
         restored = _restore_stores(place, config.data_folder, SystemClock().now())
-    except StoreError as error:
-        raise CommandError(f"{error.code} {error}", 3) from error
     count = read_worker_count(config.data_folder)
     command = "esb run" if count == 1 else f"esb run --workers {count}"
     response = {
@@ -91,8 +88,7 @@ def restore(place: Path, file: Path | None, as_json: bool) -> None:
         "data": str(config.data_folder),
         "next": f"{command}, then esb resume bus",
     }
-    print_response(response, as_json, lambda result: _print_restored(restored, config.data_folder))
-    print_next(response)
+    print_with_next(response, as_json, lambda result: _print_restored(restored, config.data_folder))
 
 
 def _restore_stores(place: Path, data: Path, now: float) -> Restored:

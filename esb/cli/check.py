@@ -23,7 +23,7 @@ from esb.config.model import Config
 from esb.config.rules import check_rules, find_rules
 from esb.config.sections.waivers import apply_waivers
 from esb.errors import ConfigError, Problem, counted, problems_as_dicts
-from esb.plugin.registry import Registry
+from esb.plugin.registry import Registry, load_plugins
 
 
 @click.command(epilog="Example: esb check --json; esb check --explain E203; esb check --schema > routes.schema.json")
@@ -96,7 +96,6 @@ def _select_errors(problems: list[Problem]) -> list[Problem]:
 def _print_schema(file: Path | None) -> None:
     """Prints the JSON Schema, with the options of the configuration's plugins where there is a configuration."""
     from esb.config.tools.json_schema import format_schema
-    from esb.plugin.registry import load_plugins
 
     try:
         registry = load_config_plugins(find_config(file, os.environ))

@@ -18,7 +18,7 @@ from esb.cli.bus_config import find_bus, load_reachable_config
 from esb.cli.connection import BusConfig, NotConnected, request_any_address
 from esb.cli.local_time import read_typed_times, with_local_times
 from esb.cli.output import CommandError
-from esb.cli.terminal import current_user, print_line
+from esb.cli.terminal import current_user, print_line, print_lines
 from esb.config.head import ConfigHead
 from esb.errors import EsbError, SecretMissing, StoreError, StoreKeyMissing
 from esb.redaction import printable
@@ -89,8 +89,8 @@ def call_api(
 
 
 def _print_absent(response: Any) -> Any:
-    for line in describe_absent(response) if isinstance(response, dict) else ():
-        print_line(f"! {line}", err=True)
+    if isinstance(response, dict):
+        print_lines(describe_absent(response), prefix="! ", err=True)
     return response
 
 

@@ -10,7 +10,7 @@ from typing import Final
 import click
 
 from esb.cli.options import config_option, table_options
-from esb.cli.output import CommandError, print_response, print_table
+from esb.cli.output import CommandError, as_command_errors, print_response, print_table
 from esb.cli.terminal import print_line
 from esb.config.contracts import openapi
 from esb.config.contracts.folder import ContractFolder
@@ -31,10 +31,8 @@ def contracts() -> None:
 
 def _open_contracts(file: Path | None) -> ContractFolder:
     """The contracts beside the configuration, which may itself be invalid."""
-    try:
+    with as_command_errors():
         return ContractFolder(find_config(file, os.environ).parent / "contracts")
-    except ConfigError as error:
-        raise CommandError(str(error), 2) from error
 
 
 def _schemas_in_use(file: Path | None) -> list[str]:

@@ -17,19 +17,19 @@ from esb.cli.export_edit import body_text, edit_command, export_command
 from esb.cli.local_time import with_local_times
 from esb.cli.message_names import print_with_names, typed_file
 from esb.cli.options import config_option, json_option, table_options, unmask_option
-from esb.cli.output import CommandError, print_next, print_response
+from esb.cli.output import CommandError, print_next, print_response, print_with_next
 from esb.cli.release import MAX_NAMED, check_setbacks, choice_options, overwrite_option, run_release, take_choice
 from esb.cli.selection import (
     _describe_none,
     change_fields,
     read_dead_letters,
     require_selection,
-    run_action,
+    run_discard,
     selection_fields,
     selection_options,
 )
 from esb.cli.status_problems import STATE_OF_KIND, format_contacts
-from esb.cli.terminal import print_line, print_text
+from esb.cli.terminal import print_line, print_lines, print_text
 from esb.message.refusal_words import has_words
 from esb.redaction import printable
 
@@ -44,9 +44,8 @@ def dead_letter_group(kind: str, about: str) -> click.Group:
 
     @click.group(kind, help=about, epilog=f"Example: esb {kind} list")
     @config_option
-    @click.pass_context
-    def group(context: click.Context, file: Path | None) -> None:
-        context.obj = file
+    def group(file: Path | None) -> None:
+        pass
 
     return _with_verbs(group, kind)
 
@@ -63,7 +62,6 @@ def held_group() -> click.Group:
 
         A dead letter is a delivery that has failed permanently, and a quarantined message has invalid data. An item
         is parked if esb cannot know what is right. The subcommands work on all three kinds."""
-        context.obj = file
         if (verb := context.invoked_subcommand) is None:
             context.invoke(listed, file=file, names=(), **options)
         elif any(context.get_parameter_source(name) is ParameterSource.COMMANDLINE for name in options):
@@ -90,13 +88,10 @@ def list_command(kind: str) -> click.Command:
     @table_options
     @click.option("--limit", type=int, default=50, help="List at most this many items.")
     @click.option("--fail-if-any", is_flag=True, help="Exit with 1 when the list is not empty.")
-    @click.pass_context
-    def listed(
-        context: click.Context, /, file: Path | None, as_json: bool, limit: int, fail_if_any: bool, **selection: Any
-    ) -> None:
+    def listed(file: Path | None, as_json: bool, limit: int, fail_if_any: bool, **selection: Any) -> None:
         """Count the items by cause. To list each item with its ID, add --all or --group."""
         request = {"kind": kind, "limit": limit, "answers": "1", **selection_fields(**selection)}
-        response: HeldList = call_api(file or context.obj, "GET", "/held/{kind}", request)
+        response: HeldList = call_api(file, "GET", "/held/{kind}", request)
         found = [*response["deliveries"], *response["messages"]]
         single = selection["names"] or selection["group"] or selection["everything"]
         groups = sorted(response["groups"], key=lambda item: -item["count"])
@@ -128,27 +123,16 @@ def show_command(kind: str) -> click.Command:
     @unmask_option
     @config_option
     @json_option
-    @click.pass_context
-    def shown(
-        context: click.Context,
-        /,
-        file: Path | None,
-        as_json: bool,
-        limit: int,
-        body: bool,
-        unmask: str | None,
-        **selection: Any,
-    ) -> None:
+    def shown(file: Path | None, as_json: bool, limit: int, body: bool, unmask: str | None, **selection: Any) -> None:
         """Show an item with its error and what to do next. The output includes the original body, the body at the
         step that failed, and every attempt."""
         require_selection(selection)
-        letters = read_dead_letters(file or context.obj, kind, selection, whole=body, unmask=unmask)
+        letters = read_dead_letters(file, kind, selection, whole=body, unmask=unmask)
         found = [item for item, _ in zip(letters, range(limit), strict=False)]
         if not found:
             raise CommandError(_describe_none(kind, selection["names"]), 1)
         response = {"letters": found, "next": found[0]["next"]}
-        print_response(response, as_json, lambda _: _print_dead_letters(with_local_times(found)))
-        print_next(response)
+        print_with_next(response, as_json, lambda _: _print_dead_letters(with_local_times(found)))
 
     return shown
 
@@ -162,19 +146,14 @@ def release_command(kind: str) -> click.Command:
     @overwrite_option
     @config_option
     @json_option
-    @click.pass_context
-    def released(
-        context: click.Context, /, file: Path | None, as_json: bool, overwrite: bool, **selection: Any
-    ) -> None:
+    def released(file: Path | None, as_json: bool, overwrite: bool, **selection: Any) -> None:
         """Resubmit the items, after you have removed the cause.
 
         Each delivery keeps its ID, so that the target can recognise a duplicate. A message continues at the step
         that failed, so requests that have already changed another system are not repeated. The first 500 items are
         sent at once, and the rest at 100 per second."""
         choice = take_choice(selection)
-        run_release(
-            file or context.obj, as_json, {"kind": kind, **change_fields(**selection), "choice": choice}, overwrite
-        )
+        run_release(file, as_json, {"kind": kind, **change_fields(**selection), "choice": choice}, overwrite)
 
     return released
 
@@ -187,11 +166,9 @@ def discard_command(kind: str) -> click.Command:
     @click.option("--reason", "--why", "reason", required=True, help="The reason; it is stored permanently.")
     @config_option
     @json_option
-    @click.pass_context
-    def discarded(context: click.Context, /, file: Path | None, as_json: bool, reason: str, **selection: Any) -> None:
+    def discarded(file: Path | None, as_json: bool, reason: str, **selection: Any) -> None:
         """Discard the items, with a reason. They are not sent."""
-        request = {"kind": kind, "reason": reason, **change_fields(**selection)}
-        run_action(file or context.obj, as_json, "/held/{kind}/discard", request, "discarded")
+        run_discard(file, as_json, {"kind": kind, "reason": reason, **change_fields(**selection)})
 
     return discarded
 
@@ -206,20 +183,10 @@ def waive_command(kind: str) -> click.Command:
     @overwrite_option
     @config_option
     @json_option
-    @click.pass_context
-    def waived(
-        context: click.Context,
-        /,
-        file: Path | None,
-        as_json: bool,
-        rule: str,
-        why: str,
-        overwrite: bool,
-        **selection: Any,
-    ) -> None:
+    def waived(file: Path | None, as_json: bool, rule: str, why: str, overwrite: bool, **selection: Any) -> None:
         """Let messages pass despite one rule of their contract. All other rules still apply."""
         response: Waived = call_api(
-            file or context.obj,
+            file,
             "POST",
             "/waive",
             {"rule": rule, "reason": why, "keep_newer": False if overwrite else None, **change_fields(**selection)},
@@ -244,8 +211,7 @@ def waive_command(kind: str) -> click.Command:
 
 
 def _print_contacts(items: Sequence[GroupJson | HeldItemJson], *, err: bool = False) -> None:
-    for line in dict.fromkeys(format_contacts({**item, "name": item["route"]} for item in items)):
-        print_line(line, err=err)
+    print_lines(dict.fromkeys(format_contacts({**item, "name": item["route"]} for item in items)), err=err)
 
 
 def _with_answer(item: GroupJson | HeldItemJson) -> Mapping[str, object]:
@@ -312,8 +278,8 @@ def _print_dead_letter(item: HeldDetails) -> None:
     for error in item["errors"]:
         rule = f" (rule {printable(str(error['rule']))})" if error["rule"] not in ("", error.get("place")) else ""
         print_line(f"  {error.get('place', '')} {error['code']} {error['message']}{rule}".rstrip())
-    for line in describe_release(preview) if (preview := item.get("release")) else ():
-        print_line(line)
+    if preview := item.get("release"):
+        print_lines(describe_release(preview))
     print_line(f"attempts: {max(item['attempts'], len(item['history']))}")
     for attempt in item["history"]:
         result = printable(" ".join(str(value) for value in attempt["said"].values()))

@@ -6,7 +6,6 @@ import asyncio
 import os
 import resource
 import shutil
-import socket
 import sqlite3
 import time
 from collections.abc import Mapping
@@ -15,6 +14,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from esb.admin.changes.new_routes import try_bind
 from esb.admin.monitoring.incidents import component_name, describe_members
 from esb.cli.cli_part import Finding, list_doctor_checks
 from esb.cli.config_files import load_config, load_last_good
@@ -216,15 +216,9 @@ def _check_ports(config: Config) -> list[Finding]:
     for name in sorted(set(config.listeners) & used):
         bind = config.listeners[name].bind
         host, _, port = bind.rpartition(":")
-        family = socket.AF_INET6 if ":" in host else socket.AF_INET
-        with socket.socket(family, socket.SOCK_STREAM) as probe:
-            probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            try:
-                probe.bind((host.strip("[]"), int(port)))
-            except OSError as error:
-                findings.append(make_finding(f"listener {name}", False, f"{bind}: {error.strerror}; see ss -ltnp"))
-            else:
-                findings.append(make_finding(f"listener {name}", True, f"{bind} is free"))
+        error = try_bind(host.strip("[]"), int(port))
+        text = f"{bind} is free" if error is None else f"{bind}: {error.strerror}; see ss -ltnp"
+        findings.append(make_finding(f"listener {name}", error is None, text))
     return findings
 
 

@@ -11,6 +11,7 @@ import typing
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from datetime import date, datetime, timedelta
+from decimal import Decimal
 from pathlib import Path
 from typing import Any, Final
 
@@ -30,6 +31,7 @@ from esb.engine.routing.component_services import BusServices
 from esb.errors import ConfigError, EncodeError, EsbError
 from esb.expressions import ExpressionProblems, Finding
 from esb.expressions.conversions import to_string
+from esb.expressions.values import Optional
 from esb.message.config_format import LATEST_FORMAT
 from esb.message.message import Headers, Message
 from esb.message.typed_values import tree_for
@@ -175,10 +177,6 @@ def _build_message(
 
 def to_json(value: Any) -> str:
     """A result as JSON. Decimals keep their digits, times are RFC 3339, bytes are decoded as text where possible."""
-    from decimal import Decimal
-
-    from esb.expressions.values import Optional
-
     if isinstance(value, Optional):
         return to_json(value.value) if value.has_value else "null"
     if isinstance(value, Decimal):

@@ -14,7 +14,7 @@ from msgspec import to_builtins
 from esb.cli.client import call_api
 from esb.cli.local_time import read_typed_time
 from esb.cli.options import config_option, headers_option, json_option, parse_headers, unmask_option
-from esb.cli.output import CommandError, print_explanation, print_response
+from esb.cli.output import CommandError, as_command_errors, print_explanation, print_response, require_known
 from esb.cli.sent import print_steps
 from esb.cli.terminal import print_line
 from esb.config.file_paths import find_config
@@ -105,10 +105,8 @@ def explain(
 
 
 def _find_config_file(file: Path | None) -> Path:
-    try:
+    with as_command_errors():
         return find_config(file, os.environ)
-    except ConfigError as error:
-        raise CommandError(str(error), 2) from error
 
 
 def _explain_stored(file: Path | None, name: str, request: dict[str, str | None]) -> ExplanationJson:
@@ -171,8 +169,7 @@ async def _explain_body(
     from esb.dry_run.replan import open_watched_replanner
 
     async with _open_config_at(today, at) as config:
-        if route not in config.routes:
-            raise CommandError(f"there is no route {route}; there is {', '.join(config.routes)}", 2)
+        require_known("route", route, config.routes)
         clock = SystemClock()
         async with open_watched_replanner(config, registry, clock, {route}) as rerun:
             message = example_message(route, body, headers, clock.now(), name)

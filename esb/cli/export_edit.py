@@ -15,7 +15,7 @@ from esb.admin.held.body_editing import readable_text, release_body
 from esb.admin.plain_values import body_bytes
 from esb.cli.client import call_api
 from esb.cli.options import config_option, json_option, unmask_option
-from esb.cli.output import CommandError, print_next, print_response
+from esb.cli.output import CommandError, print_with_next
 from esb.cli.selection import is_single_id, read_dead_letters, require_selection, selection_options
 from esb.cli.status_problems import STATE_OF_KIND
 from esb.cli.terminal import escape_document, print_line, print_text
@@ -54,23 +54,15 @@ def export_command(kind: str) -> click.Command:
         is_flag=True,
         help="Print one line of JSON for each item, with all details and the complete body.",
     )
-    @click.pass_context
     def exported(
-        context: click.Context,
-        /,
-        file: Path | None,
-        as_json: bool,
-        output: str,
-        form: Form,
-        unmask: str | None,
-        **selection: Any,
+        file: Path | None, as_json: bool, output: str, form: Form, unmask: str | None, **selection: Any
     ) -> None:
         """Export the bodies of items. One body goes to standard output or a file, and several go into a folder. If a
         body has hidden values, add --unmask."""
         require_selection(selection)
         if output == "-" and not (as_json or is_single_id(selection)):
             raise click.UsageError("several items need a folder (-o FOLDER), or --json for one line each")
-        found = read_dead_letters(file or context.obj, kind, selection, whole=True, unmask=unmask)
+        found = read_dead_letters(file, kind, selection, whole=True, unmask=unmask)
         count, gone = (
             _write_lines(found, output)
             if as_json
@@ -140,14 +132,11 @@ def edit_command(kind: str) -> click.Command:
     @click.option("--reason", "--why", "reason", help="The reason; it is stored with your name.")
     @config_option
     @json_option
-    @click.pass_context
-    def edited(
-        context: click.Context, /, body: str, reason: str | None, file: Path | None, as_json: bool, **selection: Any
-    ) -> None:
+    def edited(body: str, reason: str | None, file: Path | None, as_json: bool, **selection: Any) -> None:
         """Replace the body of an item with a corrected file. esb keeps the original. To correct several items, pass
         the folder that `export --as release -o FOLDER` has written."""
         require_selection(selection)
-        path = file or context.obj
+        path = file
         if Path(body).is_dir():
             response = _edit_all(path, kind, selection, Path(body), reason)
         elif is_single_id(selection):
@@ -155,8 +144,7 @@ def edit_command(kind: str) -> click.Command:
                 response = _edit_one(path, kind, selection["names"][0], stream.read(), reason)
         else:
             raise click.UsageError("several items need a folder with one file per ID")
-        print_response(response, as_json, _print_edited)
-        print_next(response)
+        print_with_next(response, as_json, _print_edited)
 
     return edited
 

@@ -8,14 +8,13 @@ from pathlib import Path
 import click
 
 from esb.cli.options import config_option
-from esb.cli.output import CommandError
+from esb.cli.output import as_command_errors
 from esb.cli.terminal import print_line
 from esb.config.durable_write import write_whole
 from esb.config.file_paths import find_config
 from esb.config.sections.config_files import ConfigFiles
 from esb.config.toml.diagnostics import Diagnostics, SourceMap
 from esb.config.toml.formatter import format_toml
-from esb.errors import ConfigError
 
 
 @click.command(epilog="Example: esb fmt; esb fmt --check")
@@ -25,10 +24,8 @@ def fmt(file: Path | None, only: bool) -> None:
     """Format the configuration and the files that it includes: spacing, indentation, blank lines.
 
     Comments, order and meaning do not change. Prints the name of each changed file."""
-    try:
+    with as_command_errors():
         changed = _reformat(find_config(file, os.environ))
-    except ConfigError as error:
-        raise CommandError(str(error), 2) from error
     for path, text in changed.items():
         print_line(str(path))
         if not only:

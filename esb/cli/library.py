@@ -10,12 +10,11 @@ from pathlib import Path
 import click
 
 from esb.cli.options import config_option, table_options
-from esb.cli.output import CommandError, format_next, print_response, print_table
+from esb.cli.output import CommandError, as_command_errors, format_next, print_response, print_table
 from esb.cli.terminal import print_line, print_text
 from esb.config.file_paths import find_config, plugins_folder
 from esb.config.locations import library_folders
 from esb.config.sections.shared_library import SharedFile, SharedLibrary
-from esb.errors import ConfigError
 
 _NAMES = click.argument("names", metavar="[NAME]...", nargs=-1)
 
@@ -31,7 +30,7 @@ def library() -> None:
 def _read_items(file: Path | None, names: Sequence[str]) -> tuple[SharedLibrary, list[SharedFile]]:
     """The items with these names or patterns. It also works for a configuration that is invalid because they are
     missing."""
-    try:
+    with as_command_errors():
         path = find_config(file, os.environ)
         folders = library_folders(path)
         if not folders:
@@ -41,8 +40,6 @@ def _read_items(file: Path | None, names: Sequence[str]) -> tuple[SharedLibrary,
                 raise CommandError(f"there is no folder {folder}, which [bus] library names", 2)
         shared = SharedLibrary(path, folders, plugins_folder(path))
         items = shared.list_files(names)
-    except ConfigError as error:
-        raise CommandError(str(error), 2) from error
     if names and not items:
         raise CommandError(f"there is no {' and no '.join(names)}; esb library list", 2)
     return shared, items

@@ -15,7 +15,7 @@ from esb.admin.messages.message_words import MAX_QUERY_CHARS, batch_ids, format_
 from esb.cli.client import call_api
 from esb.cli.connection import BusConfig
 from esb.cli.output import CommandError, is_interactive, print_table
-from esb.cli.terminal import print_line
+from esb.cli.terminal import print_line, print_lines
 from esb.errors import EsbError, counted
 from esb.redaction import printable
 
@@ -86,16 +86,14 @@ def read_message(file: Path | None, path: str, request: Mapping[str, Any]) -> An
 def print_impact(impact: ImpactJson, *, with_names: bool = True) -> None:
     """Prints the summary, then each group with examples. An example has its business key, or else its id. Without
     `with_names` neither the bus nor its store is asked for the keys."""
-    for line in describe_impact(impact):
-        print_line(line)
+    print_lines(describe_impact(impact))
     groups = sorted(impact["groups"], key=lambda group: -group["count"])
     uids = [uid for group in groups[:MAX_SHOWN] for uid in group["examples"]]
     names = read_names(typed_file(), uids if with_names else (), always=True)
     for group in groups[:MAX_SHOWN]:
         effect = printable(group["effect"] or f"change: {group['what']}")
         print_line(f"route {group['route']} ({group['owner']}): {counted(group['count'], 'message')} would {effect}")
-        for line in group["details"]:
-            print_line(f"    {line}")
+        print_lines(group["details"], prefix="    ")
         examples = dict.fromkeys(names.known.get(uid, uid) for uid in group["examples"])
         print_line(f"    for example {'; '.join(examples)}")
     if len(groups) > MAX_SHOWN:

@@ -19,14 +19,15 @@ from esb.admin.messages.message_words import (
     format_place,
     format_rows,
     left_out_parts,
+    single_hit,
 )
 from esb.cli.cli_part import add_verbs
 from esb.cli.client import call_api
 from esb.cli.message_names import read_message
 from esb.cli.options import config_option, json_option, table_options, unmask_option
-from esb.cli.output import CommandError, print_next, print_response, print_table
+from esb.cli.output import CommandError, print_next, print_response, print_table, print_with_next
 from esb.cli.sent import print_sent
-from esb.cli.terminal import print_line, print_text
+from esb.cli.terminal import print_line, print_lines, print_text
 from esb.errors import counted
 from esb.redaction import printable
 
@@ -70,7 +71,6 @@ TAIL_START_COUNT = 10
 @click.pass_context
 def messages(context: click.Context, /, file: Path | None, as_json: bool, **filters: Any) -> None:
     """List the newest messages; `esb messages show ID` shows one with its deliveries."""
-    context.obj = file
     if context.invoked_subcommand is None:
         response: MessageList = call_api(file, "GET", "/messages", filters)
         print_response(response, as_json, _print_messages)
@@ -121,14 +121,12 @@ def search_messages(context: click.Context, /, file: Path | None, as_json: bool,
     matches, the command prints its history.
 
     The exit code is 1 if the search ran out of time, because messages may then be missing."""
-    from esb.admin.messages.message_words import single_hit
-
     response: SearchResult = call_api(
-        file or context.obj, "GET", "/search", {**criteria, "bodies": "1" if criteria["bodies"] else None}
+        file, "GET", "/search", {**criteria, "bodies": "1" if criteria["bodies"] else None}
     )
     uid = None if as_json or criteria["before"] else single_hit(response)
     if uid is not None:
-        context.invoke(trace, name=uid, file=file or context.obj, as_json=False)
+        context.invoke(trace, name=uid, file=file, as_json=False)
         return
     print_response(response, as_json, _print_hits)
     if response.get("unsearched"):
@@ -167,16 +165,12 @@ def _print_hits(response: SearchResult) -> None:
 @unmask_option
 @config_option
 @json_option
-@click.pass_context
-def show_message(
-    context: click.Context, name: str, body: bool, unmask: str | None, file: Path | None, as_json: bool
-) -> None:
+def show_message(name: str, body: bool, unmask: str | None, file: Path | None, as_json: bool) -> None:
     """Show one message with its deliveries. The output includes each attempt, the request and the response. Name the
     message by a business key, or by the first eight characters of its ID."""
     request = {"id": name, "unmask": unmask, **({"body": "1"} if body else {})}
-    response: MessageDetails | MessageWithBody = read_message(file or context.obj, "/messages/{id}", request)
-    print_response(response, as_json, print_message)
-    print_next(response)
+    response: MessageDetails | MessageWithBody = read_message(file, "/messages/{id}", request)
+    print_with_next(response, as_json, print_message)
 
 
 def print_message(response: MessageDetails) -> None:
@@ -185,8 +179,7 @@ def print_message(response: MessageDetails) -> None:
     origin = "" if response["made"] == "source" else f", {MADE_WORDS[response['made']]} another message"
     keys = f", keys: {_format_keys(response['keys'])}" if response["keys"] else ""
     print_line(f"accepted {response['accepted']}, {response['size']} bytes{origin}{keys}")
-    for part in left_out_parts(response):
-        print_line(f"left out: {part}")
+    print_lines(left_out_parts(response), prefix="left out: ")
     if response["waits"] is not None:
         print_line(format_wait(response["waits"]))
     if rows := format_rows(response):
@@ -269,8 +262,7 @@ def trace(name: str, file: Path | None, as_json: bool) -> None:
     Name the message by its ID, or by a business key that the route defines in `keys`, such as order=4711 or just
     4711."""
     response: Trace = read_message(file, "/trace/{id}", {"id": name})
-    print_response(response, as_json, _print_journeys)
-    print_next(response)
+    print_with_next(response, as_json, _print_journeys)
 
 
 def _print_journeys(response: Trace) -> None:
@@ -284,8 +276,7 @@ def _print_journey(item: TracedMessage) -> None:
     origin = f", {f'{place} of' if place else MADE_WORDS[item['made']]} {item['parent']}" if item["parent"] else ""
     source = f" from {printable(str(item['source']['name']))}" if item["source"].get("name") else ""
     print_line(f"{item['accepted']}  received{source} by node {item['node']}, {item['size']} bytes{origin}")
-    for part in left_out_parts(item):
-        print_line(f"   left out: {part}")
+    print_lines(left_out_parts(item), prefix="   left out: ")
     if item["waits"] is not None:
         print_line(f"   {item['waits']['why']}; to do: {item['waits']['do']}")
     for note in cast(list[str], item["trace"].get("notes", [])):

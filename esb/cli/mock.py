@@ -12,13 +12,12 @@ from aiohttp import web
 
 from esb.cli.config_files import load_config
 from esb.cli.options import config_option
-from esb.cli.output import CommandError
+from esb.cli.output import CommandError, as_command_errors, require_known
 from esb.cli.terminal import print_line, print_text
 from esb.cli.test import run_in_memory
 from esb.clock import SystemClock
 from esb.config.model import Config, TargetSpec
 from esb.config.sections.tests import TARGET_ANSWER, TARGET_ANSWER_HINT
-from esb.errors import ConfigError
 from esb.plugin.registry import Registry
 from esb.redaction import printable
 from esb.testing.harness import Script
@@ -63,8 +62,7 @@ def mock(
             raise CommandError("--script and --reply cannot be used with a recording", 2)
         _use_recordings(config, registry, [_read(config, Path(name)) for name in (target, *more)], port, count)
         return
-    if target not in config.targets:
-        raise CommandError(f"there is no target {target}; there is {', '.join(config.targets)}", 2)
+    require_known("target", target, config.targets)
     for answer in script:
         if not TARGET_ANSWER.fullmatch(answer):
             raise CommandError(f'"{answer}" is not a response; write one of {TARGET_ANSWER_HINT}', 2)
@@ -76,10 +74,8 @@ def mock(
 
 
 def _read(config: Config, folder: Path) -> Recording:
-    try:
+    with as_command_errors():
         recording = read_recording(folder)
-    except ConfigError as error:
-        raise CommandError(str(error), 2) from error
     if recording.name not in (config.routes if recording.kind == "route" else config.targets):
         raise CommandError(f"{folder} is of {recording.kind} {recording.name}, which the configuration lacks", 2)
     return recording

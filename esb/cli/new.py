@@ -14,7 +14,7 @@ import msgspec
 from esb.cli.config_files import load_config
 from esb.cli.openapi_route import contract_path, format_route, read_operation, route_name
 from esb.cli.options import config_option, table_options
-from esb.cli.output import CommandError, format_next, print_response, print_table
+from esb.cli.output import CommandError, as_command_errors, format_next, print_response, print_table
 from esb.cli.terminal import print_line
 from esb.config.durable_write import write_whole
 from esb.config.loader import load
@@ -99,9 +99,7 @@ def new(
         raise CommandError(f'unknown template "{template}"; {suggest_name(template, templates)}', 2)
     spec = templates[template]
     values = _collect_values(spec, target, given)
-    if name in config.routes:
-        raise CommandError(f'route "{name}" already exists: choose another --name; nothing was written', 2)
-    route = name or _free_route_name(template, config)
+    route = _choose_route_name(name, template, config)
     definition = "" if template in config.templates else f"\n{shipped[template][1]}"
     _append_to_config(config, registry, f"{definition}\n{format_template_route(route, template, spec, values)}")
     _print_route(config, route, as_json)
@@ -122,9 +120,7 @@ def _append_operation(
     """Appends the route of an OpenAPI operation, copies the document to the contracts, and gives the name of the
     route."""
     operation = read_operation(document, operation_id)
-    route = name or _free_route_name(route_name(operation), config)
-    if route in config.routes:
-        raise CommandError(f'route "{route}" already exists: choose another --name; nothing was written', 2)
+    route = _choose_route_name(name, route_name(operation), config)
     file = contract_path(config.folder, document)
     is_new = not file.is_file()
     if not is_new and file.read_bytes() != document.read_bytes():
@@ -180,16 +176,16 @@ def _parse_value(text: str, parameter: TemplateParameter) -> Any:
     """A number, boolean or list in TOML syntax; any other value as text."""
     if parameter.type not in ("number", "boolean", "list"):
         return text
-    try:
+    with as_command_errors():
         return syntax.parse(f"value = {text}", "--with")["value"]
-    except ConfigError as error:
-        raise CommandError(str(error), 2) from error
 
 
-def _free_route_name(wanted: str, config: Config) -> str:
-    """The wanted name, with a number if a route already has it."""
-    names = (wanted, *(f"{wanted}-{number}" for number in range(2, len(config.routes) + 3)))
-    return next(name for name in names if name not in config.routes)
+def _choose_route_name(given: str | None, default: str, config: Config) -> str:
+    """The name of `--name`, which must be free; else the default, with a number if it is taken."""
+    if given in config.routes:
+        raise CommandError(f'route "{given}" already exists: choose another --name; nothing was written', 2)
+    names = (default, *(f"{default}-{number}" for number in range(2, len(config.routes) + 3)))
+    return given or next(name for name in names if name not in config.routes)
 
 
 def _append_to_config(config: Config, registry: Registry, text: str) -> None:

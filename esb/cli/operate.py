@@ -11,7 +11,7 @@ from esb.admin.changes.waiting_report import list_unreached
 from esb.cli.bus_config import find_bus
 from esb.cli.client import call_api
 from esb.cli.options import config_option, json_option
-from esb.cli.output import CommandError, print_next, print_response
+from esb.cli.output import CommandError, print_next, print_response, print_with_next
 from esb.cli.terminal import print_line
 from esb.cli.waiting_update import offer_update, update_option
 from esb.errors import counted
@@ -30,8 +30,7 @@ if TYPE_CHECKING:
 def now(target: str, file: Path | None, as_json: bool) -> None:
     """Retry all waiting deliveries of a target now, for example when the target works again."""
     response: Retried = call_api(file, "POST", "/now", {"target": target})
-    print_response(response, as_json, print_due)
-    print_next(response)
+    print_with_next(response, as_json, print_due)
 
 
 def print_due(response: Retried) -> None:
@@ -63,8 +62,7 @@ def pause(scope: str, name: str, reason: str, until: str | None, file: Path | No
     survives a restart."""
     request = {"scope": scope, "name": name, "reason": reason, "until": until}
     response: Paused = call_api(file, "POST", "/pause", request, local=False)
-    print_response(response, as_json, lambda result: print_line(f"paused {result['paused']}"))
-    print_next(response)
+    print_with_next(response, as_json, lambda result: print_line(f"paused {result['paused']}"))
 
 
 @click.command(epilog="Example: esb resume target erp")

@@ -38,10 +38,22 @@ def environment_option(command: F) -> F:
     )(command)
 
 
+def combine_options(*options: Callable[[Any], Any]) -> Callable[[F], F]:
+    """One decorator for several options and arguments, which the help lists in this order."""
+
+    def add(command: F) -> F:
+        for option in reversed(options):
+            command = option(command)
+        return command
+
+    return add
+
+
 def _remember_file(context: click.Context, _: click.Parameter, file: Path | None) -> Path | None:
-    """Keeps the option for the line with the next command."""
-    if file is not None:
-        context.meta["esb.file"] = ("-f", str(file))
+    """Keeps the option for the line with the next command. A command without it gets the file of its group."""
+    if file is None:
+        return None if context.parent is None else context.parent.params.get("file")
+    context.meta["esb.file"] = ("-f", str(file))
     return file
 
 

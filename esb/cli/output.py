@@ -5,15 +5,16 @@ from __future__ import annotations
 import os
 import re
 import shlex
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
 from esb.admin.messages.message_words import format_outcome
 from esb.cli.local_time import with_local_times
-from esb.cli.terminal import print_json, print_line, print_text
-from esb.errors import counted
+from esb.cli.terminal import print_json, print_line, print_lines, print_text
+from esb.errors import ConfigError, SecretMissing, StoreError, counted
 from esb.redaction import printable
 
 if TYPE_CHECKING:
@@ -22,6 +23,7 @@ if TYPE_CHECKING:
 
 
 T = TypeVar("T")
+R = TypeVar("R", bound=Mapping[str, object])
 
 
 class CommandError(click.ClickException):
@@ -39,6 +41,25 @@ class CommandError(click.ClickException):
         print_text(self.message, err=True)
 
 
+@contextmanager
+def as_command_errors() -> Iterator[None]:
+    """Ends the command with 2 for a wrong configuration or a missing secret, and with 3 for an error of the store."""
+    try:
+        yield
+    except ConfigError as error:
+        raise CommandError(str(error), 2) from error
+    except StoreError as error:
+        raise CommandError(f"{error.code} {error}", 3) from error
+    except SecretMissing as error:
+        raise CommandError(f"{error.code} {error}", 2) from error
+
+
+def require_known(kind: str, name: str, known: Collection[str]) -> None:
+    """Ends the command with 2 when the configuration lacks this route or target."""
+    if name not in known:
+        raise CommandError(f"there is no {kind} {name}; there is {', '.join(known)}", 2)
+
+
 def print_response(response: T, as_json: bool, text: Callable[[T], None]) -> None:
     """Prints a response as JSON, or as text by the given function."""
     if as_json:
@@ -47,10 +68,15 @@ def print_response(response: T, as_json: bool, text: Callable[[T], None]) -> Non
         text(with_local_times(response))
 
 
+def print_with_next(response: R, as_json: bool, text: Callable[[R], None]) -> None:
+    """Prints a response, and then the next command that it names."""
+    print_response(response, as_json, text)
+    print_next(response)
+
+
 def print_paths(response: Mapping[str, Sequence[object]]) -> None:
     """Prints the files that were written, one in a line."""
-    for path in response["files"]:
-        print_line(path)
+    print_lines(response["files"])
 
 
 def is_interactive() -> bool:
@@ -88,8 +114,7 @@ def _print_overflow(parts: list[str], width: int) -> None:
             lines[-1] += f"  {part}"
         else:
             lines.append(f"    {part}")
-    for line in lines:
-        print_line(line)
+    print_lines(lines)
 
 
 def _count_fitting(widths: list[int], width: int) -> int:

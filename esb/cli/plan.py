@@ -31,9 +31,16 @@ from esb.cli.config_files import load_config
 from esb.cli.message_names import print_impact
 from esb.cli.offline_store import read_other_nodes
 from esb.cli.options import config_option, table_options
-from esb.cli.output import CommandError, print_next, print_other_nodes, print_outdated, print_response, print_table
+from esb.cli.output import (
+    CommandError,
+    print_other_nodes,
+    print_outdated,
+    print_response,
+    print_table,
+    print_with_next,
+)
 from esb.cli.running_config import open_running_config
-from esb.cli.terminal import print_line
+from esb.cli.terminal import print_line, print_lines
 from esb.config.durable_write import LEAVES_NO_FILES
 from esb.errors import ConfigError, StoreError
 
@@ -83,8 +90,7 @@ def plan(last: int, moves: tuple[str, ...], upgrade: bool, file: Path | None, as
         print_response(make_upgrade_plan(file, last), as_json, print_upgrade_plan)
         return
     response = make_plan(file, moves, last)
-    print_response(response, as_json, print_plan)
-    print_next(response)
+    print_with_next(response, as_json, print_plan)
 
 
 def make_plan(file: Path | None, moves: tuple[str, ...], last: int = DEFAULT_LAST) -> ShownPlan:
@@ -134,8 +140,7 @@ def print_upgrade_plan(response: UpgradePlan) -> None:
     """Prints the warnings and notices of this version, and its effect on messages."""
     for line in response["warnings"]:
         print_line(f"{line} (warning)")
-    for line in response["notices"]:
-        print_line(f"! {line}")
+    print_lines(response["notices"], prefix="! ")
     if response["running"] != response["wanted"]:
         print_line("! the configuration on disk is not the one that ran last: a difference may come from that change")
     print_impact(response["impact"], with_names=False)
@@ -168,8 +173,7 @@ def print_plan(response: ShownPlan) -> None:
         ],
         ["how", "what", "name", "change"],
     )
-    for line in describe_warnings(response):
-        print_line(line)
+    print_lines(describe_warnings(response))
     print_impact(response["impact"])
     print_outdated(response["as_planned"], when=" after esb apply")
     print_other_nodes(response["others"], "esb plan")

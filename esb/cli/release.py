@@ -11,10 +11,11 @@ import click
 
 from esb.admin.messages.message_words import CHOICE_EFFECTS, describe_changed_writes, describe_write
 from esb.cli.client import call_api
+from esb.cli.options import combine_options
 from esb.cli.output import CommandError, print_next, print_response
 from esb.cli.selection import _describe_none, read_dead_letters
 from esb.cli.status_problems import STATE_OF_KIND
-from esb.cli.terminal import print_line
+from esb.cli.terminal import print_line, print_lines
 
 if TYPE_CHECKING:
     from esb.admin.held.dead_letter_commands import Released
@@ -40,11 +41,9 @@ IDS_AT_ONCE: Final = 200
 overwrite_option = click.option("--overwrite", is_flag=True, help="Send an item even if it overwrites a newer value.")
 
 
-def choice_options(command: Any) -> Any:
-    """Adds the flags of CHOICES to a command."""
-    for name, about in reversed(CHOICES.items()):
-        command = click.option(f"--{name}", is_flag=True, help=about)(command)
-    return command
+choice_options = combine_options(
+    *(click.option(f"--{name}", is_flag=True, help=about) for name, about in CHOICES.items())
+)
 
 
 def take_choice(options: dict[str, Any]) -> str | None:
@@ -108,8 +107,7 @@ def _ask_from_start(previews: Mapping[str, ReleasePreview]) -> dict[str, Any]:
 def _ask_changed(previews: Mapping[str, ReleasePreview]) -> dict[str, Any]:
     """Shows the changed writes and asks. Returns the fields of the next request; none for "leave"."""
     for preview in previews.values():
-        for line in describe_changed_writes(preview):
-            print_line(line)
+        print_lines(describe_changed_writes(preview))
     choices = {name.partition("-")[0]: name for name in CHOICE_EFFECTS}
     for word, name in choices.items():
         print_line(f"{word}: {CHOICE_EFFECTS[name]}")
@@ -149,7 +147,6 @@ def _print_released(response: Released) -> None:
     lines += [f"repeats the write to {item['target']}: {item['id']}" for item in response.get("repeated", ())]
     lines += [f"keeps the old answer of {item['target']}: {item['id']}" for item in response.get("kept", ())]
     lines += [f"! {item['id']}: {item['reason']}" for item in response.get("undecided", ())]
-    for line in lines[:MAX_NAMED]:
-        print_line(line)
+    print_lines(lines[:MAX_NAMED])
     if len(lines) > MAX_NAMED:
         print_line(f"and {len(lines) - MAX_NAMED} more: --json lists all")

@@ -9,8 +9,8 @@ import signal
 import sys
 import threading
 import time
-from collections.abc import Callable, Coroutine, Iterator
-from contextlib import AsyncExitStack, contextmanager, suppress
+from collections.abc import Callable, Coroutine
+from contextlib import AsyncExitStack, suppress
 from functools import partial, reduce
 from pathlib import Path
 
@@ -19,6 +19,7 @@ from msgspec.structs import replace
 
 from esb.admin.api.http_api import serve_api
 from esb.admin.changes.applying import set_files_notice
+from esb.admin.changes.trial_components import open_components
 from esb.admin.monitoring.metrics import Metrics
 from esb.admin.monitoring.recent_log import RecentLog
 from esb.admin.store import config_history
@@ -29,7 +30,7 @@ from esb.cli.config_files import load_config, load_last_good
 from esb.cli.hangup import stop_at_hangup
 from esb.cli.logging_setup import configure_logging
 from esb.cli.options import config_option
-from esb.cli.output import CommandError
+from esb.cli.output import CommandError, as_command_errors
 from esb.cli.terminal import print_line, print_text
 from esb.config.file_paths import data_folder, find_config
 from esb.config.locations import rejection_reason, save_last_good
@@ -42,7 +43,7 @@ from esb.engine.cluster import Workers
 from esb.engine.store.config_changes import read_history
 from esb.engine.store.reader import open_reader
 from esb.engine.store.sqlite.locations import find_stores
-from esb.errors import ConfigError, SecretMissing, StoreError
+from esb.errors import ConfigError
 from esb.hooks import call_hook, esb_cli
 from esb.network.egress import enforce_egress
 from esb.plugin.registry import Registry
@@ -110,7 +111,7 @@ def run(
         """The configuration as this process runs it."""
         return reduce(lambda changed, change: change(changed), changes, loaded)
 
-    with _as_command_errors():
+    with as_command_errors():
         refuse_unfinished_restore(config.data_folder)
         config = adapt_config(config)
         if group is None and (workers > 1 or set(find_stores(config.data_folder)) - {0}):
@@ -134,18 +135,6 @@ def _run_loop(config: Config, main: Coroutine[object, object, int]) -> int:
         code = runner.run(main)
         _close_or_exit(runner, code)
     return code
-
-
-@contextmanager
-def _as_command_errors() -> Iterator[None]:
-    try:
-        yield
-    except ConfigError as error:
-        raise CommandError(str(error), 2) from error
-    except StoreError as error:
-        raise CommandError(f"{error.code} {error}", 3) from error
-    except SecretMissing as error:
-        raise CommandError(f"{error.code} {error}", 2) from error
 
 
 def _close_or_exit(runner: asyncio.Runner, code: int) -> None:
@@ -198,15 +187,13 @@ def _select_config(file: Path | None, use_last_good: bool) -> tuple[Config, Regi
     """The configuration on disk, or the last good one: after a rollback, or when the one on disk is invalid and
     `--last-good` is set. The third value says why the one on disk is not used."""
     if file is not None and (reason := rejection_reason(file)) and (last_good := load_last_good(file)) is not None:
-        print_line(f"THE CONFIGURATION ON DISK IS NOT USED: {reason}", err=True)
-        return *last_good, reason
+        return _fall_back(last_good, reason)
     try:
         config, registry = load_config(file)
         if use_last_good or config.bus.start == "last-good":
             _check_opens(config, registry)
         if file is not None and (last_good := _load_last_signed(file, config)) is not None:
-            print_line(f"THE CONFIGURATION ON DISK IS NOT USED: {UNSIGNED_REASON}", err=True)
-            return *last_good, UNSIGNED_REASON
+            return _fall_back(last_good, UNSIGNED_REASON)
         return _select_by_rules(config, registry)
     except CommandError as error:
         last_good = _load_wanted_last_good(file, use_last_good)
@@ -215,6 +202,11 @@ def _select_config(file: Path | None, use_last_good: bool) -> tuple[Config, Regi
         print_text(error.message, err=True)
         print_line("THE CONFIGURATION ON DISK IS INVALID: running the last valid one", err=True)
         return *last_good, "the configuration on disk is invalid: the last valid one is running"
+
+
+def _fall_back(last_good: tuple[Config, Registry], reason: str) -> tuple[Config, Registry, str]:
+    print_line(f"THE CONFIGURATION ON DISK IS NOT USED: {reason}", err=True)
+    return *last_good, reason
 
 
 def _select_by_rules(config: Config, registry: Registry) -> tuple[Config, Registry, str]:
@@ -233,8 +225,7 @@ def _select_by_rules(config: Config, registry: Registry) -> tuple[Config, Regist
             if last_good is not None:
                 reason = f"the configuration on disk does not pass {rules.file_name}: esb check"
                 print_text(str(error), err=True)
-                print_line(f"THE CONFIGURATION ON DISK IS NOT USED: {reason}", err=True)
-                return *last_good, reason
+                return _fall_back(last_good, reason)
             if not find_stores(config.data_folder):
                 raise CommandError(str(error), 2)
     return config, registry, ""
@@ -257,8 +248,6 @@ def _load_last_signed(file: Path, config: Config) -> tuple[Config, Registry] | N
 
 def _check_opens(config: Config, registry: Registry) -> None:
     """Opens contracts, maps and stylesheets, so that their errors count as an invalid configuration too."""
-    from esb.admin.changes.trial_components import open_components
-
     problems = [item for item in asyncio.run(open_components(config, registry)) if item.severity == "error"]
     if problems:
         raise CommandError("\n".join(str(problem) for problem in problems), 2)

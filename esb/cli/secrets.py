@@ -39,9 +39,7 @@ def new(auth: str, name: str, expires: str, file: Path | None, as_json: bool) ->
         raise CommandError(f'there is no [auth.{auth}] with api-key = "file:..."', 2)
     try:
         text, line = new_key(name, expires)
-    except ConfigError as error:
-        raise CommandError(str(error), 2) from error
-    except ValueError as error:
+    except (ConfigError, ValueError) as error:
         raise CommandError(str(error), 2) from error
     if expires and parse_expiry(expires) <= SystemClock().now():
         raise CommandError(f"{expires} is in the past: the key would be invalid", 2)
@@ -61,7 +59,6 @@ def new(auth: str, name: str, expires: str, file: Path | None, as_json: bool) ->
 def secrets(context: click.Context, file: Path | None, as_json: bool) -> None:
     """List the secrets of the configuration: where each comes from and whether it can be read. Values are never
     shown."""
-    context.obj = file
     if context.invoked_subcommand is None:
         _print_secrets(file, as_json, must_be_there=True)
 
@@ -69,19 +66,17 @@ def secrets(context: click.Context, file: Path | None, as_json: bool) -> None:
 @secrets.command("list", epilog="Example: esb secrets list --json")
 @config_option
 @table_options
-@click.pass_context
-def list_secrets(context: click.Context, file: Path | None, as_json: bool) -> None:
+def list_secrets(file: Path | None, as_json: bool) -> None:
     """List every secret, where it comes from and whether it can be read."""
-    _print_secrets(file or context.obj, as_json, must_be_there=False)
+    _print_secrets(file, as_json, must_be_there=False)
 
 
 @secrets.command("check", epilog="Example: esb secrets check")
 @config_option
 @table_options
-@click.pass_context
-def check_secrets(context: click.Context, file: Path | None, as_json: bool) -> None:
+def check_secrets(file: Path | None, as_json: bool) -> None:
     """Check every secret, as in `list`. Exits with 1 when one cannot be read, is empty, or has a space at an end."""
-    _print_secrets(file or context.obj, as_json, must_be_there=True)
+    _print_secrets(file, as_json, must_be_there=True)
 
 
 def _print_secrets(file: Path | None, as_json: bool, *, must_be_there: bool) -> None:

@@ -4,23 +4,23 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Mapping, Sequence
-from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, cast
+from typing import TYPE_CHECKING, Any
 
 import click
 
 from esb.cli.client import call_api
+from esb.cli.options import combine_options
 from esb.cli.output import CommandError, print_next, print_response
 from esb.cli.status_problems import STATE_OF_KIND
 from esb.cli.terminal import print_line
 
 if TYPE_CHECKING:
-    from esb.admin.held.dead_letter_commands import Discarded, HeldPage, Released
+    from esb.admin.held.dead_letter_commands import Discarded, HeldPage
     from esb.admin.held.dead_letter_details import HeldDetails
 
 
-_SELECTION_OPTIONS = (
+selection_options = combine_options(
     click.argument("names", metavar="[ID]...", nargs=-1),
     click.option("--group", help="All items of one group; the list shows the names of the groups."),
     click.option("--all", "everything", is_flag=True, help="All items."),
@@ -34,13 +34,6 @@ _IDS_PER_REQUEST = 50
 """Ids in one request; more would make the URL too long."""
 _PAGE_SIZE, _PAGE_SIZE_WITH_BODIES = 100, 5
 """Items in one response; fewer when each has its whole body."""
-
-
-def selection_options(command: Any) -> Any:
-    """Adds `[ID]... --group --all --since --until --route --target` to a command."""
-    for option in reversed(_SELECTION_OPTIONS):
-        command = option(command)
-    return command
 
 
 def selection_fields(
@@ -101,19 +94,13 @@ def read_dead_letters(
                 break
 
 
-def run_action(file: Path | None, as_json: bool, path: str, request: dict[str, Any], word: str) -> None:
-    """Posts an action and prints its count. Ends with 1 when the named items were not found."""
-    response: Released | Discarded = call_api(file, "POST", path, request)
-    print_response(response, as_json, partial(_print_count, word))
-    if not response.get(word) and (request.get("ids") or request.get("group")):
+def run_discard(file: Path | None, as_json: bool, request: dict[str, Any]) -> None:
+    """Discards the selected items and prints their number. Ends with 1 when the named ones are not there."""
+    response: Discarded = call_api(file, "POST", "/held/{kind}/discard", request)
+    print_response(response, as_json, lambda result: print_line(f"{result['discarded']} discarded"))
+    if not response["discarded"] and (request.get("ids") or request.get("group")):
         raise CommandError(_describe_none(request["kind"], request.get("ids")), 1)
     print_next(response)
-
-
-def _print_count(word: str, response: Released | Discarded) -> None:
-    print_line(f"{response.get(word)} {word}")
-    for warning in cast("list[str]", response.get("warnings", [])):
-        print_line(f"! {warning}")
 
 
 def _describe_none(kind: str, names: Sequence[str] | None) -> str:

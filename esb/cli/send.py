@@ -12,8 +12,8 @@ import click
 from esb.cli.client import call_api
 from esb.cli.export_edit import body_text
 from esb.cli.options import config_option, headers_option, json_option, parse_headers
-from esb.cli.output import CommandError, print_next, print_response
-from esb.cli.terminal import print_line, print_text
+from esb.cli.output import print_response, print_with_next, require_known
+from esb.cli.terminal import print_line, print_lines, print_text
 from esb.redaction import printable
 
 if TYPE_CHECKING:
@@ -71,8 +71,7 @@ def send(route: str, body: Any, headers: tuple[str, ...], dry: bool, file: Path 
         "actor": "",  # scripts send many messages: the journal records only messages sent by users
     }
     response: Injected = call_api(file, "POST", "/inject", request, local=False, start_timeout=START_TIMEOUT_S)
-    print_response(response, as_json, _print_accepted)
-    print_next(response)
+    print_with_next(response, as_json, _print_accepted)
 
 
 def _print_accepted(response: Injected) -> None:
@@ -86,8 +85,7 @@ def dry_run_spec(config: Config, route: str, headers: dict[str, str], file_name:
     """A test that sends a file and expects nothing. Ends with 2 for an unknown route."""
     from esb.config.model import TestSpec
 
-    if route not in config.routes:
-        raise CommandError(f"there is no route {route}; there is {', '.join(config.routes)}", 2)
+    require_known("route", route, config.routes)
     given = {"header": headers, "source": {"name": file_name}}
     return TestSpec(name="dry", place=(), route=route, given=given, expect={})
 
@@ -122,8 +120,7 @@ def _print_dry_run(response: DryRun) -> None:
     for item in response["deliveries"]:
         print_line(" ".join([f"-> {item['target']}", *(printable(text) for text in item["values"].values())]))
         print_text(body_text(item["body"]))
-    for difference in response["differences"]:
-        print_line(f"note: {difference}", err=True)
+    print_lines(response["differences"], prefix="note: ", err=True)
     text = response["said"] if response["state"] == "refused" else response["reason"]
     print_line(" ".join(filter(None, ("=>", response["state"], printable(text)))))
     parts = [item for item in response["held"] if item["part"] is not None]

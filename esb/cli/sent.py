@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from esb.cli.terminal import print_line
+from esb.cli.terminal import print_line, print_lines
 
 if TYPE_CHECKING:
     from esb.admin.messages.message_view import DeliveryDetails
@@ -25,8 +25,7 @@ def print_sent(delivery: DeliveryDetails) -> None:
     if sent["status"] is not None or sent["answer"]:
         lines.append("answered:" if sent["status"] is None else f"answered: {sent['status']}")
         lines += _body_lines("<", sent["answer"], "this is its beginning")
-    for line in lines:
-        print_line(f"   {line}")
+    print_lines(lines, prefix="   ")
 
 
 def print_steps(explanation: ExplanationJson) -> None:
@@ -34,12 +33,10 @@ def print_steps(explanation: ExplanationJson) -> None:
     for step in explanation.get("steps", ()):
         print_line(f"after {step['name']}: {'no change' if step['change'] == 'none' else step['change']}")
         lines = [f"{mark} {line}" for mark, line in step["lines"]] or _body_lines(">", step["body"], "its beginning")
-        for line in [*(f"{mark} header {line}" for mark, line in step["headers"]), *lines]:
-            print_line(f"   {line}")
+        print_lines([*(f"{mark} header {line}" for mark, line in step["headers"]), *lines], prefix="   ")
     for output in explanation.get("outputs", ()):
         print_line(f"for {output['target']}:")
-        for line in _body_lines(">", output["body"], "its beginning"):
-            print_line(f"   {line}")
+        print_lines(_body_lines(">", output["body"], "its beginning"), prefix="   ")
     if explanation.get("left_out"):
         print_line(f"! {explanation['left_out']} more outputs are left out")
 

@@ -11,7 +11,7 @@ import click
 from esb.cli.client import call_api
 from esb.cli.local_time import format_span
 from esb.cli.options import config_option, json_option, table_options
-from esb.cli.output import print_next, print_response, print_table
+from esb.cli.output import print_response, print_table, print_with_next
 from esb.cli.terminal import print_line
 from esb.errors import counted
 from esb.redaction import printable
@@ -28,7 +28,6 @@ if TYPE_CHECKING:
 @click.pass_context
 def sources(context: click.Context, file: Path | None, as_json: bool) -> None:
     """Show the saved position of each source that has one, by partition for a broker, and its lag."""
-    context.obj = file
     if context.invoked_subcommand is None:
         response: SourceList = call_api(file, "GET", "/sources")
         print_response(response, as_json, _print_sources)
@@ -78,16 +77,8 @@ def _list_partitions(source: SourcePosition, lag: SourceLag | None) -> list[list
 @click.option("--reason", "--why", "reason", help="The reason, which the audit log records.")
 @config_option
 @json_option
-@click.pass_context
 def reset_source(
-    context: click.Context,
-    /,
-    name: str,
-    pairs: tuple[str, ...],
-    reason: str | None,
-    file: Path | None,
-    as_json: bool,
-    **seek: str | None,
+    name: str, pairs: tuple[str, ...], reason: str | None, file: Path | None, as_json: bool, **seek: str | None
 ) -> None:
     """Let a source poll now, from its first page and with the values of `start`. If its `state` uses `item`, it
     recognizes the items that it has taken before. Otherwise they are delivered again, as are the rows of `sql`.
@@ -100,17 +91,13 @@ def reset_source(
     if any(value is not None for value in seek.values()):
         if pairs:
             raise click.BadParameter("it does not go with --offset, --time or --partition", param_hint="--set")
-        sought: SourceSought = call_api(
-            file or context.obj, "POST", "/sources/seek", {"name": name, "reason": reason, **seek}
-        )
-        print_response(sought, as_json, _print_offsets)
-        print_next(sought)
+        sought: SourceSought = call_api(file, "POST", "/sources/seek", {"name": name, "reason": reason, **seek})
+        print_with_next(sought, as_json, _print_offsets)
     else:
         values = {key.strip(): value.strip() for key, _, value in (pair.partition("=") for pair in pairs)}
         request = {"name": name, "values": values, "id": uuid4().hex, "reason": reason}
-        response: SourceReset = call_api(file or context.obj, "POST", "/sources/reset", request)
-        print_response(response, as_json, lambda result: print_line(f"{result['reset']} is at {result['position']}"))
-        print_next(response)
+        response: SourceReset = call_api(file, "POST", "/sources/reset", request)
+        print_with_next(response, as_json, lambda result: print_line(f"{result['reset']} is at {result['position']}"))
 
 
 def _print_offsets(response: SourceSought) -> None:

@@ -19,7 +19,7 @@ from esb.cli.options import config_option, table_options
 from esb.cli.output import CommandError, is_interactive, print_next, print_response, print_table
 from esb.cli.sources import describe_lag
 from esb.cli.status_problems import format_contacts, list_problems, list_troubled_routes, needs_attention, next_command
-from esb.cli.terminal import print_line, print_text
+from esb.cli.terminal import print_line, print_lines, print_text
 from esb.errors import counted
 from esb.hooks import call_hook, esb_cli
 
@@ -64,8 +64,7 @@ def _render_html(file: Path | None, response: BusStatus) -> str:
 def _print_status(response: BusStatus) -> None:
     state = "running" if response["running"] else "stopped"
     print_line(f"{response['bus']}: {state}, {Path(response['table']).name} {response['hash'][:12]}")
-    for line in (*list_problems(response), *format_contacts(list_troubled_routes(response))):
-        print_line(line)
+    print_lines((*list_problems(response), *format_contacts(list_troubled_routes(response))))
     for draft in response.get("drafts", ()):
         print_line(f"{draft['title']}: {draft['command']}")
     restored = restore_reasons(response)
@@ -155,7 +154,7 @@ def _print_comparisons(response: BusStatus) -> None:
 def print_open_groups(response: BusStatus | WaitingList) -> None:
     """Prints the messages that wait for other messages."""
     for item in response["rounds"]:
-        groups = "1 group" if item["open"] == 1 else f"{item['open']} groups"
+        groups = counted(item["open"], "group")
         print_line(
             f"{item['step']} of {item['route']} has {groups} open since {item['oldest']}, messages in it: "
             f"{item['held']}"
@@ -217,8 +216,7 @@ def _print_accounting(response: Accounting) -> None:
         for item in response["books"]
     ]
     print_table(rows, ["counter", "of", "accepted", "finished", "open", "entries"])
-    for difference in response["differences"]:
-        print_line(f"! {difference}")
+    print_lines(response["differences"], prefix="! ")
     lost = with_local_times(response.get("lost", []))  # an older bus has no such field
     for loss in lost:
         at = f", as of {loss['at']}" if loss["at"] else ""

@@ -6,7 +6,7 @@ import sys
 from collections.abc import Sequence
 
 from esb.admin.serializers import body_json
-from esb.cli.output import CommandError
+from esb.cli.output import require_known
 from esb.cli.send import STATE_NAMES
 from esb.cli.terminal import print_json, print_line, print_text
 from esb.cli.test import run_in_memory
@@ -34,8 +34,7 @@ def print_target_output(
 ) -> int:
     """Prints the bodies to the standard output, and all else to the standard error. Returns the exit code: 1 when the
     message or a part of it fails, or the target gets nothing."""
-    if target not in config.targets:
-        raise CommandError(f"there is no target {target}; there is {', '.join(config.targets)}", 2)
+    require_known("target", target, config.targets)
     outcome = run_in_memory(dry_run_message(config, registry, spec, body))
     received = outcome.received.get(target, ())
     if as_json:

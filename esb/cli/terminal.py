@@ -7,6 +7,7 @@ import getpass
 import json
 import os
 import re
+from collections.abc import Iterable
 from typing import Final
 
 import click
@@ -37,6 +38,12 @@ def print_line(text: object = "", *, err: bool = False, colour: str | None = Non
     if colour and os.isatty(1) and not os.environ.get("NO_COLOR") and os.environ.get("TERM", "dumb") != "dumb":
         line = click.style(line, fg=colour)
     click.echo(line, err=err)
+
+
+def print_lines(lines: Iterable[object], *, prefix: str = "", err: bool = False) -> None:
+    """Prints each item as one line, behind `prefix`."""
+    for line in lines:
+        print_line(f"{prefix}{line}", err=err)
 
 
 def print_text(text: str, *, err: bool = False) -> None:

@@ -16,17 +16,18 @@ from msgspec import to_builtins
 from esb.cli.client import call_api
 from esb.cli.config_files import load_config
 from esb.cli.options import config_option, json_option
-from esb.cli.output import CommandError, print_explanation, print_response
-from esb.cli.terminal import print_line
+from esb.cli.output import CommandError, print_explanation, print_response, require_known
+from esb.cli.terminal import print_line, print_lines
 from esb.config.model import Config, TestSpec
 from esb.errors import Closing, ConfigError, EncodeError, counted
 from esb.plugin.registry import Registry
+from esb.testing.config_tests import Coverage, run_tests
 from esb.testing.config_tests.run_one import given_body
 from esb.testing.config_tests.wanted_files import with_wanted_files
 
 if TYPE_CHECKING:
     from esb.admin.messages.inject import TestResult
-    from esb.testing.config_tests import Coverage, Result
+    from esb.testing.config_tests import Result
 
 
 T = TypeVar("T")
@@ -80,8 +81,6 @@ def test(
     simulated.
 
     The exit code is 1 if a test fails."""
-    from esb.testing.config_tests import Coverage, run_tests
-
     config, registry = load_config(file, tested=True)
     if route is not None:
         _write_fault_tests(config, registry, route, body)
@@ -122,8 +121,7 @@ def _write_fault_tests(config: Config, registry: Registry, route: str, file: Bin
     """Writes the generated tests to a file. An existing file is never replaced."""
     from esb.testing.config_tests.generated_faults import generate_fault_tests
 
-    if route not in config.routes:
-        raise CommandError(f"there is no route {route}; there is {', '.join(config.routes)}", 2)
+    require_known("route", route, config.routes)
     path = config.folder / "tests" / f"{route}-faults.toml"
     if path.exists():
         raise CommandError(f"{path} already exists; move it away first", 2)
@@ -144,8 +142,7 @@ def _write_fault_tests(config: Config, registry: Registry, route: str, file: Bin
 def _print_results(results: Sequence[Result], coverage: Coverage | None) -> None:
     for result in results:
         _print_result(result.name, result.failures, result.warnings)
-        for note in result.notes:
-            print_line(f"       note: {note}")
+        print_lines(result.notes, prefix="       note: ")
         if result.explained is not None:
             print_line("       reason for this route:")
             print_explanation(to_builtins(result.explained))
@@ -160,10 +157,8 @@ def _print_result(name: str, failures: Sequence[str], warnings: Sequence[str], s
     state = "FAILED" if failures else "-" if skipped else "ok"
     print_line(f"{state:<7}{name}{f': {skipped}' if skipped else ''}")
     for failure in failures:
-        for line in failure.splitlines():
-            print_line(f"       {line}")
-    for warning in warnings:
-        print_line(f"       warning: {warning}")
+        print_lines(failure.splitlines(), prefix="       ")
+    print_lines(warnings, prefix="       warning: ")
     if warnings:
         print_line("       correct the map or the wanted result; with { file = NAME, order = true } the test fails")
 

@@ -9,7 +9,7 @@ import click
 
 from esb.cli.client import call_api
 from esb.cli.options import config_option, json_option, table_options
-from esb.cli.output import print_next, print_response, print_table
+from esb.cli.output import print_table, print_with_next
 from esb.cli.terminal import print_line
 from esb.errors import counted
 
@@ -23,12 +23,9 @@ if TYPE_CHECKING:
 @click.pass_context
 def topics(context: click.Context, file: Path | None, as_json: bool) -> None:
     """List topics with their stored events, and subscriptions with their unread events."""
-    context.obj = file
-    if context.invoked_subcommand is not None:
-        return
-    response: TopicList = call_api(file, "GET", "/topics")
-    print_response(response, as_json, _print_topics)
-    print_next(response)
+    if context.invoked_subcommand is None:
+        response: TopicList = call_api(file, "GET", "/topics")
+        print_with_next(response, as_json, _print_topics)
 
 
 def _print_topics(response: TopicList) -> None:
@@ -47,14 +44,10 @@ def _print_topics(response: TopicList) -> None:
 @click.option("--reason", "--why", "reason", help="The reason, which the audit log records.")
 @config_option
 @json_option
-@click.pass_context
-def replay_subscription(
-    context: click.Context, name: str, since: str, reason: str | None, file: Path | None, as_json: bool
-) -> None:
+def replay_subscription(name: str, since: str, reason: str | None, file: Path | None, as_json: bool) -> None:
     """Give one subscription the events since a time again. They are new messages of its route, so its targets get them
     again; a route with `once` recognizes duplicates."""
     request = {"name": name, "since": since, "reason": reason}
-    response: EventsReplayed = call_api(file or context.obj, "POST", "/topics/replay", request)
+    response: EventsReplayed = call_api(file, "POST", "/topics/replay", request)
     events = counted(response["events"], "event")
-    print_response(response, as_json, lambda result: print_line(f"{result['replayed']} gets {events} again"))
-    print_next(response)
+    print_with_next(response, as_json, lambda result: print_line(f"{result['replayed']} gets {events} again"))

@@ -13,7 +13,7 @@ from esb.cli.client import call_api
 from esb.cli.message_names import print_with_names, typed_file
 from esb.cli.operate import print_due
 from esb.cli.options import config_option, json_option, table_options
-from esb.cli.output import CommandError, print_next, print_response, print_table
+from esb.cli.output import CommandError, print_table, print_with_next
 from esb.cli.status import print_forecast, print_open_groups
 from esb.cli.terminal import print_line
 
@@ -34,14 +34,11 @@ def waiting(
 ) -> None:
     """List the deliveries and messages that are waiting, with the reason and what you can do. To retry them at once,
     type `esb waiting now TARGET`."""
-    context.obj = file
-    if context.invoked_subcommand is not None:
-        return
-    response: WaitingList = call_api(file, "GET", "/waiting", {"target": target, "limit": limit})
-    print_response(response, as_json, _print_waiting)
-    print_next(response)
-    if fail_if_any and (response["groups"] or response["messages"]):
-        raise CommandError("there are waiting deliveries or messages", 1)
+    if context.invoked_subcommand is None:
+        response: WaitingList = call_api(file, "GET", "/waiting", {"target": target, "limit": limit})
+        print_with_next(response, as_json, _print_waiting)
+        if fail_if_any and (response["groups"] or response["messages"]):
+            raise CommandError("there are waiting deliveries or messages", 1)
 
 
 def _print_waiting(response: WaitingList) -> None:
@@ -78,9 +75,7 @@ add_verbs(waiting)
 @click.argument("target")
 @config_option
 @json_option
-@click.pass_context
-def waiting_now(context: click.Context, target: str, file: Path | None, as_json: bool) -> None:
+def waiting_now(target: str, file: Path | None, as_json: bool) -> None:
     """Retry all waiting deliveries of a target now, for example when the target works again."""
-    response: Retried = call_api(file or context.obj, "POST", "/now", {"target": target})
-    print_response(response, as_json, print_due)
-    print_next(response)
+    response: Retried = call_api(file, "POST", "/now", {"target": target})
+    print_with_next(response, as_json, print_due)

@@ -14,8 +14,7 @@ from esb.cli.client import call_api
 from esb.cli.connection import BusConfig
 from esb.cli.local_time import with_local_times
 from esb.cli.output import CommandError
-from esb.cli.terminal import print_line
-from esb.redaction import printable
+from esb.cli.terminal import print_line, print_lines
 
 update_option = click.option(
     "--update/--no-update",
@@ -84,5 +83,4 @@ def request_report(
 
 
 def print_report(report: UpdateReport) -> None:
-    for line in describe_report(report):
-        print_line(printable(line), err=True)
+    print_lines(describe_report(report), err=True)

@@ -165,7 +165,7 @@ def _own_ports(config: Config) -> set[str]:
 def _check_ports(before: Config, after: Config, source: SourceSpec) -> Iterator[str]:
     for address in _list_ports(after, source):
         host, _, port = address.rpartition(":")
-        if port.isdecimal() and port not in _own_ports(before) and (error := _try_bind(host.strip("[]"), int(port))):
+        if port.isdecimal() and port not in _own_ports(before) and (error := try_bind(host.strip("[]"), int(port))):
             cause = "another program has taken that port" if error.errno == EADDRINUSE else error.strerror
             yield f"will be down: it cannot listen on {address}: {cause}"
 
@@ -173,12 +173,12 @@ def _check_ports(before: Config, after: Config, source: SourceSpec) -> Iterator[
 def _check_remote(config: Config, remote: Remote) -> tuple[str, bool]:
     """A port of this machine that is free has no server."""
     is_local = remote.host in _LOOPBACK and remote.port and str(remote.port) not in _own_ports(config)
-    if is_local and _try_bind(_LOOPBACK[remote.host], remote.port) is None:
+    if is_local and try_bind(_LOOPBACK[remote.host], remote.port) is None:
         return f"connects to {remote}, where no program listens", True
     return f"connects to {remote}; the plan does not test whether it responds", False
 
 
-def _try_bind(host: str, port: int) -> OSError | None:
+def try_bind(host: str, port: int) -> OSError | None:
     """The error with which a server could not get this address."""
     try:
         with socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET) as probe:

@@ -23,7 +23,6 @@ if TYPE_CHECKING:
 @click.pass_context
 def alerts(context: click.Context, everything: bool, file: Path | None, as_json: bool) -> None:
     """List the open incidents of the alerts, and who was notified."""
-    context.obj = file
     if context.invoked_subcommand is None:
         response: AlertList = call_api(file, "GET", "/alerts", {"all": "1"} if everything else {})
         print_response(response, as_json, _print_incidents)
@@ -55,10 +54,9 @@ def _print_incidents(response: AlertList) -> None:
 @click.argument("channel")
 @config_option
 @json_option
-@click.pass_context
-def send_test(context: click.Context, channel: str, file: Path | None, as_json: bool) -> None:
+def send_test(channel: str, file: Path | None, as_json: bool) -> None:
     """Let the running bus send a test notification to one `[notify.NAME]`. Exits with 1 when it is not accepted."""
-    response: ChannelTested = call_api(file or context.obj, "POST", "/alerts/test", {"channel": channel})
+    response: ChannelTested = call_api(file, "POST", "/alerts/test", {"channel": channel})
     print_response(response, as_json, lambda item: print_line(f"notify.{item['channel']}: {item['said']}"))
     if not response["ok"]:
         raise CommandError("S720 the notification was not sent", 1)

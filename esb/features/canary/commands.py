@@ -11,8 +11,8 @@ from esb.admin.changes.impact_words import describe_left_out
 from esb.cli.client import call_api
 from esb.cli.message_names import print_impact
 from esb.cli.options import config_option, json_option
-from esb.cli.output import print_next, print_response
-from esb.cli.terminal import print_line
+from esb.cli.output import print_next, print_response, print_with_next
+from esb.cli.terminal import print_line, print_lines
 from esb.errors import counted
 
 if TYPE_CHECKING:
@@ -30,8 +30,7 @@ def canary() -> None:
 def status(file: Path | None, as_json: bool) -> None:
     """Show the state of the trial: different results, sent deliveries, and the reason if it was undone."""
     response: CanaryStatus | NoCanaryStatus = call_api(file, "GET", "/canary", {}, local=False)
-    print_response(response, as_json, _print_trial)
-    print_next(response)
+    print_with_next(response, as_json, _print_trial)
 
 
 def _print_trial(response: CanaryStatus | NoCanaryStatus) -> None:
@@ -53,8 +52,7 @@ def _print_trial(response: CanaryStatus | NoCanaryStatus) -> None:
     if response["impact"]["looked"]:
         print_impact(response["impact"])
     else:
-        for line in describe_left_out(response["impact"]):
-            print_line(line)
+        print_lines(describe_left_out(response["impact"]))
     if response["missed"]:
         print_line(
             f"{response['missed']} messages were not compared: there were too many at once, or they are too large"

@@ -29,7 +29,6 @@ if TYPE_CHECKING:
 def nodes(context: click.Context, file: Path | None, as_json: bool) -> None:
     """List the nodes of the group, as this node knows them: whether each is up, silent (it died or hangs) or stopped,
     since when, and its configuration."""
-    context.obj = file
     if context.invoked_subcommand is not None:
         return
     response: NodeList = call_api(file, "GET", "/nodes", local=False)
@@ -52,20 +51,11 @@ def nodes(context: click.Context, file: Path | None, as_json: bool) -> None:
 @click.option("--yes", "-y", is_flag=True, help="Do not ask when messages are lost; for scripts.")
 @config_option
 @json_option
-@click.pass_context
-def forget(
-    context: click.Context,
-    name: str,
-    reason: str | None,
-    may_be_alive: bool,
-    yes: bool,
-    file: Path | None,
-    as_json: bool,
-) -> None:
+def forget(name: str, reason: str | None, may_be_alive: bool, yes: bool, file: Path | None, as_json: bool) -> None:
     """Remove a node from the group that will never come back. Says which messages are lost with its store, and
     asks if there are any."""
     request = {"name": name, "reason": reason, "unheard": may_be_alive or None}
-    config, _ = find_bus(file or context.obj)
+    config, _ = find_bus(file)
     if not yes:
         preview: ForgottenNode = call_api(config, "POST", "/nodes/forget", {**request, "dry": True}, local=False)
         _print_loss(preview["lost"])

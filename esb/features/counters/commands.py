@@ -10,7 +10,7 @@ import click
 
 from esb.cli.client import call_api
 from esb.cli.options import config_option, json_option, table_options
-from esb.cli.output import print_next, print_response, print_table
+from esb.cli.output import print_response, print_table, print_with_next
 from esb.cli.terminal import print_line
 
 if TYPE_CHECKING:
@@ -29,12 +29,9 @@ _REASON_HELP = "The reason, which the audit log records."
 @click.pass_context
 def acks(context: click.Context, limit: int, file: Path | None, as_json: bool) -> None:
     """List the interchanges that a partner has refused, and those that wait for their acknowledgement."""
-    context.obj = file
-    if context.invoked_subcommand is not None:
-        return
-    response: AwaitedList = call_api(file, "GET", "/acks", {"limit": limit})
-    print_response(response, as_json, _print_acks)
-    print_next(response)
+    if context.invoked_subcommand is None:
+        response: AwaitedList = call_api(file, "GET", "/acks", {"limit": limit})
+        print_with_next(response, as_json, _print_acks)
 
 
 def _print_acks(response: AwaitedList) -> None:
@@ -56,16 +53,10 @@ def _messages(item: AwaitedJson) -> str:
 @click.option("--reason", "--why", "reason", required=True, help="The reason, which the audit log records.")
 @config_option
 @json_option
-@click.pass_context
-def close_acks(
-    context: click.Context, ids: tuple[str, ...], target: str | None, reason: str, file: Path | None, as_json: bool
-) -> None:
+def close_acks(ids: tuple[str, ...], target: str | None, reason: str, file: Path | None, as_json: bool) -> None:
     """Close interchanges: esb no longer reports them, or waits for their acknowledgements. Nothing is sent again."""
-    response: AcksClosed = call_api(
-        file or context.obj, "POST", "/acks/close", {"ids": ids, "target": target, "reason": reason}
-    )
-    print_response(response, as_json, lambda result: print_line(f"closed: {result['closed']}"))
-    print_next(response)
+    response: AcksClosed = call_api(file, "POST", "/acks/close", {"ids": ids, "target": target, "reason": reason})
+    print_with_next(response, as_json, lambda result: print_line(f"closed: {result['closed']}"))
 
 
 @click.group(invoke_without_command=True, epilog="Example: esb counters")
@@ -74,7 +65,6 @@ def close_acks(
 @click.pass_context
 def counters(context: click.Context, file: Path | None, as_json: bool) -> None:
     """List the counters with the number that each gives next."""
-    context.obj = file
     if context.invoked_subcommand is None:
         response: CounterList = call_api(file, "GET", "/counters")
         print_response(response, as_json, _print_counters)
@@ -100,27 +90,21 @@ def _print_counters(response: CounterList) -> None:
 @click.option("--lower", is_flag=True, help="Allow a lower number, although numbers may then be given twice.")
 @config_option
 @json_option
-@click.pass_context
-def set_counter(
-    context: click.Context, name: str, number: int, reason: str, lower: bool, file: Path | None, as_json: bool
-) -> None:
+def set_counter(name: str, number: int, reason: str, lower: bool, file: Path | None, as_json: bool) -> None:
     """Set the number that a counter gives next. An unknown name makes a new counter."""
     request = {"name": name, "number": number, "reason": reason, "lower": lower}
-    response: CounterSet = call_api(file or context.obj, "POST", "/counters/set", request)
+    response: CounterSet = call_api(file, "POST", "/counters/set", request)
     before = "it is new" if response["before"] is None else f"not {response['before']}"
-    print_response(response, as_json, lambda result: print_line(f"{name} gives {number} next; {before}"))
-    print_next(response)
+    print_with_next(response, as_json, lambda result: print_line(f"{name} gives {number} next; {before}"))
 
 
 @counters.command("confirm", epilog='Example: esb counters confirm --reason "nothing was sent after the backup"')
 @click.option("--reason", "--why", "reason", required=True, help=_REASON_HELP)
 @config_option
 @json_option
-@click.pass_context
-def confirm_counters(context: click.Context, reason: str, file: Path | None, as_json: bool) -> None:
+def confirm_counters(reason: str, file: Path | None, as_json: bool) -> None:
     """Let all counters continue from their present numbers. They stop after a restore, or the loss of their node."""
-    response: CountersConfirmed = call_api(file or context.obj, "POST", "/counters/confirm", {"reason": reason})
-    print_response(
+    response: CountersConfirmed = call_api(file, "POST", "/counters/confirm", {"reason": reason})
+    print_with_next(
         response, as_json, lambda result: print_line(f"stopped counters that continue: {result['confirmed']}")
     )
-    print_next(response)

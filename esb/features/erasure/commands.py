@@ -13,7 +13,7 @@ from esb.cli.bus_config import load_reachable_config
 from esb.cli.client import call_api, describe_absent, record_command
 from esb.cli.options import config_option, json_option, table_options, unmask_option
 from esb.cli.output import CommandError, print_response, print_table
-from esb.cli.terminal import print_json, print_line
+from esb.cli.terminal import print_json, print_line, print_lines
 from esb.cli.waiting_update import can_ask
 from esb.errors import counted
 
@@ -71,10 +71,8 @@ def _print_found(found: Found) -> None:
         for item in found["items"]
     ]
     print_table(rows, ["id", "route", "state", "whose", "stays because"])
-    for line in _describe(found, "found", "would be dropped"):
-        print_line(line, err=True)
-    for name in found["holds"]:
-        print_line(f"! the subject is under the legal hold {name}", err=True)
+    print_lines(_describe(found, "found", "would be dropped"), err=True)
+    print_lines(found["holds"], prefix="! the subject is under the legal hold ", err=True)
     _print_unseen(found["not_seen"])
 
 
@@ -170,14 +168,12 @@ def _finish_search(file: Path | None, request: Mapping[str, object], last: Proof
     """A large store needs several requests for its search."""
     while not last["is_searched"]:
         print_line("the messages are erased; the search for what is left goes on", err=True)
-        response: Proof = call_api(file, "POST", "/subject/search", request)
-        last = response
+        last = call_api(file, "POST", "/subject/search", request)
     return last
 
 
 def _confirm(found: Found) -> None:
-    for line in _describe(found, "found", "would be dropped"):
-        print_line(line, err=True)
+    print_lines(_describe(found, "found", "would be dropped"), err=True)
     _print_unseen(found["not_seen"])
     if not can_ask():
         raise CommandError("nothing was erased: there is no terminal to ask on; --yes erases without a question", 2)
@@ -198,8 +194,7 @@ def _print_receipt(receipt: Receipt, missing: Sequence[str], state: str) -> None
     if receipt["labels"]:
         lines.append(f"the value is short, so it was searched only behind the names {receipt['labels']}")
     lines += ["not reached:", *(f"  {text}" for text in missing)]
-    for line in [*lines, *(f"  {place['name']}: {place['what']}" for place in receipt["not_reached"])]:
-        print_line(line)
+    print_lines([*lines, *(f"  {place['name']}: {place['what']}" for place in receipt["not_reached"])])
 
 
 def _describe_remainder(place: Remainder) -> str:

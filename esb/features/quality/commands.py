@@ -10,7 +10,7 @@ import click
 
 from esb.cli.client import call_api
 from esb.cli.options import config_option, json_option, table_options
-from esb.cli.output import print_next, print_response, print_table
+from esb.cli.output import print_table, print_with_next
 from esb.cli.terminal import print_line
 from esb.errors import counted
 
@@ -27,23 +27,19 @@ if TYPE_CHECKING:
 def quality(context: click.Context, days: int, file: Path | None, as_json: bool) -> None:
     """Show the data quality of each route and source: accepted, refused, quarantined (by rule), repaired and duplicate
     messages, and the trend."""
-    context.obj = file
     if context.invoked_subcommand is None:
         response: Quality = call_api(file, "GET", "/quality", {"days": days})
-        print_response(response, as_json, _print_quality)
-        print_next(response)
+        print_with_next(response, as_json, _print_quality)
 
 
 @quality.command(epilog="Example: esb quality agree orders")
 @click.argument("route")
 @config_option
 @json_option
-@click.pass_context
-def agree(context: click.Context, route: str, file: Path | None, as_json: bool) -> None:
+def agree(route: str, file: Path | None, as_json: bool) -> None:
     """Accept the reported changes in the messages of a route as normal. They are not reported again."""
-    response: DriftAccepted = call_api(file or context.obj, "POST", "/quality/agree", {"route": route})
-    print_response(response, as_json, lambda result: print_line(f"{counted(result['agreed'], 'change')} accepted"))
-    print_next(response)
+    response: DriftAccepted = call_api(file, "POST", "/quality/agree", {"route": route})
+    print_with_next(response, as_json, lambda result: print_line(f"{counted(result['agreed'], 'change')} accepted"))
 
 
 def _print_quality(response: Quality) -> None:

@@ -13,7 +13,7 @@ from esb.cli.client import call_api
 from esb.cli.connection import BusConfig
 from esb.cli.message_names import read_names, typed_file
 from esb.cli.options import config_option, json_option, table_options
-from esb.cli.output import CommandError, print_next, print_response, print_table
+from esb.cli.output import CommandError, print_response, print_table, print_with_next
 from esb.cli.terminal import print_line
 from esb.redaction import printable
 
@@ -55,19 +55,16 @@ class ReplayResult(TypedDict, total=False):
 
 @click.group(epilog="Example: esb replays list")
 @config_option
-@click.pass_context
-def replays(context: click.Context, file: Path | None) -> None:
+def replays(file: Path | None) -> None:
     """List, show or stop replays, whether a command or the page has started them."""
-    context.obj = file
 
 
 @replays.command("list", epilog="Example: esb replays list")
 @config_option
 @table_options
-@click.pass_context
-def list_replays(context: click.Context, file: Path | None, as_json: bool) -> None:
+def list_replays(file: Path | None, as_json: bool) -> None:
     """List the replays with their progress, the newest first."""
-    response: ReplayList = call_api(file or context.obj, "GET", "/replays")
+    response: ReplayList = call_api(file, "GET", "/replays")
     print_response(response, as_json, _print_list)
 
 
@@ -75,10 +72,9 @@ def list_replays(context: click.Context, file: Path | None, as_json: bool) -> No
 @click.argument("name")
 @config_option
 @json_option
-@click.pass_context
-def show_replay(context: click.Context, name: str, file: Path | None, as_json: bool) -> None:
+def show_replay(name: str, file: Path | None, as_json: bool) -> None:
     """Show the progress of one replay, and why it ended."""
-    response: ReplayJson = call_api(file or context.obj, "GET", "/replays/{name}", {"name": name})
+    response: ReplayJson = call_api(file, "GET", "/replays/{name}", {"name": name})
     print_response(response, as_json, _print_replay)
 
 
@@ -86,14 +82,12 @@ def show_replay(context: click.Context, name: str, file: Path | None, as_json: b
 @click.argument("name")
 @config_option
 @json_option
-@click.pass_context
-def stop_replay(context: click.Context, name: str, file: Path | None, as_json: bool) -> None:
+def stop_replay(name: str, file: Path | None, as_json: bool) -> None:
     """Stop a replay. Items that were sent are still delivered; the others stay as they are."""
-    response = _stop(file or context.obj, name)
-    print_response(
+    response = _stop(file, name)
+    print_with_next(
         response, as_json, lambda found: print_line("stopped" if found["stopped"] else "it had ended before")
     )
-    print_next(response)
 
 
 def follow_replay(config: BusConfig, name: str) -> ReplayJson:

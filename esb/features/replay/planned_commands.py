@@ -21,6 +21,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.admin.changes.waiting_report import REPLACED, count_findings
+from esb.admin.held.failed_deliveries import Planning, read_stored
 from esb.admin.held.outdated_items import read_warnings
 from esb.admin.request_parsing import BadRequest, parse_selection
 from esb.cli.bus_config import load_reachable_config
@@ -28,11 +29,15 @@ from esb.cli.client import call_api, record_view
 from esb.cli.config_files import load_config
 from esb.cli.local_time import read_typed_times
 from esb.cli.message_names import read_names
-from esb.cli.output import CommandError, format_next, print_next, print_other_nodes, print_response
-from esb.cli.terminal import print_line
+from esb.cli.output import CommandError, format_next, print_other_nodes, print_with_next
+from esb.cli.terminal import print_line, print_lines
 from esb.cli.waiting_update import print_report, request_report
 from esb.clock import SystemClock
 from esb.config.model import Config
+from esb.config.pseudonyms import build_mask
+from esb.dry_run.replan import open_watched_replanner
+from esb.engine.store.reader import open_reader
+from esb.engine.store.sqlite.locations import find_stores
 from esb.errors import ConfigError, StoreError
 from esb.features.replay.commands import follow_replay, print_progress
 from esb.features.replay.defaults import DEFAULT_RATE
@@ -52,7 +57,7 @@ from esb.redaction import printable
 
 if TYPE_CHECKING:
     from esb.admin.held.dead_letter_commands import Resent
-    from esb.admin.held.failed_deliveries import DeliveryTrial, Planning
+    from esb.admin.held.failed_deliveries import DeliveryTrial
     from esb.admin.monitoring.part_status import TargetStatus
     from esb.admin.monitoring.status import BusStatus
     from esb.features.replay.commands import ReplayResult
@@ -129,8 +134,7 @@ def run_replay(
         )
         if response["open"] and response["open"][0]["target"]:
             response["next"] = f"esb waiting --target {response['open'][0]['target']}"
-    print_response(response, as_json, partial(_print_trials, file) if options.diff else _print_outcome)
-    print_next(response)
+    print_with_next(response, as_json, partial(_print_trials, file) if options.diff else _print_outcome)
     _check_outcome(response)
 
 
@@ -138,8 +142,7 @@ def _confirm_overwriting(kind: str, warnings: Sequence[str]) -> bool:
     """Asks at a terminal whether newer values are overwritten. Ends with 1 after a no."""
     if not (warnings and os.isatty(0)):
         return False
-    for text in warnings:
-        print_line(f"! {text}")
+    print_lines(warnings, prefix="! ")
     if not click.confirm("Replay, and overwrite the newer values?", err=True):
         raise CommandError(f"nothing was sent: discard these with esb {kind} discard, then replay the others", 1)
     return True
@@ -210,12 +213,6 @@ def _try_deliveries(
 async def _try_stores(
     planning: Planning, running: Config, request: Mapping[str, Any]
 ) -> tuple[list[DeliveryTrial], int, list[str]]:
-    from esb.admin.held.failed_deliveries import read_stored
-    from esb.config.pseudonyms import build_mask
-    from esb.dry_run.replan import open_watched_replanner
-    from esb.engine.store.reader import open_reader
-    from esb.engine.store.sqlite.locations import find_stores
-
     config, trials, unstored, warnings = planning.config, list["DeliveryTrial"](), 0, list[str]()
     limit = sys.maxsize if request.get("changed") else MAX_DELIVERIES + 1
     async with open_watched_replanner(config, planning.registry, SystemClock()) as replanner:
@@ -241,7 +238,6 @@ def _without_unsent_body(trial: DeliveryTrial) -> DeliveryTrial:
 @contextmanager
 def _open_planning(file: Path | None, through: str) -> Iterator[tuple[Planning, Config]]:
     """The configuration that `--through` names, with its plugins, and the running one."""
-    from esb.admin.held.failed_deliveries import Planning
     from esb.cli.running_config import open_planned_config, open_running_config
 
     check_through(through)
@@ -308,8 +304,7 @@ def _print_trials(file: Path | None, response: ReplayResult) -> None:
     names = read_names(file, [item["id"] for item in response["deliveries"][:MAX_SHOWN]])
     for item in response["deliveries"][:MAX_SHOWN]:
         print_line(f"{names.label(item['id'])}  {item['failure'] and 'failed: ' + printable(item['failure'])}".rstrip())
-        for line in item["details"] or ["same content as before"]:
-            print_line(f"    {line}")
+        print_lines(item["details"] or ["same content as before"], prefix="    ")
     if len(response["deliveries"]) > MAX_SHOWN:
         print_line(f"... and {len(response['deliveries']) - MAX_SHOWN} more; --json shows all")
     _print_counts(response)
@@ -325,8 +320,7 @@ def _print_counts(response: ReplayResult) -> None:
         print_line(f"{n} {words or VERDICT_WORDS[verdict]}{warning}")
     if count := response["partly_compared"]:
         print_line(f"! {count} of the same were made of another message, whose steps could not run again")
-    for text in response["warnings"]:
-        print_line(f"! {text}")
+    print_lines(response["warnings"], prefix="! ")
     if response["has_more"]:
         print_line(f"! only the oldest {MAX_DELIVERIES:,} are taken by one command; the selection has more")
     if response["not_kept"]:

@@ -15,12 +15,12 @@ from esb.cli.bus_config import find_bus
 from esb.cli.client import call_api
 from esb.cli.connection import BusConfig
 from esb.cli.local_time import with_local_times
-from esb.cli.options import config_option, json_option
-from esb.cli.output import CommandError, print_next, print_response
+from esb.cli.options import combine_options, config_option, json_option
+from esb.cli.output import CommandError, print_with_next
 from esb.cli.release import choice_options, overwrite_option, run_release, take_choice
 from esb.cli.selection import change_fields, require_selection, selection_fields, selection_options
 from esb.cli.status_problems import STATE_OF_KIND
-from esb.cli.terminal import print_line
+from esb.cli.terminal import print_line, print_lines
 from esb.features.replay.defaults import DEFAULT_RATE, DEFAULT_WAIT, list_repeatable
 from esb.redaction import printable
 
@@ -41,8 +41,7 @@ def send_again(
     response: SentAgain = call_api(config, "POST", "/send-again", {**fields, "id": chosen}, local=False)
     if fields["dry"] and response["trial"]["sent"]:
         response["next"] = f"esb messages replay {chosen} --through {fields['through']}"
-    print_response(response, as_json, _print_result)
-    print_next(response)
+    print_with_next(response, as_json, _print_result)
 
 
 def _choose(config: BusConfig, name: str, route: str | None, target: str | None) -> str:
@@ -75,15 +74,13 @@ def _choose(config: BusConfig, name: str, route: str | None, target: str | None)
 def _print_result(response: SentAgain) -> None:
     print_line(f"{response['sent'][0]} is sent again" if response["sent"] else response["trial"]["id"])
     is_same = response["trial"]["verdict"] == "same"
-    for line in ["same content as before"] if is_same else response["trial"]["details"]:
-        print_line(f"    {printable(line)}")
-    for warning in response["warnings"]:
-        print_line(f"! {warning}")
+    print_lines(["same content as before"] if is_same else response["trial"]["details"], prefix="    ")
+    print_lines(response["warnings"], prefix="! ")
     for halt in response["halts"]:
         print_line(f"! it waits, because {halt['name']} accepts nothing now, {printable(halt['why'])}")
 
 
-_REPLAY_OPTIONS = (
+replay_options = combine_options(
     click.option(
         "--through",
         metavar="plan:HASH|now|sent",
@@ -100,13 +97,6 @@ _REPLAY_OPTIONS = (
         help="How long to wait for the outcomes of each step. Increase it for a slow target.",
     ),
 )
-
-
-def replay_options(command: Any) -> Any:
-    """Adds `--through --diff --rate --wait` to a command."""
-    for option in reversed(_REPLAY_OPTIONS):
-        command = option(command)
-    return command
 
 
 @click.command("replay", epilog="Example: esb messages replay --route orders --since 2026-03-01 --target erp --diff")
@@ -128,10 +118,7 @@ def replay_options(command: Any) -> Any:
 @replay_options
 @config_option
 @json_option
-@click.pass_context
 def replay_messages(
-    context: click.Context,
-    /,
     file: Path | None,
     as_json: bool,
     through: str | None,
@@ -146,7 +133,7 @@ def replay_messages(
     running configuration, or sent as before. The replay stops at the first failure. Select them with --route and
     --target, or name one message by its ID or key; that may also be a message that its route has dropped."""
     if name is not None:
-        send_again(file or context.obj, name, which, {"through": through or "now", "dry": diff, "reason": why}, as_json)
+        send_again(file, name, which, {"through": through or "now", "dry": diff, "reason": why}, as_json)
         return
     if not (which["changed"] or (which["route"] and which["target"])):
         raise click.UsageError("name one message by its ID or key, or select many with --route and --target")
@@ -158,7 +145,7 @@ def replay_messages(
         for key, value in which.items()
         if value
     )
-    run_replay(file or context.obj, {**which, "kind": "delivered"}, options, as_json, f"esb messages replay {words}")
+    run_replay(file, {**which, "kind": "delivered"}, options, as_json, f"esb messages replay {words}")
 
 
 @click.command("replay", epilog="Example: esb waiting replay erp --through now --diff")
@@ -173,10 +160,7 @@ def replay_messages(
 @click.option("--why", "--reason", "why", default="", help="The reason, which the audit log records.")
 @config_option
 @json_option
-@click.pass_context
-def replan_waiting(
-    context: click.Context, target: str, through: str, diff: bool, why: str, file: Path | None, as_json: bool
-) -> None:
+def replan_waiting(target: str, through: str, diff: bool, why: str, file: Path | None, as_json: bool) -> None:
     """Process the waiting deliveries of a target again, for example after you have corrected a map. They keep their
     IDs and their order.
 
@@ -187,9 +171,7 @@ def replan_waiting(
     if through == "sent":
         raise CommandError("--through sent: waiting deliveries were not sent yet; write now or plan:HASH", 2)
     request = {"kind": "waiting", "target": target}
-    run_replay(
-        file or context.obj, request, ReplayOptions(through, diff, "", "", why), as_json, f"esb waiting replay {target}"
-    )
+    run_replay(file, request, ReplayOptions(through, diff, "", "", why), as_json, f"esb waiting replay {target}")
 
 
 def list_verbs(group: str) -> list[click.Command]:
@@ -242,11 +224,7 @@ def replay_command(kind: str) -> click.Command:
         if delivered and (through or diff or has_rate):
             unused, used = ("--delivered", "--through or --diff") if through or diff else ("--rate", "--delivered")
             print_line(f"! {unused} has no effect with {used}; for delivered items: esb messages replay", err=True)
-        elif (
-            has_rate
-            and not (through or diff)
-            and not cast("BusStatus", call_api(file or context.obj, "GET", "/status"))["running"]
-        ):
+        elif has_rate and not (through or diff) and not cast("BusStatus", call_api(file, "GET", "/status"))["running"]:
             print_line("! --rate has no effect while the bus is stopped: all are sent when it starts", err=True)
             has_rate = False
         if through or diff or (has_rate and not delivered):
@@ -256,9 +234,9 @@ def replay_command(kind: str) -> click.Command:
             require_selection(selection)
             request = {"kind": kind, **selection_fields(**selection)}
             options = ReplayOptions(through or ("now" if diff else "sent"), diff, rate, wait, why, overwrite)
-            run_replay(file or context.obj, request, options, as_json, selection_command(request, "replay"))
+            run_replay(file, request, options, as_json, selection_command(request, "replay"))
             return
         request = {"kind": kind, **change_fields(**selection), "delivered": delivered or None, "reason": why or None}
-        run_release(file or context.obj, as_json, {**request, "choice": choice}, overwrite)
+        run_release(file, as_json, {**request, "choice": choice}, overwrite)
 
     return replayed

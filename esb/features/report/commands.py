@@ -15,7 +15,7 @@ from esb.cli.client import call_api
 from esb.cli.local_time import with_local_times
 from esb.cli.options import config_option, json_option
 from esb.cli.output import print_response, print_table
-from esb.cli.terminal import print_line
+from esb.cli.terminal import print_line, print_lines
 from esb.config.tools.error_pages import read_error_page
 from esb.features.page.formats import format_count, format_duration, format_percent
 from esb.features.report.buckets import BUCKET_NAMES, DEFAULT_PERIOD
@@ -150,8 +150,7 @@ def _print_report(response: Report) -> None:
     print_line(
         f"{response['bus']}: messages accepted from {_minute(response['since'])} to {_minute(response['until'])}"
     )
-    for line in _list_limits(response):
-        print_line(f"! {line}")
+    print_lines(_list_limits(response), prefix="! ")
     routes = sorted(response["routes"], key=lambda item: -item["accepted"] - item["made"])
     rows = [[item["name"], *(item[key] for key in _ROUTE_COLUMNS), _failed_share(item)] for item in routes]
     _print_section("Volume and failures of routes", rows, ["route", *_ROUTE_COLUMNS, "failed"])

@@ -17,8 +17,8 @@ import click
 from esb.cli.bus_config import find_bus, load_reachable_config
 from esb.cli.client import call_api
 from esb.cli.local_time import read_typed_times
-from esb.cli.options import config_option, table_options
-from esb.cli.output import CommandError, print_next, print_paths, print_response
+from esb.cli.options import combine_options, config_option, table_options
+from esb.cli.output import CommandError, print_next, print_paths, print_response, print_with_next
 from esb.cli.terminal import print_line
 from esb.config.durable_write import write_whole
 from esb.config.stored_tables import StoredTable, read_all_stored, version_of
@@ -55,7 +55,6 @@ _yes_option = click.option("--yes", is_flag=True, help="Do not ask.")
 @click.pass_context
 def tables(context: click.Context, file: Path | None, as_json: bool) -> None:
     """List routing tables, decision tables, lookups and holidays, with their drafts."""
-    context.obj = file
     if context.invoked_subcommand is None:
         found: TableList = _call(file, "GET", "/tables")
         print_response(found, as_json, output.print_tables)
@@ -70,8 +69,7 @@ def _subcommand(example: str) -> Callable[[Callable[..., None]], click.Command]:
 
 
 def _call(file: Path | None, method: str, path: str, **fields: Any) -> Any:
-    given = {name: value for name, value in fields.items() if value is not None}
-    return call_api(file or click.get_current_context().obj, method, path, given, local=False)
+    return call_api(file, method, path, fields, local=False)
 
 
 def _suggest(*words: object) -> None:
@@ -168,7 +166,7 @@ def export(folder: Path | None, file: Path | None, as_json: bool) -> None:
     """Write the tables whose changes are only in the store: into the configuration's folder, or a copy of it."""
     from esb.config.sections.csv_file import LOOKUPS_FOLDER
 
-    config, written = load_reachable_config(file or click.get_current_context().obj)[0], []
+    config, written = load_reachable_config(file)[0], []
     for name, table in _read_unexported(file, config).items():
         path = (folder or config.folder) / LOOKUPS_FOLDER / name
         if path.is_file() and version_of(path.read_bytes()) not in (*table.replaces, version_of(table.content)):
@@ -348,8 +346,7 @@ def _add_follow_up(verb: str, about: str, *options: Callable[[Any], Any]) -> Non
             print_response(finished, as_json, output.print_finished)
 
     dry_option = click.option("--dry-run", is_flag=True, help="Only count them.")
-    for add in reversed([click.argument("table"), click.argument("change"), dry_option, *options, _reason_option]):
-        add(follow_up)
+    combine_options(click.argument("table"), click.argument("change"), dry_option, *options, _reason_option)(follow_up)
     _subcommand(f"{verb} plants.csv CHANGE")(follow_up).help = about
 
 
@@ -370,8 +367,7 @@ def _resend(file: Path | None, fields: Mapping[str, Any], dry_run: bool, reason:
     }
     name = replay_prefix(fields["change"]) + secrets.token_hex(4)
     started: ReplayStarted = _call(file, "POST", "/tables/delivered/replay", name=name, reason=reason, **fields, **seen)
-    print_response(started, as_json, partial(output.print_resent, found))
-    print_next(started)
+    print_with_next(started, as_json, partial(output.print_resent, found))
 
 
 _add_follow_up("update", "Update the waiting deliveries that a change alters.")

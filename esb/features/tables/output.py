@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from esb.admin.messages.message_words import format_name
 from esb.cli.output import print_table
-from esb.cli.terminal import print_line
+from esb.cli.terminal import print_line, print_lines
 from esb.errors import counted
 
 if TYPE_CHECKING:
@@ -121,10 +121,8 @@ def print_review(review: Review) -> None:
             )
     for effect in review["effects"]:
         print_line(effect["text"])
-        for line in (_format_messages(effect["messages"]), *effect["details"]):
-            print_line(f"  {line}")
-    for line in review["summary"]:
-        print_line(line)
+        print_lines((_format_messages(effect["messages"]), *effect["details"]), prefix="  ")
+    print_lines(review["summary"])
     for item in review["waiting"]:
         print_line(f"{counted(item['waiting'], 'delivery waits', 'deliveries wait')} for {item['target']}")
 
@@ -136,15 +134,12 @@ def print_outcome(outcome: Outcome) -> None:
         print_line(f"change {outcome['change']} of {outcome['table']} is applied")
     else:
         print_line("the draft is discarded")
-    for line in outcome["notes"]:
-        print_line(line)
-    for line in outcome["warnings"]:
-        print_line(f"! {line}", err=True)
+    print_lines(outcome["notes"])
+    print_lines(outcome["warnings"], prefix="! ", err=True)
 
 
 def print_finished(response: Finished) -> None:
-    for line in response["notes"] or ["nothing was left to do"]:
-        print_line(line)
+    print_lines(response["notes"] or ["nothing was left to do"])
 
 
 def print_history(response: TableHistory) -> None:
@@ -178,8 +173,7 @@ def print_resent(found: ChangedList, response: ReplayStarted) -> None:
 
 def print_affected(response: Affected) -> None:
     print_line(f"waiting deliveries with old values: {response['outdated']}")
-    for line in response["notes"]:
-        print_line(f"  {line}")
+    print_lines(response["notes"], prefix="  ")
     print_line(f"held messages that would be different: {response['held']}")
     if response["examples"]:
         print_line(f"  {_format_messages(response['examples'])}")
