@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 import shlex
 from collections.abc import Iterable, Mapping
-from typing import Any, Final
+from typing import Any, Final, cast
 
 from esb.admin.request_types import Action, ActionWithReason, Continued, Limited, SelectingAll
 from esb.admin.request_values import BadRequest as BadRequest
@@ -78,12 +78,9 @@ class Forbidden(EsbError):
 
 def parse_kind(request: Mapping[str, Any]) -> HeldKind:
     """The kind of dead letters: dead, parked, quarantine, or held for all three. Raises NotFound."""
-    if request["kind"] == "held":
-        return "held"
-    for kind in KINDS:
-        if kind == request["kind"]:
-            return kind
-    raise NotFound(f"{request['kind']!r:.20} is none of {', '.join(KINDS)}, held")
+    if request["kind"] not in (*KINDS, "held"):
+        raise NotFound(f"{request['kind']!r:.20} is none of {', '.join(KINDS)}, held")
+    return cast(HeldKind, request["kind"])
 
 
 def check_name(kind: str, name: Any, known: Iterable[str]) -> str:

@@ -28,7 +28,7 @@ from esb.config.model import Config
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.opening import open_store
 from esb.engine.store.pause_table import read_pauses
-from esb.engine.store.reader import open_reader
+from esb.engine.store.reader import query_store
 from esb.engine.store.sqlite import migrations
 from esb.engine.store.sqlite.locations import find_stores
 from esb.engine.store.sqlite.open_checks import lock_folder
@@ -145,8 +145,7 @@ def _parse_request(endpoint: Endpoint, request: Mapping[str, Any]) -> Mapping[st
 
 
 def _is_older(data: Path) -> bool:
-    with open_reader(data) as reader:
-        return reader.query(migrations.needs_migration)
+    return query_store(data, migrations.needs_migration)
 
 
 def _back_up_unchanged(data: Path, place: Path) -> BackedUp:

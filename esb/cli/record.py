@@ -6,6 +6,7 @@ import asyncio
 import secrets
 import time
 from collections import Counter
+from contextlib import suppress
 from pathlib import Path
 from typing import Literal
 
@@ -88,11 +89,9 @@ def _resolve(config: Config, name: str) -> tuple[Literal["route", "target"], str
 def _wait_for(config: Config, kind: str, name: str, count: int) -> list[Recorded]:
     since = time.time()
     print_line(f"waiting for {counted(count, 'message')}; Ctrl-C records the ones so far", err=True)
-    try:
+    with suppress(KeyboardInterrupt):
         while len(read_traffic(config.data_folder, kind, name, since, count)) < count:
             time.sleep(POLL_INTERVAL_S)
-    except KeyboardInterrupt:
-        pass
     return read_traffic(config.data_folder, kind, name, since, count)
 
 

@@ -15,7 +15,7 @@ from esb.admin.store.data_folder import check_bus_keys
 from esb.cli.client import NoResponse, call_http
 from esb.cli.output import CommandError
 from esb.config.model import Config
-from esb.engine.store.reader import open_reader
+from esb.engine.store.reader import query_store
 from esb.engine.store.sqlite.locations import find_stores
 from esb.errors import EsbError
 from esb.plugin.registry import Registry
@@ -73,7 +73,6 @@ def open_planned_config(
 def _find_applied(plan: str, config: Config) -> str | None:
     """The hash of the configuration that this plan applied, from the history."""
     for store in find_stores(config.data_folder).values():
-        with open_reader(store) as reader:
-            if applied := reader.query(find_applied, plan):
-                return applied
+        if applied := query_store(store, find_applied, plan):
+            return applied
     return None

@@ -206,27 +206,26 @@ def _made_line(result: ReplanResult, inner: ReplanResult) -> ExplainLine:
     return ExplainLine("step", "gathered", f"{alone}{outcome_text(inner)}", True)
 
 
-class PartOutcomes:
+class PartOutcomes(Struct, eq=False):
     """Counts the parts of a split message by their outcome, and remembers the first part of each."""
 
-    def __init__(self) -> None:
-        self.targets: set[str] = set()
-        self.count = 0
-        self._outcomes: Counter[str] = Counter()
-        self._first: dict[str, str] = {}
+    targets: set[str] = set()
+    count: int = 0
+    outcomes: Counter[str] = field(default_factory=Counter)
+    first: dict[str, str] = {}
 
     def add(self, part: ReplanResult) -> bool:
         """Counts one part. Returns whether more parts should be planned."""
         self.count += 1
         fate = outcome_text(part)
-        self._outcomes[fate] += 1
-        self._first[fate] = self._first.get(fate) or name_part(self.count, part.trace)
+        self.outcomes[fate] += 1
+        self.first[fate] = self.first.get(fate) or name_part(self.count, part.trace)
         self.targets.update(*(_targets(item) for item in part.with_inner()))
         return self.count < MAX_PARTS
 
     def lines(self) -> Iterator[ExplainLine]:
-        for fate, n in self._outcomes.items():
-            yield ExplainLine("parts", f"{counted(n, 'row')}, the first is {self._first[fate]}", fate, True)
+        for fate, n in self.outcomes.items():
+            yield ExplainLine("parts", f"{counted(n, 'row')}, the first is {self.first[fate]}", fate, True)
 
 
 def _targets(result: ReplanResult) -> set[str]:

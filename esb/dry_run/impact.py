@@ -7,7 +7,6 @@ import json
 import sqlite3
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from contextlib import AsyncExitStack
 from functools import partial
 from pathlib import Path
 from time import thread_time
@@ -254,12 +253,13 @@ async def impact_on(
         touched = await asyncio.to_thread(TouchedParts, before[0], after[0], files)
         return Impact(examined=unchanged, same=unchanged, left_out=touched.left_out())
     watchdog, clock = Watchdog(float(after[0].bus.step_timeout)), SystemClock()
-    async with AsyncExitStack() as stack:
-        stack.enter_context(watchdog.watching())
-        old = await stack.enter_async_context(open_replanner(*before, clock, watchdog, changed))
-        new = await stack.enter_async_context(open_replanner(*after, clock, watchdog, changed))
-        comparison = await asyncio.to_thread(ImpactComparison, old, new, files=files)
-        await asyncio.to_thread(_compare, comparison, chosen, changed, last)
+    with watchdog.watching():
+        async with (
+            open_replanner(*before, clock, watchdog, changed) as old,
+            open_replanner(*after, clock, watchdog, changed) as new,
+        ):
+            comparison = await asyncio.to_thread(ImpactComparison, old, new, files=files)
+            await asyncio.to_thread(_compare, comparison, chosen, changed, last)
     comparison.impact.examined += unchanged
     comparison.impact.same += unchanged
     return comparison.impact

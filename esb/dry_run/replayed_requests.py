@@ -54,22 +54,21 @@ def reply_output(route: str, reply: Answer) -> Output:
     return Output("reply", sent, reply.body, reply)
 
 
-class RecordedReplies:
+class RecordedReplies(Struct, frozen=True):
     """The replies for one step, from `recorded` ones by the fingerprint of their request.
 
     Only a comparison has `follow`, which plans a message that a request makes and returns its reply. Then called routes
     run again, and `requests` gets all that the step would send."""
 
-    def __init__(self, recorded: Mapping[bytes, Answer], follow: Callable[[NewMessage], Answer | None] | None) -> None:
-        self._recorded = recorded
-        self._follow = follow
-        self.requests: list[Output] = []
+    recorded: Mapping[bytes, Answer]
+    follow: Callable[[NewMessage], Answer | None] | None
+    requests: list[Output] = []
 
     def replay(self, waiting: WaitingMessage) -> dict[str, Answer] | UnknownReplies | None:
         """As `StepRequests.replay`."""
         step = waiting.planner.route.steps[waiting.stop]
         found = _REQUESTS[step.serial].replay(waiting, partial(self._reply_to, waiting))
-        replies = found if isinstance(found, dict) and step.effect.undoes and self._follow is not None else {}
+        replies = found if isinstance(found, dict) and step.effect.undoes and self.follow is not None else {}
         if replies and all(reply.done for reply in replies.values()):
             self._note_undo_requests(waiting, replies)
         return found
@@ -77,13 +76,13 @@ class RecordedReplies:
     def _reply_to(self, waiting: WaitingMessage, request: Question, planned: PlannedRequest) -> Answer | None:
         planner, route = waiting.planner, requested_route(request.target)
         fingerprint = request_fingerprint(request, planned.delivery)
-        reply = self._recorded.get(fingerprint)
-        if self._follow is not None:
+        reply = self.recorded.get(fingerprint)
+        if self.follow is not None:
             self._note(request, planned.delivery)
             for copy in planned.copies:
-                self._follow(copy)
+                self.follow(copy)
             if route is not None:
-                reply = self._follow(planner.plan_route_request(route, request.message, planned.delivery.nr)) or reply
+                reply = self.follow(planner.plan_route_request(route, request.message, planned.delivery.nr)) or reply
         elif reply is None and route is not None and not planner.route.steps[waiting.stop].serial:
             reply = _immediate_reply(planner.plan_route_request(route, request.message, planned.delivery.nr))
         return None if reply is None else replace(reply, about=fingerprint)

@@ -20,11 +20,12 @@ from esb.admin.api.merge_responses import AbsentMember, Replies, merge_responses
 from esb.admin.api.merge_rules import MemberResponse
 from esb.admin.api.problem_responses import error_response, problem
 from esb.admin.control_bus import ControlBus
-from esb.admin.endpoints import Endpoint, list_endpoints
+from esb.admin.endpoints import Endpoint, find_endpoint, list_endpoints
+from esb.admin.plain_values import to_plain
 from esb.admin.request_parsing import NotFound
 from esb.admin.serializers import format_time
 from esb.engine.peers import MAX_BODY_BYTES, WORK_TIMEOUT_S, NodeReplies
-from esb.errors import EsbError
+from esb.errors import Busy, EsbError
 from esb.message.causes import derive_facts
 
 log = logging.getLogger("esb.admin")
@@ -73,6 +74,13 @@ class Members:
         cluster = self._cluster
         name = f"node {cluster.membership.local_name}" if self._has_nodes else f"worker {cluster.workers.number}"
         return merge_responses(endpoint, [MemberResponse(name, *own)], others, request.get("limit"))
+
+    async def read(self, path: str) -> Any:
+        """The merged response of all members to a query without parameters. Raises Busy when none gives one."""
+        _, response = await self.ask_all(find_endpoint("GET", path), {})
+        if "title" in response:
+            raise Busy(response["title"])
+        return {**response, "absent": to_plain(response.get("absent"))}
 
     async def query(self, endpoint: Endpoint, request: Mapping[str, Any], scope: str = "") -> tuple[int, Any]:
         """Status and response for a caller of the API. Workers without a broker are asked by their supervisor. Raises

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from esb.errors import ConfigError, EsbError, Invalid, StoreError
+from esb.errors import ConfigError, EsbError, Invalid, StoreError, counted
 
 
 def error_response(error: EsbError) -> tuple[int, dict[str, Any]]:
@@ -13,13 +13,9 @@ def error_response(error: EsbError) -> tuple[int, dict[str, Any]]:
     if isinstance(error, StoreError):  # its text has paths, and ends with what to do
         return 409, {**problem(409, error.code, ""), "title": str(error)}
     if isinstance(error, ConfigError):
-        title = f"not applied, the previous configuration continues: {_count_problems(len(error.problems))}"
+        title = f"not applied, the previous configuration continues: {counted(len(error.problems), 'problem')}"
         return 409, {**problem(409, error.problems[0].code, title), "detail": str(error)}
     return status, problem(status, error.code, str(error))
-
-
-def _count_problems(problems: int) -> str:
-    return "1 problem" if problems == 1 else f"{problems} problems"
 
 
 def problem(status: int, code: str, detail: str) -> dict[str, Any]:

@@ -31,7 +31,7 @@ from esb.dry_run.impact import Impact, impact_on
 from esb.engine.staged.topic_subscriptions import subscription_specs
 from esb.engine.store.outbox.engine_queries import waiting_by_target
 from esb.engine.store.outbox.retarget import count_duplicates
-from esb.engine.store.reader import open_reader
+from esb.engine.store.reader import open_reader, query_store
 from esb.engine.store.sqlite.locations import find_stores
 from esb.engine.store.staged import topic_events
 from esb.errors import EsbError, counted
@@ -190,9 +190,8 @@ def count_waiting(folders: Sequence[Path]) -> dict[str, int]:
     """The backlog of each target in all stores."""
     sums: dict[str, int] = {}
     for folder in folders:
-        with open_reader(folder) as reader:
-            for name, (rows, _) in reader.query(waiting_by_target).items():
-                sums[name] = sums.get(name, 0) + rows
+        for name, (rows, _) in query_store(folder, waiting_by_target).items():
+            sums[name] = sums.get(name, 0) + rows
     return sums
 
 
@@ -225,10 +224,8 @@ def _count_unread_events(folders: Sequence[Path], before: Config, after: Config)
     names = [{str(source.name) for _, source in local_subscriptions(config)} for config in (before, after)]
     removed, counts = names[0] - names[1], Counter[str]()
     for folder in folders if removed else ():
-        with open_reader(folder) as reader:
-            counts.update(
-                {item.name: item.lag for item in reader.query(topic_events.read_subscriptions) if item.name in removed}
-            )
+        subscriptions = query_store(folder, topic_events.read_subscriptions)
+        counts.update({item.name: item.lag for item in subscriptions if item.name in removed})
     return +counts
 
 

@@ -16,7 +16,7 @@ from esb.config.model import Config
 from esb.config.with_plugins import load_config_plugins, load_last_good
 from esb.dry_run.replan import load_definition
 from esb.engine.store.outbox.engine_queries import definition
-from esb.engine.store.reader import open_reader
+from esb.engine.store.reader import query_store
 from esb.engine.store.sqlite.locations import find_stores
 from esb.errors import ConfigError, EsbError, StoreError, StoreKeyMissing
 from esb.plugin.registry import Registry
@@ -85,8 +85,7 @@ def load_stored_config(
     file = file or wanted.file
     for store in find_stores(wanted.data_folder).values():
         try:
-            with open_reader(store) as reader:
-                stored = reader.query(definition, name)
+            stored = query_store(store, definition, name)
             if stored is not None:
                 text = restore_config(stored, folder).texts[file.name]
                 same_plugins = plugins_folder(file, text) == plugins_folder(wanted.file)

@@ -30,7 +30,7 @@ from esb.engine.routing.guess_places import MadeGuess, list_lines, locate_guess
 from esb.engine.routing.previews import previewing
 from esb.engine.staged.chunk_limit import MAX_CHUNK_PARTS
 from esb.engine.store.config_changes import read_history
-from esb.engine.store.reader import open_reader
+from esb.engine.store.reader import open_reader, query_store
 from esb.engine.store.sqlite.body_file import body_file_of
 from esb.engine.store.sqlite.locations import find_stores
 from esb.engine.store.sqlite.open_checks import DATABASE_NAME, is_closed
@@ -146,10 +146,8 @@ def _has_results(plan: ReplanResult) -> bool:
 def find_last_hash(config: Config) -> str:
     """The hash of the configuration that runs with this data folder, or ran last. Raises NothingToCompare and
     StoreError."""
-    changes = []
-    for store in find_stores(config.data_folder).values():
-        with open_reader(store) as reader:
-            changes += reader.query(read_history, 1)
+    stores = find_stores(config.data_folder).values()
+    changes = [change for store in stores for change in query_store(store, read_history, 1)]
     if not changes:
         raise NothingToCompare(
             f"no configuration has run with the store in {config.data_folder}; there is nothing to compare"

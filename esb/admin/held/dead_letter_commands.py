@@ -430,12 +430,5 @@ def _add_contacts(config: Config, items: Iterable[GroupJson | HeldItemJson]) -> 
 
 def _matches(selection: Selection, row: DeliveryRow) -> bool:
     """Whether a delivery that needs no attention belongs to the selection."""
-    if selection.ids and row.id not in selection.ids and row.uid not in selection.ids:
-        return False
-    if not selection.has_route(row.route):
-        return False
-    if selection.fingerprint and row.fingerprint != selection.fingerprint:
-        return False
-    return (selection.since is None or row.accepted_at >= selection.since) and (
-        selection.until is None or row.accepted_at < selection.until
-    )
+    is_named = not selection.ids or row.id in selection.ids or row.uid in selection.ids
+    return is_named and selection.covers(row)

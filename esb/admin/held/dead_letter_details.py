@@ -95,45 +95,36 @@ class BodyVersions(Struct, frozen=True):
     edited: bytes | None
 
 
-class DeadLetterDetails:
+class DeadLetterDetails(Struct, frozen=True):
     """Reads the details of dead letters."""
 
-    def __init__(
-        self,
-        access: StoreAccess,
-        replay_to_failure: ReplayToFailure,
-        named_encoding: NamedEncoding = lambda route, target: "",
-        csv_form: Callable[[str], CsvForm | None] = lambda route: None,
-    ) -> None:
-        self._access = access
-        self._replay_to_failure = replay_to_failure
-        self._named_encoding = named_encoding
-        self._csv_form = csv_form
+    access: StoreAccess
+    replay_to_failure: ReplayToFailure
+    named_encoding: NamedEncoding
+    csv_form: Callable[[str], CsvForm | None]
 
     async def describe(self, item: dead_letter_queries.DeadLetter, cut: int | None, redactor: Redactor) -> HeldDetails:
         """The details of one item. Each body is cut after `cut` bytes; None shows it whole."""
-        record = await self._access.query(dead_letter_queries.read_details, item.id)
+        record = await self.access.query(dead_letter_queries.read_details, item.id)
         assert record is not None, item.id
         edit = None if record.edited is None else await self._read_last_edit(item)
         content = await self._read_versions(record, edit)
-        redactor = (await redactor.with_stored(self._access, record.journey, content.original)).with_body(
-            content.edited
-        )
+        redactor = (await redactor.with_stored(self.access, record.journey, content.original)).with_body(content.edited)
         edited = edit is not None and edit.at > _last_failure_time(record)
         return {
             **dead_letter_json(record.letter, redactor),
             **self._describe_failure(record, redactor, edited=edited),
             **await _redact_versions(content, record, cut, redactor),
             **_describe_edit(edit),
-            "encoding": self._named_encoding(item.route, item.target),
-            "csv": None if item.target else self._csv_form(item.route),
+            "encoding": self.named_encoding(item.route, item.target),
+            "csv": None if item.target else self.csv_form(item.route),
             "warning": "",
             "release": None,
         }
 
     async def read_answer(self, name: str, redactor: Redactor) -> str:
         """The beginning of the target's last response to a delivery, on one line; "" when there was none."""
-        record = await self._access.query(dead_letter_queries.read_details, name)
+        record = await self.access.query(dead_letter_queries.read_details, name)
         if record is None or not record.attempts or not (answer := record.attempts[-1].params.get("evidence")):
             return ""
         redactor = await self._with_bodies(record, redactor)  # a response may quote hidden values
@@ -142,18 +133,18 @@ class DeadLetterDetails:
 
     async def read_redactor(self, name: str, redactor: Redactor) -> Redactor:
         """A redactor that knows the hidden values of this item."""
-        record = await self._access.query(dead_letter_queries.read_details, name)
+        record = await self.access.query(dead_letter_queries.read_details, name)
         return redactor if record is None else await self._with_bodies(record, redactor)
 
     async def _with_bodies(self, record: DeadLetterRecord, redactor: Redactor) -> Redactor:
         original = record.original
-        body = None if original is None else await self._access.read_shown(original.data, original.file)
-        redactor = await redactor.with_stored(self._access, record.journey, body)
+        body = None if original is None else await self.access.read_shown(original.data, original.file)
+        redactor = await redactor.with_stored(self.access, record.journey, body)
         return redactor.with_body(await self._read_body(record.edited))
 
     async def read_bodies(self, name: str) -> Sequence[bytes | None]:
         """Every version of an item's body: as received, at the failure, and edited."""
-        record = await self._access.query(dead_letter_queries.read_details, name)
+        record = await self.access.query(dead_letter_queries.read_details, name)
         if record is None:
             return ()
         edit = None if record.edited is None else await self._read_last_edit(record.letter)
@@ -162,15 +153,14 @@ class DeadLetterDetails:
 
     async def read_current(self, name: str) -> tuple[bytes, str, str] | None:
         """The body that a release sends, with its media type and its named encoding; None when there is none."""
-        record = await self._access.query(dead_letter_queries.read_details, name)
+        record = await self.access.query(dead_letter_queries.read_details, name)
         if record is None or (body := await self._read_body(record.edited or record.sent)) is None:
             return None
-        return body, _sent_media(record), self._named_encoding(record.letter.route, record.letter.target)
+        return body, _sent_media(record), self.named_encoding(record.letter.route, record.letter.target)
 
     async def _read_last_edit(self, item: dead_letter_queries.DeadLetter) -> message_queries.ActionRow | None:
         object = f"message {item.uid}" if item.kind == "message" else f"delivery {item.id}"
-        action: message_queries.ActionRow | None = await self._access.query(message_queries.last_action, "edit", object)
-        return action
+        return await self.access.query(message_queries.last_action, "edit", object)
 
     async def _read_versions(self, record: DeadLetterRecord, edit: message_queries.ActionRow | None) -> BodyVersions:
         original, edited = await self._read_body(record.original), await self._read_body(record.edited)
@@ -179,13 +169,13 @@ class DeadLetterDetails:
             failing = tried_again if tried_again is not None else await self._read_body(record.sent)
         else:
             planned = tried_again if tried_again is not None else original
-            failing = None if planned is None else await self._replay_to_failure(record, planned)
+            failing = None if planned is None else await self.replay_to_failure(record, planned)
         return BodyVersions(original, failing, edited)
 
     async def _read_body(self, body: DeadLetterBody | None) -> bytes | None:
         """None also for a damaged body: it must not be edited and sent, and the item must stay in reach."""
         with suppress(BodyDamaged):
-            return None if body is None else await self._access.read_body(body.data, body.file)
+            return None if body is None else await self.access.read_body(body.data, body.file)
         return None
 
     def _describe_failure(self, record: DeadLetterRecord, redactor: Redactor, *, edited: bool) -> FailureJson:

@@ -12,7 +12,7 @@ from itertools import groupby
 from pathlib import Path
 from typing import Final, Literal
 
-from msgspec import Struct
+from msgspec import Struct, field
 from msgspec.structs import replace
 
 from esb.admin.control_bus import ControlBus
@@ -125,23 +125,22 @@ def _read_origins(db: sqlite3.Connection, store: Path, row: int | None) -> tuple
     return tuple(found)
 
 
-class _OriginPlans:
+class _OriginPlans(Struct, eq=False):
     """Plans a message from its origin, whose steps may have put a wrong value into it."""
 
-    def __init__(self, replanner: Replanner) -> None:
-        self.replanner = replanner
-        self._uid = ""
-        self._plans: dict[str, ReplanResult] = {}
-        self._seen = SeenMessages()
+    replanner: Replanner
+    uid: str = ""
+    plans: dict[str, ReplanResult] = {}
+    seen: SeenMessages = field(default_factory=SeenMessages)
 
     def plan(self, item: StoredItem, mask: Mask) -> tuple[ReplanResult, Mask, bool]:
         """The plan, the mask with its hidden values, and whether earlier steps could not run again."""
         origin = self._find_origin(item)
         if origin is not item.message:
-            if origin.uid != self._uid:
+            if origin.uid != self.uid:
                 self._plan_origin(origin)
-            if (found := self._plans.get(item.message.uid)) is not None:
-                return found, self._seen.hidden_by(mask), False
+            if (found := self.plans.get(item.message.uid)) is not None:
+                return found, self.seen.hidden_by(mask), False
         result = self.replanner.plan(item.message, seen := SeenMessages())
         return result, seen.hidden_by(mask), origin is not item.message or item.message.made == "gathered"
 
@@ -154,10 +153,10 @@ class _OriginPlans:
         return chain[-1]
 
     def _plan_origin(self, origin: OpenMessage) -> None:
-        self._uid, self._plans, self._seen = origin.uid, {}, SeenMessages()
+        self.uid, self.plans, self.seen = origin.uid, {}, SeenMessages()
         if origin.body is not None or origin.body_file is not None:
             with suppress(KeyError, OSError, BodyDamaged):
-                self._plans = {plan.uid: plan for plan in self.replanner.plan(origin, self._seen).with_inner()}
+                self.plans = {plan.uid: plan for plan in self.replanner.plan(origin, self.seen).with_inner()}
 
 
 def try_stored(

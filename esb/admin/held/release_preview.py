@@ -142,18 +142,16 @@ def _list_writes(stored: StoredRequests, config: Config) -> Iterator[WriteJson]:
                 yield {"target": item.target, "id": item.id, "is_sure": is_sure}
 
 
-class _Walk:
+class _Walk(Struct, frozen=True):
     """Follows a release through its steps with requests, and adds new requests and changed writes to the preview."""
 
-    def __init__(self, replanner: Replanner, show: ShowDifference, preview: ReleasePreview) -> None:
-        self._replanner = replanner
-        self._show = show
-        self._preview = preview
-        self._sends = preview["sends"]
+    replanner: Replanner
+    show: ShowDifference
+    preview: ReleasePreview
 
     def follow(self, stored: StoredRequests) -> None:
-        row, json = stored.message, self._replanner.json
-        planner, data = self._replanner.planners[row.route], read_body(row)
+        row, json = stored.message, self.replanner.json
+        planner, data = self.replanner.planners[row.route], read_body(row)
         progress = to_progress(row, plan_released(planner, row, data, json))
         progress = replace(progress, stage=progress.stage.removeprefix(TURN_PREFIX))
         unmatched = [item.with_choice(None) for item in stored.earlier]
@@ -175,7 +173,7 @@ class _Walk:
                     unmatched.remove(next(item for item in unmatched if item.about == answer.about))
             progress = turn.progress
         if names := sorted({item.target for item in progress.deliveries} | {item.route for item in progress.made}):
-            self._sends.append(f"the message to {', '.join(names)}")
+            self.preview["sends"].append(f"the message to {', '.join(names)}")
 
     def _pass_changes(
         self,
@@ -185,7 +183,7 @@ class _Walk:
         stored: StoredRequests,
     ) -> RequestTurn | None:
         """Plans a turn. Notes each changed write, and goes on with its old answer if it has one."""
-        while len(self._preview["changed"]) < MAX_CHANGES:
+        while len(self.preview["changed"]) < MAX_CHANGES:
             try:
                 return _plan_turn(replace(waiting, release=ReleaseState(unmatched)), known)
             except WriteChanged as change:
@@ -196,9 +194,9 @@ class _Walk:
         return None
 
     def _note_change(self, change: WriteChanged, stored: StoredRequests) -> None:
-        earlier, lines = change.earlier, self._show(partial(self._describe_change, change, stored))
+        earlier, lines = change.earlier, self.show(partial(self._describe_change, change, stored))
         write: WriteJson = {"target": earlier.target, "id": earlier.id, "is_sure": not earlier.unsure}
-        self._preview["changed"].append({**write, "reason": change.fact, "differences": lines})
+        self.preview["changed"].append({**write, "reason": change.fact, "differences": lines})
 
     def _describe_change(self, change: WriteChanged, stored: StoredRequests, mask: Mask) -> list[str]:
         """A request may have a hidden value of the message or of an answer under another name."""
@@ -209,7 +207,7 @@ class _Walk:
         for body in (*stored.bodies, data, *(item.body for item in answers)):
             mask = mask.with_values_of(body)
         sent = [item for item in stored.sent if item.message == (change.earlier.sent_by or stored.message.row)]
-        return describe_difference(change, sent, data, self._replanner.tree, mask)
+        return describe_difference(change, sent, data, self.replanner.tree, mask)
 
     def _describe_requests(self, turn: RequestTurn, stored: StoredRequests) -> dict[str, Answer]:
         """Returns the last answers of the requests that only read."""
@@ -218,7 +216,7 @@ class _Walk:
             new = next((item for item in turn.progress.made if item.route == requested_route(delivery.target)), None)
             call = None if new is None else turn.calls.get(new.uid)
             if turn.labels[name] == READ_LABEL:
-                self._sends.append(f"{delivery.target} again, which only reads")
+                self.preview["sends"].append(f"{delivery.target} again, which only reads")
                 others = (step[name] for step in stored.message.answers.values() if name in step)
                 if (last := stored.message.recorded.get(about) or next(others, None)) is not None and last.done:
                     reads[name] = replace(last, about=about)
@@ -227,7 +225,9 @@ class _Walk:
                 changed = replace(called.message, body=new.body.data, size=new.body.size, body_file=None)
                 self.follow(replace(called, message=changed) if call.is_changed else called)
             else:
-                self._sends.append(f"{delivery.target}{' again, under the same ID' if delivery.maybe_sent else ''}")
+                self.preview["sends"].append(
+                    f"{delivery.target}{' again, under the same ID' if delivery.maybe_sent else ''}"
+                )
         return reads
 
 

@@ -19,11 +19,11 @@ from esb.admin.changes.applying import load_config
 from esb.admin.request_parsing import NotFound
 from esb.admin.store_access import StoreAccess
 from esb.clock import SystemClock
-from esb.config.file_paths import plugins_folder
 from esb.config.hidden_rows import find_hidden_comparison, name_row
 from esb.config.loader import load
 from esb.config.model import Config
 from esb.config.sections.expressions import build_environment
+from esb.config.with_plugins import load_config_plugins
 from esb.dry_run.replan import Replanner, load_definition, open_watched_replanner
 from esb.engine.bus import Bus
 from esb.engine.routing.content_router import CaseDecision, Router
@@ -32,7 +32,7 @@ from esb.engine.store.config_changes import read_history
 from esb.engine.store.journeys import Journey, read_journey
 from esb.engine.store.outbox import engine_queries
 from esb.errors import ConfigError, EsbError
-from esb.plugin.registry import Registry, load_plugins
+from esb.plugin.registry import Registry
 
 MAX_ROUTERS = 64
 """Compiled case lists that are cached."""
@@ -75,8 +75,7 @@ class PastConfigs(Struct, frozen=True):
         """The plugins of the running bus, or the plugins beside the configuration."""
         if self.bus is not None:
             return self.bus.registry
-        folder = plugins_folder(self.config.file)
-        return load_plugins(folder if folder is not None and folder.is_dir() else None)
+        return load_config_plugins(self.config.file)
 
     async def read_journey(self, uid: str) -> Journey:
         """The rows of a message, by its id or the id of a delivery. Raises NotFound."""

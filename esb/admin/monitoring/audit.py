@@ -21,7 +21,7 @@ from esb.admin.store_access import Query
 from esb.config.locations import bus_data_folder
 from esb.engine.store import journal_chain
 from esb.engine.store.journal_chain import Link, Record
-from esb.engine.store.reader import open_reader
+from esb.engine.store.reader import open_reader, query_store
 from esb.engine.store.sqlite.open_checks import DATABASE_NAME
 
 T = TypeVar("T")
@@ -182,12 +182,9 @@ async def _find_stores(control: ControlBus) -> list[_Store]:
 
 
 def _open_retired(folder: Path) -> _Store:
-    def read(call: Callable[..., T], /, *arguments: Any, **options: Any) -> T:
-        with open_reader(folder) as reader:
-            return reader.query(call, *arguments, **options)
 
     async def query(call: Callable[..., T], /, *arguments: Any, **options: Any) -> T:
-        return await asyncio.to_thread(read, call, *arguments, **options)
+        return await asyncio.to_thread(query_store, folder, call, *arguments, **options)
 
     with open_reader(folder) as reader:
         return _Store(reader.node(), folder, query)

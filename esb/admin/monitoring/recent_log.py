@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections import deque
+from collections import defaultdict, deque
 from contextlib import suppress
 from itertools import count
 from typing import Final, NamedTuple, TypedDict
@@ -43,14 +43,12 @@ class RecentLog(logging.Handler):
         super().__init__(logging.INFO)
         self.addFilter(is_live_record)
         self._numbers = count()
-        self._lines: dict[int, deque[LogLine]] = {}
+        self._lines: dict[int, deque[LogLine]] = defaultdict(lambda: deque(maxlen=MAX_LINES))
 
     def emit(self, record: logging.LogRecord) -> None:
         with suppress(Exception):  # a line that cannot be formatted is counted by the handler that writes the log
             error = f": {record.exc_info[1]!r}" if record.exc_info and record.exc_info[1] else ""
             text = f"{record.getMessage()}{error}"[:MAX_STORED_CHARS]
-            if record.levelno not in self._lines:
-                self._lines[record.levelno] = deque(maxlen=MAX_LINES)
             self._lines[record.levelno].append(
                 LogLine(next(self._numbers), record.created, record.levelno, record.name, text)
             )

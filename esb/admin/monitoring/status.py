@@ -210,12 +210,8 @@ async def read_status(control: ControlBus, request: NoParameters) -> BusStatus:
 
 
 async def _count_held(control: ControlBus) -> list[HeldCounts]:
-    routes: list[HeldCounts] = []
-    for name, counts in (await control.query(dead_letter_queries.count_held_messages)).items():
-        routes.append({"name": name})
-        for kind, count in counts.items():
-            routes[-1][kind] = count
-    return routes
+    held = await control.query(dead_letter_queries.count_held_messages)
+    return [cast(HeldCounts, {"name": name, **counts}) for name, counts in held.items()]
 
 
 def _connection_figures(control: ControlBus) -> list[Connections]:

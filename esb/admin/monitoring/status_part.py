@@ -16,27 +16,11 @@ if TYPE_CHECKING:
     from prometheus_client import Metric
 
 
-async def _no_fields(control: ControlBus) -> Mapping[str, object]:
+async def _no_fields(control: ControlBus) -> Mapping[str, list[str]]:
     return {}
 
 
-async def _no_problems(control: ControlBus) -> Sequence[ProblemJson]:
-    return ()
-
-
-async def _no_losses(control: ControlBus) -> Sequence[LossJson]:
-    return ()
-
-
-async def _no_drafts(control: ControlBus) -> Sequence[WaitingDraft]:
-    return ()
-
-
-async def _no_names(control: ControlBus) -> Mapping[str, list[str]]:
-    return {}
-
-
-async def _no_gauges(control: ControlBus, status: BusStatus) -> Iterable[Metric]:
+async def _no_items(*arguments: object) -> tuple[()]:
     return ()
 
 
@@ -49,13 +33,13 @@ class StatusPart(Struct, frozen=True, kw_only=True):
     """Problems of a running bus with which it is not ready."""
     peer_faults: Callable[[Bus], Sequence[ProblemJson]] = lambda bus: ()
     """Problems of other members. `/ready` lists them, and the bus stays ready."""
-    problems: Callable[[ControlBus], Awaitable[Sequence[ProblemJson]]] = _no_problems
+    problems: Callable[[ControlBus], Awaitable[Sequence[ProblemJson]]] = _no_items
     """Problems with which the bus stays ready."""
-    drafts: Callable[[ControlBus], Awaitable[Sequence[WaitingDraft]]] = _no_drafts
+    drafts: Callable[[ControlBus], Awaitable[Sequence[WaitingDraft]]] = _no_items
     """Drafts that wait for an approval. They are no problems."""
-    names: Callable[[ControlBus], Awaitable[Mapping[str, list[str]]]] = _no_names
+    names: Callable[[ControlBus], Awaitable[Mapping[str, list[str]]]] = _no_fields
     """Lists for `Summary`, in the place of its empty ones."""
-    losses: Callable[[ControlBus], Awaitable[Sequence[LossJson]]] = _no_losses
+    losses: Callable[[ControlBus], Awaitable[Sequence[LossJson]]] = _no_items
     """Stores that are gone, for the accounting."""
-    gauges: Callable[[ControlBus, BusStatus], Awaitable[Iterable[Metric]]] = _no_gauges
+    gauges: Callable[[ControlBus, BusStatus], Awaitable[Iterable[Metric]]] = _no_items
     """Further gauges for one scrape of `/metrics`."""

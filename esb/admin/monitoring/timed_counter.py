@@ -9,6 +9,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from itertools import accumulate
 from typing import Final
 
+from msgspec import Struct
 from prometheus_client import Counter, Metric
 from prometheus_client.core import CounterMetricFamily, HistogramMetricFamily
 from prometheus_client.utils import floatToGoString
@@ -30,35 +31,34 @@ class Durations:
         self.sum_s += seconds * count
 
 
-class TimedCounter:
+class TimedCounter(Struct, frozen=True, eq=False):
     """Counts events, and has histograms of their durations. `histograms` are their names with their descriptions."""
 
-    def __init__(self, name: str, description: str, labels: Sequence[str], histograms: Mapping[str, str]) -> None:
-        self._name = name
-        self._description = description
-        self._labels = labels
-        self._histograms = histograms
-        self._series: dict[tuple[str, ...], list[Durations]] = {}
+    name: str
+    description: str
+    labels: Sequence[str]
+    histograms: Mapping[str, str]
+    _series: dict[tuple[str, ...], list[Durations]] = {}
 
     def series(self, *values: str) -> list[Durations]:
         """The series of each histogram for these values of the labels. The first one counts the events."""
         if (found := self._series.get(values)) is None:
-            found = self._series[values] = [Durations() for _ in self._histograms]
+            found = self._series[values] = [Durations() for _ in self.histograms]
         return found
 
     def collect(self) -> Iterator[Metric]:
         series, has_created = list(self._series.items()), _has_creation_times()
-        counter = CounterMetricFamily(self._name, self._description, labels=self._labels)
+        counter = CounterMetricFamily(self.name, self.description, labels=self.labels)
         for values, (first, *_) in series:
             counter.add_metric(values, sum(first.counts), first.created if has_created else None)
         yield counter
-        for at, (name, description) in enumerate(self._histograms.items()):
-            histogram = HistogramMetricFamily(name, description, labels=self._labels)
+        for at, (name, description) in enumerate(self.histograms.items()):
+            histogram = HistogramMetricFamily(name, description, labels=self.labels)
             for values, durations in series:
                 own = durations[at]
                 histogram.add_metric(values, list(zip(_BOUNDS, accumulate(own.counts), strict=True)), own.sum_s)
                 if has_created:
-                    histogram.add_sample(f"{name}_created", dict(zip(self._labels, values, strict=True)), own.created)
+                    histogram.add_sample(f"{name}_created", dict(zip(self.labels, values, strict=True)), own.created)
             yield histogram
 
 

@@ -7,7 +7,7 @@ import os
 import shutil
 import sqlite3
 from collections.abc import Iterator
-from contextlib import closing, contextmanager, nullcontext
+from contextlib import AbstractContextManager, closing, contextmanager, nullcontext
 from pathlib import Path
 
 from msgspec import Struct
@@ -97,11 +97,9 @@ def restore(place: Path, folder: Path, at: float) -> Restored:
     return restored
 
 
-@contextmanager
-def _locked_source(place: Path) -> Iterator[None]:
+def _locked_source(place: Path) -> AbstractContextManager[object]:
     """Makes sure that no running bus uses the folder. A backup has no lock file and may lie in a read-only place."""
-    with open_checks.lock_folder(place) if (place / "lock").exists() else nullcontext():
-        yield
+    return open_checks.lock_folder(place) if (place / "lock").exists() else nullcontext()
 
 
 def refuse_store(folder: Path) -> None:

@@ -10,23 +10,24 @@ from typing import Any, Literal
 from msgspec import Struct
 
 from esb.admin.store.failed_calls import FailedCall, read_failed_calls
-from esb.admin.store.message_queries import IN_ROUTES, QUEUE_STATES, HeldKind, HeldQueue, find_delivery
+from esb.admin.store.message_keys import read_messages
+from esb.admin.store.message_queries import IN_ROUTES, QUEUE_STATES, HeldKind, HeldQueue, find_delivery, nest_counts
 from esb.config.contracts.waivers import broken_rules
 from esb.engine.store.encryption.sealing import index_of
 from esb.engine.store.encryption.statements import opened
 from esb.engine.store.journeys import (
     DELIVERY_CAUSE,
-    MESSAGE,
     MESSAGE_CAUSE,
     AttemptRow,
+    DeliveryRow,
     Journey,
     delivery_id,
     list_routes,
-    message_row,
     read_attempts,
     read_journey,
 )
 from esb.engine.store.outbox.rows import ENDED_IN_PLANNING, IS_HELD, Row, read_params, unpack_values
+from esb.engine.store.reader import as_of_one_moment
 from esb.engine.store.sqlite import body_table
 from esb.engine.store.sqlite.selects import Columns, select_value
 from esb.engine.store.sqlite.uid_index import ROW_OF_UID
@@ -49,6 +50,16 @@ class Selection(Struct, frozen=True, kw_only=True):
 
     def has_route(self, route: str) -> bool:
         return self.route in (None, route) and (self.routes is None or route in self.routes)
+
+    def covers(self, item: DeadLetter | DeliveryRow) -> bool:
+        """Whether the item meets all criteria other than `ids`."""
+        return (
+            self.fingerprint in (None, item.fingerprint)
+            and self.target in (None, item.target)
+            and self.has_route(item.route)
+            and (self.since is None or item.accepted_at >= self.since)
+            and (self.until is None or item.accepted_at < self.until)
+        )
 
 
 class DeadLetterGroup(Struct, frozen=True, kw_only=True):
@@ -171,11 +182,11 @@ def count_without_target(db: sqlite3.Connection) -> dict[str, tuple[int, int]]:
 
 def count_held_messages(db: sqlite3.Connection) -> dict[str, dict[HeldQueue, int]]:
     """How many messages of each route are held in each queue; deliveries are not counted."""
-    found: dict[str, dict[HeldQueue, int]] = {}
-    for box, (_, state) in QUEUE_STATES.items():
-        for route, count in db.execute(_HELD_BY_ROUTE, {"state": state}):
-            found.setdefault(route, {})[box] = count
-    return found
+    return nest_counts(
+        (route, box, count)
+        for box, (_, state) in QUEUE_STATES.items()
+        for route, count in db.execute(_HELD_BY_ROUTE, {"state": state})
+    )
 
 
 def _list_queues(kind: HeldKind) -> list[HeldQueue]:
@@ -185,13 +196,9 @@ def _list_queues(kind: HeldKind) -> list[HeldQueue]:
 def group_dead_letters(db: sqlite3.Connection, kind: HeldKind, which: Selection = Selection()) -> list[DeadLetterGroup]:
     """The dead letters of a kind in groups of similar errors, the largest first."""
     read = _read_counted_groups if which.since is None and which.until is None else _count_groups
-    db.execute("SAVEPOINT groups")  # a group and its example are read as of one moment
-    try:
+    with as_of_one_moment(db):  # a group must agree with its example
         groups = [group for box in _list_queues(kind) for group in read(db, box, which)]
-        return sorted(groups, key=lambda group: (-group.count, group.route, group.target))
-    finally:
-        if db.in_transaction:
-            db.execute("RELEASE groups")
+    return sorted(groups, key=lambda group: (-group.count, group.route, group.target))
 
 
 def _read_counted_groups(db: sqlite3.Connection, box: HeldQueue, which: Selection) -> list[DeadLetterGroup]:
@@ -279,7 +286,7 @@ def read_dead_letters(
     boxes = _list_queues(kind)
     if which.ids:
         found = [item for name in which.ids for item in _read_by_id(db, name)]
-        return [item for item in found if any(_is_in_queue(item, box) for box in boxes) and _is_selected(item, which)]
+        return [item for item in found if any(_is_in_queue(item, box) for box in boxes) and which.covers(item)]
     # The queues are merged by row, because one cursor serves them all.
     found = [item for box in boxes for item in _read_queue(db, box, which, limit, after)]
     return sorted(found, key=lambda item: (item.kind == "message", item.row))[:limit]
@@ -314,16 +321,6 @@ def _read_by_id(db: sqlite3.Connection, name: str) -> list[DeadLetter]:
 def _is_in_queue(item: DeadLetter, box: HeldQueue) -> bool:
     """Whether a dead letter belongs to the queue. A message that is dead only because of a delivery belongs to none."""
     return item.state == QUEUE_STATES[box][0 if item.kind == "delivery" else 1] and not item.by_delivery
-
-
-def _is_selected(item: DeadLetter, which: Selection) -> bool:
-    return (
-        which.fingerprint in (None, item.fingerprint)
-        and which.target in (None, item.target)
-        and which.has_route(item.route)
-        and (which.since is None or item.accepted_at >= which.since)
-        and (which.until is None or item.accepted_at < which.until)
-    )
 
 
 def last_rows(items: Sequence[DeadLetter], before: tuple[int, int] = (0, 0)) -> tuple[int, int]:
@@ -390,8 +387,7 @@ def read_dead_letter(db: sqlite3.Connection, name: str) -> DeadLetter | None:
 
 def read_keys(db: sqlite3.Connection, uids: Sequence[str]) -> dict[str, Mapping[str, str]]:
     """The business keys of each of these messages."""
-    rows = (row for uid in uids for row in db.execute(f"{MESSAGE} WHERE m.id = {ROW_OF_UID}", (uid,)).fetchall())
-    return {message.uid: message.keys for message in map(message_row, rows)}
+    return {message.uid: message.keys for message in read_messages(db, uids)}
 
 
 def read_by_row(db: sqlite3.Connection, kind: Kind, number: int) -> DeadLetter | None:

@@ -11,6 +11,7 @@ from msgspec import Struct
 from esb.engine.store import journal_chain as chain
 from esb.engine.store.journal_chain import Link, Record
 from esb.engine.store.journal_gaps import MIN_AGE_S, Gap, are_recorded, read_gaps
+from esb.engine.store.reader import as_of_one_moment
 from esb.errors import StoreError
 
 STEP_RECORDS: Final = 20_000
@@ -49,16 +50,14 @@ class _Broken(Exception):
 
 def verify_step(db: sqlite3.Connection, progress: Progress, saved: Link | None, now: float) -> None:
     """Advances `progress` by some records. `saved` is a head from an earlier verification."""
-    db.execute("SAVEPOINT verify")
     try:
-        if not chain.is_chained(db):
-            raise _Broken(0, "unproven", "the journal has no chain: the store is of an earlier release; start esb once")
-        _Step(db, progress, saved, now).run()
+        with as_of_one_moment(db):
+            if not chain.is_chained(db):
+                text = "the journal has no chain: the store is of an earlier release; start esb once"
+                raise _Broken(0, "unproven", text)
+            _Step(db, progress, saved, now).run()
     except _Broken as broken:
         progress.fault, progress.is_done = broken.fault, True
-    finally:
-        if db.in_transaction:
-            db.execute("RELEASE verify")
 
 
 class _Step:

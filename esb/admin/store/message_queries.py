@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import json
 import sqlite3
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from functools import partial
-from typing import Literal
+from typing import Literal, TypeVar
 
 import msgspec
 from msgspec import Struct
@@ -22,6 +22,9 @@ from esb.engine.store.sqlite.selects import select_rows
 from esb.engine.store.sqlite.uid_index import ROW_OF_UID, row_of
 from esb.engine.store.staged import inherited
 from esb.message.value_rules import usual_spellings
+
+Outer = TypeVar("Outer")
+Inner = TypeVar("Inner")
 
 HeldQueue = Literal["dead", "parked", "quarantine"]
 """Where things wait for a person: failed deliveries, parked deliveries and messages, invalid data."""
@@ -232,9 +235,14 @@ def routes(db: sqlite3.Connection) -> list[RouteFigures]:
 
 def joined_rows(db: sqlite3.Connection, book: str) -> dict[str, dict[str, int]]:
     """The entries of each route or target in a book of joined rows."""
-    found: dict[str, dict[str, int]] = {}
-    for name, entry, n in db.execute("SELECT name, entry, n FROM account_total WHERE book = ?", (book,)):
-        found.setdefault(name, {})[entry] = n
+    return nest_counts(db.execute("SELECT name, entry, n FROM account_total WHERE book = ?", (book,)))
+
+
+def nest_counts(rows: Iterable[tuple[Outer, Inner, int]]) -> dict[Outer, dict[Inner, int]]:
+    """The counts in rows of two keys and a count, by the first key and then by the second."""
+    found: dict[Outer, dict[Inner, int]] = {}
+    for outer, inner, count in rows:
+        found.setdefault(outer, {})[inner] = count
     return found
 
 

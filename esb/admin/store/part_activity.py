@@ -9,6 +9,7 @@ from typing import Final
 
 from msgspec import Struct
 
+from esb.admin.store.message_queries import nest_counts
 from esb.engine.store.journeys import AttemptRow, delivery_id
 from esb.engine.store.outbox.accounting import HOUR_S, IS_PROBE, PROBED_MESSAGES
 from esb.engine.store.outbox.rows import unpack_values
@@ -80,13 +81,8 @@ def _read_last_hour(db: sqlite3.Connection, route: str) -> float | None:
 
 def read_hours(db: sqlite3.Connection, book: str, name: str, first_hour: int) -> dict[int, dict[str, int]]:
     """The accounting entries of each hour that has any."""
-    hours: dict[int, dict[str, int]] = {}
-    rows = db.execute(
-        "SELECT hour, entry, n FROM account WHERE book = ? AND name = ? AND hour >= ?", (book, name, first_hour)
-    )
-    for hour, entry, n in rows:
-        hours.setdefault(hour, {})[entry] = n
-    return hours
+    query = "SELECT hour, entry, n FROM account WHERE book = ? AND name = ? AND hour >= ?"
+    return nest_counts(db.execute(query, (book, name, first_hour)))
 
 
 def read_failed_attempts(

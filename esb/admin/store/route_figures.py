@@ -9,10 +9,11 @@ from contextlib import closing
 
 from msgspec import Struct
 
-from esb.admin.store.message_queries import QUEUE_STATES
+from esb.admin.store.message_queries import QUEUE_STATES, nest_counts
 from esb.engine.store.outbox.accounting import CLOSED_STATES, HOUR_S, IS_PROBE, ORIGIN_ENTRIES, PROBED_MESSAGES, hour_of
 from esb.engine.store.outbox.repairs import REPAIRS_BOOK
 from esb.engine.store.outbox.unsaved_counts import UNSAVED_BOOK
+from esb.engine.store.reader import as_of_one_moment
 from esb.engine.store.sqlite.selects import select_rows
 from esb.message.joined_rows import ROWS_BOOK
 
@@ -82,16 +83,12 @@ class AcceptedCounter:
 
     def count(self, db: sqlite3.Connection, hour: int) -> dict[str, int]:
         """The messages of each route in this hour and later. Probe messages are left out."""
-        db.execute("SAVEPOINT accepted")  # totals, hours and probes are read as of one moment
-        try:
+        with as_of_one_moment(db):  # totals, hours and probes must agree
             self._update(db, hour)
             counts = dict(self._counts)
             for name, n in db.execute(_PROBES, {"hour": hour}):
                 counts[name] = counts.get(name, 0) - n
-            return counts
-        finally:
-            if db.in_transaction:
-                db.execute("RELEASE accepted")
+        return counts
 
     def _update(self, db: sqlite3.Connection, hour: int) -> None:
         totals: dict[str, int] = dict(select_rows(db, "name, n", _TOTALS))
@@ -144,10 +141,7 @@ def count_by_queue(db: sqlite3.Connection) -> dict[str, int]:
 
 def read_repair_counts(db: sqlite3.Connection) -> dict[str, dict[str, int]]:
     """How often each field was repaired, by route."""
-    found: dict[str, dict[str, int]] = {}
-    for route, field, n in db.execute(_REPAIR_COUNTS):
-        found.setdefault(route, {})[field] = n
-    return found
+    return nest_counts(db.execute(_REPAIR_COUNTS))
 
 
 def read_unsaved_count(

@@ -75,6 +75,23 @@ def open_reader(folder: Path, *, seconds: float = 30.0) -> Iterator[Reader]:
         db.close()
 
 
+def query_store(folder: Path, call: Callable[..., T], /, *arguments: Any, **options: Any) -> T:
+    """Opens a store for one query. Raises as `open_reader`."""
+    with open_reader(folder) as reader:
+        return reader.query(call, *arguments, **options)
+
+
+@contextmanager
+def as_of_one_moment(db: sqlite3.Connection) -> Iterator[None]:
+    """Lets several queries see the same state of the store, also inside a transaction."""
+    db.execute("SAVEPOINT moment")
+    try:
+        yield
+    finally:
+        if db.in_transaction:
+            db.execute("RELEASE moment")
+
+
 def _time_limit(db: sqlite3.Connection, seconds: float) -> None:
     deadline = time.monotonic() + seconds
     db.set_progress_handler(lambda: int(time.monotonic() > deadline), _STEPS_PER_CHECK)

@@ -17,13 +17,11 @@ from msgspec.structs import replace
 
 from esb.admin.api.members import Members
 from esb.admin.control_bus import create_control_bus
-from esb.admin.endpoints import find_endpoint
-from esb.admin.serializers import to_plain
 from esb.clock import sleep_or_event
 from esb.config.model import Config
 from esb.engine.bus import Bus
 from esb.engine.peers import Disconnected
-from esb.errors import Busy, EsbError, describe
+from esb.errors import EsbError, describe
 from esb.features.alerts.causes import HeldCause
 from esb.features.alerts.channels import NotSent, send_notification
 from esb.features.alerts.conditions import Observation, check_conditions
@@ -73,15 +71,7 @@ async def run_alerts(bus: Bus) -> None:
 
 def group_reader(bus: Bus) -> ReadGroup:
     """Asks this member and all others. Its function raises Busy."""
-    members = Members(create_control_bus(bus))
-
-    async def read(path: str) -> Any:
-        _, response = await members.ask_all(find_endpoint("GET", path), {})
-        if "title" in response:
-            raise Busy(response["title"])
-        return {**response, "absent": to_plain(response.get("absent"))}
-
-    return read
+    return Members(create_control_bus(bus)).read
 
 
 class AlertWatcher:

@@ -10,6 +10,7 @@ from hashlib import sha256
 from typing import TypeVar
 from uuid import uuid4
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.config.model import TargetSpec
@@ -31,14 +32,13 @@ MAX_NOTED_NUMBERS = 4
 """Numbers that the note of a delivery names."""
 
 
-class Prepared:
+class Prepared(Struct, eq=False):
     """A delivery with its numbers. `tickets` name them at the owner of the counters."""
 
-    def __init__(self, delivery: Delivery, tickets: Sequence[bytes] = (), note: str = "") -> None:
-        self.delivery = delivery
-        self.tickets = tickets
-        self.note = note
-        self.sending: Sending | None = None
+    delivery: Delivery
+    tickets: Sequence[bytes] = ()
+    note: str = ""
+    sending: Sending | None = None
 
     def noted(self, receipt: Receipt | None) -> Receipt | None:
         """The receipt with the numbers in its note: the stored body does not have them."""

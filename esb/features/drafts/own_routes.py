@@ -2,19 +2,17 @@
 
 from __future__ import annotations
 
-from typing import Final, Literal, TypedDict, cast
+from typing import Final, Literal, TypedDict
 
 import msgspec
 
 from esb.admin.api.members import Members
 from esb.admin.control_bus import ControlBus
-from esb.admin.endpoints import find_endpoint
 from esb.admin.monitoring.incidents import list_incidents
 from esb.admin.monitoring.status import BusStatus
 from esb.admin.request_types import OnBehalf
-from esb.admin.serializers import format_time, to_plain
+from esb.admin.serializers import format_time
 from esb.config.model import Config
-from esb.errors import Busy
 from esb.features.drafts import queries
 from esb.features.drafts.draft import ApprovedRoute, actor_of
 
@@ -45,10 +43,7 @@ async def list_own_routes(control: ControlBus, request: OnBehalf) -> OwnRoutes:
     routes = [msgspec.json.decode(row.about, type=ApprovedRoute) for row in reversed(rows)]
     if not (own := [item for item in routes if actor_of(request) in (item.author, item.approver)]):
         return {"routes": []}
-    _, response = await Members(control).ask_all(find_endpoint("GET", "/status"), {})
-    if "title" in response:
-        raise Busy(response["title"])
-    status = cast(BusStatus, {**response, "absent": to_plain(response.get("absent"))})
+    status: BusStatus = await Members(control).read("/status")
     return {"routes": [_describe(item, status, control.config) for item in own]}
 
 

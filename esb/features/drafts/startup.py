@@ -6,14 +6,13 @@ import asyncio
 import sqlite3
 from collections.abc import Mapping, Sequence
 from functools import partial
-from pathlib import Path
 from typing import Final
 
 from esb.admin.control_bus import ControlBus
 from esb.admin.store.data_folder import RETIRED_FOLDER
 from esb.engine.bus import Bus
 from esb.engine.store.outbox.transaction import Transaction
-from esb.engine.store.reader import open_reader
+from esb.engine.store.reader import query_store
 from esb.engine.store.sqlite.locations import find_stores
 from esb.errors import StoreError
 from esb.features.drafts.draft import finish_draft, read_all, read_draft
@@ -45,14 +44,12 @@ async def import_drafts(bus: Bus) -> None:
     if workers.own_folder is None or workers.number != 1 or await bus.store.query(is_imported):
         return
 
-    def read(folder: Path) -> Records:
-        with open_reader(folder) as reader:
-            return reader.query(read_records)
-
     retired = max((workers.folder / RETIRED_FOLDER).glob("0-*"), default=None)
     if (folder := find_stores(workers.folder).get(0, retired)) is not None:
         try:
-            await bus.store.write(partial(import_records, records=await asyncio.to_thread(read, folder)))
+            await bus.store.write(
+                partial(import_records, records=await asyncio.to_thread(query_store, folder, read_records))
+            )
         except StoreError as error:
             bus.services.health("drafts", "degraded", f"the drafts in {folder} are not taken over: {error}")
 

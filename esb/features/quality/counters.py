@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections import Counter
 from functools import partial
 
+from msgspec import Struct
+
 from esb.engine.metrics import Counters
 from esb.engine.store.store import Store
 from esb.features.quality import daily_figures
@@ -52,25 +54,24 @@ class QualityCounters:
             raise
 
 
-class SourceCounters:
+class SourceCounters(Struct, frozen=True, eq=False):
     """Counts the messages of one source for its route, and under the source's own name."""
 
-    def __init__(self, counters: QualityCounters, name: str) -> None:
-        self._counters = counters
-        self._source = name
+    counters: QualityCounters
+    source: str
 
     def accepted(self, route: str, seconds: float, /) -> None:
-        self._counters.count(self._source, daily_figures.ACCEPTED)
-        self._counters.accepted(route, seconds)
+        self.counters.count(self.source, daily_figures.ACCEPTED)
+        self.counters.accepted(route, seconds)
 
     def duplicate(self, route: str, /) -> None:
-        self._counters.count(self._source, daily_figures.DUPLICATE)
-        self._counters.duplicate(route)
+        self.counters.count(self.source, daily_figures.DUPLICATE)
+        self.counters.duplicate(route)
 
     def refused(self, route: str, code: str, /) -> None:
         if is_message_error(code):
-            self._counters.count(self._source, daily_figures.REFUSED)
-        self._counters.refused(route, code)
+            self.counters.count(self.source, daily_figures.REFUSED)
+        self.counters.refused(route, code)
 
 
 def is_message_error(code: str) -> bool:

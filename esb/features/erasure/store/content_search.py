@@ -16,6 +16,7 @@ from decimal import Decimal
 from enum import Flag
 from functools import partial
 from io import BytesIO
+from itertools import chain
 from typing import IO, Any, Final
 from urllib.parse import unquote_to_bytes
 
@@ -142,7 +143,7 @@ class ContentSearch:
         try:
             if first.startswith(_ZIP):
                 return self._search_archive(first, pieces, depth + 1)
-            content = Decompressor("gzip" if first.startswith(_GZIP) else "deflate").unpack(_joined(first, pieces))
+            content = Decompressor("gzip" if first.startswith(_GZIP) else "deflate").unpack(chain([first], pieces))
             return self._search(self._limited(content), depth + 1)
         except _UNPACK_ERRORS:
             return Result.FOUND if self.is_in(first) else Result.UNREADABLE
@@ -168,7 +169,7 @@ class ContentSearch:
 
     def _search_archive(self, first: bytes, pieces: Iterator[bytes], depth: int) -> Result:
         file, result = BytesIO(), Result.NOTHING
-        for piece in _joined(first, pieces):
+        for piece in chain([first], pieces):
             if file.write(piece) and file.tell() > MAX_ARCHIVE_BYTES:
                 return Result.UNREADABLE
         with zipfile.ZipFile(file) as archive:
@@ -231,11 +232,6 @@ def _is_wide_text(text: str) -> bool:
 
 def _split_line(line: str) -> list[str]:
     return [cell.strip('\ufeff\r" ') for cell in _SEPARATOR.split(line)]
-
-
-def _joined(first: bytes, pieces: Iterator[bytes]) -> Iterator[bytes]:
-    yield first
-    yield from pieces
 
 
 def _leaves(tree: Any, name: str = "") -> Iterator[bytes]:
