@@ -42,6 +42,7 @@ if TYPE_CHECKING:
     )
     from esb.admin.messages.search import SearchResult
     from esb.admin.messages.waiting_reasons import WaitJson
+    from esb.admin.serializers import MessageJson
 
 
 MAX_CASES = 12
@@ -86,10 +87,10 @@ def _print_messages(response: MessageList, *, with_headers: bool = True) -> None
     print_table(rows, ["accepted", "id", "route", "state", "keys", "reason"], with_headers=with_headers)
 
 
-def _format_reason(item: Mapping[str, Any]) -> str:
+def _format_reason(item: MessageJson) -> str:
     """The reason of a message, with its place in a split message unless the reason names it."""
     place, reason = item.get("place", ""), item["reason"]
-    return str(reason) if re.search(rf"\b{place}\b", reason) else ": ".join(filter(None, (place, reason)))
+    return reason if re.search(rf"\b{place}\b", reason) else ": ".join(filter(None, (place, reason)))
 
 
 def _format_keys(keys: Mapping[str, str]) -> str:

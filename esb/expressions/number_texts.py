@@ -16,6 +16,7 @@ from esb.expressions.syntax_tree import Index, Macro, Name, Select
 from esb.expressions.value_codegen import Compiler, rule_of
 from esb.message.guesses import note_guess
 from esb.message.item_scope import body_scope, declared_field
+from esb.message.tree_rules import TreeRules
 from esb.message.value_rules import letters_of
 
 _MONTH: Final = "(?:0[1-9]|1[0-2])"
@@ -29,8 +30,6 @@ _OF_CALENDAR: Final = re.compile(
     | [3-5]\d{{4}}(?:\.\d+)?                                    # the day 46037 of a spreadsheet""",
     re.VERBOSE,
 ).fullmatch
-_WITHOUT_SECONDS: Final = ("hl7", "astm", "edifact", "x12")
-"""These formats write each time by the calendar."""
 
 
 def is_field(node: Any) -> bool:
@@ -79,7 +78,7 @@ def check_seconds(scope: Any, value: Any) -> None:
         if len(digits) == 8 and digits.isdigit() and day_of_number(int(digits)):
             return  # it is read as that day
         remedy = "write date(string(x), FORMAT) or hl7Time(x) for a date, or fromMillis(int(x) * 1000) for seconds"
-        if body_scope(scope).format in _WITHOUT_SECONDS or (isinstance(value, str) and len(digits) in (6, 8)):
+        if TreeRules.of(body_scope(scope).format).calendar_times or (isinstance(value, str) and len(digits) in (6, 8)):
             raise ExpressionError(f"timestamp() got the digits of a date, not seconds; {remedy}", code="M259")
         note_guess("timestamp() takes digits that spell a date for seconds since 1970", remedy, is_notice=True)
 

@@ -53,6 +53,8 @@ class TreeRules(Struct, frozen=True, kw_only=True):
     that the last choice of the path has chosen; `msgspec.UNSET` leaves the place as it is."""
     drop: Callable[[Any, TreePath], Any] | None = None
     """Replaces `TreePath.drop`. Both return the same object when the path reaches nothing, and never change a tree."""
+    calendar_times: bool = False
+    """Times are digits of the calendar, as in `2026011510`, so `timestamp()` never takes them for seconds."""
 
     @staticmethod
     def of(format: str) -> TreeRules:

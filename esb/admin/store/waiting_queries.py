@@ -31,7 +31,7 @@ _OF_STATE = {"waiting": _DUE, "parked": _HELD.format("parked"), "dead": _HELD.fo
 
 
 def count_joined_rows(db: sqlite3.Connection, target: str, state: str, known: Mapping[int, int]) -> dict[int, int]:
-    """The rows less one of each waiting, parked or dead delivery of a target. Those in `known` are not read again."""
+    """The rows beyond the first of each waiting, parked or dead delivery of a target. `known` is a cache."""
 
     def count(row: int) -> int:
         return count_joined(read_params(select_value(db, "SELECT params FROM delivery WHERE id = ?", (row,))).values)

@@ -137,7 +137,12 @@ def esb_codecs() -> list[Component[Any]]:
             reach=Reach.nothing,
             reading=frozenset({"many", "max_size"}),
             writing=frozenset({"newline"}),
-            tree=TreeRules(numbered=True, messages=MESSAGES, of_message=lambda name: len(name) == 1 and name.isupper()),
+            tree=TreeRules(
+                numbered=True,
+                messages=MESSAGES,
+                of_message=lambda name: len(name) == 1 and name.isupper(),
+                calendar_times=True,
+            ),
             traits=lambda options: ["own days"],
             open=open_codec,
             sample=Sample(body=RESULT * 2, media_type=AstmCodec.media_type, parts=MESSAGES),

@@ -125,7 +125,7 @@ def esb_codecs() -> list[Component[Any]]:
             reading=frozenset({"max_size", "tolerate"}),
             writing=frozenset({"newline", "separators", "counter"}),
             joins=True,
-            tree=TreeRules(messages="messages", of_message=_is_of_message, put=_put, drop=_drop),
+            tree=TreeRules(messages="messages", of_message=_is_of_message, put=_put, drop=_drop, calendar_times=True),
             numbering=_numbering(STANDARDS[name]),
             traits=lambda options: ["own days"],
             open=_open_codec,

@@ -433,6 +433,7 @@ def esb_codecs() -> list[Component[Any]]:
             writing=frozenset({"file_header"}),
             joins=True,
             tree=TreeRules(
+                calendar_times=True,
                 numbered=True,
                 messages=MESSAGES,
                 of_message=is_of_message,
