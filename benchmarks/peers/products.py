@@ -61,7 +61,8 @@ class Product:
     """`keeps` is what holds a message once its sender is told that it is taken; `missing` says what has to be
     installed, "" for nothing; `command` is for a job, by the name of its routes; `jobs` are those that it does, and in
     `slow_jobs` it is far behind. `consumers` is the number of its members in a group of Kafka. Its table in
-    PostgreSQL has the further columns and constraints `table_elements`, which refuse a row if it `is_refused`."""
+    PostgreSQL has the further columns and constraints `table_elements`, which refuse a row if it `is_refused`. If it
+    `replaces`, each file takes the place of the rows before it."""
 
     name: str
     keeps: str
@@ -74,6 +75,7 @@ class Product:
     environment: Mapping[str, str] = field(default_factory=dict)
     table_elements: Sequence[str] = ()
     is_refused: Callable[[int], bool] = lambda number: False
+    replaces: bool = False
 
 
 def esb(python: str = sys.executable) -> Product:
@@ -144,6 +146,7 @@ def ways_to_sql() -> list[Product]:
     mapped = {"[route.sales]": f"{SALE_MAP}\n[route.sales]", "{ write": '{ map = "sale" }, { write'}
     return [
         esb_to_sql("esb with size and a map", size | mapped | {id_column: ""}),
+        replace(esb_to_sql("esb replacing with a map", mapped | {id_column: 'replace = "all"'}), replaces=True),
         esb_to_sql("esb with batch", {id_column: "batch = { count = 500 }"}),
         esb_to_sql("esb with size", size | {id_column: ""}),
         replace(

@@ -42,8 +42,9 @@ class SqlTables:
         await self._connection.execute("CHECKPOINT")
 
     async def count(self, *names: str) -> int:
-        """The committed rows in them together."""
-        return sum([await self._connection.fetchval(f"SELECT count(*) FROM {name}") for name in names])
+        """The committed rows in them together, with those that were replaced."""
+        count = "coalesce(max(id), 0)" if self._product.replaces else "count(*)"
+        return sum([await self._connection.fetchval(f"SELECT {count} FROM {name}") for name in names])
 
     async def take(self, *names: str) -> list[Came]:
         """All their rows, each as a line of CSV."""

@@ -106,6 +106,7 @@ class Trial:
         self.running_bus = BusProcess(place.folder, product.command(job.routes, place), environment, fork=False)
         self.owed: set[int] = set()
         self.refused: set[int] = set()
+        self._replaced: set[int] = set()
         self._product = product
         self._place = place
         self.queues = queues
@@ -126,6 +127,7 @@ class Trial:
                 assert not isinstance(self.queues, SqlTables)
                 await self.queues.fill("orders", bodies)
         self.refused.update(filter(self._product.is_refused, numbers))
+        self._replaced = set(self.owed) if self._product.replaces else set()
         self.owed.update(set(numbers) - self.refused)
 
     async def send(self, requests: list[Request]) -> Mark:
@@ -206,7 +208,7 @@ class Trial:
     async def verdict(self) -> Verdict:
         """What came out, held against what is owed."""
         came = self._sink.take() if self.job.senders else await self.queues.take(*self.job.queues)
-        return judge(self.job, self.owed, came)
+        return judge(self.job, self.owed - self._replaced, came)
 
 
 def open_outputs(node: Broker, product: Product, prefix: str) -> AbstractAsyncContextManager[Outputs]:
