@@ -30,12 +30,13 @@ Listener = Callable[[Guess], None]
 
 class Work(Struct, frozen=True, gc=False):
     """The code that runs for a bus: the `place` of its step, target or source, and its message, as far as there is one.
-    `report` takes the notices of that bus."""
+    `report` takes the notices of that bus. `find_uid` stands for `uid` in the work on many rows."""
 
     report: Listener
     place: tuple[str | int, ...] = ()
     route: str = ""
     uid: str = ""
+    find_uid: Callable[[], str] = str
 
 
 def ignore_guess(guess: Guess) -> None:

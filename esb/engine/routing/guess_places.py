@@ -66,7 +66,7 @@ def add_origin(guess: Guess) -> MadeGuess:
         first, *others = fields or ["x"]
         also = f", and the same for {', '.join(others)}" if others else ""
         guess = replace(guess, remedy=guess.remedy.replace("FIELD", first) + also)
-    return MadeGuess(guess, text, work.place, work.route, work.uid)
+    return MadeGuess(guess, text, work.place, work.route, work.uid or work.find_uid())
 
 
 def _fields_of(node: Any) -> list[Any]:

@@ -7,14 +7,14 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from msgspec.structs import astuple, replace
+from msgspec.structs import replace
 
 from esb.engine.routing.compiled_route import CompiledRecipients, CompiledRoute
 from esb.engine.routing.message_keys import fill_business_keys
 from esb.engine.routing.planner import Planner, Unplanned
 from esb.engine.routing.step_runner import PLUGIN_ERRORS
 from esb.engine.staged.row_parts import Row
-from esb.message.guesses import WORK, Work
+from esb.message.guesses import WORK
 from esb.message.joined_rows import RowPlace
 from esb.message.message import Message, Part, RowScope
 from esb.plugin.watchdog import GuardedCall
@@ -50,31 +50,31 @@ class AlikeRows:
         if not (model.is_usual and has_keys and model.plan.source is pattern.source):
             return
         self._model, self._scope = model, RowScope(planner.scope(pattern), self._own_message)
-        self._stages = [(planner.work_on(""), self._fill_keys)] if planner.route.part_keys else []
+        work = replace(planner.work_on(""), find_uid=self._find_uid)
+        self._stages = [(work, self._fill_keys)] if planner.route.part_keys else []
         for step in planner.route.section_after(planner.route.split_index or 0)[0]:
             found = step.members.for_rows and step.members.for_rows(message, self._own_message)
             if not found or planner.is_watched(step):
                 return
-            self._stages.append((replace(planner.work_on(""), place=step.spec.place), found[0]))
+            self._stages.append((replace(work, place=step.spec.place), found[0]))
             message = found[1]
         if self._finders:
-            self._stages.append((planner.work_on(""), self._find_order_keys))
+            self._stages.append((work, self._find_order_keys))
         self.source = pattern.source
 
-    def to_row(self, part: Part, place: RowPlace, uid: str, tree: Any) -> Row:
+    def to_row(self, part: Part, place: RowPlace, tree: Any) -> Row:
         """A row for `plan`. Its `data` is its body between the steps."""
-        return Row(self._model.plan, self._model.kind, place, uid, part.raw, {}, tree, None, part)
+        return Row(self._model.plan, self._model.kind, place, part.raw, {}, tree, None, part)
 
     def plan(self, items: list[Row | Unplanned], call: GuardedCall) -> None:
         """Passes the rows through one stage after the other, each row within a time limit. One that fails is replaced
         by an `Unplanned`: its own plan has the error again, and names the cause. The caller restores `WORK`."""
         for work, convert in self._stages if self.source is not None else ():
-            report, place, route, _ = astuple(work)
+            WORK.set(work)
             for at, row in enumerate(items):
                 if type(row) is Row:
                     self._row = row
                     call.renew(len(row.raw))
-                    WORK.set(Work(report, place, route, row.uid))
                     try:
                         row.data = convert(row.data)
                     except PLUGIN_ERRORS:
@@ -94,6 +94,9 @@ class AlikeRows:
     def _begin_alone(self) -> Unplanned:
         assert self._row.part is not None
         return self._begin(self._row.part, self._row.place[2], self._row.place[0])
+
+    def _find_uid(self) -> str:
+        return self._row.uid
 
     def _own_message(self) -> Message:
         return self._begin_alone().message

@@ -510,7 +510,7 @@ class PartReader:
         if self._has_new_about(part) or part.memory is not None or part.annotate is not None:
             return self._to_message(part, last)
         place = index, self._count or part.count, last, part.line
-        return alike.to_row(part, place, self._uids.uid(index), tree_from(pattern.codec, part.tree))
+        return alike.to_row(part, place, tree_from(pattern.codec, part.tree))
 
     def _has_new_about(self, part: Part) -> bool:
         return part.about is not self._about and bool(part.about or self._about)

@@ -33,7 +33,6 @@ class Row(Struct):
     plan: NewMessage
     kind: Hashable
     place: RowPlace
-    uid: str
     raw: bytes
     keys: BusinessKeys
     data: bytes | None = None
@@ -66,6 +65,10 @@ class Row(Struct):
     def body_of(self, at: int) -> bytes:
         """The body of a delivery, for a row without `data`."""
         return (self.plan.deliveries[at].body or self.plan.body).data or b""
+
+    @property
+    def uid(self) -> str:
+        return NumberedUids(self.plan.parent or "", "part").uid(self.place[0])
 
     @property
     def name(self) -> str:
@@ -131,7 +134,7 @@ def read_row(new: NewMessage, targets: Mapping[str, CompiledTarget] | None = Non
     decisions, way = _decode(new.trace), _way_of(new, targets)
     assert decisions.part is not None
     place, decisions.part = decisions.part, None
-    return Row(new, way and (way, _encode(decisions), id(new.source)), place, new.uid, new.body.data or b"", new.keys)
+    return Row(new, way and (way, _encode(decisions), id(new.source)), place, new.body.data or b"", new.keys)
 
 
 def _way_of(new: NewMessage, targets: Mapping[str, CompiledTarget] | None) -> bytes | None:

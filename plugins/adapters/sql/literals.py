@@ -25,7 +25,9 @@ def literals(column: Sequence[Any]) -> Iterable[str | None]:
         return column
     if types == {date}:
         return map({day: str(day) for day in set(column)}.get, column)
-    return map(str if types == {int} else literal, column)
+    if types <= {int, Decimal} and "E" not in "".join(texts := list(map(str, column))):
+        return texts
+    return map(literal, column)
 
 
 def literal(value: Any) -> str | None:
