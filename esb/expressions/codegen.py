@@ -402,7 +402,7 @@ class ExpressionCompiler:
         if isinstance(node.index, Constant) and type(node.index.value) is int and node.index.value >= 0:
             quick = f"{operand}[{index}] if type({operand}) is list else get_item({operand}, {index})"
             return self.assign(quick, node, operand)
-        if isinstance(node.index, Constant) and type(node.index.value) is str:
+        if isinstance(node.index, Constant) and type(node.index.value) is str and node.index.value != TEXT_KEY:
             is_there = f"type({operand}) is dict and {index} in {operand}"
             return self.assign(f"{operand}[{index}] if {is_there} else get_item({operand}, {index})", node, operand)
         return self.assign(f"get_item({operand}, {index})", node, operand)

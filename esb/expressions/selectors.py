@@ -13,7 +13,7 @@ from esb.expressions.operators import Meter, TypeMismatch
 from esb.expressions.syntax_tree import Call, Index, Select, Selector, is_same_expression
 from esb.expressions.tree_access import KeyAbsent, is_bare_element, list_index, position_owner, unwrap_optional
 from esb.message.absent_list import find_similar_name
-from esb.message.element_text import TEXT_KEY, element_text
+from esb.message.element_text import TEXT_KEY, element_text, note_cut_text
 from esb.message.item_scope import body_scope
 from esb.message.path_choice import PathChoice
 from esb.message.positions import is_position
@@ -156,6 +156,8 @@ def _fields(scope: Any, values: Sequence[Any], name: str, *, is_list: bool) -> l
     if any(type(owner) is bytes for owner in owners):
         raise TypeMismatch("[]", b"")
     maps = [owner for owner in owners if isinstance(owner, Mapping)]
+    for owner in maps if name == TEXT_KEY else ():
+        note_cut_text(owner, name)
     found = [owner[name] for owner in maps if name in owner]
     if values and not found and (not is_list or (maps and find_similar_name(name, maps[0], ""))):
         raise KeyAbsent(maps[0] if maps else {}, name)

@@ -10,7 +10,7 @@ from typing import Any, Final, NoReturn
 from esb.errors import ExpressionError
 from esb.expressions.operators import ABSENT, Meter, TypeMismatch, find
 from esb.expressions.values import NONE, KeyedMap, Optional, describe_value
-from esb.message.element_text import TEXT_KEY, element_text, is_attribute
+from esb.message.element_text import TEXT_KEY, element_text, is_attribute, note_cut_text
 from esb.message.item_scope import body_scope
 from esb.message.positions import numbered_parts
 from esb.message.tree_rules import TREE_RULES
@@ -46,6 +46,7 @@ def get_item(operand: Any, key: Any) -> Any:
         found = find(operand, key)
         if found is ABSENT:
             raise KeyAbsent(operand, key)
+        note_cut_text(operand, key)
         return found
     if isinstance(operand, (list, tuple)):
         place = list_index(key)
@@ -85,6 +86,7 @@ def list_index(key: Any) -> int:
 def get_optional_field(operand: Any, field: str) -> Optional:
     """`operand.?field`: none when the field is absent."""
     if isinstance(operand, Mapping):
+        note_cut_text(operand, field)
         return Optional(True, operand[field]) if field in operand else NONE
     if type(operand) is Optional:
         return get_optional_field(operand.value, field) if operand.has_value else operand
@@ -102,6 +104,7 @@ def get_optional_item(operand: Any, key: Any) -> Optional:
         return Optional(True, operand[place]) if 0 <= place < len(operand) else NONE
     if isinstance(operand, Mapping):
         found = find(operand, key)
+        note_cut_text(operand, key)
         return NONE if found is ABSENT else Optional(True, found)
     if is_bare_element(operand, key):
         return get_optional_item({TEXT_KEY: operand}, key)

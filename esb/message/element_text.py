@@ -7,6 +7,8 @@ from __future__ import annotations
 
 from typing import Any, Final
 
+from esb.message.guesses import note_guess
+
 TEXT_KEY: Final = "#text"
 
 
@@ -25,6 +27,15 @@ def operand_text(value: Any) -> Any:
     if type(value) is dict and value and _has_no_children(value):
         return value.get(TEXT_KEY, "")
     return element_text(value)
+
+
+def note_cut_text(element: Any, key: Any) -> None:
+    """Gives a notice if `key` reads the `#text` of an element such as `Do <b>not</b>`. Only a text behind a child shows
+    that the children are a part of the text, so this one ends before them."""
+    is_first_part = key == TEXT_KEY and type(element) is dict and key in element and "#mixed" not in element
+    if is_first_part and any(value for name, value in element.items() if name != key and not is_attribute(name)):
+        remedy = 'before the read, set a header to xpath("string(PATH)") for all, or to xpath("PATH/text()")'
+        note_guess("the #text of an element ends before its first child", remedy, is_notice=True)
 
 
 def key_text(value: Any) -> str:

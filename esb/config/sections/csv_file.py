@@ -131,6 +131,8 @@ class CsvFile:
         self.name = f"{LOOKUPS_FOLDER}/{path.name}"
         self.columns: tuple[str, ...] = ()
         self.rows: list[CsvRecord] = []
+        self._header_width = 0
+        self._widths: dict[int, CsvRecord] = {}  # the first row with each number of cells
         self._fault_count = 0
         self._error_count = 0
         self._path = path
@@ -233,6 +235,10 @@ class CsvFile:
             start = CsvRecord([], "", 1)
             self.report_fault(start, 0, "E351", "the file is empty", "the first line must have the column names")
         self._warn_about_late_quotes()
+        if len(self._widths) > 1 and not self._max_rows:  # a warning would refuse an upload
+            hint = f'put quotes around a cell that contains "{self._delimiter}", or remove the empty cells at the end'
+            message = "the row is longer than others, so its cells may be shifted"
+            self.report_fault(self._widths[max(self._widths)], 0, "W955", message, hint, severity="warning")
 
     def _warn_about_late_quotes(self) -> None:
         find = self._dialect.find_late_quote
@@ -252,6 +258,7 @@ class CsvFile:
         return record.line == 1 and record.is_separator_line(self._delimiter)
 
     def _read_header(self, record: CsvRecord) -> None:
+        self._header_width = len(record.cells)
         width = max(record.named_width(), 2)  # one name and empty cells are a title: column 2 is reported
         self.columns = tuple([cell.strip() for cell in record.cells[:width]])
         for index, name in enumerate(self.columns):
@@ -261,13 +268,14 @@ class CsvFile:
                 self.report_fault(record, index, "E351", message, hint)
 
     def _add_row(self, record: CsvRecord) -> None:
-        cells, width = record.cells, len(self.columns)
+        cells, width, given = record.cells, len(self.columns), len(record.cells)
         if not "".join(cells[width:]).strip():
             del cells[width:]
         if tuple([cell.strip() for cell in cells]) == self.columns:
             return
         if len(cells) == width:
             self.rows.append(record)
+            self._widths.setdefault(max(given, self._header_width), record)
             return
         message = f"the row has {len(cells)} cells, but the file has {len(self.columns)} columns"
         hint = f'put quotes around a cell that contains "{self._delimiter}"'

@@ -72,6 +72,8 @@ class RowReader:
         self._repeated_header: str | None = None
         self.columns: Sequence[str] = options.columns
         self._unnamed_count = 0
+        self._long_rows: dict[int, tuple[int, int]] = {}  # for a number of cells: how many rows, and the last line
+        self._bad_count = 0
         self.row_count = 0
         self.sums = dict.fromkeys(options.sums, Decimal(0))
         self.first_fault: DecodeError | None = None
@@ -102,6 +104,7 @@ class RowReader:
                     yield from self._rows_of_block(*block)
         if options.foot is None and not self._added_at:
             note_totals(list(tail), self.row_count)
+        self._note_long_rows()
         self.foot = [_checked_cells(record) for record in waiting]
         if waiting and not options.has_totals:
             if last is None:
@@ -110,9 +113,18 @@ class RowReader:
                 header.check_foot_is_unlike_row(waiting[0], last)
 
     def _noted(self, row: Row | BadRow) -> Row | BadRow:
-        if self.first_fault is None and isinstance(row, BadRow):
-            self.first_fault = row.error
+        if isinstance(row, BadRow):
+            self.first_fault = self.first_fault or row.error
+            self._bad_count += 1
         return row
+
+    def _note_long_rows(self) -> None:
+        """A delimiter in a cell without quotes shifts the cells behind it. If the last column is empty, the only sign
+        is that the row is longer than others."""
+        long_count, line = min(self._long_rows.values(), default=(0, 0))
+        if 0 < long_count < self.row_count - self._bad_count and not self._options.pad:
+            remedy = f'put quotes around the cell if line {line} has a delimiter in one, or else write short = "pad"'
+            note_guess("a row that is longer than others only ends in empty cells", remedy, is_notice=True)
 
     def _rows_of_block(self, cells: list[list[str]], texts: list[str]) -> Iterator[Row | BadRow]:
         """The rows of the lines that the reader has just read."""
@@ -266,6 +278,8 @@ class RowReader:
             message = self._length_fault(record)
             if message:
                 return BadRow(DecodeError(message, code="M217", line=record.line), record.text, record.line)
+            if len(cells) > len(columns) + self._unnamed_count:
+                self._long_rows[len(cells)] = (self._long_rows.get(len(cells), (0, 0))[0] + 1, record.line)
             cells = cells[: len(columns)] + [""] * (len(columns) - len(cells))
         null = self._options.null
         values: dict[str, Any] = dict(zip(columns, cells, strict=True))

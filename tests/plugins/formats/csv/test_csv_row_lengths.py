@@ -8,6 +8,7 @@ import pytest
 from support.open_codecs import csv_codec
 
 from esb import BadPart, DecodeError
+from esb.message.guesses import Guess, noting_guesses
 
 STOCK = [{"sku": "A-1", "qty": "5"}, {"sku": "B-2", "qty": "7"}]
 
@@ -45,3 +46,36 @@ def test_a_last_row_without_a_line_end_is_never_filled_up() -> None:
     """The file can have been cut off there."""
     with pytest.raises(DecodeError, match="line 2 has 2 cells"):
         csv_codec(short="pad").decode(b"no,name,remark\n2,Nu")
+
+
+@pytest.mark.parametrize("is_split", [False, True])
+@pytest.mark.parametrize(
+    ("text", "options", "line"),
+    [
+        ("sku,price,note\nA,1,50,\nB,2,\n", {}, 2),
+        ("sku,price,note\nB,2,,\nC,3,,\nA,1,50,,\n", {}, 4),
+        ("sku,price,note,\nB,2,,\nA,1,50,,\n", {}, 3),
+        ("B,2,\nA,1,50,\n", {"header": False, "columns": ["sku", "price", "note"]}, 2),
+        ('sku,price,note\nA,"1,50",\nB,2,\n', {}, None),
+        ("sku,price,note\nA,1,x,\nB,2,,\n", {}, None),
+        ("sku,price,note,\nA,1,x,\nB,2,x\n", {}, None),
+        ("sku,price,note\nA,1,50,\nB,2,\n", {"short": "pad"}, None),
+    ],
+)
+def test_a_row_with_more_cells_than_the_others_may_be_shifted(
+    text: str, options: dict[str, Any], line: int | None, is_split: bool
+) -> None:
+    found: list[Guess] = []
+    codec = csv_codec(foot=0, **options)
+    with noting_guesses(found.append):
+        rows = list(codec.parts([text.encode()], "rows")) if is_split else codec.decode(text.encode()).tree["rows"]
+    assert not any(isinstance(row, BadPart) for row in rows)
+    assert [f"line {line} " in guess.remedy for guess in found if guess.is_notice] == ([True] if line else [])
+
+
+def test_a_rejected_row_does_not_make_the_others_look_shifted() -> None:
+    found: list[Guess] = []
+    with noting_guesses(found.append):
+        parts = list(csv_codec().parts([b"sku,note\nA,x,\nB\nC,y,\n"], "rows"))
+    assert [isinstance(part, BadPart) for part in parts] == [False, True, False]
+    assert not found

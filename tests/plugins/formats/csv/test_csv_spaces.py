@@ -78,3 +78,21 @@ def test_a_table_skips_spaces_before_a_quote_and_warns_of_a_tab(tmp_path: Path, 
     (tmp_path / "lookups/parts.csv").write_text(f"sku,name\n{row}\n")
     file = written(tmp_path, HEAD + '[lookup.parts]\ncsv = "parts.csv"\nkey = "sku"\n')
     assert [problem.code for problem in find_problems(file, registry()) if problem.code not in WHOLE] == codes
+
+
+@pytest.mark.parametrize(
+    ("rows", "codes"),
+    [
+        ("A,1,50,\nB,2,", ["W955"]),
+        ("B,2,,\nA,1,50,,", ["W955"]),
+        ('A,"1,50",\nB,2,', []),
+        ("A,1,x,\nB,2,,", []),
+    ],
+)
+def test_a_table_warns_of_a_row_that_is_longer_than_the_others(tmp_path: Path, rows: str, codes: list[str]) -> None:
+    content = f"sku,price,note\n{rows}\n"
+    (tmp_path / "lookups").mkdir()
+    (tmp_path / "lookups/parts.csv").write_text(content)
+    file = written(tmp_path, HEAD + '[lookup.parts]\ncsv = "parts.csv"\nkey = "sku"\n')
+    assert [problem.code for problem in find_problems(file, registry()) if problem.code == "W955"] == codes
+    assert len(read_table("parts.csv", content.encode(), FileForm(), max_rows=10).rows) == 2

@@ -8,6 +8,8 @@ import pytest
 from support.open_codecs import json_codec, xml_codec
 
 from esb import EncodeError
+from esb.expressions import Environment
+from esb.message.guesses import Guess, noting_guesses
 
 NOTE = b"<Job><Note>Do <b>not</b> ring <i>before <u>noon</u></i>.</Note><Street>Mill Lane 3<br/>Dover</Street></Job>"
 
@@ -62,3 +64,24 @@ def test_texts_that_are_nested_again_and_again_are_refused() -> None:
     deep = b"<a>" * 60 + b"x" * 5_000_000 + b"<b/>y</a>" * 60
     with pytest.raises(Exception, match='write mode = "jsonml"'):
         xml_codec().decode(deep)
+
+
+@pytest.mark.parametrize(
+    "expression", ['body.Note["#text"]', 'body.Note[?"#text"].orValue("")', 'body.Note[*]["#text"].join("")']
+)
+@pytest.mark.parametrize(
+    ("note", "text", "has_notice"),
+    [
+        ("<Note>Do <b>not</b></Note>", "Do ", True),
+        ("<Note>Do <b>not</b> ring</Note>", "Do not ring", False),
+        ('<Note by="Ann">Ring<br/></Note>', "Ring", False),
+        ("<Note>Ring</Note>", "Ring", False),
+    ],
+)
+def test_a_text_that_ends_in_an_element_is_not_cut_in_silence(
+    expression: str, note: str, text: str, has_notice: bool
+) -> None:
+    found: list[Guess] = []
+    with noting_guesses(found.append):
+        assert Environment().compile(expression).evaluate({"body": xml_codec().decode(note.encode()).tree}) == text
+    assert any(guess.is_notice for guess in found) == has_notice
