@@ -173,7 +173,7 @@ class Secrets:
             case "env":
                 value = os.environ.get(rest)
                 if value is None:
-                    raise SecretMissing(f'secret "{name}": the environment has no {rest}')
+                    raise SecretMissing(f'secret "{name}": the environment variable {rest} is not set')
                 return value
             case "file":
                 return self._read_file(name, self._folder / rest)

@@ -87,7 +87,9 @@ def check_name(kind: str, name: Any, known: Iterable[str]) -> str:
     """Returns the name. Raises UnknownName, with the most similar known name."""
     names = list(known)
     if name not in names:
-        raise UnknownName(f"there is no {kind} {name!r:.60}; {suggest_word(name, names) if names else 'there is none'}")
+        raise UnknownName(
+            f"there is no {kind} {name!r:.60}; {suggest_word(name, names) if names else 'none is defined'}"
+        )
     return str(name)
 
 

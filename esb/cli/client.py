@@ -76,7 +76,9 @@ def call_api(
     except NoResponse as error:
         raise CommandError(str(error), 3) from error
     except (ConnectionError, FileNotFoundError) as error:
-        raise CommandError(f"the bus cannot be reached ({error}); is it running? esb run", 3) from error
+        raise CommandError(
+            f"the bus cannot be reached ({error}); if it is not running, start it with esb run", 3
+        ) from error
     except StoreKeyMissing as error:
         raise CommandError(f"{error.code} {error}", 3) from error
     except StoreError as error:

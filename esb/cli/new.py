@@ -158,7 +158,7 @@ def _collect_values(spec: TemplateSpec, target: str | None, given: Sequence[str]
     if target is not None:
         target_names = [name for name, parameter in spec.params.items() if parameter.type == "target"]
         if not target_names:
-            raise CommandError(f"this template has no target; {suggest_name('', spec.params)}", 2)
+            raise CommandError("this template has no target; leave out the target, or choose another template", 2)
         values[target_names[0]] = target
     for item in given:
         name, equals, value = item.partition("=")

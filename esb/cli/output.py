@@ -57,7 +57,7 @@ def as_command_errors() -> Iterator[None]:
 def require_known(kind: str, name: str, known: Collection[str]) -> None:
     """Ends the command with 2 when the configuration lacks this route or target."""
     if name not in known:
-        raise CommandError(f"there is no {kind} {name}; there is {', '.join(known)}", 2)
+        raise CommandError(f"there is no {kind} {name}; choose one of {', '.join(known)}", 2)
 
 
 def print_response(response: T, as_json: bool, text: Callable[[T], None]) -> None:

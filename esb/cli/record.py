@@ -83,7 +83,7 @@ def _resolve(config: Config, name: str) -> tuple[Literal["route", "target"], str
     if (route := name.removeprefix("route:")) in config.routes:
         return "route", route
     known = ", ".join([*config.targets, *config.routes])
-    raise CommandError(f"there is no target or route {name}; there is {known}", 2)
+    raise CommandError(f"there is no target or route {name}; choose one of {known}", 2)
 
 
 def _wait_for(config: Config, kind: str, name: str, count: int) -> list[Recorded]:

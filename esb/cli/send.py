@@ -127,4 +127,4 @@ def _print_dry_run(response: DryRun) -> None:
     if parts:
         states = Counter(STATE_NAMES.get(str(item["state"]), item["state"]) for item in parts)
         counts = ", ".join(f"{count} {'part' if count == 1 else 'parts'} {state}" for state, count in states.items())
-        print_line(f"=> {counts}, the first for: {parts[0]['reason']}")
+        print_line(f"=> {counts}; the first reason is: {parts[0]['reason']}")

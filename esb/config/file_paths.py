@@ -89,7 +89,7 @@ def find_config(given: Path | None, environ: Mapping[str, str]) -> Path:
     for place in (Path("routes.toml"), SYSTEM_WIDE):
         if place.is_file():
             return place
-    hint = f"name one with -f or ESB_CONFIG, or create one with esb init shop; {SYSTEM_WIDE} does not exist either"
+    hint = f"{SYSTEM_WIDE} does not exist either; create one with esb init shop, or name one with -f or ESB_CONFIG"
     raise ConfigError(Problem("E103", "there is no routes.toml here", hint))
 
 

@@ -297,7 +297,10 @@ class ConfigBuilder:
         version = self._merged.get("esb")
         if version is None:
             self._diagnostics.add(
-                (), "E106", "the format version is missing", f"begin the file with esb = {LATEST_FORMAT}"
+                (),
+                "E106",
+                "the file does not state the version of its format",
+                f"begin the file with esb = {LATEST_FORMAT}",
             )
         elif not is_format(version):
             newer = type(version) is int and version > LATEST_FORMAT
@@ -324,8 +327,10 @@ class ConfigBuilder:
             if isinstance(value, dict):
                 found.append((name, value))
             else:
-                message = f'"{name}" cannot be in [{key}] itself'
-                hint = keys.explain_misplaced(self._diagnostics, (key,), name) or f"put it under a [{key}.NAME]"
+                message = f'[{key}] contains only named sections, but "{name}" is not a section'
+                doubled = isinstance(value, list) and any(isinstance(item, dict) for item in value)
+                remedy = f"write [{key}.{name}] with single brackets" if doubled else f"put it under a [{key}.NAME]"
+                hint = keys.explain_misplaced(self._diagnostics, (key,), name) or remedy
                 self._diagnostics.add((key, name), "E115", message, hint, key=True)
         return found
 
@@ -373,7 +378,13 @@ class ConfigBuilder:
     def _check_default_retry(self, defaults: Defaults, retry: Mapping[str, RetryPolicy]) -> None:
         if defaults.retry not in retry:
             message = f'no retry policy named "{defaults.retry}"'
-            self._diagnostics.add(("defaults", "retry"), "E208", message, suggest_name(defaults.retry, retry), offset=0)
+            self._diagnostics.add(
+                ("defaults", "retry"),
+                "E208",
+                message,
+                suggest_name(defaults.retry, retry, f"retry.{defaults.retry}"),
+                offset=0,
+            )
 
     def _read_list(self, key: str, read: Callable[[Any, Place], S | None]) -> tuple[S, ...]:
         """Reads the sections `[[key]]`, and leaves out the invalid ones."""

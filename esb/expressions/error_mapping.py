@@ -233,7 +233,7 @@ class ErrorMapper:
     def _no_value_error(self, node: Any, argument: int) -> MissingField:
         part = _operands(node)[min(argument, len(_operands(node)) - 1)]
         holder = self._source(part)
-        message = f"{holder} has no value; default({holder}, ...) gives one"
+        message = f"{holder} has no value; write default({holder}, ...) to supply one"
         return MissingField(message, text=self._text, offset=part.start, place=holder)
 
     def _no_fields_error(self, node: Select, owner: Any) -> ExpressionError:

@@ -76,7 +76,7 @@ def _format_clause(scope: Any, clause: re.Match[str], remaining: Iterator[Any], 
     if verb == "s":
         text = "" if by_value and not isinstance(value, str) and _is_empty(value) else to_display_text(value)
     elif by_value and verb in "dfe" and _is_empty(value):
-        raise MissingField(f"format(): %{verb} got a field without a value; default(x, 0) gives one")
+        raise MissingField(f"format(): %{verb} got a field without a value; write default(x, 0) to supply one")
     else:
         text = _format_value(verb, _as_number(scope, value, verb, by_value), int(precision or 6), by_value)
     return _with_width(text, flags, int(width or 0), is_number=verb != "s") if flags or width else text

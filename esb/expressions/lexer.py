@@ -192,7 +192,7 @@ def _unknown_character(text: str, place: int) -> ExpressionProblems:
     if letter == "=" and text[place + 1 : place + 2] == ">":
         return syntax_error(text, place, place + 2, "there is no =>", "write list.map(x, x.field)")
     if letter == "=":
-        return syntax_error(text, place, place + 1, "a single =", "compare with ==")
+        return syntax_error(text, place, place + 1, "a single = is not a comparison", "write ==")
     if letter in "\"'":
         return syntax_error(text, place, len(text), "a text that is not closed", f"it ends with another {letter}")
     if letter in "&|":

@@ -118,16 +118,16 @@ class Parser:
     def _unexpected(self, wanted: str = "") -> ExpressionProblems:
         token, before = self._current, self._tokens[self._position - 1] if self._position else None
         if token.kind == "end":
-            return self._error(token, "the expression ends too early" if before else "an empty expression")
+            return self._error(token, "the expression ends too early" if before else "the expression is empty")
         shown = f'"{token.text}"' if token.kind != "literal" else self.text[token.start : token.end][:40]
         if token.kind == "name" and token.text in _OPERATOR_WORDS:
-            return self._error(token, f"{shown} is no operator", f"write {_OPERATOR_WORDS[token.text]}")
+            return self._error(token, f"{shown} is not an operator", f"write {_OPERATOR_WORDS[token.text]}")
         if before is not None and before.end == token.start and before.kind == "literal" and token.kind == "name":
             whole = f"{before.text}{token.text}"
-            hint = f'a text is "{whole}", a span of time duration("{whole}")'
+            hint = f'write "{whole}" for a string, or duration("{whole}") for a duration'
             return self._error(token, f"{whole} is not a number", hint)
         if token.kind == "name" and token.text.lower() in _OPERATOR_HINTS:
-            return self._error(token, f"{shown} is no operator", _OPERATOR_HINTS[token.text.lower()])
+            return self._error(token, f"{shown} is not an operator", _OPERATOR_HINTS[token.text.lower()])
         if token.text == "," and before is not None and before.kind == "literal" and token.start == before.end:
             return self._error(token, '"," is not expected here', self._comma_hint(before))
         if token.text == ":" and before is not None and type(before.value) is str and not wanted:
@@ -371,7 +371,11 @@ class Parser:
                 optional.append(len(entries))
             key = self.expression()
             if self._is_at("}") and not entries:
-                raise self._error(opened, "braces make a map", "leave them out: only a text takes {...}")
+                raise self._error(
+                    opened,
+                    "this expression must not be in braces",
+                    "remove them, because {...} only inserts a value into a string",
+                )
             self._expect(":", key_token(key))
             entries.append((key, self.expression()))
             if not self._accept(","):

@@ -74,7 +74,7 @@ def name_hint(name: str, known: Iterable[str]) -> str:
     """Returns the hint for an unknown variable."""
     if name in _FOREIGN_NAMES:
         return f"write {_FOREIGN_NAMES[name]}"
-    return did_you_mean(name, known) or f'a text is written "{name}", a field body.{name}'
+    return did_you_mean(name, known) or f'write "{name}" for a string, or body.{name} for a field'
 
 
 def function_hint(name: str, known: Mapping[str, Function]) -> str:

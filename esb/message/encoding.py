@@ -113,7 +113,7 @@ class LineEncoding:
         if not self._is_utf8:
             return fault
         self._advice = self._advice or advise_encoding(text.encode("utf-8", "surrogateescape") + b" " + self._chunk)
-        return f"{fault}; correct the letter, or {self._advice}"
+        return f"{fault}; correct the character, or {self._advice}"
 
 
 def as_declared(chunks: Iterable[bytes], encoding: str, *, by_line: bool = False) -> Iterator[bytes]:

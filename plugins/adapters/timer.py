@@ -118,7 +118,7 @@ def check_options(options: TimerOptions) -> None:
         try:
             CronSim(options.cron, datetime.now(UTC))
         except CronSimError as error:
-            hint = 'minute hour day month weekday: "0 6 * * 1-5"'
+            hint = 'write five fields (minute, hour, day, month, weekday), such as "0 6 * * 1-5" for 06:00 on weekdays'
             raise OptionError("cron", f"invalid cron expression: {error}", hint, code="E241") from error
     try:
         ZoneInfo(options.zone or "UTC")

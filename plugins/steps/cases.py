@@ -73,7 +73,7 @@ def is_true(program: Program, message: Message) -> bool:
 def _check(options: CasesOptions) -> None:
     for number, shape in enumerate(options.shapes):
         if shape.otherwise == (shape.when is not None):
-            hint = "write when = 'CEL', or otherwise = true"
+            hint = "write a condition such as when = 'body.total > 100', or otherwise = true for all other messages"
             raise OptionError(f"shapes.{number}", "a case needs either when or otherwise", hint, code="E166")
 
 

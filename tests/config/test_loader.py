@@ -141,7 +141,7 @@ def test_namespaces_are_prefixes_with_texts() -> None:
 def test_a_value_where_a_section_belongs_is_reported() -> None:
     assert errors(HEAD + '[[route]]\nname = "x"\n[target]\nhttp = "POST http://x/"\n') == [
         "4:3 E112 route must be a section; write [route.NAME]",
-        '7:1 E115 "http" cannot be in [target] itself; put it under a [target.NAME]',
+        '7:1 E115 [target] contains only named sections, but "http" is not a section; put it under a [target.NAME]',
     ]
 
 

@@ -130,7 +130,7 @@ def test_a_fault_is_reported_at_its_line_of_the_environments_file(text: str, exp
 
 def test_an_environment_without_its_file_is_an_error() -> None:
     assert [line for line in lint_messages(CONFIG) if "E270" in line] == [
-        '1:1 E270 file not found: routes.prod.toml, for the environment "prod"; --env and ESB_ENV select the environment; there is none'
+        '1:1 E270 file not found: routes.prod.toml, for the environment "prod"; --env and ESB_ENV select the environment; none is defined'
     ]
 
 

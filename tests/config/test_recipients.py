@@ -23,7 +23,7 @@ def test_allowed_recipients_are_destinations_and_are_drawn() -> None:
 
 def test_a_wrong_choice_is_reported_where_it_stands() -> None:
     assert lint_messages(config_text('["a", "x"]')) == [
-        '11:43 E206 route "r": no target named "x"; there is a, b',
+        '11:43 E206 route "r": no target named "x"; define it under [target.x], or choose one of a, b',
     ]
     assert lint_messages(config_text('["a", "b"]', do="")) == [
         '10:17 E178 route "r": this uses body.to, but the body has not been read; '

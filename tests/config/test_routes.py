@@ -27,9 +27,9 @@ READ = 'do = [{ read = "json" }]\n'
 def test_exactly_one_key_names_a_component() -> None:
     names = ", ".join(load_plugins().names("target"))
     assert errors(HEAD + '[target.two]\nhttp = "POST http://x/"\nfile = "out"\n[target.none]\nauth = "x"\n') == [
-        '4:1 E202 target "two": "http" and "file" are both a target; keep one',
-        f'7:1 E201 target "none": no target is named here; write one of {names}',
-        '8:8 E209 target "none": no auth named "x"; there is none',
+        '4:1 E202 target "two": "http" and "file" are different kinds of target; keep only one of these keys',
+        f'7:1 E201 target "none": the kind of target is missing; add one of these keys: {names}',
+        '8:8 E209 target "none": no auth named "x"; define it under [auth.x]',
     ]
 
 
@@ -163,8 +163,8 @@ SOURCES = {
     'from = { file = "in", evry = "5s" }': '8:23 E110 route "a": unknown key "evry"; did you mean "every"?',
     'from = { file = "in", every = 5 }': '8:31 E112 route "a": "every" is wrong: a duration needs its unit; write "5s"',
     'from = { file = "in", reply = "202 after stored" }': '8:23 E177 route "a": a file source cannot reply',
-    'from = { http = "POST /a", auth = "partners" }': '8:35 E209 route "a": no auth named "partners"; there is none',
-    'from = { http = "POST /a", listener = "tls" }': '8:40 E214 route "a": no listener named "tls"; there is default',
+    'from = { http = "POST /a", auth = "partners" }': '8:35 E209 route "a": no auth named "partners"; define it under [auth.partners]',
+    'from = { http = "POST /a", listener = "tls" }': '8:40 E214 route "a": no listener named "tls"; define it under [listener.tls], or choose "default"',
     "": '7:1 E162 route "a": from is missing',
 }
 
@@ -266,7 +266,7 @@ def test_a_wrong_outcome_is_reported_inside_its_text(text: str, expected: tuple[
 def test_a_wrong_default_outcome_is_reported_in_the_defaults() -> None:
     assert errors('esb = 1\n[defaults]\nowner = "x"\nbad = "parc"\nretry = "x"\n') == [
         '4:7 E140 this outcome is not possible here; did you mean "park"?',
-        '5:10 E208 no retry policy named "x"; there is patient',
+        '5:10 E208 no retry policy named "x"; define it under [retry.x], or choose "patient"',
     ]
 
 
@@ -282,7 +282,10 @@ CASES = {
     """{ when = 'bdy.x', to = "erp" }""": ("10:23 E221", 'did you mean "body"?'),
     """{ when = 'true', to = ["erq"] }""": ("10:37 E206", 'did you mean "erp"?'),
     """{ when = 'true', to = [{ target = "erq", d = [] }] }""": ("10:48 E206", 'did you mean "erp"?'),
-    """{ when = 'true', to = ["route:b"] }""": ("10:43 E212", 'no route named "b"; there is a'),
+    """{ when = 'true', to = ["route:b"] }""": (
+        "10:43 E212",
+        'no route named "b"; define it under [route.b], or choose "a"',
+    ),
     """"x" """: ("10:13 E112", "a case must be { ... }"),
 }
 
@@ -314,13 +317,13 @@ ROUTES = {
     'to = "erp"\nkeys = { order = "{bdy}" }': '10:20 E221 route "a": there is no variable "bdy"',
     'to = "erp"\nretain = "7d"': '10:10 E112 route "a": retain must be { ... }; write retain = { body = "7d"',
     'to = "erp"\nretain = { bdy = "7d" }': '10:12 E110 route "a": unknown key "bdy"; did you mean "body"?',
-    'to = "erp"\nretry = "x"': '10:9 E208 route "a": no retry policy named "x"; there is patient',
+    'to = "erp"\nretry = "x"': '10:9 E208 route "a": no retry policy named "x"; define it under [retry.x], or choose "patient"',
     'to = "erp"\nexpires = "7 days"': '10:11 E112 route "a": "expires" is wrong: "7 days" is not a duration',
     'to = "erp"\nowner = " "': '7:1 E168 route "a": owner is missing',
     'to = "erp"\nabuot = "x"': '10:1 E110 route "a": unknown key "abuot"; did you mean "about"?',
     'to = "erp"\ndo = { read = "json" }': '10:6 E112 route "a": do must be a list',
     "to = 5": '9:6 E112 route "a": not a target; write to = ["erp", { target = "bank", do = [...] }]',
-    "to = []": '7:1 E167 route "a" has no recipient',
+    "to = []": '7:1 E167 route "a" has no target',
 }
 
 
@@ -360,12 +363,12 @@ STEPS = {
     "{ keep = 'tru', reason = \"x\" }": ("9:17 E221", 'no variable "tru"'),
     '{ read = "json", if = 5 }': ("9:29 E112", '"if" must be a text; write if = "5"'),
     "{ read = \"json\", if = 'header.x ==' }": ("9:41 E220", ""),
-    '{ map = "nope" }': ("9:16 E207", 'no map named "nope"; there is none'),
-    '{ use = "nope" }': ("9:15 E210", 'no steps named "nope"; there is none'),
+    '{ map = "nope" }': ("9:16 E207", 'no map named "nope"; define it under [map.nope]'),
+    '{ use = "nope" }': ("9:15 E210", 'no steps named "nope"; define it under [steps.nope]'),
     '"json"': ("9:7 E112", 'a step must be { ... }; write { read = "json" }'),
     '{ log = "{bdy.x}" }': ("9:17 E221", 'did you mean "body"?'),
     "{ set = { \"body.x\" = 'bdy' } }": ("9:29 E221", 'did you mean "body"?'),
-    '{ read = "json", delimiter = ";" }': ("9:24 E110", 'unknown key "delimiter"; there is '),
+    '{ read = "json", delimiter = ";" }': ("9:24 E110", 'unknown key "delimiter"; choose '),
 }
 
 
@@ -403,9 +406,9 @@ def test_a_codecs_options_reach_the_step_and_are_checked_as_its_own() -> None:
 # --- maps ---------------------------------------------------------------------------------------------------------
 
 MAPS = {
-    "currency = 'EUR'": ("8:13 E221", 'for the text write { text = "EUR" }'),
+    "currency = 'EUR'": ("8:13 E221", 'write body.EUR for a field, or { text = "EUR" } for a string'),
     "x = 'body.a +'": ("8:14 E220", ""),
-    "x = [1]": ("8:5 E174", "write CEL in quotes, a number, true or false"),
+    "x = [1]": ("8:5 E174", "write an expression in quotes, a number, true or false"),
     "x = { text = 5 }": ("8:5 E174", 'write { text = "EUR" }, in quotes'),
     "x = { each = 'body.l', map = 'lin' }": ("8:31 E207", 'no map named "lin"; did you mean "line"?'),
     "x = { each = 'bdy.l', map = 'line' }": ("8:15 E221", 'did you mean "body"?'),
@@ -440,7 +443,7 @@ def test_the_names_in_a_test_are_looked_up() -> None:
     assert lint_messages(BEGIN + OPEN + case + test) == [
         '14:13 E206 test "t": no target named "erq"; did you mean "erp"?',
         '15:20 E215 test "t": route "a" has no case "bgi"; did you mean "big"?',
-        '15:40 E206 test "t": no target named "bank"; there is erp',
+        '15:40 E206 test "t": no target named "bank"; choose "erp"',
     ]
 
 

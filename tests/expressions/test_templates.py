@@ -129,7 +129,7 @@ def test_null_alone_is_an_error_and_a_missing_field_says_so() -> None:
         ("a}b", "E226", 1, "write }} for a brace"),
         ("a{b", "E226", 1, "write {{ for a brace"),
         ("a{}", "E226", 1, "write {{}} for the braces"),
-        ("abc {body.x = 1}", "E220", 12, "compare with =="),
+        ("abc {body.x = 1}", "E220", 12, "write =="),
         ("{body.x} {boddy.x}", "E221", 10, 'did you mean "body"?'),
         ("{{ {len(body.x)}", "E222", 4, "write length(text)"),
         ("{body.x 1}", "E220", 8, 'a field with a space is written body["x 1"]'),

@@ -16,11 +16,11 @@ from esb.expressions.program import compile_source
 @pytest.mark.parametrize(
     ("text", "code", "offset", "message", "hint"),
     [
-        ("body.x = 3", "E220", 7, "a single =", "compare with =="),
-        ("body.x === 3", "E220", 9, "a single =", "compare with =="),
-        ("body.x and true", "E220", 7, '"and" is no operator', "write &&"),
-        ("body.x or true", "E220", 7, '"or" is no operator', "write ||"),
-        ("not body.x", "E220", 0, '"not" is no operator', "write !"),
+        ("body.x = 3", "E220", 7, "a single = is not a comparison", "write =="),
+        ("body.x === 3", "E220", 9, "a single = is not a comparison", "write =="),
+        ("body.x and true", "E220", 7, '"and" is not an operator', "write &&"),
+        ("body.x or true", "E220", 7, '"or" is not an operator', "write ||"),
+        ("not body.x", "E220", 0, '"not" is not an operator', "write !"),
         ("body.x & true", "E220", 7, "a single &", "write &&"),
         ("body.x == 'abc", "E220", 10, "a text that is not closed", "it ends with another '"),
         ("body.x == “abc”", "E220", 10, "“ is no quote", "write \" or '"),
@@ -31,28 +31,28 @@ from esb.expressions.program import compile_source
         ("[1, 2", "E220", 0, '"[" has no "]" after it', ""),
         ("body.a ? 1", "E220", 7, '"?" has no ":" after it', ""),
         ("1 +", "E220", 3, "the expression ends too early", ""),
-        ("", "E220", 0, "an empty expression", ""),
+        ("", "E220", 0, "the expression is empty", ""),
         ("1 2", "E220", 2, "2 is not expected here", ""),
         ("body.Order.@id == '1'", "E220", 11, "@id cannot follow a dot", 'write ["@id"] for the field'),
         ("body.soap:Body", "E220", 9, '":" is not expected here', 'a field with a colon is written ["ns:Name"]'),
-        ("now > 30s", "E220", 8, "30s is not a number", 'a text is "30s", a span of time duration("30s")'),
+        ("now > 30s", "E220", 8, "30s is not a number", 'write "30s" for a string, or duration("30s") for a duration'),
         ("body.x == 9223372036854775808", "E220", 10, "a whole number over 64 bit", 'write decimal("9223372036854775808")'),
         ("body.Größe == 1", "E220", 7, "'ö' is no letter of a name here", 'write ["Größe"] for a field'),
         ("body.l.map(x => x.a)", "E220", 13, "there is no =>", "write list.map(x, x.field)"),
         ("if(body.a, 1, 2)", "E220", 0, '"if" is a reserved word', "write condition ? this : that"),
-        ("1 if body.a else 2", "E220", 2, '"if" is no operator', "write condition ? this : that"),
-        ("body.x like 'a%'", "E220", 7, '"like" is no operator', 'write body.x.startsWith("a"), or contains, endsWith, matches'),
+        ("1 if body.a else 2", "E220", 2, '"if" is not an operator', "write condition ? this : that"),
+        ("body.x like 'a%'", "E220", 7, '"like" is not an operator', 'write body.x.startsWith("a"), or contains, endsWith, matches'),
         ("body.x in ('A', 'B')", "E220", 14, '"," is not expected here', 'a list needs square brackets: ["A", "B"]'),
         ("body.x in (1, 2)", "E220", 12, '"," is not expected here', 'a list needs square brackets: ["A", "B"]'),
         ("body.x > 10,5", "E220", 11, '"," is not expected here', "a fraction is written 10.5"),
         ("message.body.x == 1", "E221", 0, 'message has no "body", only id, route, accepted', "write body"),
         ("message.ids == 'a'", "E221", 0, 'message has no "ids", only id, route, accepted', 'did you mean "id"?'),
         ("message.total > 1", "E221", 0, 'message has no "total", only id, route, accepted', "a field of the body is body.total"),
-        ("{body.x}", "E220", 0, "braces make a map", "leave them out: only a text takes {...}"),
+        ("{body.x}", "E220", 0, "this expression must not be in braces", "remove them, because {...} only inserts a value into a string"),
         ("for == 1", "E220", 0, '"for" is a reserved word', ""),
         ("a.b{c: 1}", "E220", 0, "messages of types are not offered", "write a map: {...}"),
         ("Body.x == 1", "E221", 0, 'there is no variable "Body"', 'did you mean "body"?'),
-        ("header.x == EU", "E221", 12, 'there is no variable "EU"', 'a text is written "EU", a field body.EU'),
+        ("header.x == EU", "E221", 12, 'there is no variable "EU"', 'write "EU" for a string, or body.EU for a field'),
         ("body.x == None", "E221", 10, 'there is no variable "None"', "write null"),
         ("body.x == True", "E221", 10, 'there is no variable "True"', "write true"),
         ("body.Ship-To.Name == 'x'", "E221", 0, "a - in a name is read as minus", 'write body["Ship-To"].Name'),
@@ -111,7 +111,9 @@ def test_a_valid_expression_has_no_findings() -> None:
 
 
 def test_the_error_says_the_first_finding() -> None:
-    with pytest.raises(ExpressionProblems, match=r"a single = \(at character 8 of body\.x = 3\); compare with =="):
+    with pytest.raises(
+        ExpressionProblems, match=r"a single = is not a comparison \(at character 8 of body\.x = 3\); write =="
+    ):
         Environment().compile("body.x = 3")
 
 

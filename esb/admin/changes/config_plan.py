@@ -113,12 +113,12 @@ def parse_moves(moves: Sequence[str], before: Config, after: Config) -> dict[str
     for move in moves:
         old, _, new = move.partition("=")
         if not new:
-            raise BadMove("C431", f"--move {move}: write --move {old}=NAME; there is {', '.join(after.targets)}")
+            raise BadMove("C431", f"--move {move}: write --move {old}=NAME; choose one of {', '.join(after.targets)}")
         if old not in before.targets or old in after.targets:
             gone = ", ".join(name for name in before.targets if name not in after.targets) or "none"
             raise BadMove("C430", f"--move {move}: {old} is not a removed target; removed targets: {gone}")
         if new not in after.targets:
-            raise BadMove("C431", f"--move {move}: there is no target {new}; there is {', '.join(after.targets)}")
+            raise BadMove("C431", f"--move {move}: there is no target {new}; choose one of {', '.join(after.targets)}")
         targets[old] = new
     return targets
 

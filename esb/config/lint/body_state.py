@@ -512,7 +512,7 @@ class BodyFlow:
             message = f'{self._prefix}header = "once" needs a target that appends to one file, not {name}'
             self._diagnostics.add(to.place, "E186", message, "give a file target append = true, or write header = true")
         if body.kind == "mapped":
-            message = f"{self._prefix}the mapped body for {name} needs a write"
+            message = f"{self._prefix}the result of the map has no format in which to send it to {name}"
             self._diagnostics.add(to.place, "E175", message, 'add { write = "json" } after the map')
         elif body.kind == "tree" and body.changed:
             message = f"{self._prefix}the changed body for {name} is written as {body.format}, as it was read"

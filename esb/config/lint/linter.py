@@ -409,7 +409,8 @@ class Linter:
     def _check_reference(self, name: str, known: Mapping[str, Any], place: Place, what: str, code: str) -> None:
         if name not in known:
             message = f'{message_prefix(place)}no {what} named "{name}"'
-            self._diagnostics.add(place, code, message, suggest_name(name, known), offset=0)
+            section = name.replace(":", ".") if name.startswith("route:") else f"{what.split()[0]}.{name}"
+            self._diagnostics.add(place, code, message, suggest_name(name, known, section), offset=0)
 
     def _check_own_rules(self, spec: ComponentSpec) -> None:
         """Runs the component's own check, and reports paths or files that another place uses already."""

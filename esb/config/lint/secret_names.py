@@ -101,7 +101,7 @@ class SecretNames:
                 self._report(place, name, f"write {{secret:{name}}} to send the secret", is_error=False)
             elif name not in self._config.secrets:
                 message = f'{message_prefix(place)}no secret named "{name}"'
-                self._diagnostics.add(place, "E213", message, suggest_name(name, self._config.secrets))
+                self._diagnostics.add(place, "E213", message, suggest_name(name, self._config.secrets, "secrets"))
 
     def _check_plain(self, text: str, place: Place, *, is_sure: bool = True, file: str = "") -> None:
         for name, is_braced in self._references(text) if "secret:" in text else ():

@@ -18,7 +18,7 @@ from esb.config.sections.unavailable import steps_before_delivery, used_maps, wi
 from esb.config.toml.diagnostics import Diagnostics
 from esb.errors import Problem
 
-_HINT = "leave it out, or use it"
+_HINT = "remove it, or refer to it where it is needed"
 
 
 def check_unused(config: Config, diagnostics: Diagnostics) -> None:
@@ -30,9 +30,9 @@ def check_unused(config: Config, diagnostics: Diagnostics) -> None:
     for place in _find_unused(config):
         if diagnostics.source_map.has(place):
             what = {"retry": "retry policy", "notify": "channel"}.get(str(place[0]), str(place[0]))
-            diagnostics.warn(place, "W322", f'nothing uses {what} "{place[1]}"', _HINT, key=True)
+            diagnostics.warn(place, "W322", f'{what} "{place[1]}" is never used', _HINT, key=True)
     for file in _find_unused_contracts(config):
-        message = f'nothing uses contract "{file.stem}"'
+        message = f'contract "{file.stem}" is never used'
         problem = Problem("W322", message, _HINT, str(file), 1, 1, f"contracts.{file.stem}", severity="warning")
         diagnostics.problems.append(problem)
 

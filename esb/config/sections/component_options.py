@@ -91,7 +91,11 @@ class ComponentReader:
             return component if self._check_installed(component, (*place, component.name)) else None
         if named:
             message = " and ".join(f'"{name}"' for name in named)
-            self._diagnostics.add(place, "E202", f"{message_prefix(place)}{message} are both a {kind}", "keep one")
+            apart = "give each step its own braces: " + ", ".join(f"{{ {name} = ... }}" for name in named)
+            hint = apart if kind == "step" else "keep only one of these keys"
+            self._diagnostics.add(
+                place, "E202", f"{message_prefix(place)}{message} are different kinds of {kind}", hint
+            )
         else:
             self._report_unknown(kind, value, place)
         return None
@@ -110,8 +114,8 @@ class ComponentReader:
         words = [key for key in value if key not in RESERVED_KEYS[kind] and key not in YIELDING_KEYS.get(kind, ())]
         prefix = message_prefix(place)
         if not words:
-            hint = f"write one of {', '.join(sorted(self._known[kind]))}"
-            self._diagnostics.add(place, "E201", f"{prefix}no {kind} is named here", hint)
+            hint = f"add one of these keys: {', '.join(sorted(self._known[kind]))}"
+            self._diagnostics.add(place, "E201", f"{prefix}the kind of {kind} is missing", hint)
         else:
             word = next((word for word in words if closest_name(word, self._known[kind])), words[0])
             word = words[0] if kind == "step" and explain_usual_word(words[0]) else word
@@ -138,8 +142,8 @@ class ComponentReader:
         if kind == "step" and (advice := explain_usual_word(word)):
             return advice
         hint = suggest_name(word, self._known[kind])
-        if kind in ("source", "target") and word.isidentifier() and hint.startswith("there is"):
-            return f"{hint}; for another one write a plugin: esb plugin new {word} --kind {kind}"
+        if kind in ("source", "target") and word.isidentifier() and hint.startswith("choose"):
+            return f"{hint}; for another kind, write a plugin: esb plugin new {word} --kind {kind}"
         return hint
 
     def known_names(self, kind: Kind) -> list[str]:

@@ -179,7 +179,7 @@ class ExpressionChecker:
         for found in _LOOKUP_CALL.finditer(text):
             if found[2] not in known:
                 message = f'{message_prefix(place)}no lookup named "{found[2]}"'
-                hint = suggest_name(found[2], known)
+                hint = suggest_name(found[2], known, f"lookup.{found[2]}")
                 self._diagnostics.add(place, "E355", message, hint, offset=found.start(2))
             reason = self._diagnostics.unavailable_reason(("lookup", found[2]))
             if reason is not None:
@@ -246,7 +246,8 @@ class ExpressionChecker:
         is_word = text.isidentifier() and text not in ("item", "index", "outer", "group")
         is_word = is_word or (offset == 0 and "with" in place[2:-1] and _DOTTED_NAME.fullmatch(text) is not None)
         if (_is_in_map(place) and is_word and not hint.startswith("did you mean")) or is_digits_and_signs(text):
-            return f'for the text write {{ text = "{text}" }}'
+            field = f"body.{text} for a field, or " if text.isidentifier() else ""
+            return f'write {field}{{ text = "{text}" }} for a string'
         return _SCOPE_HINTS.get(word, hint)
 
     def is_literal_secret(self, name: str, text: str) -> bool:

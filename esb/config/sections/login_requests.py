@@ -65,7 +65,9 @@ def with_base(spec: AuthSpec, logins: Mapping[str, AuthSpec], diagnostics: Diagn
     if name is None:
         return spec
     if name not in logins:
-        diagnostics.add(place, "E209", f'{message_prefix(place)}no auth named "{name}"', suggest_name(name, logins))
+        diagnostics.add(
+            place, "E209", f'{message_prefix(place)}no auth named "{name}"', suggest_name(name, logins, f"auth.{name}")
+        )
     elif logins[name].kind not in _BASE_KINDS:
         message = f"{message_prefix(place)}[auth.{name}] has {logins[name].kind}, and cannot go with a login call"
         diagnostics.add(place, "E520", message, "name a login with basic, bearer, header or oauth2")
@@ -157,7 +159,7 @@ def _check_secrets(
         for found in REFERENCE.finditer(text):
             if (name := found[1] or found[2]) not in secrets:
                 message = f'{message_prefix(place)}no secret named "{name}"'
-                diagnostics.add(at, "E213", message, suggest_name(name, secrets), offset=found.start())
+                diagnostics.add(at, "E213", message, suggest_name(name, secrets, "secrets"), offset=found.start())
         fields = parse_qsl(text.partition("?")[2]) if at == (*place, "login") else [(str(at[-1]), text)]
         for name, value in fields:
             is_literal = not REFERENCE.search(value) and not (at[len(place)] in _FILLED_KEYS and "{" in value)

@@ -152,7 +152,9 @@ def check_reference(value: str, secrets: Mapping[str, str], place: Place, diagno
         hint = f'write {place[-1]} = "secret:NAME" and declare NAME under [secrets]'
         diagnostics.add(place, "E172", f"{prefix}the configuration contains a secret", hint)
     elif name not in secrets:
-        diagnostics.add(place, "E213", f'{prefix}no secret named "{name}"', suggest_name(name, secrets), offset=7)
+        diagnostics.add(
+            place, "E213", f'{prefix}no secret named "{name}"', suggest_name(name, secrets, "secrets"), offset=7
+        )
 
 
 def _build_auth(name: str, kind: Any, content: Mapping[str, Any], place: Place, diagnostics: Diagnostics) -> AuthSpec:

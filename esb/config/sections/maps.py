@@ -162,7 +162,9 @@ class _MapReader:
             case date() | time():
                 self._refuse(place, f"{place[-1]} has an invalid value", f'write {{ text = "{written.isoformat()}" }}')
             case _:
-                self._refuse(place, f"{place[-1]} has an invalid value", "write CEL in quotes, a number, true or false")
+                self._refuse(
+                    place, f"{place[-1]} has an invalid value", "write an expression in quotes, a number, true or false"
+                )
         return None
 
     def _refuse(self, place: Place, message: str, hint: str) -> None:

@@ -100,7 +100,7 @@ def read_route(context: ParseContext, name: str, value: Mapping[str, Any]) -> Ro
     if not (value.get("cases") or value.get("to") or can_end_route(do)):
         hint = "write a reply in each case, or to = [...]" if has_reply_step(with_inner_steps(do)) else ""
         hint = hint or "write to = [...] or cases = [...]"
-        context.diagnostics.add(place, "E167", f'route "{name}" has no recipient', hint)
+        context.diagnostics.add(place, "E167", f'route "{name}" has no target', hint)
     route = RouteSpec(
         name=name,
         place=place,
@@ -382,7 +382,7 @@ def _read_condition(context: ParseContext, section: SectionReader, place: Place,
     otherwise = section.flag("otherwise")
     when: str | None = section.text("when", None)
     if otherwise == (when is not None):
-        hint = "write when = 'CEL', or otherwise = true"
+        hint = "write a condition such as when = 'body.total > 100', or otherwise = true for all other messages"
         context.diagnostics.add(
             place, "E166", f'{message_prefix(place)}case "{name}" needs either when or otherwise', hint
         )

@@ -73,7 +73,7 @@ def _expand_use(
     known = context.names.steps
     if name not in known:
         message = f'{message_prefix(place)}no steps named "{name}"'
-        context.diagnostics.add((*place, keys.USE_STEP), "E210", message, suggest_name(name, known))
+        context.diagnostics.add((*place, keys.USE_STEP), "E210", message, suggest_name(name, known, f"steps.{name}"))
         context.incomplete.add(outer.owner)
         return ()
     if name in outer.used_names:

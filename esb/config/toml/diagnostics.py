@@ -37,15 +37,17 @@ _PREFIXED_SECTIONS: Final = frozenset(
 """Sections whose name stands at the beginning of a message."""
 
 
-def suggest_name(name: str, known: Iterable[str]) -> str:
-    """A hint for an unknown name: `did you mean "x"?`, or the names that exist."""
+def suggest_name(name: str, known: Iterable[str], section: str = "") -> str:
+    """A hint for an unknown name: `did you mean "x"?`, or the names that exist and the `section` for a new one."""
     names = sorted(known)
     match = closest_name(name, names)
     if match:
         return f'did you mean "{match}"?'
     if len(names) > 12:
         names.sort(key=lambda known: name.lower() not in known.lower())
-    return f"there is {', '.join(names[:12])}{', ...' if len(names) > 12 else ''}" if names else "there is none"
+    listed = f'"{names[0]}"' if len(names) == 1 else f"one of {', '.join(names[:12])}{', ...' if names[12:] else ''}"
+    remedies = (section and f"define it under [{section}]", f"choose {listed}" if names else "")
+    return ", or ".join(filter(None, remedies)) or "none is defined"
 
 
 def suggest_word(value: object, words: Iterable[str]) -> str:

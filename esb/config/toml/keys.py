@@ -122,6 +122,8 @@ _MEANINGS: Final = (
     Meaning("min_length max_length", "length"),
     Meaning("regex regexp", "pattern"),
     Meaning("mandatory", "required"),
+    Meaning("url uri", "http"),
+    Meaning("if", "when"),
     Meaning("min_age file_age", "settled"),
     Meaning("interval poll_interval", "every"),
     Meaning("separator sep", "delimiter"),

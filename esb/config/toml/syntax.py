@@ -100,7 +100,7 @@ class SyntaxProblem:
         if quote is not None:
             escaped = self._text[quote:].partition("\n")[0].rstrip().endswith('\\"')
             hint = _BACKSLASH if escaped else f"the closing {self._text[quote]} is missing"
-            return quote, "this text is not closed in its line", hint
+            return quote, "this string does not end on its line", hint
         hint = self._hint_at(self._offset) or self._bracket_hint() or self._line_end_hint()
         if hint:
             return self._offset, self._message, hint

@@ -603,7 +603,7 @@ def _require(name: str, known: Mapping[str, T], kind: str) -> T:
     if name in known:
         return known[name]
     names = ", ".join(known) or "none"
-    raise OptionError("", f'no {kind} named "{name}"', f"there is {names}", code="E355")
+    raise OptionError("", f'no {kind} named "{name}"', f"these are defined: {names}", code="E355")
 
 
 def _enter_codec(opened: AbstractAsyncContextManager[Codec]) -> Codec:

@@ -100,7 +100,7 @@ def _find_absent(peers: "Membership", request: ForgetNodeRequest) -> "Member":
     if not named:
         names = [peers.member_list.display_name(item) for item in peers.member_list.members.values()]
         raise UnknownName(
-            f"there is no other node {name!r:.60}; {suggest_word(name, names) if names else 'there is none'}"
+            f"there is no other node {name!r:.60}; {suggest_word(name, names) if names else 'none is defined'}"
         )
     if not absent:
         raise BadRequest(f"node {name} is running: stop it first")

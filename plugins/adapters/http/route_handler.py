@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 from collections.abc import AsyncGenerator, Mapping
 from contextlib import aclosing, suppress
 from functools import lru_cache
@@ -327,7 +328,9 @@ async def start_listener(listener: Listener, context: Context) -> None:
             await listener.start()
             return
         except OSError as error:
-            context.health("down", f"cannot listen on {listener.settings.bind}: {error.strerror or error}")
+            taken = "address already in use; stop the program that has this port, or change bind in [listener.NAME]"
+            cause = taken if error.errno == errno.EADDRINUSE else error.strerror or error
+            context.health("down", f"cannot listen on {listener.settings.bind}: {cause}")
             await context.clock.sleep(BIND_RETRY_DELAY_S)
 
 

@@ -61,7 +61,7 @@ def name_cause(text: str, position: int) -> str:
     if rest.startswith(("}", "]")) and text[:position].rstrip().endswith(","):
         return "remove the comma after the last item"
     if rest.startswith(("'", "\u201c", "\u201d", "\u201e", "\u2018", "\u2019")):
-        return 'names and texts need straight double quotes (")'
+        return 'names and strings need straight double quotes (")'
     if rest.startswith(("True", "False", "None", "NULL", "TRUE", "FALSE", "undefined")):
         return "write true, false or null"
     if rest.startswith("<") and not text[:position].strip():

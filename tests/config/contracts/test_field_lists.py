@@ -179,9 +179,9 @@ def test_classified_fields_are_hidden(folder: Path) -> None:
         ('a = "text"', '2:5 E112 "a" must be { ... }; write a = { type = "text" }'),
         ('a = { type = "int", range = "9..1" }', '2:29 E370 "9..1" is an empty range; write "1..100", "1.." or "..100"'),
         ("a = { pattern = '[' }", '2:17 E370 "[" is no regular expression'),
-        ('a = { lookup = "x" }', '2:16 E370 no codes named "x"; there is none'),
+        ('a = { lookup = "x" }', '2:16 E370 no codes named "x"; none is defined'),
         ('"a[b" = { type = "int" }', '2:9 E370 "a[b" names no field; write "customer.name", "Order.@id", or \'["Size [cm]"]\''),
-        ("[[rule]]\nname = 'x'\nholds = 'body.x = 1'", "4:17 E220 a single ="),
+        ("[[rule]]\nname = 'x'\nholds = 'body.x = 1'", "4:17 E220 a single = is not a comparison"),
         ("[[rule]]\nname = 'x'", '2:1 E111 "holds" is missing; add holds = ...'),
     ],
 )  # fmt: skip

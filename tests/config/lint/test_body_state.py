@@ -117,7 +117,7 @@ def test_a_body_that_is_read_twice_is_reported() -> None:
 def test_a_mapped_body_without_a_write_is_an_error_for_each_target() -> None:
     rest = 'to = ["erp", { target = "erp", do = [{ write = "json" }] }]'
     assert flow('{ read = "json" }, { map = "erp" }', rest) == [
-        '12:7 E175 route "a": the mapped body for erp needs a write; add { write = "json" } after the map'
+        '12:7 E175 route "a": the result of the map has no format in which to send it to erp; add { write = "json" } after the map'
     ]
 
 

@@ -88,9 +88,9 @@ def test_unused_sections_are_reported_once_there_is_no_error() -> None:
         "[target.old]\nmemory = 'old'\n[map.old]\nid = 'body.id'\n[retry.old]\n[route.a]\nfrom = { memory = 'in' }\n"
     )
     assert output(f"{BEGIN}{unused}to = 'erp'\n", contracts__x="") == [
-        'W322 nothing uses target "old"',
-        'W322 nothing uses map "old"',
-        'W322 nothing uses retry policy "old"',
+        'W322 target "old" is never used',
+        'W322 map "old" is never used',
+        'W322 retry policy "old" is never used',
     ]
     assert output(f"{BEGIN}{unused}to = 'epr'\n") == []
 
@@ -108,7 +108,7 @@ def test_a_contract_that_no_check_and_no_other_contract_names_is_reported(tmp_pa
     do = "do = [{ read = 'json' }, { check = 'order@1' }]\n"
     file = written(tmp_path, f"{BEGIN}[route.a]\nfrom = {{ memory = 'in' }}\n{do}to = 'erp'\n")
     assert [problem.message for problem in load_with_problems(file, registry(), {})[1]] == [
-        'nothing uses contract "old@1"'
+        'contract "old@1" is never used'
     ]
 
 

@@ -105,7 +105,7 @@ def test_a_fault_is_reported_where_it_stands(step: str, request_text: str, code:
 
 def test_a_text_without_its_quotes_gets_advice() -> None:
     (found,) = lint_messages(config('{ method = "model.sale.create" }'))
-    assert found.endswith('for the text write { text = "model.sale.create" }')
+    assert found.endswith('write { text = "model.sale.create" } for a string')
 
 
 @pytest.mark.parametrize("step", ["enrich", "saga", "ask_first"])

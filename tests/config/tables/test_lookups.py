@@ -118,7 +118,7 @@ def test_an_expression_with_an_unknown_lookup_is_reported_at_its_place(tmp_path:
 def test_a_lookup_that_nothing_uses_is_a_warning(tmp_path: Path) -> None:
     table = CONFIG.replace('lookup("products", "A-1").active', "true")
     assert [item.message for item in found(tmp_path, products=FILLED, table=table)] == [
-        'nothing uses lookup "products"'
+        'lookup "products" is never used'
     ]
 
 

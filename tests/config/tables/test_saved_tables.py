@@ -132,7 +132,7 @@ def test_a_column_that_an_expression_reads_must_be_in_the_lookup(tmp_path: Path,
     more = "[map.m]\nx = 'body.plant.town'" if "map" in steps else ""
     (found,) = problems(tmp_path, PLANTS, steps=steps, more=more)
     assert "W893" in found
-    assert 'lookup plants has no column "town"; there is city, code, zip' in found
+    assert 'lookup plants has no column "town"; choose one of city, code, zip' in found
     assert problems(tmp_path, PLANTS.replace("city", "town"), steps=steps, more=more) == []
 
 

@@ -56,7 +56,7 @@ def test_a_usual_word_leads_to_our_key_wherever_it_stands(tmp_path: Path, place:
     for word, ours in OURS.items():
         output = check(tmp_path, draft(**{place: f'{word} = "x"'}))
         hint = output.partition(f'"{word}"; ')[2].partition("\n")[0]
-        assert NEARER.get((place, word), ours) in hint and not hint.startswith("there is"), output
+        assert NEARER.get((place, word), ours) in hint and not hint.startswith("choose"), output
 
 
 @pytest.mark.parametrize(
@@ -79,6 +79,19 @@ def test_a_first_contract_gets_hints(tmp_path: Path, file: str, name: str, hint:
 )
 def test_a_field_with_a_space_leads_to_brackets(tmp_path: Path, written: str, hint: str) -> None:
     assert hint in check(tmp_path, draft(step=f"keep = '{written}', reason = 'x'"))
+
+
+@pytest.mark.parametrize(
+    ("written", "instead", "hint"),
+    [
+        ('file = "out"', 'http = "POST https://a.example/"\nurl = "x"', 'unknown key "url"; did you mean "http"?'),
+        ("otherwise = true", "if = 'true'", 'unknown key "if"; did you mean "when"?'),
+        ('"csv" }, ', '"csv", map = "m" }, ', "give each step its own braces: { read = ... }, { map = ... }"),
+        ("[target.out]", "[[target.out]]", "write [target.out] with single brackets"),
+    ],
+)
+def test_a_first_mistake_gets_the_form_to_write(tmp_path: Path, written: str, instead: str, hint: str) -> None:
+    assert hint in check(tmp_path, draft().replace(written, instead))
 
 
 def test_a_schedule_alone_is_a_timer_with_the_name_of_its_route(tmp_path: Path) -> None:

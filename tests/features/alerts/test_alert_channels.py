@@ -202,7 +202,7 @@ def test_the_link_follows_the_admin_address(tmp_path: Path, bus: str, link: str)
         ({"alert": WATCH + 'silent = "1h"\nwindow = "Mo-Fr"'}, "is not a time window"),
         ({"alert": WATCH + 'dead = 1\nescalate = { after = "1h", notify = ["ops"] }'}, "adds no channel"),
         ({"alert": WATCH + 'dead = 1\nescalate = { after = "1h", notify = ["boss"] }'}, 'named "boss"'),
-        ({"alert": "dead = 1\nnotify = []"}, 'nothing uses channel "ops"'),
+        ({"alert": "dead = 1\nnotify = []"}, 'channel "ops" is never used'),
         ({"channel": ""}, "exactly one of"),
         ({"channel": HOOK + '\nslack = "secret:key"'}, "exactly one of"),
         ({"channel": 'webhook = "hooks.example.org"'}, "is not a URL"),

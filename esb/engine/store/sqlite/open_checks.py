@@ -48,7 +48,7 @@ def lock_folder(folder: Path, make_room: Callable[[], None] = lambda: None) -> I
     except OSError as error:
         holder = _read_holder(descriptor)
         os.close(descriptor)
-        raise StoreLocked(f"the store in {folder} is open in process {holder}") from error
+        raise StoreLocked(f"the store in {folder} is open in process {holder}; stop that process first") from error
     try:
         make_room()
         os.ftruncate(descriptor, 0)
