@@ -194,7 +194,7 @@ def _unknown_character(text: str, place: int) -> ExpressionProblems:
     if letter == "=":
         return syntax_error(text, place, place + 1, "a single = is not a comparison", "write ==")
     if letter in "\"'":
-        return syntax_error(text, place, len(text), "a text that is not closed", f"it ends with another {letter}")
+        return syntax_error(text, place, len(text), "this string is not closed", f"end it with another {letter}")
     if letter in "&|":
         return syntax_error(text, place, place + 1, f"a single {letter}", f"write {letter * 2}")
     if letter in "“”„‘’‚":
@@ -217,7 +217,7 @@ def _unknown_character(text: str, place: int) -> ExpressionProblems:
         return syntax_error(text, place, place + 1, f"{letter!r} is no letter of a name here", hint)
     if letter == "`":
         return syntax_error(
-            text, place, place + 1, "a field in backquotes that is not closed", "it ends with another `"
+            text, place, place + 1, "a field in backquotes that is not closed", "end it with another `"
         )
     return syntax_error(text, place, place + 1, f"{letter!r} has no meaning here")
 

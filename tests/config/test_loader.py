@@ -34,7 +34,7 @@ def test_all_faults_are_reported_at_once_by_place() -> None:
         '3:2 E110 unknown section or key "defaluts"; did you mean "defaults"?',
         '5:8 E114 "Plant 1" cannot be a name; names are a-z 0-9 _ -, at most 48, and begin with a-z or 0-9',
         '6:9 E112 "drain" is wrong: a duration needs its unit; write "30s"',
-        '7:10 E112 "budget" must be a whole number, not a text; write budget = 12',
+        '7:10 E112 "budget" must be a whole number, not a string; write budget = 12',
         '11:1 E168 route "orders": owner is missing; write owner = "team@example.org" here or under [defaults]',
     ]
 
@@ -58,7 +58,7 @@ def test_a_configuration_that_is_not_there_is_an_error_and_no_crash(tmp_path: Pa
 
 SETTINGS = {
     'start = "lastgood"': '"start" cannot be "lastgood"; did you mean "last-good"?',
-    'hide = "iban"': '"hide" must be a list, not a text; write hide = ["iban"]',
+    'hide = "iban"': '"hide" must be a list, not a string; write hide = ["iban"]',
     'http = "8080"': '"8080" is not an address to listen on; write "127.0.0.1:8080", or ":8080" for every interface',
     'http = "127.0.0.1:99999"': '"127.0.0.1:99999" is not an address',
     'time_zone = "Europe/Berln"': 'no time zone "Europe/Berln"',
@@ -70,7 +70,7 @@ SETTINGS = {
     'outbox = { rows = "many", sice = "5MB" }': 'unknown key "sice"; did you mean "size"?',
     'step_timout = "1s"': 'unknown key "step_timout"; did you mean "step_timeout"?',
     'outbox = { size = 5 }': '"size" is wrong: a size needs its unit; write "5B"',
-    "name = 5": '"name" must be a text, not a whole number; write name = "5"',
+    "name = 5": '"name" must be a string, not a whole number; write name = "5"',
 }  # fmt: skip
 
 
@@ -134,7 +134,7 @@ def test_namespaces_are_prefixes_with_texts() -> None:
     assert errors(HEAD + '[namespaces]\no = "urn:o"\nxmlns = "x"\n"a b" = "x"\np = 5\n') == [
         '6:1 E114 "xmlns" cannot be a prefix; a prefix begins with a letter; xml and xmlns are reserved',
         '7:1 E114 "a b" cannot be a prefix; a prefix begins with a letter; xml and xmlns are reserved',
-        '8:5 E112 the namespace of "p" must be a text; write o = "urn:example:order"',
+        '8:5 E112 the namespace of "p" must be a string; write o = "urn:example:order"',
     ]
 
 
@@ -266,7 +266,7 @@ LOGINS = {
     '[auth.x]\noauth2 = "https://x/token"\nid = "me"\nsecret = "s3cret"': ("7:10 E172", "the configuration contains a secret"),
     '[auth.x]\noauth2 = "https://x/token"\nidd = "me"\nsecret = "env:X"': ("6:1 E110", 'did you mean "id"?'),
     '[auth.x]\napi-key = "abc"': ("5:11 E170", "api-key needs a file with the keys"),
-    "[auth.x]\nbearer = 5": ("5:10 E112", '"bearer" must be a text'),
+    "[auth.x]\nbearer = 5": ("5:10 E112", '"bearer" must be a string'),
     '[auth.x]\nscope = "x"': ("4:7 E171", "has no login method; it has exactly one of bearer"),
     '[auth.x]\nbearer = "secret:a"\nbasic = true': ("4:7 E171", "has bearer and basic"),
 }  # fmt: skip

@@ -22,7 +22,7 @@ from esb.expressions.program import compile_source
         ("body.x or true", "E220", 7, '"or" is not an operator', "write ||"),
         ("not body.x", "E220", 0, '"not" is not an operator', "write !"),
         ("body.x & true", "E220", 7, "a single &", "write &&"),
-        ("body.x == 'abc", "E220", 10, "a text that is not closed", "it ends with another '"),
+        ("body.x == 'abc", "E220", 10, "this string is not closed", "end it with another '"),
         ("body.x == “abc”", "E220", 10, "“ is no quote", "write \" or '"),
         ("body.x – 1", "E220", 7, "– is no minus", "write -"),
         ("body.x\u00a0== 1", "E220", 6, "an invisible character (U+00A0)", "pasted text has such ones: type a space instead"),

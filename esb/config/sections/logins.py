@@ -114,7 +114,7 @@ def _check_login(
                 if isinstance(text, str) and (key == "users" or text.startswith("secret:")):
                     check_reference(text, secrets, (*place, key, name), diagnostics)
         elif not isinstance(item, str) and not (key == "basic" and item is True):
-            diagnostics.add((*place, key), "E112", f'{prefix}"{key}" must be a text', f'write {key} = "..."')
+            diagnostics.add((*place, key), "E112", f'{prefix}"{key}" must be a string', f'write {key} = "..."')
         elif isinstance(item, str) and (key in _SECRET_KEYS.get(kind, ()) or item.startswith("secret:")):
             check_reference(item, secrets, (*place, key), diagnostics)
     for key in missing_login_keys(kind, content):

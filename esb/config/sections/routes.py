@@ -371,7 +371,7 @@ def _read_case_outcome(context: ParseContext, value: Mapping[str, Any], place: P
             )
         return None
     if not isinstance(message, str):
-        context.report_invalid((*place, kind), f"{kind} must be a text", f'write {kind} = "why"')
+        context.report_invalid((*place, kind), f"{kind} must be a string", f'write {kind} = "why"')
         return None
     return forms.parse_or_report(
         lambda: forms.outcome_with_reason(kind, message, forms.CASE_OUTCOMES), (*place, kind), context.diagnostics

@@ -23,7 +23,7 @@ class SectionReader:
         self._diagnostics = diagnostics
 
     def text(self, key: str, default: Any = "") -> Any:
-        return self._read(key, str, default, "a text", "str")
+        return self._read(key, str, default, "a string", "str")
 
     def long_form(self, key: str) -> Mapping[str, Any] | None:
         """The value if it is written as `{ ... }`."""

@@ -87,7 +87,7 @@ def read_namespaces(value: Mapping[str, Any], diagnostics: Diagnostics) -> Mappi
         place: Place = ("namespaces", prefix)
         if not isinstance(uri, str) or not uri:
             diagnostics.add(
-                place, "E112", f'the namespace of "{prefix}" must be a text', 'write o = "urn:example:order"'
+                place, "E112", f'the namespace of "{prefix}" must be a string', 'write o = "urn:example:order"'
             )
         elif not _NAMESPACE_PREFIX.fullmatch(prefix) or prefix.lower().startswith("xml"):
             hint = "a prefix begins with a letter; xml and xmlns are reserved"

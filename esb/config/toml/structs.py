@@ -25,7 +25,7 @@ NAME_PATTERN: Final = re.compile(r"[a-z0-9][a-z0-9_-]{0,47}")
 _ERROR_PATH: Final = re.compile(r" - at `\$([^`]*)`$")
 _TYPE_ERROR: Final = re.compile(r"Expected `([^`]+)`, got `([^`]+)`")
 _TYPE_NAMES: Final = {
-    "str": "a text",
+    "str": "a string",
     "int": "a whole number",
     "float": "a number",
     "decimal": "a number with a fraction",
@@ -226,5 +226,7 @@ def read_texts(value: Any, place: Place, diagnostics: Diagnostics) -> tuple[str,
     items = value if isinstance(value, list) else [value]
     if all(isinstance(item, str) for item in items):
         return tuple(items)
-    diagnostics.add(place, "E112", f"{message_prefix(place)}not a text", "it must be a text or a list of texts")
+    diagnostics.add(
+        place, "E112", f"{message_prefix(place)}the value has the wrong type", "write a string or a list of strings"
+    )
     return ()
