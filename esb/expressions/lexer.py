@@ -216,9 +216,7 @@ def _unknown_character(text: str, place: int) -> ExpressionProblems:
         hint = f'write ["{_word_at(text, place)}"] for a field'
         return syntax_error(text, place, place + 1, f"{letter!r} is no letter of a name here", hint)
     if letter == "`":
-        return syntax_error(
-            text, place, place + 1, "a field in backquotes that is not closed", "end it with another `"
-        )
+        return syntax_error(text, place, place + 1, "a field in backquotes that is not closed", "end it with another `")
     return syntax_error(text, place, place + 1, f"{letter!r} has no meaning here")
 
 

@@ -76,8 +76,9 @@ class ParseContext:
         """Returns the name, and reports it when it is not defined."""
         if name is not None and name not in known:
             message = f'{message_prefix(place)}no {what} named "{name}"'
-            hint = suggest_name(str(name), known, f"{what.split()[0]}.{name}")
-            self.diagnostics.add(place, code, message, hint, offset=offset)
+            self.diagnostics.add(
+                place, code, message, suggest_name(str(name), known, f"{what.split()[0]}.{name}"), offset=offset
+            )
         return name
 
     def read_auth(self, section: SectionReader, place: Place) -> Any:

@@ -328,8 +328,11 @@ async def start_listener(listener: Listener, context: Context) -> None:
             await listener.start()
             return
         except OSError as error:
-            taken = "address already in use; stop the program that has this port, or change bind in [listener.NAME]"
-            cause = taken if error.errno == errno.EADDRINUSE else error.strerror or error
+            cause = (
+                "address already in use; stop the program that has this port, or change bind in [listener.NAME]"
+                if error.errno == errno.EADDRINUSE
+                else error.strerror or error
+            )
             context.health("down", f"cannot listen on {listener.settings.bind}: {cause}")
             await context.clock.sleep(BIND_RETRY_DELAY_S)
 
