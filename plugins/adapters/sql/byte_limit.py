@@ -14,6 +14,7 @@ from esb import DeliveryError
 
 WIRE_FACTOR: Final = 2.5
 """A row of small numbers is larger on the wire than in JSON."""
+LARGE_PIECE_BYTES: Final = 50_000
 
 
 class _Meter(asyncio.Protocol):
@@ -28,6 +29,9 @@ class _Meter(asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         self.room -= len(data)
+        if len(data) > LARGE_PIECE_BYTES:  # or the loop reads many more, which the driver turns into rows at once
+            self._transport.pause_reading()
+            asyncio.get_running_loop().call_soon(self._transport.resume_reading)
         if self.room < 0:
             self._transport.abort()
         elif not isinstance(self.driver, asyncio.BufferedProtocol):

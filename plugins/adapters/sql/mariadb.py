@@ -219,7 +219,8 @@ class Mariadb:
             names = (self.dialect.name(field.name) + " + 0e0" * (_trait(field) == "single") for field in fields)
             query = f"SELECT {', '.join(names)} FROM (({query}\n) LIMIT {2**63}) AS found"
         cursor, transport = self._connection.cursor(SSCursor), self._connection._transport
-        with _errors():
+        # A limit also hands the bytes to the driver in small pieces.
+        with self.limit_bytes(2**63), _errors():
             await cursor.execute(query)
             while True:
                 rows = await cursor.fetchmany(count)

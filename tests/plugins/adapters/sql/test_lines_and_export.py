@@ -222,6 +222,15 @@ async def test_an_export_has_the_values_that_single_rows_get(db: Server, tmp_pat
     assert ";-0,05;31.12.2026 00:00;" in data.decode("utf-16")
 
 
+@on("mariadb")
+async def test_an_export_keeps_the_odd_values_of_mariadb(db: Server, tmp_path: Path) -> None:
+    db.run("""CREATE TABLE t (id integer, day date, at datetime, flags bit(4), size enum('s', 'm'), data blob, span time);
+        INSERT INTO t VALUES (1, '1971-06-00', '0000-00-00', 5, 'm', x'ff', '-30:00:00')""")
+    async with after_a_night(config(db, nightly()), tmp_path):
+        (data,) = await until(lambda: files(tmp_path / "out"), seconds=20)
+    assert data.splitlines()[1] == b"1,1971-06-00,0000-00-00 00:00:00,5,m,/w==,-30:00:00"
+
+
 @on_all
 async def test_an_export_without_rows_has_its_header(db: Server, tmp_path: Path) -> None:
     db.run("CREATE TABLE t (id integer, name text)")
@@ -314,8 +323,7 @@ async def test_a_million_rows_are_exported_in_little_memory_in_spite_of_a_kill(d
     async with bus.running():
         (data,) = await until(lambda: files(tmp_path / "out"), seconds=900, pause=0.5)
         peak_kb = int(re.findall(r"VmHWM:\s+(\d+)", Path(f"/proc/{bus.process.pid}/status").read_text())[0])
-        print("PEAK", db.kind, peak_kb, Path(f"/proc/{bus.process.pid}/stat").read_text().split()[13:15])
-    assert data.count(b"\n") == 1_000_001 and peak_kb < 200_000
+    assert data.count(b"\n") == 1_000_001 and peak_kb < 150_000
 
 
 QUERY = 'sql = "sqlite:///shop.db", query = "SELECT * FROM t"'
