@@ -75,3 +75,12 @@ def lasting_digest(headers: Iterable[tuple[str, str]], *changing_prefixes: str) 
     prefixes = _CHANGING_PREFIXES + changing_prefixes
     lasting = sorted(pair for pair in headers if not pair[0].startswith(prefixes))
     return hashlib.sha256(ascii(lasting).encode()).hexdigest()[:32]
+
+
+def add_bus_marks(headers: dict[str, str], delivery: Delivery) -> None:
+    """Adds the headers by which a bus that receives the message recognises a circle, a replay and a probe."""
+    headers["esb-hops"] = str(delivery.hops + 1)
+    if delivery.replayed:
+        headers["esb-replay"] = "1"
+    if delivery.probe:
+        headers["esb-probe"] = delivery.probe

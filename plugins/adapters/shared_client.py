@@ -28,12 +28,14 @@ class SharedClient(Generic[Client]):
 
     async def get(self) -> Client:
         """Raises Unauthorized or Unavailable; then nothing was sent."""
+        if self._client is not None and self._is_alive(self._client):
+            return self._client
         earlier = self._failure
         async with self._lock:
             if self._client is not None and self._is_alive(self._client):
                 return self._client
             if self._failure is not None and self._failure is not earlier:
-                raise type(self._failure)(str(self._failure), code=self._failure.code)
+                raise type(self._failure)(str(self._failure), code=self._failure.code) from self._failure
             await self.aclose()
             try:
                 self._client = await self._stack.enter_async_context(self._connect())

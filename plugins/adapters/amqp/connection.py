@@ -7,13 +7,16 @@ import os
 import re
 import socket
 import ssl
-from collections.abc import AsyncIterator, Callable, Iterable
-from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
+from collections.abc import AsyncIterator, Iterable
+from contextlib import asynccontextmanager
 from typing import Final, Protocol
 from urllib.parse import parse_qs, unquote, urlsplit
 
 from esb_plugins.adapters.amqp.client import Client, ConnectionEnded, Login
+from esb_plugins.adapters.amqp.methods import DeclareExchange
 from esb_plugins.adapters.amqp.properties import TooLong, encode_short_string
+from esb_plugins.adapters.shared_client import SharedClient
+from pamqp import commands
 
 from esb import Context, DeliveryError, EsbError, OptionError, Rejected, Secret, Tls, Unauthorized, Unavailable
 
@@ -158,43 +161,16 @@ def delivery_error(ended: ConnectionEnded, where: str) -> DeliveryError:
             return Unavailable(f"{where}: {ended}", code="D481")
 
 
-class SharedConnection:
-    """One connection for many deliveries. It is opened on first use and reopened after a loss. Callers that wait while
-    it is being opened share the result, also a failure."""
+@asynccontextmanager
+async def open_publishing(options: ConnectionOptions, context: Context, exchange: str = "") -> AsyncIterator[Client]:
+    """A client whose messages the broker confirms. An exchange that is named must exist."""
+    async with open_client(options, context) as client:
+        async with translate_setup_errors(options.url, context):
+            await client.call(commands.Confirm.Select(), commands.Confirm.SelectOk)
+            if exchange:
+                await client.call(DeclareExchange(exchange=exchange, passive=True), commands.Exchange.DeclareOk)
+        yield client
 
-    def __init__(self, open_client: Callable[[], AbstractAsyncContextManager[Client]]) -> None:
-        self._open_client = open_client
-        self._stack = AsyncExitStack()
-        self._client: Client | None = None
-        self._lock = asyncio.Lock()
-        self._attempts = 0
-        self._failure: DeliveryError | None = None
 
-    async def client(self) -> Client:
-        """Returns an open client. Raises Unauthorized or Unavailable; then nothing was sent."""
-        if self._client is not None and not self._client.ended.done():
-            return self._client
-        attempts = self._attempts
-        async with self._lock:
-            if self._client is not None and not self._client.ended.done():
-                return self._client
-            if self._attempts != attempts and self._failure is not None:
-                raise type(self._failure)(str(self._failure), code=self._failure.code) from self._failure
-            await self._open()
-            assert self._client is not None
-            return self._client
-
-    async def _open(self) -> None:
-        self._failure = None
-        try:
-            await self.aclose()
-            self._client = await self._stack.enter_async_context(self._open_client())
-        except DeliveryError as error:
-            self._failure = error
-            raise
-        finally:
-            self._attempts += 1
-
-    async def aclose(self) -> None:
-        self._client = None
-        await self._stack.aclose()
+def shared_client(options: ConnectionOptions, context: Context, exchange: str = "") -> SharedClient[Client]:
+    return SharedClient(lambda: open_publishing(options, context, exchange), lambda client: not client.ended.done())

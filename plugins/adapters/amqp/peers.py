@@ -9,6 +9,7 @@ from itertools import count
 from pathlib import Path
 from typing import Any, Final
 
+from esb_plugins.adapters.peer_moves import next_move
 from pamqp import body, commands, frame, header
 
 from esb import Sample, Script, SourcePeer, Verdict, serve_stand_in
@@ -52,11 +53,9 @@ async def target_peer(script: Script) -> AsyncIterator[Mapping[str, Any]]:
         async for received in _frames(reader, writer):
             if not isinstance(received, body.ContentBody):
                 continue
-            move, tag = script.receive(received.value), next(tags)
+            move, tag = await next_move(script, received.value), next(tags)
             if move == "close":
                 return
-            if move == "late":
-                await script.overdue.wait()
             if move == "no":
                 writer.write(frame.marshal(commands.Channel.Close(406, "PRECONDITION_FAILED", 60, 40), 1))
             elif move == "later":
@@ -64,9 +63,8 @@ async def target_peer(script: Script) -> AsyncIterator[Mapping[str, Any]]:
             elif move != "silence":
                 writer.write(frame.marshal(commands.Basic.Ack(tag + 1000 if move == "other" else tag), 1))
 
-    async with serve_stand_in(serve) as server:
-        script.server = server
-        yield {"amqp": f"amqp://{server.address}/", "password": "secret:broker", "exchange": ""}
+    async with serve_stand_in(serve) as script.server:
+        yield {"amqp": f"amqp://{script.server.address}/", "password": "secret:broker", "exchange": ""}
 
 
 @asynccontextmanager

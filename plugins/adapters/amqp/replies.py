@@ -3,22 +3,19 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator
-from contextlib import aclosing, asynccontextmanager, suppress
+from contextlib import aclosing, suppress
 from typing import Final
 
-from esb_plugins.adapters.amqp.client import Client, ConnectionEnded, ReceivedMessage, Unroutable, publish_frame
+from esb_plugins.adapters.amqp.client import ConnectionEnded, ReceivedMessage, Unroutable, publish_frame
 from esb_plugins.adapters.amqp.connection import (
     MESSAGE_ERROR_CODES,
     ConnectionOptions,
-    SharedConnection,
     delivery_error,
-    open_client,
+    shared_client,
     translate_setup_errors,
 )
 from esb_plugins.adapters.amqp.properties import Properties, TooLong, encode_content_header, encode_short_string
 from esb_plugins.adapters.broker_replies import RETRY_DELAY_S, STATUS_HEADER, ReplyingAccept, ReplyRefused
-from pamqp import commands
 
 from esb import Accept, Consumer, Context, DeliveryError, Incoming, Reply
 
@@ -33,7 +30,7 @@ class ReplyingSource:
         self._consumer = consumer
         self._options = options
         self._context = context
-        self._connection = SharedConnection(self._open_client)
+        self._connection = shared_client(options, context)
 
     async def run(self, accept: Accept, /) -> None:
         async with aclosing(self._connection):
@@ -53,20 +50,13 @@ class ReplyingSource:
         finally:
             report.cancel()
 
-    @asynccontextmanager
-    async def _open_client(self) -> AsyncIterator[Client]:
-        async with open_client(self._options, self._context) as client:
-            async with translate_setup_errors(self._options.url, self._context):
-                await client.call(commands.Confirm.Select(), commands.Confirm.SelectOk)
-            yield client
-
     async def _send(self, request: Incoming, reply: Reply) -> None:
         """Returns when the broker has confirmed the reply. Raises ReplyRefused, and DeliveryError.
 
         The wait has no time limit: a reply that an alarm holds up arrives later, so a second attempt would double it.
         Heartbeats end a connection whose broker is silent."""
         method, header = _encode(request, reply)
-        client = await self._connection.client()
+        client = await self._connection.get()
         if len(header) > client.max_payload_bytes:
             raise ReplyRefused(f"its headers have {len(header)} bytes, the broker takes {client.max_payload_bytes}")
         async with translate_setup_errors(self._options.url, self._context):

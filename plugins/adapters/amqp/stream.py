@@ -18,6 +18,7 @@ import msgspec
 from esb_plugins.adapters.amqp.client import ReceivedMessage
 from esb_plugins.adapters.amqp.connection import ConnectionOptions, open_client, translate_setup_errors
 from esb_plugins.adapters.amqp.window import OFFSET_HEADER, StreamOffset, start_consumer
+from esb_plugins.adapters.checkpoints import read_checkpoint
 from esb_plugins.adapters.start_time import read_start_time
 from msgspec import Struct
 from msgspec.structs import replace
@@ -95,13 +96,6 @@ def _parse_reset(start: str) -> StreamOffset:
     return int(start) if start.isdecimal() and len(start) < 19 else parse_start(start)
 
 
-def _decode_memories(checkpoint: bytes | None) -> dict[str, Memory]:
-    try:
-        return msgspec.json.decode(checkpoint or b"{}", type=dict[str, Memory])
-    except msgspec.DecodeError:  # the route had another kind of source
-        return {}
-
-
 def _decode_reset(saved: bytes | None) -> Reset:
     return msgspec.json.decode(saved, type=Reset) if saved else Reset()
 
@@ -120,7 +114,7 @@ def _apply_reset(memory: Memory, reset: Reset, memories: Mapping[str, Memory]) -
 
 def describe_position(options: StreamOptions, checkpoint: bytes | None, reset: bytes | None) -> dict[str, str]:
     """Empty for a queue, and for a stream that was never read. Raises ValueError for a wrong reset."""
-    if options.queue not in (memories := _decode_memories(checkpoint)):
+    if options.queue not in (memories := read_checkpoint(checkpoint, dict[str, Memory])):
         return {}
     memory = _apply_reset(memories[options.queue], _decode_reset(reset), memories)
     if memory.witnesses or memory.witness:
@@ -186,7 +180,7 @@ class Stream:
 
     async def _load(self) -> int | None:
         """Reads the memory, and returns the offset of the last stored message."""
-        self._memories = _decode_memories(await self._context.checkpoint())
+        self._memories = read_checkpoint(await self._context.checkpoint(), dict[str, Memory])
         reset = _decode_reset(await self._context.checkpoint("reset"))
         if (memory := self._memories.get(self._options.queue)) is None:
             self._memory = Memory(self._context.clock.now(), reset=reset.id)

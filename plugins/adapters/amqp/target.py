@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Iterator, Mapping
-from contextlib import asynccontextmanager
+from collections.abc import Iterator, Mapping
+from contextlib import AbstractAsyncContextManager, aclosing
 from functools import lru_cache
 from typing import Final, Literal
 
@@ -18,22 +18,25 @@ from esb_plugins.adapters.amqp.client import (
 )
 from esb_plugins.adapters.amqp.connection import (
     MESSAGE_ERROR_CODES,
-    SharedConnection,
     check_address,
     check_short_strings,
     delivery_error,
-    open_client,
-    translate_setup_errors,
+    open_publishing,
+    shared_client,
 )
 from esb_plugins.adapters.amqp.header_fields import encode_field, refusal
-from esb_plugins.adapters.amqp.methods import DeclareExchange
 from esb_plugins.adapters.amqp.peers import target_peer
 from esb_plugins.adapters.amqp.properties import HeaderPattern, Properties, TooLong, encode_short_string
-from esb_plugins.adapters.broker_headers import ENCODING_HEADER, TIME_PROPERTY, packing_headers, passed_time_ms
+from esb_plugins.adapters.broker_headers import (
+    ENCODING_HEADER,
+    TIME_PROPERTY,
+    add_bus_marks,
+    packing_headers,
+    passed_time_ms,
+)
 from esb_plugins.adapters.broker_replies import is_reply_address
 from esb_plugins.cloudevents.bindings import AMQP, KNATIVE, to_binary
 from msgspec import Struct
-from pamqp import commands
 
 from esb import (
     Component,
@@ -121,8 +124,8 @@ class AmqpPublisher:
         self._options = options
         self._context = context
         self._exchange = encode_short_string("exchange", options.exchange)
-        self._shared_connection = SharedConnection(self._open_client)
-        self._retry_connection = SharedConnection(self._open_client)
+        self._shared_connection = shared_client(options, context, options.exchange)
+        self._retry_connection = shared_client(options, context, options.exchange)
         self._retry_lock = asyncio.Lock()
         self._last_envelope: Envelope | None = None
         given = {name: getattr(options, name) for name in (*_PROPERTY_OPTIONS, "content_type")}
@@ -136,9 +139,9 @@ class AmqpPublisher:
         MaybeSent."""
         delivery.exchange.is_unsent = True
         if not delivery.maybe_sent:
-            return await self._publish(await self._shared_connection.client(), delivery)
+            return await self._publish(await self._shared_connection.get(), delivery)
         async with self._retry_lock:
-            return await self._publish(await self._retry_connection.client(), delivery)
+            return await self._publish(await self._retry_connection.get(), delivery)
 
     async def deliver_pipelined(
         self, deliveries: Mapping[int, Delivery], results: dict[int, Receipt | Exception]
@@ -146,7 +149,7 @@ class AmqpPublisher:
         """Publishes all deliveries, then waits for their confirms. Each gets its result in `results`."""
         for delivery in deliveries.values():
             delivery.exchange.is_unsent = True
-        client = await self._shared_connection.client()
+        client = await self._shared_connection.get()
         messages: list[OutgoingMessage] = []
         envelopes: list[Envelope] = []
         keys: list[int] = []
@@ -269,11 +272,7 @@ class AmqpPublisher:
         headers.update(attributes)
         for name, value in delivery.trace_headers.items():
             headers.setdefault(name, value)
-        headers["esb-hops"] = str(delivery.hops + 1)
-        if delivery.replayed:
-            headers["esb-replay"] = "1"
-        if delivery.probe:
-            headers["esb-probe"] = delivery.probe
+        add_bus_marks(headers, delivery)
         if self._context.id_header:
             headers[self._context.id_header] = delivery.id
         return headers
@@ -299,25 +298,7 @@ class AmqpPublisher:
             type=values.get("type", ""),
         )
 
-    @asynccontextmanager
-    async def _open_client(self) -> AsyncIterator[Client]:
-        """Opens a connection with publisher confirms. The exchange must exist; it is never declared."""
-        options = self._options
-        async with open_client(options, self._context) as client:
-            async with translate_setup_errors(options.url, self._context):
-                await client.call(commands.Confirm.Select(), commands.Confirm.SelectOk)
-                if options.exchange:
-                    declare = DeclareExchange(exchange=options.exchange, passive=True)
-                    await client.call(declare, commands.Exchange.DeclareOk)
-            yield client
-
-    async def check_connection(self) -> str:
-        """Connects, logs in, and checks that the exchange exists. Raises DeliveryError."""
-        async with self._open_client():
-            exchange = f', exchange "{self._options.exchange}" is there' if self._options.exchange else ""
-            return f"{self._options.url} takes connections{exchange}"
-
-    async def close(self) -> None:
+    async def aclose(self) -> None:
         await self._shared_connection.aclose()
         await self._retry_connection.aclose()
 
@@ -382,17 +363,14 @@ def _locations(options: AmqpTarget) -> list[Location]:
     return [] if options.is_for_replies else [Location(options.url, f"{options.exchange}.{options.routing_key}", ".")]
 
 
-@asynccontextmanager
-async def _open(options: AmqpTarget, context: Context) -> AsyncIterator[AmqpPublisher]:
-    publisher = AmqpPublisher(options, context)
-    try:
-        yield publisher
-    finally:
-        await publisher.close()
+def _open(options: AmqpTarget, context: Context) -> AbstractAsyncContextManager[AmqpPublisher]:
+    return aclosing(AmqpPublisher(options, context))
 
 
 async def _probe(options: AmqpTarget, context: Context) -> str:
-    return await AmqpPublisher(options, context).check_connection()
+    async with open_publishing(options, context, options.exchange):
+        exchange = f', exchange "{options.exchange}" is there' if options.exchange else ""
+        return f"{options.url} takes connections{exchange}"
 
 
 TARGET = Component(

@@ -10,6 +10,7 @@ from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from pathlib import Path
 from typing import Any, Final
 
+from esb_plugins.adapters.peer_moves import next_move
 from msgspec import Struct
 
 from esb import Move, PeerServer, Script, SourcePeer, Verdict, serve_stand_in
@@ -90,12 +91,10 @@ async def serve_script(script: Script, answer: Respond) -> AsyncIterator[Mapping
 
 async def play(script: Script, message: bytes) -> Move:
     """The move for a message, when it is time to answer."""
-    move = script.receive(message)
+    move = await next_move(script, message)
     if move == "silence":
         await asyncio.Event().wait()
-    if move == "late":
-        await script.overdue.wait()
-    return "yes" if move == "late" else move
+    return move
 
 
 def _about_queue(request: Request) -> Answer:

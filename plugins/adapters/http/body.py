@@ -29,6 +29,11 @@ class BodyLimits(Struct, frozen=True):
     unpacks: bool = True
 
 
+def check_size(size: int, limit: int) -> None:
+    if size > limit:
+        raise RequestRefused("A313", f"at most {limit} bytes are taken")
+
+
 def make_decompressor(request: web.BaseRequest) -> Decompressor | None:
     """Returns the decompressor for the Content-Encoding, or None. Raises RequestRefused for an unknown encoding."""
     encoding = request.headers.get("Content-Encoding")
@@ -44,14 +49,11 @@ def make_decompressor(request: web.BaseRequest) -> Decompressor | None:
 async def read_body(request: web.BaseRequest, limits: BodyLimits) -> bytes | AsyncGenerator[bytes, None]:
     """Returns the whole body, or a stream if it is larger than MAX_INLINE_BYTES. Raises RequestRefused; the stream
     raises BodyBroken."""
-    length = request.content_length
     decompressor = make_decompressor(request) if limits.unpacks else None
-    if length is not None and length > limits.size:
-        raise RequestRefused("A313", f"at most {limits.size} bytes are taken")
+    check_size(request.content_length or 0, limits.size)
     if decompressor is None and request.content.is_eof():
         body = request.content.read_nowait()
-        if len(body) > limits.size:
-            raise RequestRefused("A313", f"at most {limits.size} bytes are taken")
+        check_size(len(body), limits.size)
         return body
     pieces = _read_pieces(request, limits, decompressor)
     buffered: list[bytes] = []
@@ -133,12 +135,10 @@ async def _read_pieces(
     try:
         while data := await _read_piece(request, started + limits.seconds + received / MIN_BYTES_PER_S - loop.time()):
             received += len(data)
-            if received > limits.size:
-                raise RequestRefused("A313", f"at most {limits.size} bytes are taken")
+            check_size(received, limits.size)
             for piece in [data] if decompressor is None else decompressor.feed(data):
                 size += len(piece)
-                if size > limits.size:
-                    raise RequestRefused("A313", f"at most {limits.size} bytes are taken")
+                check_size(size, limits.size)
                 yield piece
         # Some clients send the header with every request, also with a GET.
         if decompressor is not None and (received or request.method in ("POST", "PUT", "PATCH")):

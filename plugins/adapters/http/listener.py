@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager
+from collections.abc import Awaitable, Callable
+from contextlib import AbstractAsyncContextManager, aclosing
 from itertools import chain
 from pathlib import Path
 from typing import Any, Final, Protocol
@@ -124,8 +124,7 @@ class Listener:
 
     def add_stopped(self, pattern: Pattern) -> None:
         """Adds the path of a route that was never started, so that senders get a 503 with Retry-After."""
-        self._router.remove(_respond_stopped, pattern)
-        self._router.add(pattern, _respond_stopped)
+        self.add(pattern, _respond_stopped)
 
     async def start(self) -> None:
         """Starts to listen. Raises OSError, for example when the port is in use or the certificate is missing."""
@@ -133,7 +132,7 @@ class Listener:
             if self._socket_server is None:
                 self._socket_server = await self._bind()
 
-    async def close(self) -> None:
+    async def aclose(self) -> None:
         """Answers open requests, closes all connections, and returns."""
         if self._socket_server is not None:
             self._socket_server.close()
@@ -220,10 +219,5 @@ def split_bind(bind: str) -> tuple[str | None, int]:
     return host.strip("[]") or None, int(port)
 
 
-@asynccontextmanager
-async def open_listener(settings: ListenerSettings, folder: Path, clock: Clock) -> AsyncIterator[Listener]:
-    listener = Listener(settings, folder, clock)
-    try:
-        yield listener
-    finally:
-        await listener.close()
+def open_listener(settings: ListenerSettings, folder: Path, clock: Clock) -> AbstractAsyncContextManager[Listener]:
+    return aclosing(Listener(settings, folder, clock))

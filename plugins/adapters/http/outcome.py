@@ -10,6 +10,7 @@ from typing import Any, Final, Literal, Protocol
 import msgspec
 from esb_plugins.adapters.http.connection import Response
 from esb_plugins.adapters.http.rate_limits import is_limited, seconds_to_wait
+from esb_plugins.steps.paging import compile_option
 from msgspec.structs import replace
 
 from esb import (
@@ -24,7 +25,6 @@ from esb import (
     MaybeSent,
     MessageError,
     MissingField,
-    OptionError,
     Program,
     Receipt,
     Rejected,
@@ -197,14 +197,6 @@ class ResponseRules(Protocol):
     def auth_status(self) -> tuple[int, ...]: ...
 
 
-def _compile(option: str, text: str | None, context: Context) -> Program | None:
-    try:
-        return None if text is None else context.expression(text)
-    except OptionError as error:
-        problem = error.problems[0]
-        raise OptionError(option, problem.message, problem.hint, code=problem.code, offset=error.offset) from error
-
-
 def _accepts(ok: Program, reply: object) -> bool:
     try:
         return ok.truth({"status": 200, "reply": reply}) is True
@@ -220,10 +212,10 @@ class OutcomeClassifier:
     def __init__(self, rules: ResponseRules, context: Context, *, only_reads: bool = False) -> None:
         self._classes = rules.classes
         self._auth_status = rules.auth_status
-        self._ok = _compile("ok", rules.ok, context)
+        self._ok = compile_option(context, "ok", rules.ok)
         self._ok_reads_status = self._ok is not None and self._ok.reads("status")
-        self._later = _compile("later", rules.later, context)
-        self._reason = _compile("reason", rules.reason, context)
+        self._later = compile_option(context, "later", rules.later)
+        self._reason = compile_option(context, "reason", rules.reason)
         uses_reply = "reply" in f"{rules.ok} {rules.later} {rules.reason}"
         self._codecs = {name: context.codec(name) for name in ("json", "xml")} if uses_reply else {}
         self._clock = context.clock

@@ -10,9 +10,11 @@ from contextlib import asynccontextmanager, closing
 from pathlib import Path
 from typing import Any, Final
 
+from esb_plugins.adapters.peer_moves import next_move
+
 from esb import Script, SourcePeer, Verdict, serve_streams
 
-_STATUS_OF_MOVE: Final = {"yes": 200, "late": 200, "no": 422, "later": 503}
+_STATUS_OF_MOVE: Final = {"yes": 200, "no": 422, "later": 503}
 
 
 async def _read(reader: asyncio.StreamReader) -> tuple[bytes, bytes]:
@@ -32,9 +34,7 @@ async def target_peer(script: Script) -> AsyncIterator[Mapping[str, Any]]:
     """A server that answers each move with a status."""
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        while (move := script.receive((await _read(reader))[1])) != "close":
-            if move == "late":
-                await script.overdue.wait()
+        while (move := await next_move(script, (await _read(reader))[1])) != "close":
             if move != "silence":
                 writer.write(_http_message(b"HTTP/1.1 %d Status" % _STATUS_OF_MOVE[move]))
 

@@ -24,13 +24,7 @@ async def open_source(options: HttpPoll, context: Context) -> AsyncIterator[Sour
     from esb_plugins.adapters.http.source_client import SourceClient
 
     check_options(options)
-    ca, cert, key = (
-        None if path is None else str(context.folder / path) for path in (options.ca, options.cert, options.key)
-    )
-    login = None if options.proxy_login is None else partial(context.secret, options.proxy_login)
-    settings = ClientSettings(
-        ca=ca, cert=cert, key=key, proxy=options.proxy, proxy_login=login, close_notify=options.close_notify
-    )
+    settings = ClientSettings.of(options, context)
     async with Client(settings) as client, Client(settings.for_strangers()) as plain:
         if context.auth is not None:
             context.auth.set_token_client(partial(post_form, settings=settings))

@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 import re
-from datetime import UTC
-from email.utils import parsedate_to_datetime
 from typing import Final
 
 from esb_plugins.adapters.http.connection import Response
+from esb_plugins.adapters.http.poll_window import time_of_header
 
 MAX_RESET_S: Final = 86_400
 """A later end of a limit is ignored: APIs do not agree on the unit of that header."""
@@ -46,8 +45,5 @@ def retry_after(text: str, now: float) -> float | None:
     text = text.strip()
     if _SECONDS.fullmatch(text):
         return float(text[:9])
-    try:
-        moment = parsedate_to_datetime(text)
-        return max(0.0, moment.replace(tzinfo=moment.tzinfo or UTC).timestamp() - now)
-    except (ValueError, TypeError, OverflowError):
-        return None
+    moment = time_of_header(text)
+    return None if moment is None else max(0.0, moment - now)

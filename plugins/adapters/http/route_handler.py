@@ -13,7 +13,7 @@ from typing import Any, Final, cast
 import msgspec
 from aiohttp import web
 from esb_plugins.adapters.http.acknowledgement import OwnHeaders, acknowledge
-from esb_plugins.adapters.http.body import BodyLimits, check_beginning, collect, read_body, read_whole_body
+from esb_plugins.adapters.http.body import BodyLimits, check_beginning, check_size, collect, read_body, read_whole_body
 from esb_plugins.adapters.http.event_ids import EventIds
 from esb_plugins.adapters.http.listener import Listener
 from esb_plugins.adapters.http.login import Login, credentials_of
@@ -360,9 +360,7 @@ def send_continue(request: web.BaseRequest, headers: Mapping[str, str], limit: i
         return
     if expected.lower() != "100-continue":
         raise RequestRefused("A321")
-    length = request.content_length
-    if length is not None and length > limit:
-        raise RequestRefused("A313", f"at most {limit} bytes are taken")
+    check_size(request.content_length or 0, limit)
     if request.transport is not None:
         request.transport.write(b"HTTP/1.1 100 Continue\r\n\r\n")
 

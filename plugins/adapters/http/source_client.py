@@ -110,9 +110,7 @@ class SourceClient:
         if response.body and response.status < 300 and _PACKED.search(response.headers.get("content-encoding", "")):
             coding = response.headers["content-encoding"]
             raise Rejected(f"the answer is packed with {coding:.40}, which esb cannot unpack", code="D533")
-        if self._wants_part or not is_part(response):
-            return response
-        if not without_part(response).is_complete:
+        if not self._wants_part and is_part(response) and not without_part(response).is_complete:
             part = response.headers.get("content-range", "no Content-Range")
             raise Rejected(f"answered 206 with only a part ({part:.80})", code="D533")
         return response

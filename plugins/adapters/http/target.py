@@ -8,6 +8,7 @@ from contextlib import asynccontextmanager
 from functools import partial
 from typing import Final
 
+from esb_plugins.adapters.broker_headers import add_bus_marks
 from esb_plugins.adapters.http.body import MAX_INLINE_BYTES, peek
 from esb_plugins.adapters.http.body_secrets import EchoNotice, read_secrets, without_echo, write_secrets
 from esb_plugins.adapters.http.call_url import (
@@ -252,11 +253,7 @@ class HttpCaller:
             headers.setdefault(self._configured_names.get(name, name), value)
         if self._context.id_header:
             headers[self._context.id_header] = delivery.id
-        headers["esb-hops"] = str(delivery.hops + 1)
-        if delivery.replayed:
-            headers["esb-replay"] = "1"
-        if delivery.probe:
-            headers["esb-probe"] = delivery.probe
+        add_bus_marks(headers, delivery)
         return headers
 
     async def _log_in(self, auth: Auth, headers: dict[str, str]) -> tuple[tuple[str, ...], float]:
@@ -343,18 +340,8 @@ def _traits(options: HttpTarget) -> list[Trait]:
 async def open_target(options: HttpTarget, context: Context) -> AsyncIterator[HttpCaller]:
     check_options(options)
     classifier = OutcomeClassifier(options, context, only_reads=_only_reads(options))
-    files = (options.ca, options.cert, options.key)
-    ca, cert, key = (None if path is None else str(context.folder / path) for path in files)
-    login = None if options.proxy_login is None else partial(context.secret, options.proxy_login)
-    settings = ClientSettings(
-        ca=ca,
-        cert=cert,
-        key=key,
-        proxy=options.proxy,
-        proxy_login=login,
-        connect=float(options.connect),
-        close_notify=options.close_notify,
-        keeps_content=options.passes_requests,
+    settings = replace(
+        ClientSettings.of(options, context), connect=float(options.connect), keeps_content=options.passes_requests
     )
     async with Client(settings) as client, Client(settings.for_strangers()) as plain:
         if context.auth is not None:

@@ -7,7 +7,7 @@ import re
 import time
 from collections.abc import AsyncIterator, Iterable, Mapping
 from concurrent.futures import Future
-from contextlib import asynccontextmanager, closing, suppress
+from contextlib import aclosing, asynccontextmanager, closing, suppress
 from fnmatch import fnmatchcase
 from typing import Any, Final, Literal
 
@@ -110,7 +110,7 @@ class Cluster:
         except EsbError as error:
             raise Unauthorized(f"{self.brokers}: {error}", code="D432") from error
 
-    async def close(self) -> None:
+    async def aclose(self) -> None:
         if self._renewal is not None:
             self._renewal.cancel()
         await asyncio.to_thread(self._admins.clear)  # the end of a client waits for its threads
@@ -292,9 +292,6 @@ def _settings(options: Connection, context: Context) -> dict[str, Any]:
 
 @asynccontextmanager
 async def open_cluster(options: Connection, context: Context) -> AsyncIterator[Cluster]:
-    cluster = Cluster(options, context)
-    try:
+    async with aclosing(Cluster(options, context)) as cluster:
         await cluster.open()
         yield cluster
-    finally:
-        await cluster.close()

@@ -8,8 +8,9 @@ from collections.abc import Collection, Mapping
 from typing import Final
 
 import msgspec
+from esb_plugins.adapters.checkpoints import read_checkpoint
 from esb_plugins.adapters.kafka.cluster import Cluster, open_cluster
-from esb_plugins.adapters.kafka.offsets import Facts, Mark, Start, Topic, choose_start, decode_memory
+from esb_plugins.adapters.kafka.offsets import Facts, Mark, Memory, Start, Topic, choose_start
 from esb_plugins.adapters.kafka.options import KafkaSource
 from msgspec.structs import replace
 
@@ -28,7 +29,7 @@ async def read_facts(cluster: Cluster, options: KafkaSource, context: Context, t
         commits=commits,
         first=await cluster.offsets(topic.name, numbers, "earliest"),
         end=await cluster.offsets(topic.name, numbers, "written"),
-        memory=decode_memory(await context.checkpoint()).of(options.group, topic, positions),
+        memory=read_checkpoint(await context.checkpoint(), Memory).of(options.group, topic, positions),
         positions=positions,
     )
 
@@ -50,7 +51,7 @@ async def save_beginnings(context: Context, facts: Facts, starts: Mapping[int, S
     """Saves the starts and their notices in the checkpoint. Raises StoreError."""
     marks: dict[int, Mark] = {number: start.mark for number, start in starts.items()}
     # Another worker may have saved its partitions since the facts were read.
-    memory = decode_memory(await context.checkpoint()).of(facts.memory.group, facts.topic, facts.positions)
+    memory = read_checkpoint(await context.checkpoint(), Memory).of(facts.memory.group, facts.topic, facts.positions)
     known = memory.current_notices(now := context.clock.now())
     notices = [text for text in dict.fromkeys(start.notice for start in starts.values()) if text and text not in known]
     for notice in notices:

@@ -117,14 +117,6 @@ class Start(Struct, frozen=True):
     notice: str = ""
 
 
-def decode_memory(checkpoint: bytes | None) -> Memory:
-    """The checkpoint may be that of another kind of source, which the route had before."""
-    try:
-        return msgspec.json.decode(checkpoint or b"{}", type=Memory)
-    except msgspec.DecodeError:
-        return Memory()
-
-
 def decode_mark(commit: Commit) -> Mark | None:
     """None for an offset that another program has set."""
     mark = _any_mark(commit)

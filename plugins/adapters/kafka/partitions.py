@@ -7,8 +7,9 @@ from collections import Counter
 from collections.abc import Mapping
 from typing import Final
 
+from esb_plugins.adapters.checkpoints import read_checkpoint
 from esb_plugins.adapters.kafka.cluster import Cluster
-from esb_plugins.adapters.kafka.offsets import Mark, Topic, decode_memory
+from esb_plugins.adapters.kafka.offsets import Mark, Memory, Topic
 from esb_plugins.adapters.kafka.options import KafkaSource
 from msgspec.structs import replace
 
@@ -96,7 +97,7 @@ class Watch:
 
     async def report(self) -> None:
         context = self._context
-        notices = decode_memory(await context.checkpoint()).current_notices(context.clock.now())
+        notices = read_checkpoint(await context.checkpoint(), Memory).current_notices(context.clock.now())
         problems = "; ".join(filter(None, [self._outage or self._commit_failure, *self._stalls(), *notices]))
         context.health("down" if self._outage else "degraded" if problems else "up", problems)
 

@@ -8,6 +8,7 @@ from collections.abc import Mapping
 from typing import Final, Literal
 
 import msgspec
+from esb_plugins.adapters.checkpoints import read_checkpoint
 from esb_plugins.adapters.kafka import group
 from esb_plugins.adapters.kafka.cluster import open_cluster
 from esb_plugins.adapters.kafka.member import make_consumer
@@ -81,10 +82,7 @@ class Topics:
         return offsets
 
     async def memories(self) -> Memories:
-        try:
-            return msgspec.json.decode(await self._context.checkpoint() or b"{}", type=Memories)
-        except msgspec.DecodeError:  # the route had another kind of source before
-            return Memories()
+        return read_checkpoint(await self._context.checkpoint(), Memories)
 
     async def save(self, topic: str, checkpoint: bytes) -> None:
         async with self._saving:

@@ -12,6 +12,8 @@ from io import BytesIO
 from pathlib import Path
 from typing import Any, Final
 
+from esb_plugins.adapters.peer_moves import next_move
+
 from esb import Script, SourcePeer, Verdict, serve_stand_in
 
 PRODUCE, FETCH, LIST_OFFSETS, METADATA, COMMIT, COMMITTED, COORDINATOR = 0, 1, 2, 3, 8, 9, 10
@@ -138,13 +140,11 @@ class _Broker:
         """A record that was refused for good is refused again."""
         error = 0
         for value, headers in request.records():
-            move = "no" if headers in self._refused else self._script.receive(value)
+            move = "no" if headers in self._refused else await next_move(self._script, value)
             if move == "close":
                 raise ConnectionAbortedError
             if move == "silence":
                 return b""
-            if move == "late":
-                await self._script.overdue.wait()
             if move == "no":
                 self._refused.add(headers)
             error = error or ERRORS.get(move, 0)
@@ -154,9 +154,8 @@ class _Broker:
 @asynccontextmanager
 async def target_peer(script: Script) -> AsyncIterator[Mapping[str, Any]]:
     """Confirms each record as the script says."""
-    async with serve_stand_in(_Broker(script).serve) as server:
-        script.server = server
-        yield {"kafka": server.address}
+    async with serve_stand_in(_Broker(script).serve) as script.server:
+        yield {"kafka": script.server.address}
 
 
 @asynccontextmanager

@@ -9,7 +9,7 @@ from typing import Any, Final
 
 import confluent_kafka
 from confluent_kafka import KafkaError, KafkaException, Message
-from esb_plugins.adapters.broker_headers import TIME_PROPERTY, packing_headers, passed_time_ms
+from esb_plugins.adapters.broker_headers import TIME_PROPERTY, add_bus_marks, packing_headers, passed_time_ms
 from esb_plugins.adapters.kafka.cluster import Cluster, Faults
 from esb_plugins.adapters.kafka.options import TOPIC_RULE, KafkaTarget, is_topic
 from esb_plugins.adapters.kafka.records import (
@@ -194,7 +194,7 @@ class Link:
         return self._producers[is_single]
 
     async def close(self) -> None:
-        await asyncio.gather(self.cluster.close(), *(producer.close() for producer in self._producers.values()))
+        await asyncio.gather(self.cluster.aclose(), *(producer.close() for producer in self._producers.values()))
 
 
 class Publisher:
@@ -235,7 +235,7 @@ class Publisher:
         if records:
             await self._send(records, deliveries, results)
 
-    async def close(self) -> None:
+    async def aclose(self) -> None:
         if (link := self._link) is not None:
             self._link = None
             await link.close()
@@ -284,11 +284,8 @@ class Publisher:
         for name in self._options.headers:
             headers.pop(name.lower(), None)
             headers[name] = delivery.values[f"headers.{name}"]
-        headers[self._id_header], headers["esb-hops"] = delivery.id, str(delivery.hops + 1)
-        if delivery.replayed:
-            headers["esb-replay"] = "1"
-        if delivery.probe:
-            headers["esb-probe"] = delivery.probe
+        headers[self._id_header] = delivery.id
+        add_bus_marks(headers, delivery)
         return headers
 
     async def _send(self, records: dict[int, Record], deliveries: Mapping[int, Delivery], results: Results) -> None:

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import AbstractAsyncContextManager, aclosing
 
 from esb_plugins.adapters.kafka.options import NEEDS, Connection, KafkaTarget, check_target, warnings_of
 from esb_plugins.adapters.kafka.peers import target_peer
@@ -11,15 +10,10 @@ from esb_plugins.adapters.kafka.peers import target_peer
 from esb import Component, Context, Location, Reach, Sample, Target
 
 
-@asynccontextmanager
-async def _open(options: KafkaTarget, context: Context) -> AsyncIterator[Target]:
+def _open(options: KafkaTarget, context: Context) -> AbstractAsyncContextManager[Target]:
     from esb_plugins.adapters.kafka.publisher import Publisher
 
-    publisher = Publisher(options, context)
-    try:
-        yield publisher
-    finally:
-        await publisher.close()
+    return aclosing(Publisher(options, context))
 
 
 async def _probe(options: KafkaTarget, context: Context) -> str:

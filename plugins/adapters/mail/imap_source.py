@@ -13,6 +13,7 @@ from itertools import islice
 from typing import Any, Final
 
 import msgspec
+from esb_plugins.adapters.checkpoints import read_checkpoint
 from esb_plugins.adapters.mail.extract import extract, with_members
 from esb_plugins.adapters.mail.mailbox import Mailbox
 from esb_plugins.adapters.mail.options import ImapSource, MailContent
@@ -96,14 +97,6 @@ class Deletions(msgspec.Struct, frozen=True):
     folder: str = ""
     uids: tuple[int, ...] = ()
 
-    @staticmethod
-    def read(checkpoint: bytes | None) -> Deletions:
-        """The checkpoint may be that of another kind of source, which the route had before."""
-        try:
-            return msgspec.json.decode(checkpoint or b"", type=Deletions)
-        except msgspec.DecodeError:
-            return Deletions()
-
 
 class FolderReader:
     """Each round has a connection of its own, so that no UID outlives its UIDVALIDITY.
@@ -122,7 +115,7 @@ class FolderReader:
         self._deletions = Deletions()
 
     async def run(self, accept: Accept) -> None:
-        self._deletions = Deletions.read(await self._context.checkpoint())
+        self._deletions = read_checkpoint(await self._context.checkpoint(), Deletions)
         if self._options.unpack:
             await self._context.thread(remove_stale_scratch)
         was_refused = False

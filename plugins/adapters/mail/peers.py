@@ -6,42 +6,21 @@ import asyncio
 import itertools
 import quopri
 import socket
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager, suppress
 from email.mime.application import MIMEApplication
 from email.policy import SMTP
 from pathlib import Path
 from typing import Any, Final
 
-from esb import Connection, Frames, Script, SourcePeer, Unavailable, Verdict, connect
+from esb_plugins.adapters.peer_moves import next_move
+
+from esb import Connection, Frames, Script, SourcePeer, Unavailable, Verdict, connect, serve_streams
 
 LOOPBACK: Final = "127.0.0.1"
 _LINES: Final = Frames(end=b"\r\n")
-_ANSWERS: Final = {"yes": b"250 OK", "late": b"250 OK", "no": b"554 Refused", "later": b"451 Later"}
+_ANSWERS: Final = {"yes": b"250 OK", "no": b"554 Refused", "later": b"451 Later"}
 _VERDICTS: Final[Mapping[bytes, Verdict]] = {b"2": "yes", b"4": "later", b"5": "no"}
-
-
-@asynccontextmanager
-async def _serving(play: Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]]) -> AsyncIterator[int]:
-    """Yields a port at which `play` serves each connection."""
-    tasks: list[asyncio.Task[None]] = []
-
-    async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        try:
-            with suppress(OSError, EOFError):
-                await play(reader, writer)
-        finally:
-            writer.close()
-
-    server = await asyncio.start_server(lambda *ends: tasks.append(asyncio.create_task(serve(*ends))), LOOPBACK, 0)
-    try:
-        yield server.sockets[0].getsockname()[1]
-    finally:
-        server.close()
-        await asyncio.sleep(0)
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
 
 
 @asynccontextmanager
@@ -55,17 +34,15 @@ async def smtp_server(script: Script) -> AsyncIterator[Mapping[str, Any]]:
                 writer.write(b"250 OK\r\n")
                 continue
             writer.write(b"354 Go on\r\n")
-            move = script.receive(quopri.decodestring((await reader.readuntil(b"\r\n.\r\n"))[:-3]))
+            move = await next_move(script, quopri.decodestring((await reader.readuntil(b"\r\n.\r\n"))[:-3]))
             if move == "close":
                 return
-            if move == "late":
-                await script.overdue.wait()
             if move in _ANSWERS:
                 writer.write(_ANSWERS[move] + b"\r\n")
         writer.write(b"221 Bye\r\n")
 
-    async with _serving(play) as port:
-        yield {"smtp": f"smtp://{LOOPBACK}:{port}"}
+    async with serve_streams(play) as address:
+        yield {"smtp": f"smtp://{address}"}
 
 
 def _mail_with(body: bytes, number: int) -> bytes:
@@ -147,5 +124,5 @@ class _Folder:
 @asynccontextmanager
 async def imap_server(folder: Path) -> AsyncIterator[SourcePeer]:
     inbox = _Folder()
-    async with _serving(inbox.play) as port:
-        yield SourcePeer({"imap": f"imap://{LOOPBACK}:{port}", "after": "delete", "every": "50ms"}, inbox.send)
+    async with serve_streams(inbox.play) as address:
+        yield SourcePeer({"imap": f"imap://{address}", "after": "delete", "every": "50ms"}, inbox.send)

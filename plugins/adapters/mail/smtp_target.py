@@ -6,8 +6,7 @@ import asyncio
 import base64
 import re
 import socket
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, suppress
+from contextlib import AbstractAsyncContextManager, aclosing, suppress
 from typing import Final
 
 from aiosmtplib import SMTP, SMTPException, SMTPResponse, SMTPResponseException
@@ -223,7 +222,7 @@ class MailSender:
         self._idle.append(await self._connect())
         return f"{self._server} takes connections" + (" and the login" if self._options.user else "")
 
-    async def close(self) -> None:
+    async def aclose(self) -> None:
         try:
             with suppress(TimeoutError):
                 async with asyncio.timeout(QUIT_TIMEOUT_S):
@@ -275,15 +274,10 @@ def _reason(error: BaseException) -> str:
     return _answer_text(error) if isinstance(error, SMTPResponseException) else describe(error)
 
 
-@asynccontextmanager
-async def open_target(options: SmtpTarget, context: Context) -> AsyncIterator[MailSender]:
+def open_target(options: SmtpTarget, context: Context) -> AbstractAsyncContextManager[MailSender]:
     options.check()
     options.check_login(context)
-    sender = MailSender(options, context)
-    try:
-        yield sender
-    finally:
-        await sender.close()
+    return aclosing(MailSender(options, context))
 
 
 async def probe(options: SmtpTarget, context: Context) -> str:

@@ -8,6 +8,8 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any, Final
 
+from esb_plugins.adapters.peer_moves import next_move
+
 from esb import Sample, Script, SourcePeer, Verdict, serve_stand_in
 
 CONNECT, PUBLISH, PUBACK, SUBSCRIBE, PINGREQ, DISCONNECT = 1, 3, 4, 8, 12, 14
@@ -63,17 +65,14 @@ async def target_peer(script: Script) -> AsyncIterator[Mapping[str, Any]]:
                 continue
             rest = content[2 + int.from_bytes(content[:2]) :]
             length, properties = _split_length(rest[2:])
-            move = script.receive(properties[length:])
+            move = await next_move(script, properties[length:])
             if move == "close":
                 return
-            if move == "late":
-                await script.overdue.wait()
             if move != "silence":
                 writer.write(packet(0x40, (b"\xff\xff" if move == "other" else rest[:2]) + _REASONS.get(move, b"")))
 
-    async with serve_stand_in(serve) as server:
-        script.server = server
-        yield {"mqtt": f"mqtt://{server.address}", **_LOGIN}
+    async with serve_stand_in(serve) as script.server:
+        yield {"mqtt": f"mqtt://{script.server.address}", **_LOGIN}
 
 
 @asynccontextmanager

@@ -5,12 +5,12 @@ from __future__ import annotations
 import asyncio
 import math
 from collections.abc import AsyncIterator, Mapping, Sequence
-from contextlib import asynccontextmanager
+from contextlib import AbstractAsyncContextManager, aclosing, asynccontextmanager
 from functools import partial
 from typing import TYPE_CHECKING, Final, Literal
 from uuid import uuid4
 
-from esb_plugins.adapters.broker_headers import packing_headers
+from esb_plugins.adapters.broker_headers import add_bus_marks, packing_headers
 from esb_plugins.adapters.broker_replies import is_reply_address
 from esb_plugins.adapters.mqtt.kept_session import ID_PROPERTY
 from esb_plugins.adapters.mqtt.options import NEEDS, BrokerOptions, check_broker
@@ -196,16 +196,13 @@ class Publisher:
 
     def _headers(self, delivery: Delivery) -> dict[str, str]:
         own = {name: delivery.values.get(f"headers.{name}", text) for name, text in self._options.headers.items()}
-        headers = {ID_PROPERTY: delivery.id, **delivery.trace_headers, **own, "esb-hops": str(delivery.hops + 1)}
-        if delivery.replayed:
-            headers["esb-replay"] = "1"
-        if delivery.probe:
-            headers["esb-probe"] = delivery.probe
+        headers = {ID_PROPERTY: delivery.id, **delivery.trace_headers, **own}
+        add_bus_marks(headers, delivery)
         if self._context.id_header:
             headers[self._context.id_header] = delivery.id
         return headers
 
-    async def close(self) -> None:
+    async def aclose(self) -> None:
         try:
             await self._shared.aclose()
         finally:
@@ -301,13 +298,8 @@ def _literal_ends(template: str) -> str:
     return template if "{" not in template else f"{template.partition('{')[0]}x{template.rpartition('}')[2]}"
 
 
-@asynccontextmanager
-async def _open(options: MqttTarget, context: Context) -> AsyncIterator[Publisher]:
-    publisher = Publisher(options, context)
-    try:
-        yield publisher
-    finally:
-        await publisher.close()
+def _open(options: MqttTarget, context: Context) -> AbstractAsyncContextManager[Publisher]:
+    return aclosing(Publisher(options, context))
 
 
 async def _probe(options: MqttTarget, context: Context) -> str:

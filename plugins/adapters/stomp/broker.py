@@ -10,7 +10,7 @@ from typing import Final, Literal
 
 from esb_plugins.adapters.shared_client import SharedClient
 from esb_plugins.adapters.stomp.client import Client
-from esb_plugins.adapters.stomp.frames import Frame
+from esb_plugins.adapters.stomp.frames import Frame, is_utf_8
 from msgspec import Struct
 
 from esb import (
@@ -171,11 +171,7 @@ def body_headers(message_type: MessageType, body: bytes, media_type: str) -> dic
     headers = {"content-type": media_type} if media_type else {}
     if message_type == "bytes":
         return {**headers, "content-length": str(len(body))}
-    try:
-        is_text = "\0" not in body.decode()
-    except UnicodeDecodeError:
-        is_text = False
-    if not is_text:
+    if b"\0" in body or not is_utf_8(body):
         raise Rejected('the body is not UTF-8 without NUL, as message_type = "text" needs it', code="D942")
     return headers
 

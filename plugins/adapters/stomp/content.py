@@ -11,7 +11,7 @@ from typing import Final
 from esb_plugins.adapters.broker_headers import media_type_of_text, valid_media_type
 from esb_plugins.adapters.broker_replies import STATUS_HEADER
 from esb_plugins.adapters.stomp.broker import ID_HEADER
-from esb_plugins.adapters.stomp.frames import Frame
+from esb_plugins.adapters.stomp.frames import Frame, is_utf_8
 from msgspec.structs import replace
 
 from esb import ContentType
@@ -42,7 +42,7 @@ def restore(frame: Frame, server: str, max_body_bytes: int) -> Frame:
         return _unpack(frame, server, max_body_bytes)
     if frame.body[:1] == b"\0" and _START_OF_A_MAP.match(frame.body) and _is_text_of_artemis(frame, server):
         raise Unreadable("is a MapMessage, of which Artemis sends only the first bytes")
-    if "content-length" not in frame.headers and not _is_utf_8(frame.body):
+    if "content-length" not in frame.headers and not is_utf_8(frame.body):
         return replace(frame, body=_from_modified_utf_8(frame.body))
     return frame
 
@@ -58,7 +58,7 @@ def find_media_type(frame: Frame, server: str) -> str:
     if not declared and not frame.body.startswith(b"<?xml"):
         return ""
     is_text = "content-length" not in frame.headers or _is_text_of_artemis(frame, server)
-    if not is_text or not _is_utf_8(frame.body):
+    if not is_text or not is_utf_8(frame.body):
         return declared
     if (parsed := ContentType.parse(declared)).encoding not in ("", "utf-8"):
         declared = f"{parsed.without_charset}; charset=utf-8"
@@ -69,13 +69,6 @@ def _is_text_of_artemis(frame: Frame, server: str) -> bool:
     """Artemis gives each body a length: before the message id for a BytesMessage, and last for a text."""
     places = (name for name in frame.headers if name in ("content-length", "message-id"))
     return _ARTEMIS.search(server) is not None and next(places, "") == "message-id"
-
-
-def _is_utf_8(body: bytes) -> bool:
-    try:
-        return body.isascii() or bool(body.decode())
-    except UnicodeDecodeError:
-        return False
 
 
 def _from_modified_utf_8(body: bytes) -> bytes:

@@ -32,6 +32,13 @@ class Frame(Struct, frozen=True):
     repeats: Mapping[str, str] = {}
 
 
+def is_utf_8(body: bytes) -> bool:
+    try:
+        return body.isascii() or bool(body.decode())
+    except UnicodeDecodeError:
+        return False
+
+
 def is_classic(server: str) -> bool:
     """Whether the header `server` names ActiveMQ Classic."""
     return server.startswith("ActiveMQ/")

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from typing import Final
 
-import msgspec
 from msgspec import Struct
 
 NOTICE_LIFETIME_S: Final = 86_400.0
@@ -23,13 +22,6 @@ class Checkpoint(Struct, array_like=True):
     topic: str = ""
     selector: str = ""
     held: dict[str, float] = {}
-
-    @classmethod
-    def of(cls, saved: bytes | None) -> Checkpoint:
-        try:
-            return msgspec.json.decode(saved or b"", type=cls)
-        except msgspec.DecodeError:  # none, or that of another kind of source
-            return cls()
 
 
 class Conversion:

@@ -8,6 +8,7 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any, Final
 
+from esb_plugins.adapters.peer_moves import next_move
 from esb_plugins.adapters.stomp.frames import Frame, FrameParser, encode
 
 from esb import Sample, Script, SourcePeer, Verdict, serve_stand_in
@@ -39,19 +40,16 @@ async def target_peer(script: Script) -> AsyncIterator[Mapping[str, Any]]:
         async for frame in _frames(reader, writer):
             if frame.command != "SEND":
                 continue
-            move, receipt = script.receive(frame.body), frame.headers["receipt"]
+            move, receipt = await next_move(script, frame.body), frame.headers["receipt"]
             if move in _REFUSALS:
                 writer.write(encode("ERROR", {"message": _REFUSALS[move], "receipt-id": receipt}))
             if move in _REFUSALS or move == "close":
                 return
-            if move == "late":
-                await script.overdue.wait()
             if move != "silence":
                 writer.write(encode("RECEIPT", {"receipt-id": "other" if move == "other" else receipt}))
 
-    async with serve_stand_in(serve) as server:
-        script.server = server
-        yield {"stomp": f"stomp://{server.address}", **_LOGIN}
+    async with serve_stand_in(serve) as script.server:
+        yield {"stomp": f"stomp://{script.server.address}", **_LOGIN}
 
 
 @asynccontextmanager

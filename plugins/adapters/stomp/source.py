@@ -15,6 +15,7 @@ from typing import Final
 import msgspec
 from esb_plugins.adapters.broker_headers import PROPERTY, lasting_digest, source_properties
 from esb_plugins.adapters.broker_replies import STATUS_HEADER, ReplyingAccept, ReplyRefused, sends_replies
+from esb_plugins.adapters.checkpoints import read_checkpoint
 from esb_plugins.adapters.shared_client import SharedClient
 from esb_plugins.adapters.stomp.broker import (
     GROUP_HEADER,
@@ -383,7 +384,7 @@ def _refuse_changed_subscription(options: StompSource, saved: Checkpoint) -> Non
 async def _open_session(options: StompSource, context: Context, conversion: Conversion) -> AsyncIterator[StompSession]:
     """Never unsubscribes: that would end a durable subscription. A new one is made also without room, because the topic
     drops its messages until then."""
-    saved = Checkpoint.of(await context.checkpoint())
+    saved = read_checkpoint(await context.checkpoint(), Checkpoint)
     _refuse_changed_subscription(options, saved)
     async with open_client(options, context, options.own_id) as client:
         session = StompSession(client, options, context, conversion, saved)

@@ -348,7 +348,7 @@ async def test_while_no_route_runs_the_port_answers_503_and_closes_with_the_bus(
         status, _, headers = await running_bus.call("POST", "/orders", data=b"1")
         assert (status, headers["Retry-After"]) == (503, "5")
     port = listener.port
-    await listener.close()
+    await listener.aclose()
     with pytest.raises(ConnectionRefusedError):
         await asyncio.open_connection("127.0.0.1", port)
 

@@ -9,8 +9,9 @@ from pathlib import Path
 
 import pytest
 from confluent_kafka import KafkaError
+from esb_plugins.adapters.checkpoints import read_checkpoint
 from esb_plugins.adapters.kafka.cluster import Faults
-from esb_plugins.adapters.kafka.offsets import Commit, Facts, Mark, Memory, Start, Topic, choose_start, decode_memory
+from esb_plugins.adapters.kafka.offsets import Commit, Facts, Mark, Memory, Start, Topic, choose_start
 from esb_plugins.adapters.kafka.records import (
     key_bytes,
     message_headers,
@@ -162,7 +163,7 @@ def test_an_offset_that_a_mirror_has_translated_is_used_with_a_notice() -> None:
 
 
 def test_the_positions_of_another_topic_or_group_or_source_are_not_used() -> None:
-    for memory in (Memory("g", "other", "x"), Memory("other", "a", "id"), decode_memory(b"17")):
+    for memory in (Memory("g", "other", "x"), Memory("other", "a", "id"), read_checkpoint(b"17", Memory)):
         assert start_of(None, memory, 50).place == "latest"
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import zlib
 
 import pytest
+from esb_plugins.adapters.checkpoints import read_checkpoint
 from esb_plugins.adapters.stomp.content import Unreadable, find_media_type, restore
 from esb_plugins.adapters.stomp.frames import Frame, FrameParser
 from esb_plugins.adapters.stomp.held import Checkpoint, Conversion, HeldMessages
@@ -64,7 +65,7 @@ def test_a_held_message_that_does_not_come_again_is_a_problem_for_a_day():
 
 
 def test_the_checkpoint_of_an_earlier_release_is_read():
-    assert Checkpoint.of(b'["name","prices","a = 1"]') == Checkpoint("name", "prices", "a = 1")
+    assert read_checkpoint(b'["name","prices","a = 1"]', Checkpoint) == Checkpoint("name", "prices", "a = 1")
 
 
 def test_a_conversion_is_tried_again_for_another_message_or_after_a_while():

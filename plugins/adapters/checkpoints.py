@@ -1,0 +1,17 @@
+"""Reading the checkpoint of a source, which another kind of source may have written for the same route."""
+
+from __future__ import annotations
+
+from typing import TypeVar
+
+import msgspec
+
+Saved = TypeVar("Saved")
+
+
+def read_checkpoint(checkpoint: bytes | None, kind: type[Saved]) -> Saved:
+    """Returns an empty value if there is no checkpoint, or if it is that of another kind of source."""
+    try:
+        return msgspec.json.decode(checkpoint or b"", type=kind)
+    except msgspec.DecodeError:
+        return kind()
