@@ -8,6 +8,8 @@ from datetime import date
 from typing import Any, Final, Literal
 
 from esb_plugins.formats.fixed.records import TextForm, read_records
+from esb_plugins.formats.limits import check_size
+from esb_plugins.formats.scalars import encode_value
 from msgspec import Struct
 
 from esb import (
@@ -57,8 +59,7 @@ class TextCodec:
         self.media_type = f"text/plain; charset={charset}"
 
     def decode(self, body: bytes, /) -> Decoded:
-        if len(body) > self._options.max_size:
-            raise DecodeError(f"a text of over {self._options.max_size} (option max_size)", code="M215", line=1)
+        check_size(body, self._options.max_size, "text", line=1)
         if self._options.many:
             letters = LineEncoding(self.encoding)
             lines = ((self._form.decode(raw, line, letters)) for line, raw in self._lines([body], letters))
@@ -103,11 +104,7 @@ class TextCodec:
         else:
             text = _text(tree, "body")
             text = text.replace("\r\n", "\n").replace("\n", newline) if newline else text
-        try:
-            return text.encode(self.encoding)
-        except UnicodeEncodeError as error:
-            message = f"U+{ord(error.object[error.start]):04X} is not in {self.encoding}"
-            raise EncodeError(message, code="M225", place="body") from None
+        return encode_value(text, self.encoding, "body")
 
     def keeps(self, codec: object) -> bool:
         """Always False: the original bytes may have a byte order mark, or the media type of another format."""

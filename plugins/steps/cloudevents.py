@@ -22,6 +22,7 @@ from esb_plugins.cloudevents.event import (
     time_text,
 )
 from esb_plugins.cloudevents.json_format import MEDIA_TYPE, decode_event, encode_event
+from esb_plugins.formats.scalars import spell_scalar
 from msgspec import Struct
 
 from esb import (
@@ -39,7 +40,6 @@ from esb import (
     element_text,
     hook,
     refuse_misread_numbers,
-    spell_number,
 )
 
 SOURCE_KEY: Final = "event"
@@ -121,11 +121,9 @@ def _attribute_text(name: str, value: Any) -> str:
         return time_text(value)
     if isinstance(value, list | dict | bytes):
         raise invalid_event(f"{name} is a list, a map or bytes", name)
-    if isinstance(value, bool):
-        return "true" if value else "false"
-    if isinstance(value, Decimal):
+    if isinstance(value, bool | Decimal):
         try:
-            return spell_number(value)
+            return spell_scalar(value)
         except ValueError as error:
             raise invalid_event(f"{name}: {error}", name) from None
     return "" if value is None else str(value)

@@ -9,6 +9,7 @@ from decimal import Decimal
 from functools import partial
 from typing import Any, Final, Literal
 
+from esb_plugins.formats.scalars import spell_scalar
 from esb_plugins.steps.idle_format_options import idle_option_warnings
 from msgspec import Struct
 from msgspec.structs import replace
@@ -31,8 +32,6 @@ from esb import (
     TreeTypes,
     decimal_mark_of,
     hook,
-    spell_moment,
-    spell_number,
     time_of,
     tree_from,
     typed_value,
@@ -118,12 +117,9 @@ def _with_times(row: dict[str, Any], names: Sequence[str]) -> dict[str, Any]:
 
 def _typed_value(mark_of_codec: str, value: Any, kind: FieldType, dates: Sequence[str]) -> Any:
     """Converts a value of a format that has no options for its spellings. Raises ValueError."""
-    if isinstance(value, (str, bool)):
-        text = value if isinstance(value, str) else str(value).lower()
-    elif isinstance(value, (int, float, Decimal, date)):
-        text = spell_moment(value) if isinstance(value, date) else spell_number(value)
-    else:
+    if not isinstance(value, (str, int, float, Decimal, date)):
         raise ValueError(f"is no {kind}")
+    text = value if isinstance(value, str) else spell_scalar(value)
     mark: Any = (decimal_mark_of(value) or mark_of_codec) if isinstance(value, str) else ""
     try:
         typed = typed_value(text, kind, "" if mark == "?" else mark, ";" if mark else ",", dates=dates)

@@ -8,6 +8,7 @@ from datetime import date
 from decimal import Decimal
 from typing import Any
 
+from esb_plugins.formats.scalars import spell_scalar
 from esb_plugins.steps.path_reach import describe_misses, miss_notes
 from msgspec import UNSET, Struct
 
@@ -27,8 +28,6 @@ from esb import (
     element_text,
     hook,
     refuse_misread_numbers,
-    spell_moment,
-    spell_number,
     with_header_names,
 )
 
@@ -139,13 +138,9 @@ def values_to_set(value: Any) -> Sequence[Any]:
 
 def header_text(name: str, value: Any) -> str:
     """Formats a text, number, day, time or boolean as a header. Raises MessageError for others, and line breaks."""
-    if isinstance(value, date):
-        return spell_moment(value)
-    if isinstance(value, bool):
-        return "true" if value else "false"
-    if isinstance(value, (int, Decimal)):
+    if isinstance(value, (int, Decimal, date)):
         try:
-            return spell_number(value)
+            return spell_scalar(value)
         except ValueError as error:
             raise MessageError(str(error), code="M285", place=f"header.{name}") from None
     place = f"header.{name}"

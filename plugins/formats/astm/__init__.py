@@ -14,6 +14,7 @@ import msgspec
 from esb_plugins.formats.astm.reader import MESSAGES, read_lines, read_messages
 from esb_plugins.formats.astm.writer import Writer
 from esb_plugins.formats.hl7.charsets import Charsets
+from esb_plugins.formats.limits import check_size
 
 from esb import (
     Component,
@@ -70,8 +71,7 @@ class AstmCodec:
         return self._decode(body, many=self._options.many)
 
     def _decode(self, body: bytes, *, many: bool) -> Decoded:
-        if len(body) > self._options.max_size:
-            raise DecodeError(f"a document of over {self._options.max_size} (option max_size)", code="M215", line=1)
+        check_size(body, self._options.max_size, line=1)
         if body.lstrip()[:1] not in (b"H", b"h"):
             refuse_other_format(body[:64])
         declared = "utf-8" if body.startswith(codecs.BOM_UTF8) else self._encoding

@@ -15,6 +15,7 @@ from esb_plugins.formats.avro.options import Options
 from esb_plugins.formats.avro.schemas import ReadingSchema, fingerprint_of, parse_reading_schema, type_name
 from esb_plugins.formats.avro.trees import Memory, TreeMaker
 from esb_plugins.formats.avro.values import ValueConverter
+from esb_plugins.formats.binary_numbers import write_varint
 from esb_plugins.formats.format_rules import BYTES_PER_VALUE, FormatRule, ValueForms, read_empty_record
 from msgspec.structs import replace
 
@@ -227,8 +228,4 @@ def _file_of_one_record(schema: Any, schema_json: bytes, record: bytes) -> bytes
 
 def _encode_length(value: int) -> bytes:
     """A length in Avro's encoding of integers (zigzag, 7 bits a byte)."""
-    value, encoded = value << 1, bytearray()
-    while value > 127:
-        encoded.append(value & 127 | 128)
-        value >>= 7
-    return bytes((*encoded, value))
+    return write_varint(value << 1)

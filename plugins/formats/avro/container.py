@@ -76,12 +76,11 @@ class Container:
             yield start, count, data
 
     def _read_long(self, first_byte: bytes) -> int:
-        value = shift = 0
-        while shift < 70:
+        value = 0
+        for shift in range(0, 70, 7):
             byte = (first_byte or self._read_exactly(1))[0]
             first_byte = b""
             value |= (byte & 127) << shift
-            shift += 7
             if byte < 128:
                 break
         else:

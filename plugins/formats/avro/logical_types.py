@@ -13,10 +13,10 @@ from collections.abc import Callable, Mapping
 from contextvars import ContextVar
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
-from math import inf
 from typing import Any, Final
 from uuid import UUID
 
+from esb_plugins.formats.binary_numbers import shortest_single
 from esb_plugins.formats.connect_types import CONNECT_TYPES
 from esb_plugins.formats.format_rules import too_many_values
 from fastavro.read import LOGICAL_READERS, SchemaResolutionError
@@ -73,22 +73,6 @@ class ValueBudget:
 
 BUDGET: Final[ContextVar[ValueBudget | None]] = ContextVar("avro_budget", default=None)
 """The library gives a reader no argument for it."""
-
-
-def to_single(number: float) -> float:
-    """The nearest float of 32 bits."""
-    try:
-        return float(struct.unpack("<f", struct.pack("<f", number))[0])
-    except OverflowError:
-        return inf
-
-
-def shortest_single(single: float, *_: Any) -> float:
-    """The shortest number that stands for a float of 32 bits: 0.1, not 0.10000000149011612."""
-    if single.is_integer() and abs(single) < 1e15:
-        return single
-    candidates = (float(f"{single:.{digits}g}") for digits in range(6, 10))
-    return next((number for number in candidates if to_single(number) == single), single)
 
 
 def _read_local_nanos(ticks: int, *_: Any) -> str:

@@ -19,11 +19,10 @@ from esb_plugins.formats.avro.logical_types import (
     RECORD_KINDS,
     connect_name_of,
     read_default,
-    shortest_single,
-    to_single,
 )
 from esb_plugins.formats.avro.schemas import named_types, type_name
 from esb_plugins.formats.avro.trees import TYPE_KEY, Branches
+from esb_plugins.formats.binary_numbers import shortest_single, to_single
 from esb_plugins.formats.connect_types import CONNECT_TYPES
 from esb_plugins.formats.format_rules import ValueForms
 

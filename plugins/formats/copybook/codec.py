@@ -11,6 +11,7 @@ from esb_plugins.formats.copybook.layout import InvalidCopybook, Item, all_items
 from esb_plugins.formats.copybook.numbers import NumberFormat
 from esb_plugins.formats.copybook.options import Options
 from esb_plugins.formats.copybook.records import RecordFormat
+from esb_plugins.formats.limits import check_size
 
 from esb import (
     BadPart,
@@ -71,8 +72,7 @@ class CopybookCodec:
 
     def decode(self, body: bytes, /) -> Decoded:
         """Returns `{"rows": [...]}`. Each record is an object with the names of the copybook."""
-        if len(body) > self._options.max_size:
-            raise DecodeError(f"a document of over {self._options.max_size} (option max_size)", code="M215", offset=0)
+        check_size(body, self._options.max_size, offset=0)
         return Decoded({"rows": [_checked(part).tree for part in self.parts([body], "rows")]})
 
     def decode_part(self, raw: bytes, /) -> Decoded:

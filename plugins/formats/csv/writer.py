@@ -8,9 +8,10 @@ from datetime import UTC, date, timedelta, tzinfo
 from decimal import Decimal
 from typing import Any, Final, Literal
 
+from esb_plugins.formats.scalars import scalar_text
 from msgspec import Struct
 
-from esb import CsvDialect, DateFormat, EncodeError, note_guess, rows_of, spell_moment, spell_number, time_of
+from esb import CsvDialect, DateFormat, EncodeError, note_guess, rows_of, spell_moment, time_of
 
 HEADER_PLACE: Final = "the header"
 _FORMULA_STARTS: Final = ("=", "+", "-", "@", "\t", "\r", "＝", "＋", "－", "＠")
@@ -185,10 +186,7 @@ class Writer:
         if isinstance(value, bool):
             return self._options.true if value else self._options.false
         if isinstance(value, (int, float, Decimal)):
-            try:
-                return spell_number(value).replace(".", self._options.decimal)
-            except ValueError as error:
-                raise EncodeError(str(error), code="M226", place=place) from None
+            return scalar_text(value, place).replace(".", self._options.decimal)
         if isinstance(value, date) and self._options.dates is not None:
             return self._options.dates.write(value, self._options.zone or getattr(value, "tzinfo", None) or UTC)
         if isinstance(value, (date, timedelta)):

@@ -13,6 +13,7 @@ from typing import Any, Literal
 from esb_plugins.formats.fixed.layout import Record, read_layout
 from esb_plugins.formats.fixed.lines import read_line, write_line
 from esb_plugins.formats.fixed.records import RawRecord, TextForm, read_records
+from esb_plugins.formats.limits import check_size
 from msgspec import Struct
 from msgspec.structs import replace
 
@@ -71,8 +72,7 @@ class FixedCodec:
 
     def decode(self, body: bytes, /) -> Decoded:
         """Returns `{"rows": [...]}`. Each row is an object with the names of the layout."""
-        if len(body) > self._options.max_size:
-            raise DecodeError(f"a document of over {self._options.max_size} (option max_size)", code="M215", line=1)
+        check_size(body, self._options.max_size, line=1)
         letters = LineEncoding(self.encoding)
         lines = self._read_records(letters.watch([body]))
         return Decoded({"rows": [self._read_row(raw, line, letters, has_end) for line, raw, has_end in lines]})
@@ -119,11 +119,9 @@ class FixedCodec:
         """The numbered records. A rejected line that was put back loses the line number and the reason behind it."""
         widths = {record.width for record in self._records.values()}
         for line, raw, has_end in read_records(chunks, self._form, self._width):
-            if len(raw) in widths:
-                yield line, raw, has_end
-            elif b"line " in raw:
+            if len(raw) not in widths and b"line " in raw:
                 yield line, CsvDialect.without_reason(raw.decode("latin-1")).encode("latin-1"), has_end
-            elif raw.strip():
+            elif len(raw) in widths or raw.strip():
                 yield line, raw, has_end
 
     def _read_row(self, raw: bytes, line: int, letters: LineEncoding, has_end: bool = True) -> dict[str, Any]:

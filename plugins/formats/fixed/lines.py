@@ -10,8 +10,9 @@ from typing import Any, Final, NoReturn
 
 from esb_plugins.formats.fixed.layout import Field, Record
 from esb_plugins.formats.fixed.records import TextForm
+from esb_plugins.formats.scalars import encode_value, spell_scalar
 
-from esb import DecodeError, EncodeError, note_guess, shown, spell_moment, spell_number, time_of
+from esb import DecodeError, EncodeError, note_guess, shown, time_of
 
 _NUMBER: Final = re.compile(r"([+-]?)(\d+)(?:\.(\d+))?([+-]?)", re.ASCII)
 _SAFE_DIGITS: Final = 18
@@ -117,7 +118,7 @@ def _format_field(row: Mapping[str, Any], field: Field, form: TextForm, place: s
         value = int(digits) if field.type == "int" else digits
     text = _format_text(value, place) if field.type == "text" else _format_digits(value, field, place)
     if form.counts_bytes:
-        text = _encode_field(text, form, place)
+        text = encode_value(text, form.encoding, place).decode("latin-1")  # one character for each byte
     if len(text) > field.width:
         raise EncodeError(f"{len(text)} {form.unit} in a field of {field.width}", code="M389", place=place)
     if field.type != "text" and field.fill_character == "0" and text.startswith("-"):
@@ -129,17 +130,7 @@ def _format_field(row: Mapping[str, Any], field: Field, form: TextForm, place: s
     )
 
 
-def _encode_field(text: str, form: TextForm, place: str) -> str:
-    try:
-        return form.to_units(text)
-    except UnicodeEncodeError as error:
-        message = f"U+{ord(error.object[error.start]):04X} is not in {form.encoding}"
-        raise EncodeError(message, code="M225", place=place) from None
-
-
 def _format_text(value: Any, place: str) -> str:
-    if isinstance(value, bool):
-        return "true" if value else "false"
     if isinstance(value, str):
         if "\n" in value or "\r" in value:
             raise EncodeError("a line break in a field", code="M225", place=place)
@@ -147,7 +138,7 @@ def _format_text(value: Any, place: str) -> str:
             raise EncodeError("Ctrl-Z in a field: readers take it for the end of the file", code="M225", place=place)
         return value
     try:
-        return spell_number(value) if isinstance(value, (int, float, Decimal)) else spell_moment(value)
+        return spell_scalar(value)
     except (ValueError, AttributeError):
         raise EncodeError(f"a field holds no {type(value).__name__}", code="M227", place=place) from None
 

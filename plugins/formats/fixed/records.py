@@ -5,7 +5,9 @@ from __future__ import annotations
 
 from codecs import BOM_UTF8
 from collections.abc import Iterable, Iterator
+from functools import partial
 from io import TextIOWrapper
+from itertools import count
 from typing import Final
 
 from msgspec import Struct
@@ -64,9 +66,7 @@ def read_records(chunks: Iterable[bytes], form: TextForm, width: int | None) -> 
     if width is None and b"\n".decode(form.encoding, "replace") == "\n":
         yield from _read_lines(chunks)
     elif width is not None and (form.counts_bytes or len("ä".encode(form.encoding, "replace")) == 1):
-        file, number = file_of(chunks), 0
-        while raw := file.read(width):
-            number += 1
+        for number, raw in enumerate(iter(partial(file_of(chunks).read, width), b""), 1):
             yield number, raw, False
     else:
         yield from _read_decoded(chunks, form.encoding, width)
@@ -86,9 +86,8 @@ def _read_lines(chunks: Iterable[bytes]) -> Iterator[RawRecord]:
 def _read_decoded(chunks: Iterable[bytes], encoding: str, width: int | None) -> Iterator[RawRecord]:
     """Reads records from the decoded text, for encodings in which a byte does not show the end of a line or of a
     character."""
-    file, number = TextIOWrapper(file_of(chunks), encoding, newline="\n"), 0
-    while True:
-        number += 1
+    file = TextIOWrapper(file_of(chunks), encoding, newline="\n")
+    for number in count(1):
         try:
             text = file.readline(_MAX_LINE_BYTES + 1) if width is None else file.read(width)
         except UnicodeError as error:

@@ -8,6 +8,7 @@ from typing import Any, Final, Literal
 
 from esb_plugins.formats.form import reader
 from esb_plugins.formats.form.writer import MULTIPART, URLENCODED, fields_of, write_multipart, write_pairs
+from esb_plugins.formats.limits import check_size
 from msgspec import Struct
 
 from esb import Component, Context, Decoded, DecodeError, Encoding, OptionError, Part, Reach, Sample, Size, hook
@@ -35,8 +36,7 @@ class FormCodec:
         self.media_type = f"{MULTIPART}; boundary={BOUNDARY}" if options.multipart else URLENCODED
 
     def decode(self, body: bytes, /) -> Decoded:
-        if len(body) > self._options.max_size:
-            raise DecodeError(f"a form of over {self._options.max_size} (option max_size)", code="M215", offset=0)
+        check_size(body, self._options.max_size, "form", offset=0)
         return Decoded(reader.read_untyped(body, self._options.encoding), plain=True)
 
     def decode_part(self, raw: bytes, /) -> Decoded:

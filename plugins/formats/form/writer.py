@@ -6,13 +6,13 @@ from __future__ import annotations
 import re
 from base64 import b64decode
 from collections.abc import Iterator, Mapping, Sequence
-from decimal import Decimal
 from typing import Any, Final
 from urllib.parse import quote_plus
 
+from esb_plugins.formats.scalars import encode_value, spell_scalar
 from msgspec import Struct
 
-from esb import EncodeError, element_text, spell_moment, spell_number
+from esb import EncodeError, element_text
 
 URLENCODED: Final = "application/x-www-form-urlencoded"
 MULTIPART: Final = "multipart/form-data"
@@ -39,7 +39,9 @@ def fields_of(tree: Any, encoding: str, *, brackets: bool) -> list[FormField]:
         if isinstance(value, Mapping) and value.keys() == {"name", "type", "content"}:
             yield _file(name, value, place)
         elif not is_list and not isinstance(value, Mapping):
-            yield FormField(name, value if isinstance(value, bytes) else _encode(_text(value, place), encoding, place))
+            yield FormField(
+                name, value if isinstance(value, bytes) else encode_value(_text(value, place), encoding, place)
+            )
         elif depth > MAX_DEPTH:
             raise EncodeError(f"nested deeper than {MAX_DEPTH} levels", code="M214", place=place[:80])
         elif brackets or (is_list and not depth):
@@ -72,25 +74,18 @@ def _file(name: str, value: Mapping[str, Any], place: str) -> FormField:
 def _text(value: Any, place: str) -> str:
     if value is None or isinstance(value, str):
         return value or ""
-    if isinstance(value, bool):
-        return "true" if value else "false"
     try:
-        return spell_number(value) if isinstance(value, (int, float, Decimal)) else spell_moment(value)
+        return spell_scalar(value)
     except (ValueError, AttributeError):
         raise EncodeError(f"this {type(value).__name__} cannot be a value of a form", place=place) from None
-
-
-def _encode(text: str, encoding: str, place: str) -> bytes:
-    try:
-        return text.encode(encoding)
-    except UnicodeEncodeError as error:
-        raise EncodeError(f"U+{ord(text[error.start]):04X} is not in {encoding}", code="M225", place=place) from None
 
 
 def write_pairs(fields: Sequence[FormField], encoding: str) -> bytes:
     if file := next((field for field in fields if field.file is not None), None):
         raise EncodeError("a form with a file needs multipart = true", code="M227", place=f"body.{file.name}")
-    pairs = (f"{quote_plus(_encode(field.name, encoding, 'body'))}={quote_plus(field.content)}" for field in fields)
+    pairs = (
+        f"{quote_plus(encode_value(field.name, encoding, 'body'))}={quote_plus(field.content)}" for field in fields
+    )
     return "&".join(pairs).encode()
 
 
@@ -106,7 +101,7 @@ def around_last(fields: Sequence[FormField], boundary: str, encoding: str = "utf
     for field in fields:
         if line in field.content:
             raise EncodeError("the value has the boundary of the form in it", code="M225", place=f"body.{field.name}")
-        pieces += [line + b"\r\n" + _encode(_head(field), encoding, "body"), field.content + b"\r\n"]
+        pieces += [line + b"\r\n" + encode_value(_head(field), encoding, "body"), field.content + b"\r\n"]
     return b"".join(pieces[:-1]), b"\r\n" + line + b"--\r\n"
 
 

@@ -28,6 +28,7 @@ from esb_plugins.formats.hl7.separators import separators_of, text_of
 from esb_plugins.formats.hl7.times import format_hl7_time, hl7_iso_time, hl7_time
 from esb_plugins.formats.hl7.trees import ENVELOPE, MESSAGES, POSITION, TreeBuilder, listed, message_tree
 from esb_plugins.formats.hl7.writer import Writer, write_segment
+from esb_plugins.formats.limits import check_size
 from msgspec import Struct
 
 from esb import (
@@ -266,8 +267,7 @@ class Hl7Codec:
         return self._decode(body, many=self._options.many)
 
     def _decode(self, body: bytes, *, many: bool) -> Decoded:
-        if len(body) > self._options.max_size:
-            raise DecodeError(f"a document of over {self._options.max_size} (option max_size)", code="M215", line=1)
+        check_size(body, self._options.max_size, line=1)
         batch = self._batch_reader()
         if self._is_xml:
             return self._decoded(self._read_xml(body, batch, self._build, many=many))

@@ -12,8 +12,9 @@ from itertools import zip_longest
 from typing import Any, Final, NamedTuple
 
 from esb_plugins.formats.hl7.charsets import WINDOWS_SUPERSETS
+from esb_plugins.formats.scalars import scalar_text
 
-from esb import EncodeError, spell_number, time_of
+from esb import EncodeError, time_of
 
 STANDARD_MARKS: Final = "^~\\&"
 MAX_NUMBER: Final = 9999
@@ -292,10 +293,7 @@ def text_of(value: Any, place: str) -> str:
         case bool():
             raise EncodeError('HL7 has no true and false; write "Y" or "N"', place=place)
         case int() | float() | Decimal():
-            try:
-                return spell_number(value)
-            except ValueError as error:
-                raise EncodeError(str(error), code="M226", place=place) from None
+            return scalar_text(value, place)
         case bytes():
             raise EncodeError("HL7 has no bytes; write base64.encode(...)", place=place)
         case datetime():

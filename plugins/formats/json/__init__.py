@@ -24,6 +24,7 @@ from esb_plugins.formats.json.array_items import (
 )
 from esb_plugins.formats.json.reader import Original, Reader
 from esb_plugins.formats.json.writer import Writer
+from esb_plugins.formats.limits import check_range
 from msgspec import Struct
 from msgspec.structs import asdict, replace
 
@@ -217,12 +218,9 @@ def _make_reader(options: Options, encoding: str) -> Reader:
 
 
 def open_codec(options: Options, context: Context) -> AbstractAsyncContextManager[JsonCodec]:
-    if not 1 <= options.depth <= MAX_DEPTH:
-        raise OptionError("depth", f"{options.depth} is not between 1 and {MAX_DEPTH}")
-    if not 20 <= options.max_number <= 4000:
-        raise OptionError("max_number", f"{options.max_number} is not between 20 and 4000")
-    if not 0 <= options.indent <= 16:
-        raise OptionError("indent", f"{options.indent} is not between 0 and 16")
+    check_range("depth", options.depth, 1, MAX_DEPTH)
+    check_range("max_number", options.max_number, 20, 4000)
+    check_range("indent", options.indent, 0, 16)
     if options.many and options.indent:
         raise OptionError("indent", "with many = true each document is one line", "remove indent")
     return nullcontext(JsonCodec(options))

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
+from itertools import accumulate
 from typing import Final
 
 _PIECE_BYTES: Final = 262_144
@@ -48,9 +49,5 @@ def _structure(body: bytes) -> Iterator[bytes]:
 
 def _opens_deeper(brackets: bytes, depth: int) -> bool:
     """Whether unbalanced brackets, from which all pairs are removed, reach a level over `depth`."""
-    level = 0
-    for byte in brackets:
-        level += 1 if byte == 0x5B else -1
-        if level > depth:
-            return True
-    return False
+    levels = accumulate(1 if byte == 0x5B else -1 for byte in brackets)
+    return any(level > depth for level in levels)

@@ -15,6 +15,7 @@ from itertools import repeat
 from typing import Any, Final, Literal
 
 import msgspec
+from esb_plugins.formats.limits import check_range, check_size
 from esb_plugins.formats.msgpack.reader import Reader, ValueStream, read_key, with_location
 from msgspec import Struct
 
@@ -25,7 +26,6 @@ from esb import (
     Decoded,
     DecodeError,
     EncodeError,
-    OptionError,
     Part,
     Reach,
     Sample,
@@ -66,8 +66,7 @@ class MsgpackCodec:
 
     def decode(self, body: bytes, /) -> Decoded:
         """Raises DecodeError with the byte and the field path."""
-        if len(body) > self._options.max_size:
-            raise DecodeError(f"a document of over {self._options.max_size} (option max_size)", code="M215", offset=0)
+        check_size(body, self._options.max_size, offset=0)
         if self._options.many:
             return Decoded({"rows": list(self._reader.read_all(body))})
         return Decoded(_refuse_bytes(self._reader.read(body)))
@@ -200,8 +199,7 @@ def _refuse_bytes(tree: Any) -> Any:
 
 
 def open_codec(options: Options, context: Context) -> AbstractAsyncContextManager[MsgpackCodec]:
-    if not 1 <= options.depth <= MAX_DEPTH:
-        raise OptionError("depth", f"{options.depth} is not between 1 and {MAX_DEPTH}")
+    check_range("depth", options.depth, 1, MAX_DEPTH)
     return nullcontext(MsgpackCodec(options))
 
 

@@ -6,10 +6,12 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, Final
 from zoneinfo import ZoneInfo
 
+from esb_plugins.formats.binary_numbers import write_varint
 from esb_plugins.formats.format_rules import BYTES_PER_VALUE, FormatRule, ValueForms, read_empty_record
+from esb_plugins.formats.limits import check_size
 from esb_plugins.formats.protobuf.options import Options
 from esb_plugins.formats.protobuf.reader import Reading, read_message
-from esb_plugins.formats.protobuf.wire import read_varint, write_varint
+from esb_plugins.formats.protobuf.wire import read_varint
 from esb_plugins.formats.protobuf.writer import Writing, write_message
 
 from esb import Context, Decoded, DecodeError, EncodeError, OptionError, Part, RegistryFraming, compile_proto
@@ -44,8 +46,7 @@ class ProtobufCodec:
 
     def decode(self, body: bytes, /) -> Decoded:
         options = self._options
-        if len(body) > options.max_size:
-            raise DecodeError(f"a document of over {options.max_size} (option max_size)", code="M215", offset=0)
+        check_size(body, options.max_size, offset=0)
         if self._framing is None:
             return Decoded(read_message(self._type, body, 0, self._reading))
         if not body:

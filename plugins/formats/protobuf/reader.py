@@ -8,6 +8,7 @@ from functools import lru_cache, partial
 from math import isfinite
 from typing import Any, Final
 
+from esb_plugins.formats.binary_numbers import shortest_single
 from esb_plugins.formats.format_rules import FormatRule, ValueForms, too_many_values
 from esb_plugins.formats.protobuf import connect_messages, scalars
 from esb_plugins.formats.protobuf.wire import LossFinder, check_depth
@@ -160,7 +161,7 @@ def _value_reader(field: Any, reading: Reading) -> Convert:
     if field.type == Field.TYPE_BYTES:
         return reading.forms.read_bytes
     if field.type == Field.TYPE_FLOAT:
-        return lambda number: _read_double(scalars.shortest_single(number))
+        return lambda number: _read_double(shortest_single(number))
     return {Field.TYPE_DOUBLE: _read_double, Field.TYPE_STRING: _read_text}.get(field.type, lambda value: value)
 
 

@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import re
-import struct
 from datetime import UTC, datetime, timedelta
-from math import inf
 from typing import Final
 
 from esb import read_moment, spell_moment
@@ -20,22 +18,6 @@ _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _MAX_DURATION_S: Final = 315_576_000_000
 _FRACTION: Final = re.compile(r"[.,](\d+)")
 _SECONDS: Final = re.compile(r"(-?)([0-9]{1,12})(?:\.([0-9]{1,9}))?s")
-
-
-def to_single(number: float) -> float:
-    """The nearest float of 32 bits."""
-    try:
-        return float(struct.unpack("<f", struct.pack("<f", number))[0])
-    except OverflowError:
-        return inf
-
-
-def shortest_single(single: float) -> float:
-    """The shortest number that stands for a float of 32 bits: 0.1, not 0.10000000149011612."""
-    if single.is_integer() and abs(single) < 1e15:
-        return single
-    candidates = (float(f"{single:.{digits}g}") for digits in range(6, 10))
-    return next((number for number in candidates if to_single(number) == single), single)
 
 
 def spell_timestamp(seconds: int, nanos: int) -> str:

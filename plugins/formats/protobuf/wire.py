@@ -32,14 +32,6 @@ def read_varint(data: bytes, at: int, end: int) -> tuple[int, int]:
     raise DecodeError(f"it ends in the middle of a number (byte {at})", offset=at)
 
 
-def write_varint(value: int) -> bytes:
-    encoded = bytearray()
-    while value > 127:
-        encoded.append(value & 127 | 128)
-        value >>= 7
-    return bytes((*encoded, value))
-
-
 class _TooDeep(Exception):
     """The message has more levels than the library reads."""
 

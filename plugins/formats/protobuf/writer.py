@@ -8,6 +8,7 @@ from datetime import date, datetime, time, timedelta, tzinfo
 from decimal import Decimal
 from typing import Any, Final, NoReturn
 
+from esb_plugins.formats.binary_numbers import shortest_single, to_single
 from esb_plugins.formats.format_rules import ValueForms
 from esb_plugins.formats.protobuf import connect_messages, scalars
 from esb_plugins.formats.protobuf.wire import MAX_DEPTH
@@ -177,8 +178,8 @@ def _to_float(value: Any, place: str, *, is_single: bool) -> float:
     if not _is_number(value):
         _refuse("a number", value, place)
     number = float(Decimal(value)) or 0.0  # zero has no sign
-    stored = scalars.to_single(number) if is_single else number
-    shown = scalars.shortest_single(stored) if is_single else number
+    stored = to_single(number) if is_single else number
+    shown = shortest_single(stored) if is_single else number
     if value not in (stored, shown, Decimal(repr(stored)), Decimal(repr(shown))):
         raise EncodeError(f"it is no {'float' if is_single else 'double'}, only nearly", code="M226", place=place)
     return number

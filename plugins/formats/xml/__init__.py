@@ -14,6 +14,7 @@ from contextlib import AbstractAsyncContextManager, nullcontext
 from functools import cached_property
 from typing import Any
 
+from esb_plugins.formats.limits import check_range
 from esb_plugins.formats.xml.options import Options
 
 from esb import Codec, Component, Context, ElementOrder, OptionError, Reach, Sample, Trait, TreeRules, hook
@@ -41,12 +42,9 @@ class LateXPath:
 def open_codec(options: Options, context: Context) -> AbstractAsyncContextManager[Codec]:
     from esb_plugins.formats.xml.codec import XmlCodec
 
-    if not 1 <= options.depth <= MAX_DEPTH:
-        raise OptionError("depth", f"{options.depth} is not between 1 and {MAX_DEPTH}")
-    if not 1 <= options.max_attributes <= 10_000:
-        raise OptionError("max_attributes", f"{options.max_attributes} is not between 1 and 10000")
-    if not 0 <= options.indent <= 16:
-        raise OptionError("indent", f"{options.indent} is not between 0 and 16")
+    check_range("depth", options.depth, 1, MAX_DEPTH)
+    check_range("max_attributes", options.max_attributes, 1, 10_000)
+    check_range("indent", options.indent, 0, 16)
     if options.mode == "jsonml" and (options.arrays or options.types):
         raise OptionError("mode", "arrays and types have no effect with jsonml", "remove arrays and types")
     for path in options.cdata:

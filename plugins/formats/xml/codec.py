@@ -6,6 +6,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from itertools import repeat
 from typing import Any, Literal
 
+from esb_plugins.formats.limits import check_size
 from esb_plugins.formats.xml.editor import Editor, OutputForm, ParsedDocument
 from esb_plugins.formats.xml.element_stream import ElementStream
 from esb_plugins.formats.xml.jsonml import JsonmlReader
@@ -99,7 +100,7 @@ class XmlCodec:
 
     def decode(self, body: bytes, /) -> Decoded:
         """Returns `{root: content}`. `memory` is the parsed document: it has the details that a tree cannot hold."""
-        self._check_size(body)
+        check_size(body, self._options.max_size, offset=0)
         INTERLEAVING.name = ""
         if len(body) > LARGE_BYTES:
             tree = self._memory(body).read_tree()
@@ -116,7 +117,7 @@ class XmlCodec:
 
     def decode_part(self, raw: bytes, /) -> Decoded:
         """The content of one part, which is an element, without the name of the element."""
-        self._check_size(raw)
+        check_size(raw, self._options.max_size, offset=0)
         root = self._parser.parse(raw)
         return Decoded(self._read_content(root), memory=self._memory(raw, root, part=root.tag))
 
@@ -169,10 +170,6 @@ class XmlCodec:
 
     def _arrays_of(self, part: str) -> Arrays:
         return self._arrays.within(self._reader.elements[part]) if part and self._options.arrays else self._arrays
-
-    def _check_size(self, body: bytes) -> None:
-        if len(body) > self._options.max_size:
-            raise DecodeError(f"a document of over {self._options.max_size} (option max_size)", code="M215", offset=0)
 
     def _memory(self, raw: bytes, root: Element | None = None, *, part: str = "") -> ParsedDocument:
         """Describes the document that this thread has just read. `part` is the tag of a part."""

@@ -6,9 +6,9 @@ from __future__ import annotations
 from typing import Any, Final
 
 from esb_plugins.formats.xml.parser import (
-    WHITESPACE,
     Element,
     check_letters,
+    has_text,
     parser_options,
     raise_fatal_error,
     root_name,
@@ -81,14 +81,14 @@ class _OpenElement:
             return self._reader.read_element(self.element, self._node, self._depth)
         self._take(len(self.element))
         attributes = self._reader.attributes_of(self.element, self._node)
-        if self._depth <= 0 or NIL in attributes or _has_text(self.element.text):
+        if self._depth <= 0 or NIL in attributes or has_text(self.element.text):
             raise NeedsWholeDocument
         return attributes | self._tree
 
     def _take(self, count: int) -> None:
         for child in self.element[:count]:
             key = self._reader.elements[child.tag]
-            if _has_text(child.tail) or self._tags.setdefault(key, child.tag) != child.tag:
+            if has_text(child.tail) or self._tags.setdefault(key, child.tag) != child.tag:
                 raise NeedsWholeDocument
             node = None if self._node is None else self._node.children.get(key)
             if self._last is None:
@@ -97,7 +97,3 @@ class _OpenElement:
                 value, self._last = self._last.finish(), None
             add_value(self._tree, key, value)
         del self.element[:count]
-
-
-def _has_text(text: str | None) -> bool:
-    return bool(text and text.strip(WHITESPACE))

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Mapping
+from itertools import groupby
 from typing import Final, NamedTuple
 
 from esb_plugins.formats.xml.options import Loss
@@ -92,10 +93,7 @@ def _out_of_order(element: Element) -> set[Loss]:
     tags = [child.tag for child in child_elements(element)]
     if tags and any(text and text.strip(WHITESPACE) for text in (element.text, *(child.tail for child in element))):
         lost.add("mixed")
-    seen, last = set(), None
-    for tag in tags:
-        if tag != last and tag in seen:
-            lost.add("order")
-        seen.add(tag)
-        last = tag
+    runs = [tag for tag, _ in groupby(tags)]
+    if len(set(runs)) < len(runs):
+        lost.add("order")
     return lost

@@ -228,6 +228,11 @@ def check_letters(body: bytes) -> None:
         raise DecodeError(message, code="M213", line=line, offset=error.start) from None
 
 
+def has_text(text: str | None) -> bool:
+    """Whether the text or tail of an element is more than white space."""
+    return bool(text and text.strip(WHITESPACE))
+
+
 def prolog_end(body: bytes) -> int:
     """The end of the prolog: the position of the root, of a DOCTYPE or of invalid text."""
     prolog = _PROLOG.match(body)

@@ -7,7 +7,7 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from esb_plugins.formats.xml.origin import Namespace, Origin, Path, child_elements
-from esb_plugins.formats.xml.parser import WHITESPACE, Element, parser_options
+from esb_plugins.formats.xml.parser import Element, has_text, parser_options
 from esb_plugins.formats.xml.reader import TEXT_KEY, Reader
 from esb_plugins.formats.xml.tree_keys import NIL_TAG, attribute_keys
 from esb_plugins.formats.xml.writer import Writer, escape
@@ -161,29 +161,29 @@ class Patch:
     def _insert(self, parent: Element, new_element: Element, anchor: Element | None) -> None:
         """Inserts an element behind the anchor, or as the first child, with the white space of its neighbours."""
         sibling_count = len(parent)
-        if _is_text(parent.text) and sibling_count:
+        if has_text(parent.text) and sibling_count:
             raise CannotPatch
         if anchor is None:
             new_element.tail = parent.text if sibling_count else None
             parent.insert(0, new_element)
-        elif _is_text(anchor.tail):
+        elif has_text(anchor.tail):
             raise CannotPatch
         else:
             new_element.tail = anchor.tail
             if anchor.getnext() is None:
                 before = anchor.getprevious()
                 space = parent.text if before is None else before.tail
-                anchor.tail = None if _is_text(space) else space
+                anchor.tail = None if has_text(space) else space
             parent.insert(parent.index(anchor) + 1, new_element)
 
     def _remove(self, parent: Element, child: Element) -> None:
-        if _is_text(child.tail):
+        if has_text(child.tail):
             raise CannotPatch
         before = child.getprevious()
-        if child.getnext() is None and before is not None and not _is_text(before.tail):
+        if child.getnext() is None and before is not None and not has_text(before.tail):
             before.tail = child.tail
         parent.remove(child)
-        if not child_elements(parent) and not _is_text(parent.text):
+        if not child_elements(parent) and not has_text(parent.text):
             parent.text = None
             for comment in parent:
                 comment.tail = None
@@ -235,7 +235,3 @@ def _as_object(value: Any) -> Mapping[str, Any]:
     if isinstance(value, Mapping):
         return value
     return {} if value == "" and isinstance(value, str) else {TEXT_KEY: value}
-
-
-def _is_text(text: str | None) -> bool:
-    return bool(text) and bool(text.strip(WHITESPACE))  # type: ignore[union-attr]  # bool() hides from mypy that it is a text

@@ -8,6 +8,7 @@ from datetime import date, timedelta
 from decimal import Decimal
 from typing import Any, Final, Literal
 
+from esb_plugins.formats.scalars import scalar_text
 from esb_plugins.formats.xml.jsonml import split_element
 from esb_plugins.formats.xml.markup import divide_sections, respell_markup
 from esb_plugins.formats.xml.origin import Namespace, Origin, Path
@@ -16,7 +17,7 @@ from esb_plugins.formats.xml.tree_keys import BUILT_IN, XSI
 from esb_plugins.formats.xml.written_names import NewNames, OriginNames, encoding_label, format_declaration
 from msgspec import Struct
 
-from esb import EncodeError, spell_moment, spell_number
+from esb import EncodeError
 
 _SCHEMA: Final = "http://www.w3.org/2001/XMLSchema"
 _ENVELOPE_1_2: Final = "http://www.w3.org/2003/05/soap-envelope"
@@ -205,15 +206,8 @@ class Writer:
         """The text of a single value. Raises EncodeError for a value without a form in XML."""
         if isinstance(value, str):
             return value
-        if isinstance(value, bool):
-            return "true" if value else "false"
-        if isinstance(value, (int, float, Decimal)):
-            try:
-                return spell_number(value)
-            except ValueError as error:
-                raise EncodeError(str(error), code="M226", place=place) from None
-        if isinstance(value, (date, timedelta)):
-            return spell_moment(value)
+        if isinstance(value, (int, float, Decimal, date, timedelta)):
+            return scalar_text(value, place)
         raise EncodeError(f"XML has no form for {type(value).__name__}", place=place)
 
     def split_root(self, tree: Any) -> tuple[str, Any]:

@@ -12,15 +12,14 @@ from contextlib import AbstractAsyncContextManager, nullcontext
 from itertools import repeat
 from typing import TYPE_CHECKING, Any, Final, Literal
 
+from esb_plugins.formats.limits import check_range, check_size
 from msgspec import Struct
 
 from esb import (
     Component,
     Context,
     Decoded,
-    DecodeError,
     EncodeError,
-    OptionError,
     Part,
     Reach,
     Sample,
@@ -69,8 +68,7 @@ class YamlCodec:
 
     def decode(self, body: bytes, /) -> Decoded:
         """Raises DecodeError with line and field path."""
-        if len(body) > self._options.max_size:
-            raise DecodeError(f"a document of over {self._options.max_size} (option max_size)", code="M215", line=1)
+        check_size(body, self._options.max_size, line=1)
         reader = self._open_reader(body, self._options.depth, self._is_text)
         documents = list(self._read_documents(reader, 10**9 if self._options.many else 2))
         if self._options.many:
@@ -178,8 +176,7 @@ def read_file(content: bytes) -> Any:
 
 
 def open_codec(options: Options, context: Context) -> AbstractAsyncContextManager[YamlCodec]:
-    if not 1 <= options.depth <= MAX_DEPTH:
-        raise OptionError("depth", f"{options.depth} is not between 1 and {MAX_DEPTH}")
+    check_range("depth", options.depth, 1, MAX_DEPTH)
     return nullcontext(YamlCodec(options))
 
 

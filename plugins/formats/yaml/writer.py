@@ -9,8 +9,9 @@ from decimal import Decimal
 from typing import Any, Final
 
 import yaml
+from esb_plugins.formats.scalars import scalar_text
 
-from esb import EncodeError, spell_moment, spell_number
+from esb import EncodeError, spell_moment
 
 _SAFE_UNQUOTED: Final = re.compile(r"[A-Za-z][A-Za-z0-9_]*(?:[ ./-][A-Za-z0-9_]+)*")
 _AMBIGUOUS_WORDS: Final = frozenset(("y", "n", "yes", "no", "on", "off", "true", "false", "null"))
@@ -30,13 +31,8 @@ class Unquoted(str):
 
 def format_leaf(value: Any, place: str) -> str:
     """The text of a value. Raises EncodeError for a value without a form in YAML 1.2."""
-    if value is None or isinstance(value, bool):
-        return Unquoted("null" if value is None else str(value).lower())
-    if isinstance(value, (int, float, Decimal)):
-        try:
-            return Unquoted(spell_number(value))
-        except ValueError as error:
-            raise EncodeError(str(error), code="M226", place=place) from None
+    if value is None or isinstance(value, (int, float, Decimal)):
+        return Unquoted("null" if value is None else scalar_text(value, place))
     if isinstance(value, (date, timedelta)):
         return spell_moment(value)
     if not isinstance(value, str):

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 from esb_plugins.formats import protobuf
-from esb_plugins.formats.protobuf.wire import write_varint
+from esb_plugins.formats.binary_numbers import write_varint
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from support.open_codecs import opened
