@@ -15,6 +15,7 @@ from itertools import islice
 from pathlib import Path
 from typing import Any, Final, Protocol
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.auth.login_call import MAX_EVIDENCE_BYTES, LoginResponses, SendCall, Ticket, Tickets, merge_headers
@@ -109,15 +110,12 @@ def resolver(secrets: SecretReader, spec: AuthSpec) -> Resolve:
 class _OutboundLogin(_Login):
     def __init__(self, spec: AuthSpec, secrets: SecretReader) -> None:
         super().__init__(spec)
+        self._spec = spec
         self._resolve = resolver(secrets, spec)
 
 
 class StaticLogin(_OutboundLogin):
     """The kinds bearer, basic and header: the headers are built from the secrets at each use."""
-
-    def __init__(self, spec: AuthSpec, secrets: SecretReader) -> None:
-        super().__init__(spec, secrets)
-        self._spec = spec
 
     async def headers(self) -> Mapping[str, str]:
         spec = self._spec
@@ -131,10 +129,6 @@ class StaticLogin(_OutboundLogin):
 
 class NtlmLogin(_OutboundLogin):
     """The kind ntlm. It has no headers: an adapter logs in each connection with the `credentials`."""
-
-    def __init__(self, spec: AuthSpec, secrets: SecretReader) -> None:
-        super().__init__(spec, secrets)
-        self._spec = spec
 
     def credentials(self) -> tuple[str, str]:
         return self._resolve(self._spec.value, "ntlm"), self._resolve(self._spec.password, "password")
@@ -222,35 +216,34 @@ class CallLogin(_Login):
         return values
 
 
-class CallAttempt:
+class CallAttempt(Struct, eq=False):
     """The login of one request, which may be sent a second time with a new ticket."""
 
-    def __init__(self, login: CallLogin, ticket: Ticket, issued: Mapping[str, str]) -> None:
-        self._login = login
-        self._ticket = ticket
-        self._issued = issued
+    login: CallLogin
+    ticket: Ticket
+    issued: Mapping[str, str]
 
     def beside_headers(self) -> tuple[Mapping[str, str], Mapping[str, str], list[str]]:
-        return self._ticket.query, self._ticket.fields, self._ticket.hidden_values()
+        return self.ticket.query, self.ticket.fields, self.ticket.hidden_values()
 
     def is_refused(self, status: int, headers: Mapping[str, str], read_body: Callable[[], Any], /) -> bool:
-        tickets = self._login.tickets
-        tickets.store_cookies(self._ticket, headers)
+        tickets = self.login.tickets
+        tickets.store_cookies(self.ticket, headers)
         if not tickets.responses.is_refusal(status, headers, read_body):
             return False
-        if status == 401 and self._login.base is not None and self._ticket is tickets.current:
-            self._login.base.invalidate_token()
-        tickets.invalidate(self._ticket)
+        if status == 401 and self.login.base is not None and self.ticket is tickets.current:
+            self.login.base.invalidate_token()
+        tickets.invalidate(self.ticket)
         return True
 
     async def renew(self, headers: Mapping[str, str], /) -> Mapping[str, str]:
-        others = {name: value for name, value in headers.items() if name not in self._issued}
-        self._ticket, self._issued = await self._login.issue()
-        return merge_headers(others, self._issued)
+        others = {name: value for name, value in headers.items() if name not in self.issued}
+        self.ticket, self.issued = await self.login.issue()
+        return merge_headers(others, self.issued)
 
     def refusal(self, status: int, body: bytes, /) -> Unauthorized:
-        evidence = without_secrets(body, self._login.hidden_values())[:MAX_EVIDENCE_BYTES]
-        name = self._login.tickets.spec.name
+        evidence = without_secrets(body, self.login.hidden_values())[:MAX_EVIDENCE_BYTES]
+        name = self.login.tickets.spec.name
         return Unauthorized(f"answered {status}, and so refused the session of [auth.{name}]", evidence=evidence)
 
 

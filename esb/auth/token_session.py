@@ -14,15 +14,14 @@ from esb.errors import Unauthorized
 from esb.plugin.context import Auth
 
 
-class TokenSession:
+class TokenSession(Struct, eq=False):
     """The tokens that one component has sent."""
 
     keeps_cookies = False
 
-    def __init__(self, login: Auth, tokens: Tokens, responses: LoginResponses) -> None:
-        self.login = login
-        self.tokens = tokens
-        self.responses = responses
+    login: Auth
+    tokens: Tokens
+    responses: LoginResponses
 
     def set_call_client(self, send: SendCall, /) -> None:
         """Does nothing: the login has a client for its tokens."""

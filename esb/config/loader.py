@@ -13,7 +13,6 @@ from msgspec.structs import replace
 from esb.config.contracts.sensitive_fields import sensitive_fields
 from esb.config.lint.linter import Linter
 from esb.config.lint.row_parts import with_parts_for_lists
-from esb.config.map_fields import MapSpec
 from esb.config.model import (
     BusSettings,
     Config,
@@ -166,8 +165,7 @@ def _warn_about_escapes(files: ConfigFiles, diagnostics: Diagnostics) -> None:
     """Reports Windows paths in which TOML reads a backslash as the begin of an escape."""
     for name, text in files.texts.items():
         for offset in syntax.find_escaped_paths(text):
-            line = text.count("\n", 0, offset) + 1
-            column = offset - (text.rfind("\n", 0, offset) + 1) + 1
+            line, column = syntax.line_and_column(text, offset)
             problem = Problem(
                 "W303",
                 "a backslash and a letter in double quotes are an escape (\\t is a tab)",
@@ -213,7 +211,7 @@ class ConfigBuilder:
             steps, self._section("target"), self._section("route"), retry, auth, lookups, self._section("topic")
         )
         context = ParseContext(self._diagnostics, components, defaults, names, self._file.parent, self._files.folder)
-        self._check_default_retry(defaults, retry)
+        self._diagnostics.check_defined(defaults.retry, retry, ("defaults", "retry"), "retry policy", "E208", offset=0)
         targets = {name: read_target(context, name, value) for name, value in self._subsections("target")}
         routes = {name: read_route(context, name, value) for name, value in self._subsections("route")}
         channels = read_channels(self._subsections("notify"), secrets, self._diagnostics)
@@ -238,7 +236,7 @@ class ConfigBuilder:
             namespaces=settings.read_namespaces(self._section("namespaces"), self._diagnostics),
             var=settings.read_variables(self._section("var"), self._diagnostics),
             targets={name: spec for name, spec in targets.items() if spec is not None},
-            maps=self._read_maps() | context.inline_maps,
+            maps=read_maps(dict(self._subsections("map")), self._diagnostics, self._format) | context.inline_maps,
             lookups=self._read_csv_sections("lookup", read_lookup),
             decisions=self._read_csv_sections("decision", read_decision),
             topics=read_topics(self._subsections("topic"), context),
@@ -343,9 +341,6 @@ class ConfigBuilder:
             result[name] = self._convert(given, kind, (key, name), fallback)
         return result
 
-    def _read_maps(self) -> dict[str, MapSpec]:
-        return read_maps(dict(self._subsections("map")), self._diagnostics, ConfigFormat(self._files.format))
-
     def _read_csv_sections(
         self, key: str, read: Callable[[Path, str, Mapping[str, Any], Diagnostics], V | None]
     ) -> dict[str, V]:
@@ -374,17 +369,6 @@ class ConfigBuilder:
                 outcome = forms.parse_or_report(parse, ("defaults", key), self._diagnostics)
                 outcomes |= {} if outcome is None else {key: outcome}
         return replace(self._convert(value, Defaults, ("defaults",), Defaults()), **outcomes)
-
-    def _check_default_retry(self, defaults: Defaults, retry: Mapping[str, RetryPolicy]) -> None:
-        if defaults.retry not in retry:
-            message = f'no retry policy named "{defaults.retry}"'
-            self._diagnostics.add(
-                ("defaults", "retry"),
-                "E208",
-                message,
-                suggest_name(defaults.retry, retry, f"retry.{defaults.retry}"),
-                offset=0,
-            )
 
     def _read_list(self, key: str, read: Callable[[Any, Place], S | None]) -> tuple[S, ...]:
         """Reads the sections `[[key]]`, and leaves out the invalid ones."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Final, Literal
 
 from msgspec import Struct
@@ -37,14 +37,7 @@ class RouteGraph(Struct, frozen=True):
 
     def paths(self, starts: Iterable[str]) -> dict[str, list[str]]:
         """The shortest path to each route that messages of these routes reach, the nearest route first."""
-        paths = {name: [name] for name in starts if name in self.routes}
-        pending = list(paths)
-        for name in pending:
-            for other in self.following(name):
-                if other not in paths:
-                    paths[other] = [*paths[name], other]
-                    pending.append(other)
-        return paths
+        return shortest_paths((name for name in starts if name in self.routes), self.following)
 
     def reached(self, starts: Iterable[str]) -> list[RouteSpec]:
         """These routes, and all that their messages reach."""
@@ -75,3 +68,15 @@ class RouteGraph(Struct, frozen=True):
             subscriptions = (source.options for source in route.sources if "subscription" in source.traits)
             if any(item.bus is None and topic_matches(item.topic, topic) for item in subscriptions):
                 yield name
+
+
+def shortest_paths(starts: Iterable[str], following: Callable[[str], Iterable[str]]) -> dict[str, list[str]]:
+    """The shortest path to each name that can be reached from these, the nearest first."""
+    paths = {name: [name] for name in starts}
+    pending = list(paths)
+    for name in pending:
+        for other in following(name):
+            if other not in paths:
+                paths[other] = [*paths[name], other]
+                pending.append(other)
+    return paths

@@ -5,17 +5,15 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 from contextlib import suppress
-from pathlib import Path
 from typing import Any, Final
 
 from esb.config.contracts import openapi
-from esb.config.contracts.avro import AvroSchema
 from esb.config.contracts.contract import Contract, hash_files
-from esb.config.contracts.field_list import Field, FieldList, is_blocking
+from esb.config.contracts.field_list import Field, FieldList, is_blocking, length_keywords, object_keywords
 from esb.config.contracts.field_list_parser import read_field_list
-from esb.config.contracts.proto import ProtoSchema
 from esb.config.contracts.schema_bundle import SchemaBundle
-from esb.config.contracts.schema_files import SchemaFolder, read_json
+from esb.config.contracts.schema_expander import read_schema
+from esb.config.contracts.schema_files import SchemaFolder
 from esb.config.contracts.value_types import Kind
 from esb.config.contracts.versions import VersionedContract
 from esb.errors import ConfigError
@@ -58,17 +56,9 @@ def _export_single(contract: Contract) -> tuple[Any, Schemas]:
     name = _INVALID_IN_NAME.sub(".", ".".join([file.partition(".openapi.")[0], *place.split("/")[-1:]]).strip("."))
     if contract.kind == "toml":
         return {"$ref": f"{COMPONENTS}{name}"}, {name: _export_field_list(read_field_list(contract.files[0], None))}
-    read = {"avsc": _read_avro, "proto": _read_proto}.get(contract.kind, openapi.read_document)
+    read = read_schema if contract.kind in ("avsc", "proto") else openapi.read_document
     bundle = SchemaBundle(SchemaFolder(contract.files[0]), read, openapi.dialect_of, prefix=COMPONENTS, root=name)
     return {"$ref": bundle.add(contract.files[0], place, "json")}, bundle.schemas
-
-
-def _read_avro(file: Path) -> Any:
-    return AvroSchema(read_json(file)).to_json_schema()
-
-
-def _read_proto(file: Path) -> Any:
-    return ProtoSchema(file).to_json_schema()
 
 
 def _export_field_list(field_list: FieldList) -> Any:
@@ -85,9 +75,7 @@ def _export_field(field: Field, *, closed: bool) -> dict[str, Any]:
         schema |= {"pattern": f"^(?:{spec.pattern})$"} if spec.pattern else {}
         if field.range is not None and spec.type not in ("date", "timestamp"):
             schema |= {"minimum": field.range.low, "maximum": field.range.high}
-        if field.length is not None:
-            minimum, maximum = ("minItems", "maxItems") if spec.type == "list" else ("minLength", "maxLength")
-            schema |= {minimum: field.length.low, maximum: field.length.high}
+        schema |= length_keywords(field)
     schema = {key: value for key, value in schema.items() if value is not None}
     return schema | _export_subfields(field, schema, closed=closed) if field.subfields else schema
 
@@ -95,17 +83,7 @@ def _export_field(field: Field, *, closed: bool) -> dict[str, Any]:
 def _export_subfields(field: Field, schema: Mapping[str, Any], *, closed: bool) -> dict[str, Any]:
     """The schema of the fields below a field: for a list, of each item; without a type, of the value or of each
     item."""
-    map_schema: dict[str, Any] = {"type": "object"}
-    map_schema["properties"] = {
-        name: _export_field(subfield, closed=closed) for name, subfield in field.subfields.items()
-    }
-    required = [
-        name
-        for name, subfield in field.subfields.items()
-        if subfield.spec.required and is_blocking(subfield.spec.severity)
-    ]
-    map_schema |= {"required": required} if required else {}
-    map_schema |= {"additionalProperties": False} if closed else {}
+    map_schema = {"type": "object", **object_keywords(field, _export_field, closed=closed)}
     if schema.get("type") == "array":
         return {"items": map_schema}
     if not field.path or schema.get("type") == "object":

@@ -174,21 +174,25 @@ def _field_schema(field: Field, *, closed: bool) -> dict[str, Any]:
         schema |= {"enum": sorted(field.allowed, key=str)} if field.allowed is not None else {}
         schema |= {"pattern": spec.pattern} if spec.pattern else {}
         schema |= {} if field.range is None else {"minimum": field.range.low, "maximum": field.range.high}
-        if field.length is not None:
-            minimum, maximum = ("minItems", "maxItems") if spec.type == "list" else ("minLength", "maxLength")
-            schema |= {minimum: field.length.low, maximum: field.length.high}
+        schema |= length_keywords(field)
     if field.subfields:
-        schema["properties"] = {
-            name: _field_schema(subfield, closed=closed) for name, subfield in field.subfields.items()
-        }
-        required = [
-            name
-            for name, subfield in field.subfields.items()
-            if subfield.spec.required and is_blocking(subfield.spec.severity)
-        ]
-        schema |= {"required": required} if required else {}
-        schema |= {"additionalProperties": False} if closed else {}
+        schema |= object_keywords(field, _field_schema, closed=closed)
     return {key: value for key, value in schema.items() if value is not None}
+
+
+def length_keywords(field: Field) -> dict[str, Any]:
+    """The length of a field in JSON Schema. An open end is None."""
+    minimum, maximum = ("minItems", "maxItems") if field.spec.type == "list" else ("minLength", "maxLength")
+    return {} if field.length is None else {minimum: field.length.low, maximum: field.length.high}
+
+
+def object_keywords(field: Field, schema_of: Callable[..., dict[str, Any]], *, closed: bool) -> dict[str, Any]:
+    """The subfields of a field in JSON Schema."""
+    subfields = field.subfields.items()
+    schema: dict[str, Any] = {"properties": {name: schema_of(one, closed=closed) for name, one in subfields}}
+    required = [name for name, one in subfields if one.spec.required and is_blocking(one.spec.severity)]
+    schema |= {"required": required} if required else {}
+    return schema | {"additionalProperties": False} if closed else schema
 
 
 def root_of(lines: Iterable[FieldLine]) -> Field:

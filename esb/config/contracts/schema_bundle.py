@@ -5,6 +5,7 @@ from __future__ import annotations
 import posixpath
 import re
 from collections.abc import Callable, Mapping
+from functools import cache
 from pathlib import Path
 from typing import Any, Final, Literal
 from urllib.parse import unquote, urljoin
@@ -83,11 +84,10 @@ class SchemaBundle:
         self._prefix = prefix
         self._root = root
         self._folder = folder
-        self._read = read
+        self._tree = cache(read)
         self._dialect_of = dialect_of
         self._other_direction = "writeOnly" if for_responses else "readOnly"
         self._names: dict[tuple[Path, str], str] = {}
-        self._trees: dict[Path, Any] = {}
 
     def bundle(self, file: Path, pointer: str, dialect: Dialect) -> dict[str, Any]:
         """A complete schema with all that it refers to in `$defs`. Raises ValueError when a part is missing or
@@ -105,11 +105,6 @@ class SchemaBundle:
             self.schemas[name] = {}  # registered before it is converted, because it may refer to itself
             self.schemas[name] = self._convert(resolve_pointer(tree, pointer), file, dialect)
         return f"{self._prefix}{self._names[key]}"
-
-    def _tree(self, file: Path) -> Any:
-        if file not in self._trees:
-            self._trees[file] = self._read(file)
-        return self._trees[file]
 
     def _unused_name(self, wanted: str) -> str:
         wanted = _INVALID_IN_NAME.sub("_", unquote(wanted).replace("~1", "/"))

@@ -48,7 +48,7 @@ def find_schema(folder: Path, name: str) -> tuple[Path, Any]:
     files = contract_files(folder, name)
     if not files:
         raise ValueError(f"there is no contract {name}")
-    return files[0], _read_schema(files[0])
+    return files[0], read_schema(files[0])
 
 
 def contract_files(folder: Path, name: str) -> list[Path]:
@@ -65,7 +65,7 @@ def is_contract(file: Path) -> bool:
     return file.suffix in SUFFIXES
 
 
-def _read_schema(file: Path) -> Any:
+def read_schema(file: Path) -> Any:
     """A contract for trees as JSON Schema. Raises ValueError and OSError, and ConfigError for a field list."""
     match file.suffix:
         case ".json":

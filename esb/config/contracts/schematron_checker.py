@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
+from functools import cache
 from pathlib import Path
 from threading import Lock
 from typing import Any, Final
@@ -164,7 +165,7 @@ class Locations:
 
     def __init__(self, root: Any) -> None:
         self._root = root
-        self._children: dict[tuple[Any, str], list[Any]] = {}
+        self._named = cache(lambda parent, tag: list(parent.iterchildren(tag)))
         self._indexes: dict[Any, int] = {}
 
     def find(self, location: str) -> tuple[list[str | int], Any]:
@@ -185,11 +186,6 @@ class Locations:
             if parent is not None and len(siblings := self._named(parent, element.tag)) > 1:
                 path.append(self._index(element, siblings))
         return path, element
-
-    def _named(self, parent: Any, tag: str) -> list[Any]:
-        if (parent, tag) not in self._children:
-            self._children[parent, tag] = list(parent.iterchildren(tag))
-        return self._children[parent, tag]
 
     def _index(self, element: Any, siblings: list[Any]) -> int:
         if element not in self._indexes:

@@ -26,12 +26,6 @@ NUMBER_PATTERN: Final = re.compile(r"[+-]?\d+(\.\d+)?")
 _BOOLEANS: Final = {"true": True, "1": True, "false": False, "0": False}
 
 
-def _text(value: Any) -> Any:
-    if not isinstance(value, str):
-        raise ValueError
-    return value
-
-
 def _decimal(value: Any) -> Any:
     if not isinstance(value, (int, float, Decimal)) or type(value) is bool:
         raise ValueError
@@ -44,12 +38,6 @@ def _int(value: Any) -> Any:
         return value
     whole = Decimal(_decimal(value))
     if not whole.is_finite() or whole != whole.to_integral_value():
-        raise ValueError
-    return value
-
-
-def _boolean(value: Any) -> Any:
-    if type(value) is not bool:
         raise ValueError
     return value
 
@@ -67,27 +55,29 @@ def _timestamp(value: Any) -> Any:
     return timestamp
 
 
-def _list(value: Any) -> Any:
-    if not isinstance(value, list):
-        raise ValueError
-    return value
+def _reader_of(kind: type) -> Reader:
+    """Returns the reader that takes a value of this class as it is."""
+
+    def read(value: Any) -> Any:
+        if not isinstance(value, kind):
+            raise ValueError
+        return value
+
+    return read
 
 
-def _map(value: Any) -> Any:
-    if not isinstance(value, Mapping):
-        raise ValueError
-    return value
+_text: Final = _reader_of(str)
 
 
 READERS: Final[Mapping[Kind, Reader]] = {
     "text": _text,
     "int": _int,
     "decimal": _decimal,
-    "boolean": _boolean,
+    "boolean": _reader_of(bool),
     "date": _date,
     "timestamp": _timestamp,
-    "list": _list,
-    "map": _map,
+    "list": _reader_of(list),
+    "map": _reader_of(Mapping),
 }
 
 

@@ -398,8 +398,9 @@ class BodyFlow:
 
     def _advise(self, place: Place, found: Iterable[Advice]) -> None:
         for advice in found:
-            report = self._diagnostics.warn if advice.code.startswith("W") else self._diagnostics.add
-            report(place, advice.code, self._prefix + advice.message, advice.hint, offset=advice.offset)
+            self._diagnostics.report(
+                place, advice.code, self._prefix + advice.message, advice.hint, offset=advice.offset
+            )
 
     def _check_on_bytes(self, step: StepSpec, where: Place, *, written: bool) -> None:
         """Reports a step that needs fields of a body that is bytes, received or written."""
@@ -486,14 +487,13 @@ class BodyFlow:
         if not template and rules.joined_text is not None:
             for program in self._expressions.parse_all(text, False):
                 self._advise(place, compared_texts(program.tree, rules))
+        located = LocatedText(text, place, template, self._prefix)
         if body.fields is not None:
-            located = LocatedText(text, place, template, self._prefix)
             self._fields.check(located, body.fields)
             if body.kind == "mapped":
                 self._fields.check_types(located, body.fields)
 
         if body.text_format:
-            located = LocatedText(text, place, template, self._prefix)
             self._fields.check_types(located, KnownFields(f"read {body.text_format}", UNKNOWN_SHAPE, "texts"))
 
     def _unread_field(self, text: str, body: BodyState, *, template: bool) -> str:

@@ -35,7 +35,7 @@ def check_calculated(program: Program, place: Place, diagnostics: Diagnostics, f
         hint = f'write {{ text = "{text}" }} for the text, or {number} for the {kind}'
         is_strict = format.applies("calculated_constant")
         message = f"{message_prefix(place)}{text} {'can be a text or' if is_strict else 'is read as'} a {kind}"
-        (diagnostics.add if is_strict else diagnostics.warn)(place, "E430" if is_strict else "W430", message, hint)
+        diagnostics.report(place, "E430" if is_strict else "W430", message, hint)
 
 
 def _as_number(text: str, program: Program) -> str:

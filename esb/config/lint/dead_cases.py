@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from msgspec import Struct
+
 from esb.config.model import CaseSpec, Config, RouteSpec
 from esb.config.sections.expressions import ExpressionChecker
 from esb.config.toml.diagnostics import Diagnostics
@@ -11,16 +13,15 @@ from esb.expressions.syntax_tree import Constant
 from esb.expressions.unreachable_cases import EarlierCases, is_never_true
 
 
-class CaseReachability:
+class CaseReachability(Struct, frozen=True):
     """Checks the cases of every route."""
 
-    def __init__(self, config: Config, diagnostics: Diagnostics, expressions: ExpressionChecker) -> None:
-        self._config = config
-        self._diagnostics = diagnostics
-        self._expressions = expressions
+    config: Config
+    diagnostics: Diagnostics
+    expressions: ExpressionChecker
 
     def check(self) -> None:
-        for route in self._config.routes.values():
+        for route in self.config.routes.values():
             if not self._has_table(route):
                 self._check_contradictions(route)
             self._check_repeated(route)
@@ -28,17 +29,17 @@ class CaseReachability:
 
     def _has_table(self, route: RouteSpec) -> bool:
         """Rows of a table each compare one key: they can repeat, but neither contradict nor cover each other."""
-        return isinstance(self._config.raw_values["route"][route.name].get("cases"), Mapping)
+        return isinstance(self.config.raw_values["route"][route.name].get("cases"), Mapping)
 
     def _check_contradictions(self, route: RouteSpec) -> None:
         """Warns of a case whose parts exclude each other."""
         for case in route.cases:
-            program = None if case.when is None else self._expressions.parse_expression(case.when)
+            program = None if case.when is None else self.expressions.parse_expression(case.when)
             if program is not None and is_never_true(program.tree):
                 message = (
                     f'route "{route.name}": case "{case.name}" can never be true: its conditions exclude each other'
                 )
-                self._diagnostics.warn((*case.place, "when"), "W365", message, "write || if one of them is enough")
+                self.diagnostics.warn((*case.place, "when"), "W365", message, "write || if one of them is enough")
 
     def _check_repeated(self, route: RouteSpec) -> None:
         """Reports a case after one with the same condition, or after one that is always true. Cases after an
@@ -54,7 +55,7 @@ class CaseReachability:
                     f'route "{route.name}": case "{case.name}" is never reached: "{same.name}" before it has '
                     f"the same condition"
                 )
-                self._diagnostics.add(case.place, "E163", message, "remove it, or move it up")
+                self.diagnostics.add(case.place, "E163", message, "remove it, or move it up")
             elif case.when is not None:
                 conditions[" ".join(case.when.split())] = case
                 always = case if self._is_true(case.when) else always
@@ -67,7 +68,7 @@ class CaseReachability:
         """Warns of a case whose messages all match earlier cases."""
         earlier, before = EarlierCases(), list[CaseSpec]()
         for case in route.cases:
-            program = None if case.when is None else self._expressions.parse_expression(case.when)
+            program = None if case.when is None else self.expressions.parse_expression(case.when)
             if program is None or is_never_true(program.tree):
                 continue
             covering = [before[index] for index in earlier.covering(program.tree)]
@@ -76,19 +77,19 @@ class CaseReachability:
                 message = (
                     f'route "{route.name}": case "{case.name}" never gets a message: all of them match {names} first'
                 )
-                self._diagnostics.warn((*case.place, "when"), "W320", message, "move the more specific case up")
+                self.diagnostics.warn((*case.place, "when"), "W320", message, "move the more specific case up")
             earlier.add(program.tree)
             before.append(case)
 
     def _is_true(self, text: str) -> bool:
-        program = self._expressions.parse_expression(text)
+        program = self.expressions.parse_expression(text)
         return program is not None and isinstance(program.tree, Constant) and program.tree.value is True
 
     def _check_unmatched(self, route: RouteSpec) -> None:
         """Warns when messages may match no case, and `unmatched` is not set."""
         places = [(*route.place, "unmatched"), ("defaults", "unmatched")]
         open_ended = bool(route.cases) and all(case.when is not None for case in route.cases)
-        if open_ended and not any(map(self._diagnostics.source_map.has, places)):
+        if open_ended and not any(map(self.diagnostics.source_map.has, places)):
             message = f'route "{route.name}": a message that matches no case is parked by default'
             hint = 'add { name = "rest", otherwise = true, ... }, or write unmatched = "park"'
-            self._diagnostics.warn((*route.place, "cases"), "W321", message, hint, key=True)
+            self.diagnostics.warn((*route.place, "cases"), "W321", message, hint, key=True)

@@ -7,6 +7,7 @@ from collections.abc import Iterator, Sequence
 from typing import Any
 
 from esb.config.lint.body_state import expressions_in
+from esb.config.lint.targets import paths_to_recipients
 from esb.config.map_fields import Computed, Fixed
 from esb.config.model import ComponentSpec, Config, Place, StepSpec, TargetSpec
 from esb.config.sections.expressions import ExpressionChecker
@@ -53,10 +54,9 @@ def _ways(config: Config) -> Iterator[Sequence[StepSpec]]:
     """The steps from the start of each route to each of its recipients."""
     for route in config.routes.values():
         yield route.do
-        for steps, recipients in [((), route.to), *((case.do, case.to) for case in route.cases)]:
-            for to in recipients:
-                target = config.targets.get(to.target or "")
-                yield (*route.do, *steps, *to.do, *(() if target is None else target.do))
+        for steps, to in paths_to_recipients(route):
+            target = config.targets.get(to.target or "")
+            yield (*steps, *(() if target is None else target.do))
 
 
 def _sent_as_json(step: StepSpec, config: Config) -> Iterator[Place]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import re
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from typing import Final, NamedTuple
 
@@ -13,7 +13,7 @@ from msgspec.structs import fields
 
 from esb.config.lint.exclusive_names import patterns_overlap
 from esb.config.model import ComponentSpec, Config, RouteSpec, TargetSpec
-from esb.config.route_graph import ALL_EDGES, RouteGraph
+from esb.config.route_graph import ALL_EDGES, RouteGraph, shortest_paths
 from esb.config.sections.unavailable import steps_before_delivery
 from esb.config.toml.diagnostics import Diagnostics
 from esb.errors import OptionError
@@ -49,7 +49,7 @@ def check_feedback(config: Config, diagnostics: Diagnostics, called: Callable[[T
     reported: set[str] = set()
     for name in config.routes:
         for target in targets[name]:
-            path = _shortest_path(fed.get(target, ()), name, following)
+            path = shortest_paths(fed.get(target, ()), following.__getitem__).get(name)
             if path and target not in reported:
                 reported.add(target)
                 circle = " -> ".join([name, f"target {target}", *path])
@@ -64,18 +64,6 @@ def _targets_of(route: RouteSpec, config: Config) -> list[str]:
     names += [name for step in steps_before_delivery(route, config.targets) for name in step.target_names]
     names += [member for name in names if name in config.targets for member in config.targets[name].members]
     return list(dict.fromkeys(names))
-
-
-def _shortest_path(starts: Iterable[str], end: str, following: Mapping[str, Sequence[str]]) -> list[str]:
-    paths = [[name] for name in starts]
-    seen: set[str] = set()
-    for path in paths:
-        if path[-1] == end:
-            return path
-        if path[-1] not in seen:
-            seen.add(path[-1])
-            paths += [[*path, name] for name in following.get(path[-1], ())]
-    return []
 
 
 class Readers:

@@ -62,7 +62,7 @@ from esb.config.sections.topics import check_topics
 from esb.config.sections.unavailable import steps_before_delivery
 from esb.config.toml import keys
 from esb.config.toml.date_formats import check_date_format
-from esb.config.toml.diagnostics import Diagnostics, message_prefix, suggest_name
+from esb.config.toml.diagnostics import Diagnostics, message_prefix
 from esb.config.toml.structs import fields_of
 from esb.errors import OptionError, Problem
 from esb.expressions.secret_references import REFERENCE
@@ -248,7 +248,7 @@ class Linter:
         self._check_component(spec)
         self._check_steps(spec.do)
         for name in spec.request_maps:
-            self._check_request_map(name, (*spec.place, "ask_first", "with"))
+            self._check_map_name(name, (*spec.place, "ask_first", "with", "map"))
         self._check_idempotency(spec)
         self._check_timeout(spec)
         self._check_varies("order_by", spec.order_by, spec.place)
@@ -354,7 +354,7 @@ class Linter:
         for path, value in leaves(options):
             here: Place = (*place, component.name if path[0] == component.main else path[0], *path[1:])
             if isinstance(value, RequestMap):
-                self._check_request_map(value.name, here)
+                self._check_map_name(value.name, (*here, "map"))
             elif isinstance(value, Template):
                 self._expressions.check(value, here, template=True, scope=over)
                 if type(value) in (Template, RequestTemplate):
@@ -379,38 +379,40 @@ class Linter:
     def _check_sections(self, step: StepSpec) -> None:
         """Checks that the sections exist that a step uses. An invalid section counts, since it is reported itself."""
         config, effect = self._config, step.effect
-        if effect.map is not None and effect.map not in config.maps:
-            self._check_reference(effect.map, config.named_maps, option_place(step, effect.map), "map", "E207")
+        if effect.map is not None:
+            self._check_map_name(effect.map, option_place(step, effect.map))
         if effect.decision is not None:
             known = config.raw_values.get("decision", {})
-            self._check_reference(effect.decision, known, option_place(step, effect.decision), "decision table", "E355")
+            self._diagnostics.check_defined(
+                effect.decision, known, option_place(step, effect.decision), "decision table", "E355", offset=0
+            )
         if effect.lookup in config.lookups and step.request_maps:
             message = f"{message_prefix(step.place)}{effect.lookup} is a lookup, and a map is no key of a row"
             self._diagnostics.add((*step.place, "with"), "E112", message, 'write with = "{body.code}"')
         if effect.lookup is not None:
             known = {**config.raw_values.get("lookup", {}), **request_recipients(config)}
-            self._check_reference(effect.lookup, known, option_place(step, effect.lookup), "lookup or target", "E355")
+            self._diagnostics.check_defined(
+                effect.lookup, known, option_place(step, effect.lookup), "lookup or target", "E355", offset=0
+            )
         for name in (
             () if step.component.asks is None or effect is UNKNOWN_EFFECT else step.component.asks(step.options)
         ):
             if name != effect.lookup and name not in step.callees:
-                self._check_reference(name, request_recipients(config), option_place(step, name), "target", "E206")
+                self._diagnostics.check_defined(
+                    name, request_recipients(config), option_place(step, name), "target", "E206", offset=0
+                )
 
-    def _check_request_map(self, name: str, place: Place) -> None:
+    def _check_map_name(self, name: str, place: Place) -> None:
         if name not in self._config.maps:
-            self._check_reference(name, self._config.named_maps, (*place, "map"), "map", "E207")
+            self._diagnostics.check_defined(name, self._config.named_maps, place, "map", "E207", offset=0)
 
     def _check_listener(self, spec: ComponentSpec) -> None:
         listener = spec.option("listener")
         if isinstance(listener, str) and (listener or not _is_optional_listener(spec)):
             key = "listener" if "listener" in spec.options.__struct_fields__ else spec.component.name
-            self._check_reference(listener, self._config.listeners, (*spec.place, key), "listener", "E214")
-
-    def _check_reference(self, name: str, known: Mapping[str, Any], place: Place, what: str, code: str) -> None:
-        if name not in known:
-            message = f'{message_prefix(place)}no {what} named "{name}"'
-            section = name.replace(":", ".") if name.startswith("route:") else f"{what.split()[0]}.{name}"
-            self._diagnostics.add(place, code, message, suggest_name(name, known, section), offset=0)
+            self._diagnostics.check_defined(
+                listener, self._config.listeners, (*spec.place, key), "listener", "E214", offset=0
+            )
 
     def _check_own_rules(self, spec: ComponentSpec) -> None:
         """Runs the component's own check, and reports paths or files that another place uses already."""

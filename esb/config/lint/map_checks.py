@@ -11,7 +11,7 @@ from esb.config.model import Config, Place, StepSpec, TargetSpec
 from esb.config.sections.expressions import MESSAGE_VARIABLES, ExpressionChecker, Scope
 from esb.config.sections.map_forms import OBJECT_TYPES
 from esb.config.sections.unavailable import each_of_step, steps_before_delivery, used_maps, with_inner_steps
-from esb.config.toml.diagnostics import Diagnostics, message_prefix, suggest_name
+from esb.config.toml.diagnostics import Diagnostics, message_prefix
 from esb.expressions import Program
 from esb.expressions.syntax_tree import Name
 from esb.expressions.values import type_name
@@ -68,14 +68,14 @@ class MapChecker:
         """Returns the type of the value."""
         value = entry.value
         if isinstance(value, Fixed):
-            self._check_text(value, scope, named)
+            if isinstance(value.value, str):
+                self._expressions.check_constant_text(value.value, value.place[:-1], scope, named)
             return type_name(value.value)
         if isinstance(value, Each):
             self._check_each(value, scope, named)
             if value.map not in self._config.maps:
-                message = f'{message_prefix(value.place)}no map named "{value.map}"'
-                self._diagnostics.add(
-                    value.place, "E207", message, suggest_name(value.map, self._config.named_maps), offset=0
+                self._diagnostics.check_defined(
+                    value.map, self._config.named_maps, value.place, "map", "E207", offset=0
                 )
             return "list"
         program = self._check_expression(value, scope, named)
@@ -93,10 +93,6 @@ class MapChecker:
     def _check_expression(self, value: Computed, scope: Scope, named: Named) -> Program | None:
         self._expressions.check(value.text, value.place, template=False, scope=scope, named=named)
         return self._expressions.parse_expression(value.text, scope, named)
-
-    def _check_text(self, value: Fixed, scope: Scope, named: Named) -> None:
-        if isinstance(value.value, str):
-            self._expressions.check_constant_text(value.value, value.place[:-1], scope, named)
 
     def _check_name(self, entry: MapEntry, spec: MapSpec) -> None:
         """Reports a named value that hides a variable or that nothing uses."""

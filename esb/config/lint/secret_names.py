@@ -13,7 +13,7 @@ from esb.config.model import ComponentSpec, Config, Place
 from esb.config.sections.expressions import ExpressionChecker
 from esb.config.sections.option_values import leaves
 from esb.config.sections.parse_context import ParseContext
-from esb.config.toml.diagnostics import Diagnostics, message_prefix, suggest_name
+from esb.config.toml.diagnostics import Diagnostics, message_prefix
 from esb.expressions.encoding_functions import SIGNING_PREFIX
 from esb.expressions.secret_references import REFERENCE
 from esb.plugin.component import takes_secrets
@@ -99,9 +99,8 @@ class SecretNames:
         for name, is_braced in self._references(text):
             if not is_braced and self._config.format == 1:
                 self._report(place, name, f"write {{secret:{name}}} to send the secret", is_error=False)
-            elif name not in self._config.secrets:
-                message = f'{message_prefix(place)}no secret named "{name}"'
-                self._diagnostics.add(place, "E213", message, suggest_name(name, self._config.secrets, "secrets"))
+            else:
+                self._diagnostics.check_defined(name, self._config.secrets, place, "secret", "E213")
 
     def _check_plain(self, text: str, place: Place, *, is_sure: bool = True, file: str = "") -> None:
         for name, is_braced in self._references(text) if "secret:" in text else ():
@@ -117,5 +116,4 @@ class SecretNames:
             self._reported.add((place, name))
             reference = f"secret:{name} in {file}" if file else f"secret:{name}"
             message = f"{message_prefix(place)}{reference} is used as these letters, not as the secret"
-            report = self._diagnostics.add if is_error else self._diagnostics.warn
-            report(place, "E530" if is_error else "W530", message, hint)
+            self._diagnostics.report(place, "E530" if is_error else "W530", message, hint)

@@ -7,6 +7,8 @@ import re
 from collections.abc import Collection, Iterator, Mapping
 from typing import Any, Final
 
+from msgspec import Struct
+
 from esb.config.lint.edited_paths import Advice
 from esb.config.lint.two_meanings import field_names, nodes_of
 from esb.expressions.operator_types import meaning_of_plus
@@ -22,12 +24,11 @@ _BY_POSITION: Final = frozenset(("left", "substring", "charAt", "startsWith", "l
 _WRITTEN_NUMBER: Final = re.compile(r"-?[0-9]+(?:\.([0-9]+))?")
 
 
-class ShapedBody:
+class ShapedBody(Struct, frozen=True):
     """The body of a read with a schema. `typed` are the last names of the paths in its `types`."""
 
-    def __init__(self, shape: Shape, typed: Collection[str]) -> None:
-        self._shape = shape
-        self._typed = typed
+    shape: Shape
+    typed: Collection[str]
 
     def advise(self, tree: Any, known: Mapping[str, Names], *, is_text: bool = False) -> Iterator[Advice]:
         """The warnings for an expression. `is_text`: it is a placeholder."""
@@ -51,19 +52,19 @@ class ShapedBody:
     def copied_list(self, tree: Any, known: Mapping[str, Names]) -> str:
         """The name of an element that may repeat, if an expression is that element or a group with it; else ""."""
         names = field_names(tree, known) if type(tree) in (Select, Name) else ()
-        field = self._shape.at(names[1:-1]).field(names[-1]) if names else None
+        field = self.shape.at(names[1:-1]).field(names[-1]) if names else None
         return (
             "" if field is None else field.name if field.most > 1 and type(tree) is Select else first_list(field.shape)
         )
 
     def amount_columns(self) -> list[str]:
         """The columns of the rows that have such an amount."""
-        fields = self._shape.at(["rows"] if "rows" in self._shape.fields() else []).fields()
-        return [name for name, field in fields.items() if name not in self._typed and _decimal_places(field.shape)]
+        fields = self.shape.at(["rows"] if "rows" in self.shape.fields() else []).fields()
+        return [name for name, field in fields.items() if name not in self.typed and _decimal_places(field.shape)]
 
     def _shape_of(self, node: Any, known: Mapping[str, Names]) -> Shape:
         names = field_names(node, known)
-        return self._shape.at(names[1:]) if names and names[-1] not in self._typed else UNKNOWN_SHAPE
+        return self.shape.at(names[1:]) if names and names[-1] not in self.typed else UNKNOWN_SHAPE
 
 
 def first_list(shape: Shape) -> str:

@@ -49,10 +49,7 @@ def check_spelt_values(config: Config, diagnostics: Diagnostics, expressions: Ex
         found = [*doubts_about(program, config, bodies.get(place, ()))]
         found += map(_day_in_format_2, days_among_results(program.tree) if place in gets_own_days else ())
         for code, message, hint, offset in found:
-            severity = "error" if code.startswith("E") else "warning"
-            diagnostics.add(
-                place, code, message_prefix(place) + message, hint, offset=begin + (offset or 0), severity=severity
-            )
+            diagnostics.report(place, code, message_prefix(place) + message, hint, offset=begin + (offset or 0))
 
 
 def _writes_own_days(route: RouteSpec, config: Config) -> bool:

@@ -151,9 +151,8 @@ def _check_target(
 ) -> None:
     target = config.targets.get(name)
     if target is not None and target.responds == "no":
-        report, code = (diagnostics.add, "E820") if is_needed else (diagnostics.warn, "W820")
         message = f'route "{route.name}": target "{name}" gives no response'
-        report(place, code, message, target.component.response_hint or _HINT)
+        diagnostics.report(place, "E820" if is_needed else "W820", message, target.component.response_hint or _HINT)
 
 
 def check_target_order(config: Config, diagnostics: Diagnostics) -> None:

@@ -12,7 +12,6 @@ from esb.config.sections.expressions import ExpressionChecker, Scope
 from esb.config.sections.option_values import leaves
 from esb.config.sections.parse_context import ParseContext
 from esb.config.sections.unavailable import steps_before_delivery
-from esb.config.toml import structs as values
 from esb.config.toml.diagnostics import Diagnostics, message_prefix, suggest_word
 from esb.expressions.secret_references import BRACED_REFERENCE
 from esb.message.batch_envelope import BatchEnvelope
@@ -25,23 +24,18 @@ MAX_WAIT_S = 600
 
 def read_batch(context: ParseContext, value: Mapping[str, Any], place: Place) -> BatchSpec | None:
     """Reads the `batch` of a target; None when there is none, or it is invalid."""
-    given = value.get("batch")
-    if given is None:
-        return None
     here: Place = (*place, "batch")
-    if not isinstance(given, Mapping):
-        context.report_invalid(here, "batch must be { ... }", 'write batch = { count = 200, wait = "2s" }')
+    found = context.read_struct(value.get("batch"), BatchSpec, here, '{ count = 200, wait = "2s" }')
+    if found is None:
         return None
-    found: BatchSpec | None = values.convert(given, BatchSpec, here, context.diagnostics)
-    if found is not None and found.wait > MAX_WAIT_S:
+    if found.wait > MAX_WAIT_S:
         hint = f"write at most {MAX_WAIT_S}s, or use a gather step in the route"
         context.report_invalid((*here, "wait"), f"wait is too long: {found.wait}", hint)
-    if found is not None:
-        found = _with_counter(context, found, here)
-        _check_envelope(context, found, here, has_form="as" in given)
-        found = _with_bulk_results(context, found, here)
-        _check_keys(context, found, here)
-    if found is None or found.form in BATCH_FORMS:
+    found = _with_counter(context, found, here)
+    _check_envelope(context, found, here, has_form="as" in value["batch"])
+    found = _with_bulk_results(context, found, here)
+    _check_keys(context, found, here)
+    if found.form in BATCH_FORMS:
         return found
     forms = [*BATCH_FORMS, *context.components.envelope_formats()]
     if found.form not in forms:

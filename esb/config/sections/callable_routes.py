@@ -55,7 +55,6 @@ def check_calls(config: Config, diagnostics: Diagnostics) -> None:
     for route in config.routes.values():
         for name, place in _route_calls(route):
             called = config.routes[name]
-            message = hint = ""
             if not called.from_route:
                 code, message = "E183", f'route "{name}" does not accept messages from other routes'
                 hint = f"write from = {{ route = true }} in [route.{name}]"
@@ -76,8 +75,9 @@ def check_calls(config: Config, diagnostics: Diagnostics) -> None:
             elif cycle := _call_cycle(config, route.name, name):
                 code, message = "E621", f"it calls itself: {' -> '.join(cycle)}"
                 hint = "call a route that does not lead back to this one"
-            if message:
-                diagnostics.add(place, code, f'route "{route.name}": {message}', hint)
+            else:
+                continue
+            diagnostics.add(place, code, f'route "{route.name}": {message}', hint)
 
 
 def _first_stateful_route(config: Config, name: str) -> str:

@@ -61,7 +61,7 @@ class CaseFileSource(TomlFile):
 
     def __init__(self, file: str, folder: Path, cells: CsvFile) -> None:
         super().__init__(file, folder, "")
-        self._positions = CellPositions(cells)  # type: ignore[assignment]  # replaces the positions of a TOML file
+        self.positions = CellPositions(cells)  # type: ignore[assignment]  # replaces the positions of a TOML file
 
 
 def read_case_file(context: ParseContext, value: Mapping[str, Any], place: Place) -> list[Mapping[str, Any]]:

@@ -137,9 +137,9 @@ class CsvFile:
         self._error_count = 0
         self._path = path
         self._diagnostics = diagnostics
-        self._delimiter = form.delimiter or ","
-        self._decimal_mark = mark
-        self._is_workbook = False
+        self.delimiter = form.delimiter or ","
+        self.decimal_mark = mark
+        self.is_workbook = False
         self._numbers: set[str] = set()
         self._max_rows = max_rows
         if data is None and path.stat().st_size <= MAX_BYTES:
@@ -155,34 +155,22 @@ class CsvFile:
             if form.sheet or form.range:
                 raise OptionError("sheet", "sheet and range are only for a workbook", "leave them out")
             data = _to_utf8(data, form.encoding)
-            self._delimiter = form.delimiter or find_delimiter(data[:_HEADER_BYTES], wanted)
+            self.delimiter = form.delimiter or find_delimiter(data[:_HEADER_BYTES], wanted)
             self._read(data)
-
-    @property
-    def delimiter(self) -> str:
-        return self._delimiter
-
-    @property
-    def decimal_mark(self) -> Mark:
-        return self._decimal_mark
 
     @property
     def mark_of_keys(self) -> str:
         """The decimal mark for `key_of`. It is unclear in a file that declares none and may have a decimal comma."""
-        return self._decimal_mark or ("" if self._delimiter == "," or self._is_workbook else "?")
-
-    @property
-    def is_workbook(self) -> bool:
-        return self._is_workbook
+        return self.decimal_mark or ("" if self.delimiter == "," or self.is_workbook else "?")
 
     @property
     def _dialect(self) -> CsvDialect:
-        return CsvDialect(self._delimiter, skip_spaces=True)
+        return CsvDialect(self.delimiter, skip_spaces=True)
 
     def _read_workbook(self, lines: Iterable[tuple[int, list[Any]]]) -> None:
         """Reads cells as the texts that a CSV file would have."""
-        self._is_workbook = True
-        self._delimiter = ";"  # nothing shows the country of a workbook, so the text 1.234 is unclear
+        self.is_workbook = True
+        self.delimiter = ";"  # nothing shows the country of a workbook, so the text 1.234 is unclear
         for line, values in lines:
             cells = list(map(self._spell_cell, values))
             if self.columns:
@@ -195,7 +183,7 @@ class CsvFile:
             return str(value or "")
         if isinstance(value, bool):
             return "true" if value else "false"
-        text = spell_number(value).replace(".", self._decimal_mark or ".")
+        text = spell_number(value).replace(".", self.decimal_mark or ".")
         self._numbers.add(text)
         return text
 
@@ -205,11 +193,11 @@ class CsvFile:
 
     def _mark_of(self, text: str) -> Mark:
         """The decimal mark of a cell. A number in a workbook never has an unclear one."""
-        return self._decimal_mark or ("." if text in self._numbers else "")
+        return self.decimal_mark or ("." if text in self._numbers else "")
 
     def mark_of_cell(self, text: str) -> str:
         """The decimal mark that the text of a cell carries."""
-        return self._mark_of(text) or (DEFAULT_POINT if self._delimiter == "," else "?")
+        return self._mark_of(text) or (DEFAULT_POINT if self.delimiter == "," else "?")
 
     def _read(self, data: bytes) -> None:
         """Reads the header, and every row that is as long as the header."""
@@ -223,7 +211,7 @@ class CsvFile:
                 hint = 'write "" for a " inside a cell'
                 self.report_fault(record, 0, "E351", f"invalid CSV: {record.fault}", hint)
                 break
-            if record.is_blank(self._delimiter) or self._is_separator_line(record):
+            if record.is_blank(self.delimiter) or self._is_separator_line(record):
                 continue
             if not self.columns:
                 self._read_header(record)
@@ -255,7 +243,7 @@ class CsvFile:
         return f'its cells are separated by "{mark}": write delimiter = "{mark}"' if mark else ""
 
     def _is_separator_line(self, record: CsvRecord) -> bool:
-        return record.line == 1 and record.is_separator_line(self._delimiter)
+        return record.line == 1 and record.is_separator_line(self.delimiter)
 
     def _read_header(self, record: CsvRecord) -> None:
         self._header_width = len(record.cells)
@@ -278,7 +266,7 @@ class CsvFile:
             self._widths.setdefault(max(given, self._header_width), record)
             return
         message = f"the row has {len(cells)} cells, but the file has {len(self.columns)} columns"
-        hint = f'put quotes around a cell that contains "{self._delimiter}"'
+        hint = f'put quotes around a cell that contains "{self.delimiter}"'
         hint = "the first line must have the column names; remove a title above it" if len(self.columns) == 1 else hint
         self.report_fault(record, min(len(cells), width) - 1, "E351", message, hint)
 
@@ -296,7 +284,7 @@ class CsvFile:
 
     def position_of(self, row: CsvRecord, index: int) -> tuple[int, int]:
         """The line and the column of a cell, both from 1."""
-        return (row.line, index + 1) if self._is_workbook else row.position_of(index, self._dialect)
+        return (row.line, index + 1) if self.is_workbook else row.position_of(index, self._dialect)
 
     def has_errors(self) -> bool:
         """Whether an error was found in the file so far."""
@@ -313,7 +301,7 @@ class CsvFile:
             kind, text = types.get(name, "text"), row.cells[index]
             if name not in without:
                 try:
-                    value = cell_value(text, kind, self._mark_of(text), self._delimiter)
+                    value = cell_value(text, kind, self._mark_of(text), self.delimiter)
                     value = with_decimal_mark(value, self.mark_of_cell(text))
                     if types.get(name) == "text" and "." in text:  # writers would take it for a number
                         value = ComposedText(value) if type(value) is str else declared_text(value)
@@ -324,7 +312,7 @@ class CsvFile:
 
     def parse_number(self, text: str) -> Decimal | None:
         """Parses a number with the decimal mark of this file."""
-        return cell_number(text, self._mark_of(text), self._delimiter)
+        return cell_number(text, self._mark_of(text), self.delimiter)
 
 
 def _to_utf8(data: bytes, encoding: str | None) -> bytes:

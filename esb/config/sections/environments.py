@@ -6,6 +6,8 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final
 
+from msgspec import Struct
+
 from esb.config.file_paths import ENVIRONMENT_VARIABLE, overlay_path
 from esb.config.model import Place
 from esb.config.sections.overlay import ComponentNames, overlay_values
@@ -31,14 +33,13 @@ def missing_overlay_error(file: Path, environment: str) -> ConfigError:
     return ConfigError(Problem("E270", message, hint, file=str(file), line=1, column=1))
 
 
-class Overlay:
+class Overlay(Struct, frozen=True):
     """The values of one environment, which override the configuration. `components` are the kinds and names of all
     adapters."""
 
-    def __init__(self, source: TomlFile, diagnostics: Diagnostics, components: ComponentNames) -> None:
-        self._source = source
-        self._diagnostics = diagnostics
-        self._components = components
+    source: TomlFile
+    diagnostics: Diagnostics
+    components: ComponentNames
 
     def apply(self, merged: Mapping[str, Any], content: Mapping[str, Any]) -> dict[str, Any]:
         """Returns the configuration with the values of the environment. Values that it may not set are reported and
@@ -52,9 +53,9 @@ class Overlay:
             merged,
             allowed,
             (),
-            lambda place: Location(self._source, place),
-            self._diagnostics.source_map,
-            self._components,
+            lambda place: Location(self.source, place),
+            self.diagnostics.source_map,
+            self.components,
         )
 
     def _is_allowed(self, key: str) -> bool:
@@ -79,5 +80,5 @@ class Overlay:
 
     def _report(self, path: Place, message: str, hint: str) -> None:
         place: Place = ("overlay", *path)
-        self._diagnostics.source_map.add(place, self._source, path)
-        self._diagnostics.add(place, "E271", message, hint, key=True)
+        self.diagnostics.source_map.add(place, self.source, path)
+        self.diagnostics.add(place, "E271", message, hint, key=True)

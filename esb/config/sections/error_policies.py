@@ -21,9 +21,10 @@ def apply_policies(merged: Mapping[str, Any], diagnostics: Diagnostics) -> Mappi
     policies = merged.get("policy", {})
     known = policies if isinstance(policies, Mapping) else {}
     for name, policy in known.items():
-        for key in sorted(set(policy) - keys.struct_keys(PolicySpec)) if isinstance(policy, Mapping) else ():
-            hint = suggest_name(key, keys.struct_keys(PolicySpec))
-            keys.add_unknown_key(diagnostics, ("policy", name), key, hint, f'policy "{name}": ')
+        if isinstance(policy, Mapping):
+            keys.check_keys(
+                diagnostics, ("policy", name), policy, keys.struct_keys(PolicySpec), suggest_name, f'policy "{name}": '
+            )
     result = {kind: merged[kind] for kind in _POLICY_KEYS if isinstance(merged.get(kind), Mapping)}
     return {
         **merged,

@@ -17,7 +17,7 @@ from esb.config.lint.table_columns import missing_in_calls
 from esb.config.model import Config, Place
 from esb.config.sections.holidays import holidays_in
 from esb.config.sections.lookups import expression_functions
-from esb.config.toml.diagnostics import Diagnostics, message_prefix, suggest_name
+from esb.config.toml.diagnostics import Diagnostics, message_prefix
 from esb.config.toml.writer import format_key, format_value
 from esb.expressions import Environment, ExpressionProblems, Finding, Program, TemplateProgram
 from esb.expressions.date_functions import DateFunctions
@@ -177,10 +177,7 @@ class ExpressionChecker:
             self.template_places.add(place)
         known = self._config.raw_values.get("lookup", {})  # a lookup with an invalid file is defined too
         for found in _LOOKUP_CALL.finditer(text):
-            if found[2] not in known:
-                message = f'{message_prefix(place)}no lookup named "{found[2]}"'
-                hint = suggest_name(found[2], known, f"lookup.{found[2]}")
-                self._diagnostics.add(place, "E355", message, hint, offset=found.start(2))
+            self._diagnostics.check_defined(found[2], known, place, "lookup", "E355", offset=found.start(2))
             reason = self._diagnostics.unavailable_reason(("lookup", found[2]))
             if reason is not None:
                 self._diagnostics.unavailable.setdefault(place, reason)
@@ -274,5 +271,6 @@ class ExpressionChecker:
         quoted = format_value(json.dumps(text, ensure_ascii=False))
         hint = f"write {field} = {format_value(text)} for a field text, or {key} = {quoted} for the text"
         found = "can be a text, or the expression of a field text" if is_strict else "is sent as a text"
-        report = self._diagnostics.add if is_strict else self._diagnostics.warn
-        report((*place, "text"), "E431" if is_strict else "W431", f"{message_prefix(place)}{text:.60} {found}", hint)
+        self._diagnostics.report(
+            (*place, "text"), "E431" if is_strict else "W431", f"{message_prefix(place)}{text:.60} {found}", hint
+        )

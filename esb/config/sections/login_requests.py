@@ -13,7 +13,7 @@ from esb.config.model import AuthSpec, Place
 from esb.config.policies.logins import RESPONSE_VARIABLES, LoginCall, TokenRequest
 from esb.config.sections.option_values import leaves
 from esb.config.toml import structs
-from esb.config.toml.diagnostics import Diagnostics, message_prefix, suggest_name
+from esb.config.toml.diagnostics import Diagnostics, message_prefix
 from esb.expressions import Environment, ExpressionProblems
 from esb.expressions.secret_references import REFERENCE
 from esb.plugin.option_types import Duration
@@ -62,13 +62,9 @@ def with_request(
 def with_base(spec: AuthSpec, logins: Mapping[str, AuthSpec], diagnostics: Diagnostics) -> AuthSpec:
     """A login call with the login that its `auth` names, so that a change of that one is a change of both."""
     name, place = spec.call.auth, (*spec.place, "auth")
-    if name is None:
+    if name is None or not diagnostics.check_defined(name, logins, place, "auth", "E209"):
         return spec
-    if name not in logins:
-        diagnostics.add(
-            place, "E209", f'{message_prefix(place)}no auth named "{name}"', suggest_name(name, logins, f"auth.{name}")
-        )
-    elif logins[name].kind not in _BASE_KINDS:
+    if logins[name].kind not in _BASE_KINDS:
         message = f"{message_prefix(place)}[auth.{name}] has {logins[name].kind}, and cannot go with a login call"
         diagnostics.add(place, "E520", message, "name a login with basic, bearer, header or oauth2")
     elif logins[name].token_request.refused is not None:
@@ -157,9 +153,7 @@ def _check_secrets(
         if not isinstance(text, str):
             continue
         for found in REFERENCE.finditer(text):
-            if (name := found[1] or found[2]) not in secrets:
-                message = f'{message_prefix(place)}no secret named "{name}"'
-                diagnostics.add(at, "E213", message, suggest_name(name, secrets, "secrets"), offset=found.start())
+            diagnostics.check_defined(found[1] or found[2], secrets, at, "secret", "E213", offset=found.start())
         fields = parse_qsl(text.partition("?")[2]) if at == (*place, "login") else [(str(at[-1]), text)]
         for name, value in fields:
             is_literal = not REFERENCE.search(value) and not (at[len(place)] in _FILLED_KEYS and "{" in value)

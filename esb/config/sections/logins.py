@@ -146,15 +146,12 @@ def missing_login_keys(kind: str, content: Mapping[str, Any]) -> list[str]:
 
 def check_reference(value: str, secrets: Mapping[str, str], place: Place, diagnostics: Diagnostics) -> None:
     """Reports a secret that is not given as `secret:NAME`, or whose NAME is not declared."""
-    prefix = message_prefix(place)
     name = value.removeprefix("secret:")
     if name == value:
         hint = f'write {place[-1]} = "secret:NAME" and declare NAME under [secrets]'
-        diagnostics.add(place, "E172", f"{prefix}the configuration contains a secret", hint)
-    elif name not in secrets:
-        diagnostics.add(
-            place, "E213", f'{prefix}no secret named "{name}"', suggest_name(name, secrets, "secrets"), offset=7
-        )
+        diagnostics.add(place, "E172", f"{message_prefix(place)}the configuration contains a secret", hint)
+    else:
+        diagnostics.check_defined(name, secrets, place, "secret", "E213", offset=7)
 
 
 def _build_auth(name: str, kind: Any, content: Mapping[str, Any], place: Place, diagnostics: Diagnostics) -> AuthSpec:

@@ -2,17 +2,24 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeVar
+
+from msgspec import Struct
 
 from esb.config.map_fields import MapSpec
 from esb.config.model import Defaults, OutcomeSpec, Place
 from esb.config.sections import short_forms as forms
 from esb.config.sections.component_options import ComponentReader
 from esb.config.sections.section_reader import SectionReader
-from esb.config.toml.diagnostics import Diagnostics, message_prefix, suggest_name
+from esb.config.toml.diagnostics import Diagnostics, message_prefix
+from esb.config.toml.structs import convert
 from esb.plugin.option_types import Template
+
+T = TypeVar("T")
+S = TypeVar("S", bound=Struct)
 
 
 class ExpressionText(NamedTuple):
@@ -35,34 +42,26 @@ class DefinedNames(NamedTuple):
     topics: Mapping[str, Any]
 
 
+@dataclass(eq=False)
 class ParseContext:
     """Reports problems, and collects the expressions outside of components' options for a later check. `incomplete`
     are the routes and targets with an invalid step; checks that depend on all steps skip them. `base_folder`
     contains the folder `lookups`."""
 
-    def __init__(
-        self,
-        diagnostics: Diagnostics,
-        components: ComponentReader,
-        defaults: Defaults,
-        names: DefinedNames,
-        main: Path,
-        base_folder: Path,
-    ) -> None:
-        self.diagnostics = diagnostics
-        self.components = components
-        self.defaults = defaults
-        self.names = names
-        self.expressions: list[ExpressionText] = []
-        self.inline_maps: dict[str, MapSpec] = {}
-        self.incomplete: set[Place] = set()
-        self.base_folder = base_folder
-        self._main = main
+    diagnostics: Diagnostics
+    components: ComponentReader
+    defaults: Defaults
+    names: DefinedNames
+    main_folder: Path
+    base_folder: Path
+    expressions: list[ExpressionText] = field(default_factory=list)
+    inline_maps: dict[str, MapSpec] = field(default_factory=dict)
+    incomplete: set[Place] = field(default_factory=set)
 
     def folder_of(self, place: Place) -> Path | None:
         """The folder of the file that holds the place; None for the main file's folder."""
         folder = self.diagnostics.source_map.folder(place)
-        return None if folder == self._main else folder
+        return None if folder == self.main_folder else folder
 
     def mark_unavailable(self, owner: Place, place: Place) -> None:
         """Marks a route or target as unavailable when something at `place` (in `[steps.NAME]`) is."""
@@ -74,11 +73,8 @@ class ParseContext:
         self, name: Any, known: Mapping[str, Any], place: Place, what: str, code: str, *, offset: int | None = None
     ) -> Any:
         """Returns the name, and reports it when it is not defined."""
-        if name is not None and name not in known:
-            message = f'{message_prefix(place)}no {what} named "{name}"'
-            self.diagnostics.add(
-                place, code, message, suggest_name(str(name), known, f"{what.split()[0]}.{name}"), offset=offset
-            )
+        if name is not None:
+            self.diagnostics.check_defined(name, known, place, what, code, offset=offset)
         return name
 
     def read_auth(self, section: SectionReader, place: Place) -> Any:
@@ -102,16 +98,24 @@ class ParseContext:
             self.expressions.append(ExpressionText(found, (*place, key), True))
         return found
 
-    def read_outcome(
-        self, value: Mapping[str, Any], key: str, place: Place, allowed: tuple[str, ...], default: OutcomeSpec
-    ) -> OutcomeSpec:
-        """Reads an outcome; the default when there is none, or it is invalid."""
+    def read_form(self, value: Mapping[str, Any], key: str, place: Place, parse: Callable[[Any], T]) -> T | None:
+        """Reads a short form; None when there is none, or it is invalid."""
         if key not in value:
-            return default
-        return (
-            forms.parse_or_report(lambda: forms.parse_outcome(value[key], allowed), (*place, key), self.diagnostics)
-            or default
-        )
+            return None
+        return forms.parse_or_report(lambda: parse(value[key]), (*place, key), self.diagnostics)
+
+    def read_outcome(
+        self, value: Mapping[str, Any], key: str, place: Place, allowed: tuple[str, ...]
+    ) -> OutcomeSpec | None:
+        return self.read_form(value, key, place, lambda given: forms.parse_outcome(given, allowed))
+
+    def read_struct(self, given: Any, kind: type[S], place: Place, example: str) -> S | None:
+        """Converts the `{ ... }` at this place; None when there is none, or it is invalid."""
+        if isinstance(given, Mapping):
+            return convert(given, kind, place, self.diagnostics)
+        if given is not None:
+            self.report_invalid(place, f"{place[-1]} must be {{ ... }}", f"write {place[-1]} = {example}")
+        return None
 
     def report_invalid(self, place: Place, message: str, hint: str) -> None:
         """Reports an invalid value."""

@@ -37,10 +37,8 @@ _PLACEMENTS = ("every node", "one node")
 
 def with_terms(context: ParseContext, spec: SourceSpec, value: Mapping[str, Any]) -> SourceSpec:
     """The source with the terms in `value`. Invalid ones are reported and left out."""
-    place, diagnostics = spec.place, context.diagnostics
-    limit = None
-    if "limit" in value:
-        limit = forms.parse_or_report(lambda: forms.parse_limit(value["limit"]), (*place, "limit"), diagnostics)
+    place = spec.place
+    limit = context.read_form(value, "limit", place, forms.parse_limit)
     if limit is not None and max(limit[0].count, limit[1] or 0) > MAX_COUNT:
         context.report_invalid((*place, "limit"), "limit is too high", f"write at most {MAX_COUNT}")
     deprecated, sunset = (_read_day(context, spec, value, key) for key in ("deprecated", "sunset"))
@@ -89,8 +87,7 @@ def read_route(context: ParseContext, name: str, value: Mapping[str, Any]) -> Ro
     """Reads one `[route.NAME]`. Invalid values are reported and replaced by their defaults."""
     place: Place = ("route", name)
     values.check_name(name, place, context.diagnostics)
-    for key in sorted(set(value) - keys.ROUTE):
-        keys.add_unknown_key(context.diagnostics, place, key, suggest_name(key, keys.ROUTE), f'route "{name}": ')
+    keys.check_keys(context.diagnostics, place, value, keys.ROUTE, suggest_name, f'route "{name}": ')
     section = SectionReader(value, place, context.diagnostics)
     sources, from_route, once = _read_sources(context, value, place)
     answer = _read_call_reply(context, value.get("from"), place)
@@ -127,8 +124,8 @@ def read_route(context: ParseContext, name: str, value: Mapping[str, Any]) -> Ro
         retain=_read_retention(context, value, place),
         expires=section.quantity("expires", Duration),
         retry=context.read_retry(section, place, None),
-        bad=context.read_outcome(value, "bad", place, forms.BAD_OUTCOMES, context.defaults.bad),
-        unmatched=context.read_outcome(value, "unmatched", place, OUTCOME_WORDS, context.defaults.unmatched),
+        bad=context.read_outcome(value, "bad", place, forms.BAD_OUTCOMES) or context.defaults.bad,
+        unmatched=context.read_outcome(value, "unmatched", place, OUTCOME_WORDS) or context.defaults.unmatched,
         off=section.text("off", None),
         paused=section.text("paused", None),
     )
@@ -153,15 +150,8 @@ def _read_owner(context: ParseContext, section: SectionReader, place: Place) -> 
 
 
 def _read_retention(context: ParseContext, value: Mapping[str, Any], place: Place) -> Retention:
-    found = value.get("retain")
-    if found is None:
-        return context.defaults.retain
-    if not isinstance(found, Mapping):
-        context.report_invalid(
-            (*place, "retain"), "retain must be { ... }", 'write retain = { body = "7d", journey = "90d" }'
-        )
-        return context.defaults.retain
-    retain = values.convert(found, Retention, (*place, "retain"), context.diagnostics) or context.defaults.retain
+    example = '{ body = "7d", journey = "90d" }'
+    retain = context.read_struct(value.get("retain"), Retention, (*place, "retain"), example) or context.defaults.retain
     is_off_by_default = retain.sent is None and context.defaults.retain.sent == 0.0
     return replace(retain, sent=context.defaults.retain.sent) if is_off_by_default else retain
 

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+from msgspec import Struct
+
 from esb.config.model import Place
 from esb.config.policies.circuit_breaker import OpenAfter
 from esb.config.toml.diagnostics import Diagnostics, message_prefix, suggest_word
@@ -14,20 +16,19 @@ from esb.plugin.option_types import Duration, Rate, Size, Template, check_time_l
 Quantity = type[Duration] | type[Size] | type[Rate] | type[OpenAfter]
 
 
-class SectionReader:
+class SectionReader(Struct, frozen=True):
     """Reads one section or `{ ... }`. An invalid value is reported, and the default is returned instead."""
 
-    def __init__(self, value: Mapping[str, Any], place: Place, diagnostics: Diagnostics) -> None:
-        self._value = value
-        self._place = place
-        self._diagnostics = diagnostics
+    value: Mapping[str, Any]
+    place: Place
+    diagnostics: Diagnostics
 
     def text(self, key: str, default: Any = "") -> Any:
         return self._read(key, str, default, "a string", "str")
 
     def long_form(self, key: str) -> Mapping[str, Any] | None:
         """The value if it is written as `{ ... }`."""
-        value = self._value.get(key)
+        value = self.value.get(key)
         return value if isinstance(value, Mapping) else None
 
     def flag(self, key: str) -> bool:
@@ -42,10 +43,10 @@ class SectionReader:
         return found
 
     def quantity(self, key: str, kind: Quantity, default: Any = None) -> Any:
-        if key not in self._value:
+        if key not in self.value:
             return default
         try:
-            found = kind.parse(self._value[key])
+            found = kind.parse(self.value[key])
             check_time_limit(key, found)
             return found
         except ValueError as error:
@@ -65,13 +66,13 @@ class SectionReader:
         return None if found is None else Template(found)
 
     def _read(self, key: str, kind: type, default: Any, wanted: str, word: str) -> Any:
-        if key not in self._value:
+        if key not in self.value:
             return default
-        found = self._value[key]
+        found = self.value[key]
         if type(found) is not kind:
             self._report(key, "E112", f"must be {wanted}", suggest_value(found, [word], key))
             return default
         return found
 
     def _report(self, key: str, code: str, message: str, hint: str = "") -> None:
-        self._diagnostics.add((*self._place, key), code, f'{message_prefix(self._place)}"{key}" {message}', hint)
+        self.diagnostics.add((*self.place, key), code, f'{message_prefix(self.place)}"{key}" {message}', hint)

@@ -136,12 +136,9 @@ class SettingsChecker:
         self._check_minimum(bus, ("budget",), 1, ("bus",))
         self._check_minimum(bus.outbox, ("rows", "size"), 1, ("bus", "outbox"))
         self._check_admin(bus.admin, bus.admin_key)
-        if bus.encrypt is not None:
-            check_reference(bus.encrypt, self._config.secrets, ("bus", "encrypt"), self._diagnostics)
-        if bus.audit_key is not None:
-            check_reference(bus.audit_key, self._config.secrets, ("bus", "audit_key"), self._diagnostics)
-        if bus.admin_key is not None:
-            check_reference(bus.admin_key, self._config.secrets, ("bus", "admin_key"), self._diagnostics)
+        for key in ("encrypt", "audit_key", "admin_key"):
+            if getattr(bus, key) is not None:
+                check_reference(getattr(bus, key), self._config.secrets, ("bus", key), self._diagnostics)
 
     def _check_egress(self, bus: BusSettings) -> None:
         for index, text in enumerate(bus.egress or ()):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 
 from esb.config.model import Config, RouteSpec, StepSpec
 from esb.config.sections.unavailable import with_inner_steps
@@ -104,13 +104,9 @@ def _check_parts_join(route: RouteSpec, index: int, split: int | None, diagnosti
         hint = 'write { split = "..." } before it, or gather by a key'
         diagnostics.add((*step.place, name), "E341", message, hint)
         return
-    for between in _holding(route.do[split + 1 : index]):
+    for between in (other for other in route.do[split + 1 : index] if other.component.stateful):
         message = f"{prefix}{between.component.name} holds back parts that {name} waits for"
         diagnostics.add((*between.place, between.component.name), "E341", message, f"move it after {name}")
-
-
-def _holding(steps: Sequence[StepSpec]) -> Iterator[StepSpec]:
-    return (step for step in steps if step.component.stateful)
 
 
 def can_refuse_late(route: RouteSpec) -> bool:

@@ -12,7 +12,7 @@ from esb.config.sections.option_values import leaves
 from esb.config.sections.parse_context import ParseContext
 from esb.config.sections.section_reader import SectionReader
 from esb.config.toml import keys
-from esb.config.toml.diagnostics import message_prefix, suggest_name, suggest_word
+from esb.config.toml.diagnostics import message_prefix, suggest_word
 from esb.plugin.option_types import RequestMap
 from esb.plugin.remote_steps import Promise, requested_route
 
@@ -61,19 +61,12 @@ def _expand_use(
     context: ParseContext, value: Mapping[str, Any], place: Place, outer: UseContext
 ) -> tuple[StepSpec, ...]:
     """The steps of `[steps.NAME]`, each with the condition, `bad` and `note` of the `use`."""
-    for key in sorted(set(value) - keys.STEP - {keys.USE_STEP}):
-        keys.add_unknown_key(
-            context.diagnostics,
-            place,
-            key,
-            suggest_word(key, sorted({*keys.STEP, keys.USE_STEP})),
-            message_prefix(place),
-        )
+    keys.check_keys(
+        context.diagnostics, place, value, sorted({*keys.STEP, keys.USE_STEP}), suggest_word, message_prefix(place)
+    )
     name = str(value[keys.USE_STEP])
     known = context.names.steps
-    if name not in known:
-        message = f'{message_prefix(place)}no steps named "{name}"'
-        context.diagnostics.add((*place, keys.USE_STEP), "E210", message, suggest_name(name, known, f"steps.{name}"))
+    if not context.diagnostics.check_defined(name, known, (*place, keys.USE_STEP), "steps", "E210"):
         context.incomplete.add(outer.owner)
         return ()
     if name in outer.used_names:
@@ -90,14 +83,7 @@ def _read_common_keys(context: ParseContext, value: Mapping[str, Any], place: Pl
     section = SectionReader(value, place, context.diagnostics)
     condition = context.add_expression(section.text("if", None), (*place, "if"))
     both = [part for part in (outer.condition, condition) if part is not None]
-    bad = outer.bad
-    if "bad" in value:
-        bad = (
-            forms.parse_or_report(
-                lambda: forms.parse_outcome(value["bad"], forms.BAD_OUTCOMES), (*place, "bad"), context.diagnostics
-            )
-            or bad
-        )
+    bad = context.read_outcome(value, "bad", place, forms.BAD_OUTCOMES) or outer.bad
     return UseContext(
         outer.owner,
         outer.used_names,

@@ -42,11 +42,7 @@ def read_target(context: ParseContext, name: str, value: Mapping[str, Any]) -> T
     values.check_name(name, place, context.diagnostics)
     found = context.components.read("target", value, place)
     section = SectionReader(value if found is None else found.common_keys, place, context.diagnostics)
-    rate = (
-        forms.parse_or_report(lambda: forms.parse_limit(value["limit"]), (*place, "limit"), context.diagnostics)
-        if "limit" in value
-        else None
-    )
+    rate = context.read_form(value, "limit", place, forms.parse_limit)
     do = (
         *read_steps(context, value.get("do", []), (*place, "do")),
         *_read_contract_check(context, section, place, "accepts"),
@@ -86,7 +82,9 @@ def read_target(context: ParseContext, name: str, value: Mapping[str, Any]) -> T
         do=do,
         id_header=section.text("id_header", None),
         expires=section.quantity("expires", Duration),
-        backlog=_read_backlog(context, value, place),
+        backlog=context.read_struct(
+            value.get("backlog"), TargetBacklog, (*place, "backlog"), '{ rows = 100000, size = "1GB" }'
+        ),
         batch=read_batch(context, value, place),
         dead_letters=read_dead_letters(context, name, found.common_keys),
         accepts=section.text("accepts", None),
@@ -102,13 +100,8 @@ def read_target(context: ParseContext, name: str, value: Mapping[str, Any]) -> T
 
 
 def _read_question(context: ParseContext, value: Any, place: Place) -> AskFirst | None:
-    if value is None:
-        return None
-    if not isinstance(value, Mapping):
-        hint = 'write ask_first = { target = "NAME", arrived = "reply.total > 0", not_arrived = "reply.total == 0" }'
-        context.report_invalid(place, "ask_first must be { ... }", hint)
-        return None
-    found: AskFirst | None = values.convert(value, AskFirst, place, context.diagnostics)
+    example = '{ target = "NAME", arrived = "reply.total > 0", not_arrived = "reply.total == 0" }'
+    found = context.read_struct(value, AskFirst, place, example)
     if found is not None:
         context.check_reference(found.target, context.names.targets, (*place, "target"), "target", "E206", offset=0)
         if isinstance(found.body, RequestMap):
@@ -172,18 +165,6 @@ def _read_partitions(
     return count
 
 
-def _read_backlog(context: ParseContext, value: Mapping[str, Any], place: Place) -> TargetBacklog | None:
-    found = value.get("backlog")
-    if found is None:
-        return None
-    if not isinstance(found, Mapping):
-        context.report_invalid(
-            (*place, "backlog"), "backlog must be { ... }", 'write backlog = { rows = 100000, size = "1GB" }'
-        )
-        return None
-    return values.convert(found, TargetBacklog, (*place, "backlog"), context.diagnostics)
-
-
 def read_recipients(context: ParseContext, value: Any, place: Place) -> tuple[RecipientSpec, ...]:
     """Reads `["wms", "route:invoices", { target = "bank", do = [...] }, { from = "...", allow = [...] }]`, or a
     single item."""
@@ -200,8 +181,7 @@ def _is_choice(item: Any) -> bool:
 
 def _read_choice(context: ParseContext, value: Mapping[str, Any], place: Place) -> Sequence[RecipientSpec]:
     """The allowed recipients, among which a message selects its own."""
-    for key in sorted(set(value) - set(_CHOICE_KEYS)):
-        keys.add_unknown_key(context.diagnostics, place, key, suggest_word(key, _CHOICE_KEYS), message_prefix(place))
+    keys.check_keys(context.diagnostics, place, value, _CHOICE_KEYS, suggest_word, message_prefix(place))
     selector_key = "slip" if "slip" in value else "from"
     if "from" in value and "slip" in value:
         context.report_invalid(
@@ -234,10 +214,7 @@ def _read_recipient(context: ParseContext, item: Any, place: Place) -> Sequence[
     name, where = item, place
     do: tuple[StepSpec, ...] = ()
     if isinstance(item, Mapping):
-        for key in sorted(set(item) - set(_RECIPIENT_KEYS)):
-            keys.add_unknown_key(
-                context.diagnostics, place, key, suggest_word(key, _RECIPIENT_KEYS), message_prefix(place)
-            )
+        keys.check_keys(context.diagnostics, place, item, _RECIPIENT_KEYS, suggest_word, message_prefix(place))
         name, where = item.get("target"), (*place, "target")
         do = read_steps(context, item.get("do", []), (*place, "do"))
     if not isinstance(name, str):

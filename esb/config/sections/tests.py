@@ -29,34 +29,35 @@ def read_tests(
     tests: Any, routes: Mapping[str, RouteSpec], targets: Mapping[str, Any], context: ParseContext
 ) -> tuple[TestSpec, ...]:
     """All tests of the configuration. Their names must be unique."""
-    diagnostics = context.diagnostics
-    if not isinstance(tests, list):
-        diagnostics.add(("test",), "E112", "test must be a list of sections", "write [[test]]", key=True)
-        return ()
-    result = [
-        _read_scenario(item, TestSpec, ("test", index), routes, targets, context) for index, item in enumerate(tests)
-    ]
-    found = tuple(test for test in result if test is not None)
-    _check_unique_names(found, diagnostics)
-    return found
+    return _read_scenarios(tests, TestSpec, "test", routes, targets, context)
 
 
 def read_probes(
     probes: Any, routes: Mapping[str, RouteSpec], targets: Mapping[str, Any], context: ParseContext
 ) -> tuple[ProbeSpec, ...]:
     """All probes of the configuration. Their names must be unique."""
-    diagnostics = context.diagnostics
-    if not isinstance(probes, list):
-        diagnostics.add(("probe",), "E112", "probe must be a list of sections", "write [[probe]]", key=True)
-        return ()
-    result = [
-        _read_scenario(item, ProbeSpec, ("probe", index), routes, targets, context) for index, item in enumerate(probes)
-    ]
-    found = tuple(probe for probe in result if probe is not None)
-    _check_unique_names(found, diagnostics)
+    found = _read_scenarios(probes, ProbeSpec, "probe", routes, targets, context)
     for probe in found:
-        values.check_name(probe.name, (*probe.place, "name"), diagnostics)
-        _check_stand_ins(probe, targets, diagnostics)
+        values.check_name(probe.name, (*probe.place, "name"), context.diagnostics)
+        _check_stand_ins(probe, targets, context.diagnostics)
+    return found
+
+
+def _read_scenarios(
+    items: Any,
+    kind: type[T],
+    key: str,
+    routes: Mapping[str, RouteSpec],
+    targets: Mapping[str, Any],
+    context: ParseContext,
+) -> tuple[T, ...]:
+    """Reads the sections `[[key]]`, and leaves out the invalid ones."""
+    if not isinstance(items, list):
+        context.diagnostics.add((key,), "E112", f"{key} must be a list of sections", f"write [[{key}]]", key=True)
+        return ()
+    result = [_read_scenario(item, kind, (key, index), routes, targets, context) for index, item in enumerate(items)]
+    found = tuple(scenario for scenario in result if scenario is not None)
+    _check_unique_names(found, context.diagnostics)
     return found
 
 
@@ -117,9 +118,8 @@ def _read_scenario(
     if scenario is None:
         return None
     for name, known in (("given", keys.GIVEN), ("expect", keys.EXPECT)):
-        for key in sorted(set(getattr(scenario, name)) - known):
-            message = f'{place[0]} "{scenario.name}": {name} has an '
-            keys.add_unknown_key(diagnostics, (*place, name), key, suggest_word(key, sorted(known)), message)
+        prefix = f'{place[0]} "{scenario.name}": {name} has an '
+        keys.check_keys(diagnostics, (*place, name), getattr(scenario, name), sorted(known), suggest_word, prefix)
     for path, message, hint in (
         *_check_given(scenario, diagnostics),
         *_check_answers(scenario),
@@ -132,8 +132,8 @@ def _read_scenario(
     if route is None:
         message = f'{place[0]} "{scenario.name}": no route named "{scenario.route}"'
         diagnostics.add((*place, "route"), "E212", message, suggest_name(scenario.route, routes), offset=0)
-        return scenario
-    _check_names(scenario, route, targets, diagnostics)
+    else:
+        _check_names(scenario, route, targets, diagnostics)
     return scenario
 
 

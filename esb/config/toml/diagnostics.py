@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import difflib
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
+from dataclasses import dataclass
+from functools import cached_property
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -64,21 +66,18 @@ def closest_name(name: str, known: Iterable[str]) -> str:
     return names[matches[0]] if matches else ""
 
 
+@dataclass(eq=False)
 class TomlFile:
     """One TOML file: its name as messages show it, its folder and its text."""
 
-    def __init__(self, name: str, folder: Path, text: str) -> None:
-        self.name = name
-        self.folder = folder
-        self.text = text
-        self._positions: Positions | None = None
+    name: str
+    folder: Path
+    text: str
 
-    @property
+    @cached_property
     def positions(self) -> Positions:
         """The positions in the file. Scanned on first use: a file without problems hardly ever needs them."""
-        if self._positions is None:
-            self._positions = Positions(self.text)
-        return self._positions
+        return Positions(self.text)
 
 
 class Location(NamedTuple):
@@ -259,6 +258,19 @@ class Diagnostics:
         """Adds a warning: the configuration can still be used."""
         self.add(place, code, message, hint, offset=offset, key=key, severity="warning")
 
+    def check_defined(
+        self, name: str, known: Collection[str], place: Place, what: str, code: str, *, offset: int | None = None
+    ) -> bool:
+        """Whether the name is among the known ones. Reports it if it is not; `what` is its kind, such as "target"."""
+        if name not in known:
+            message = f'{message_prefix(place)}no {what} named "{name}"'
+            self.add(place, code, message, suggest_name(name, known, _section_of(what, name)), offset=offset)
+        return name in known
+
+    def report(self, place: Place, code: str, message: str, hint: str, *, offset: int | None = None) -> None:
+        """Adds a warning or an error, as the first letter of the code says."""
+        self.add(place, code, message, hint, offset=offset, severity="warning" if code.startswith("W") else "error")
+
     def add_for_step(
         self, place: Place, code: str, message: str, hint: str, *, is_inner: bool, key: bool = False
     ) -> None:
@@ -278,6 +290,13 @@ class Diagnostics:
         """Each problem once, sorted by file, line and column."""
         ordered = sorted(self.problems, key=lambda found: (found.file or "", found.line or 0, found.column or 0))
         return list(dict.fromkeys(ordered))
+
+
+def _section_of(what: str, name: str) -> str:
+    """The section that defines a name of this kind."""
+    if what == "secret":
+        return "secrets"
+    return name.replace(":", ".") if name.startswith("route:") else f"{what.split()[0]}.{name}"
 
 
 def message_prefix(place: Place) -> str:

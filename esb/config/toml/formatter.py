@@ -102,7 +102,7 @@ def _align_comments(lines: list[Line]) -> Iterator[str]:
             end < len(lines)
             and lines[start].comment
             and lines[end].comment
-            and _is_same_column(lines[start], lines[end])
+            and lines[start].column == lines[end].column
         ):
             end += 1
         widest = max(len(line.code.rpartition("\n")[2]) for line in lines[start:end])
@@ -111,7 +111,3 @@ def _align_comments(lines: list[Line]) -> Iterator[str]:
             width = column - len(line.code.rpartition("\n")[2])
             yield f"{line.code}{' ' * width}{line.comment}" if line.comment else line.code
         start = end
-
-
-def _is_same_column(one: Line, other: Line) -> bool:
-    return one.column == other.column

@@ -3,7 +3,7 @@ products use and that has another name here."""
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import Final, NamedTuple
 
 import msgspec
@@ -234,3 +234,16 @@ def add_unknown_key(
     hint = _translate(place, key, known) or hint
     suggestion = explain_misplaced(diagnostics, place, key) or _suggest_other_section(place, key) or hint
     diagnostics.add((*place, key), "E110", f'{prefix}unknown key "{key}"', suggestion, key=True)
+
+
+def check_keys(
+    diagnostics: Diagnostics,
+    place: Place,
+    given: Iterable[str],
+    allowed: Collection[str],
+    suggest: Callable[[str, Collection[str]], str],
+    prefix: str,
+) -> None:
+    """Reports each given key that is not allowed."""
+    for key in sorted(set(given).difference(allowed)):
+        add_unknown_key(diagnostics, place, key, suggest(key, allowed), prefix)

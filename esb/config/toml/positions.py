@@ -12,6 +12,7 @@ from typing import Final, NamedTuple
 KeyPath = tuple[str | int, ...]
 
 _BLANK_LINES: Final = re.compile(r"(?:[ \t\r\n]+|#[^\n]*)*")
+_BETWEEN_ITEMS: Final = re.compile(r"(?:[ \t\r\n,]+|#[^\n]*)*")
 _SPACES: Final = re.compile(r"[ \t]*")
 _BARE_KEY: Final = re.compile(r"[A-Za-z0-9_-]+")
 _BASIC_STRING: Final = re.compile(r'"(?:[^"\\\n]|\\.)*"')
@@ -94,13 +95,10 @@ class Positions:
     def next_path(self, statement: str) -> KeyPath:
         """The path that a header or `key = value` has when it follows this text."""
         bare = statement.lstrip("[")
-        names, _ = Positions(bare, broken=True)._scan_key(len(bare) - len(bare.lstrip(" \t")))
+        names, _, _ = Positions(bare, broken=True)._scan_key(len(bare) - len(bare.lstrip(" \t")))
         if len(bare) == len(statement):
             return (*self.current_section, *names)
-        path: KeyPath = ()
-        for name in names[:-1]:
-            path = self._last_element((*path, name))
-        return (*path, names[-1])
+        return self._header_path(names)
 
     def _text_offset(self, start: int, offset: int) -> int:
         text = self._text
@@ -130,31 +128,31 @@ class Positions:
         place, text, end = 0, self._text, len(self._text)
         while (place := self._skip_blank(place)) < end:
             self.last_statement = place
-            if text.startswith("[[", place):
-                place = self._scan_header(place, 2)
-            elif text[place] == "[":
-                place = self._scan_header(place, 1)
+            if text[place] == "[":
+                place = self._scan_header(place)
             else:
                 place = self._scan_pair(place, self.current_section)
 
+    def _match(self, pattern: re.Pattern[str], place: int) -> re.Match[str]:
+        match = pattern.match(self._text, place)
+        assert match is not None, self._text[place : place + 20]
+        return match
+
     def _skip_blank(self, place: int) -> int:
-        match = _BLANK_LINES.match(self._text, place)
-        assert match is not None
-        return match.end()
+        return self._match(_BLANK_LINES, place).end()
 
     def _skip_spaces(self, place: int) -> int:
-        match = _SPACES.match(self._text, place)
-        assert match is not None
-        return match.end()
+        return self._match(_SPACES, place).end()
 
-    def _scan_header(self, start: int, brackets: int) -> int:
+    def _skip_separators(self, place: int) -> int:
+        return self._match(_BETWEEN_ITEMS, place).end()
+
+    def _scan_header(self, start: int) -> int:
         """Scans `[a.b]` or `[[a.b]]`. A section below `[[a]]` belongs to the last element."""
+        brackets = 2 if self._text.startswith("[[", start) else 1
         first = self._skip_spaces(start + brackets)
-        names, place = self._scan_key(first)
-        path: KeyPath = ()
-        for name in names[:-1]:
-            path = self._last_element((*path, name))
-        path = (*path, names[-1])
+        names, last, place = self._scan_key(first)
+        path = self._header_path(names)
         if brackets == 2:
             self._offsets.setdefault(path, Offsets(first, start))
             index = self._last_index.get(path, -1) + 1
@@ -162,51 +160,43 @@ class Positions:
             path = (*path, index)
         for length in range(1, len(path)):
             self._offsets.setdefault(path[:length], Offsets(first, start))
-        self._offsets.setdefault(path, Offsets(start if brackets == 2 else self._last_name_offset(first, place), start))
+        self._offsets.setdefault(path, Offsets(start if brackets == 2 else last, start))
         self._headers.add(path)
         self.current_section = path
         return self._skip_spaces(place) + brackets
 
-    def _last_name_offset(self, first: int, end: int) -> int:
-        """The offset of the last name of a dotted key."""
-        place = first
-        while True:
-            after = self._skip_spaces(self._scan_name(place)[1])
-            if after >= end or self._text[after] != ".":
-                return place
-            place = self._skip_spaces(after + 1)
+    def _header_path(self, names: list[str]) -> KeyPath:
+        """The path of a header with these names. Below an array of sections it leads through the last one."""
+        path: KeyPath = ()
+        for name in names[:-1]:
+            path = self._last_element((*path, name))
+        return (*path, names[-1])
 
     def _last_element(self, path: KeyPath) -> KeyPath:
         return (*path, self._last_index[path]) if path in self._last_index else path
 
-    def _scan_key(self, place: int) -> tuple[list[str], int]:
-        """The names of a dotted key, and the offset after it."""
+    def _scan_key(self, place: int) -> tuple[list[str], int, int]:
+        """Returns the names of a dotted key, and the start and the end of the last one."""
         names: list[str] = []
         while True:
-            name, place = self._scan_name(place)
+            name, end = self._scan_name(place)
             names.append(name)
-            after = self._skip_spaces(place)
+            after = self._skip_spaces(end)
             if self._text[after : after + 1] != ".":
-                return names, place
+                return names, place, end
             place = self._skip_spaces(after + 1)
 
     def _scan_name(self, place: int) -> tuple[str, int]:
-        text = self._text
-        if text[place] == '"':
-            match = _BASIC_STRING.match(text, place)
-            assert match is not None
-            return unescape(match[0][1:-1]), match.end()
-        if text[place] == "'":
-            match = _LITERAL_STRING.match(text, place)
-            assert match is not None
-            return match[0][1:-1], match.end()
-        match = _BARE_KEY.match(text, place)
-        assert match is not None, text[place : place + 20]
-        return match[0], match.end()
+        if self._text[place] not in ('"', "'"):
+            match = self._match(_BARE_KEY, place)
+            return match[0], match.end()
+        is_basic = self._text[place] == '"'
+        match = self._match(_BASIC_STRING if is_basic else _LITERAL_STRING, place)
+        return unescape(match[0][1:-1]) if is_basic else match[0][1:-1], match.end()
 
     def _scan_pair(self, start: int, base: KeyPath) -> int:
         """Scans `key = value`. Returns the offset after it."""
-        names, place = self._scan_key(start)
+        names, _, place = self._scan_key(start)
         place = self._skip_blank(self._skip_spaces(place) + 1)
         path: KeyPath = (*base, *names)
         for length in range(len(base) + 1, len(path)):
@@ -227,33 +217,22 @@ class Positions:
                 pattern = _MULTILINE_LITERAL if text.startswith("'''", place) else _LITERAL_STRING
             case _:
                 pattern = _SCALAR
-        match = pattern.match(text, place)
-        assert match is not None, text[place : place + 20]
-        return match.end()
+        return self._match(pattern, place).end()
 
     def _scan_braces(self, place: int, path: KeyPath) -> int:
-        while True:
-            place = self._skip_blank(place)
-            if self._text[place] == "}":
-                return place + 1
-            if self._text[place] == ",":
-                place += 1
-                continue
-            place = self._scan_pair(place, path)
+        place = self._skip_separators(place)
+        while self._text[place] != "}":
+            place = self._skip_separators(self._scan_pair(place, path))
+        return place + 1
 
     def _scan_array(self, place: int, path: KeyPath) -> int:
-        index = 0
-        while True:
-            place = self._skip_blank(place)
-            if self._text[place] == "]":
-                return place + 1
-            if self._text[place] == ",":
-                place += 1
-                continue
+        place, index = self._skip_separators(place), 0
+        while self._text[place] != "]":
             item: KeyPath = (*path, index)
             self._offsets[item] = Offsets(place, place)
-            place = self._scan_value(place, item)
+            place = self._skip_separators(self._scan_value(place, item))
             index += 1
+        return place + 1
 
 
 _ESCAPED: Final = {"b": "\b", "t": "\t", "n": "\n", "f": "\f", "r": "\r", "e": "\x1b", '"': '"', "\\": "\\"}

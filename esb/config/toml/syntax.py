@@ -77,6 +77,11 @@ def find_escaped_paths(text: str) -> list[int]:
     return [match.start() for match in _ESCAPED_PATH.finditer(text)]
 
 
+def line_and_column(text: str, offset: int) -> tuple[int, int]:
+    """The position of an offset. Both numbers count from 1."""
+    return text.count("\n", 0, offset) + 1, offset - text.rfind("\n", 0, offset)
+
+
 class SyntaxProblem:
     """Explains one syntax error."""
 
@@ -89,7 +94,7 @@ class SyntaxProblem:
 
     def problem(self) -> Problem:
         offset, message, hint = self._explain()
-        line, column = self._position(offset)
+        line, column = line_and_column(self._text, offset)
         return Problem("E101", message, hint, file=self._file, line=line, column=column)
 
     def _explain(self) -> tuple[int, str, str]:
@@ -142,7 +147,7 @@ class SyntaxProblem:
         is_next_key = re.match(r"[\w\"'.-]+\s*=", rest) and before[-1:] not in (",", "{", "")
         if bracket == "{" and is_next_key and not self._is_outside(start):
             return "a comma is missing before this key"
-        return f"the {bracket} of line {self._position(start)[0]} has no {_CLOSES[bracket]}"
+        return f"the {bracket} of line {line_and_column(self._text, start)[0]} has no {_CLOSES[bracket]}"
 
     def _is_outside(self, bracket: int) -> bool:
         """Whether the error is in a later line than a bracket and not indented further: that line is probably not meant
@@ -192,16 +197,12 @@ class SyntaxProblem:
         ]
         if len(offsets) < 2:
             return self._offset, self._message, "it is already defined further up"
-        line, column = self._position(offsets[-2])
+        line, column = line_and_column(self._text, offsets[-2])
         return (
             offsets[-1],
             f'the key "{name}" is defined twice',
             f"the first one is at {line}:{column}: combine the two",
         )
-
-    def _position(self, offset: int) -> tuple[int, int]:
-        line_start = self._text.rfind("\n", 0, offset) + 1
-        return self._text.count("\n", 0, offset) + 1, offset - line_start + 1
 
 
 def _indentation(text: str) -> int:

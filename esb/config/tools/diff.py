@@ -256,12 +256,8 @@ def _effect(kind: str, name: str, path: tuple[str, ...], before: Config, after: 
         case "route":
             sources = name in before.routes and (not path or path[0].startswith(_SOURCE_FACTS))
             return "drain" if sources else "in place"
-        case "target" if same_target(before, after, name):
-            return "in place"
-        case "target" if name not in before.targets:
-            return "in place"
         case "target":
-            return "drain"
+            return "drain" if name in before.targets and not same_target(before, after, name) else "in place"
         case _:
             return "drain" if _reopens_unchanged(before, after) else "in place"
 

@@ -16,7 +16,7 @@ def format_config(found: dict[str, Node]) -> Iterator[str]:
     """The configuration as TOML, single values first."""
     for key, node in found.items():
         if isinstance(node, Value):
-            yield from _format_entry(key, node, "")
+            yield from _format_node(f"{format_key(key)} = ", node, "", "")
     for key, node in found.items():
         if isinstance(node, list):
             for item in node:
@@ -33,11 +33,7 @@ def _format_section(header: str, node: Node) -> Iterator[str]:
     yield header
     assert isinstance(node, dict)
     for key, inner in node.items():
-        yield from _format_entry(key, inner, "")
-
-
-def _format_entry(key: str, node: Node, indent: str) -> Iterator[str]:
-    yield from _format_node(f"{indent}{format_key(key)} = ", node, indent, "")
+        yield from _format_node(f"{format_key(key)} = ", inner, "", "")
 
 
 def _format_node(begin: str, node: Node, indent: str, end: str) -> Iterator[str]:

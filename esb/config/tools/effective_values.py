@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
+from functools import cache
 from pathlib import Path
 from typing import Any, Final
 
@@ -80,7 +81,7 @@ class EffectiveConfigBuilder:
         self._config = config
         self._registry = registry
         self._specs = {spec.place: spec for spec in _all_components(config)}
-        self._names: dict[str, str] = {}
+        self._name_of = cache(lambda file: relative_name(Path(file), config.folder))
 
     def build(self, sections: Sequence[Place]) -> dict[str, Node]:
         nodes: dict[str, Any] = {}
@@ -122,9 +123,7 @@ class EffectiveConfigBuilder:
         if location is None:
             return ""
         file, _, line = str(location).rpartition(":")
-        if file not in self._names:
-            self._names[file] = relative_name(Path(file), self._config.folder)
-        return f"{self._names[file]}:{line}"
+        return f"{self._name_of(file)}:{line}"
 
     def _add_defaults(self, nodes: dict[str, Node], place: Place) -> dict[str, Node]:
         """Adds the defaults of a route, a target, a source or a step."""
