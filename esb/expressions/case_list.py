@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from datetime import UTC, tzinfo
+from datetime import UTC
+from functools import cache, partial
 from typing import Any, Final
 
 from msgspec import Struct
@@ -55,7 +56,7 @@ class LiteralLookup:
         self._quick = cases_by_literal
         self._find: Callable[[Any, Any], tuple[int, ...]] = self._by_letters
         self._literals = list(cases_by_literal)
-        self._indexes: dict[tzinfo, ValueIndex] = {}
+        self._index = cache(partial(ValueIndex, self._literals))
         subject = program.tree
         if subject.rules is not None and not is_text_cast(subject):
             self._find = rule_of(subject).choose("equality", self._by_letters, self._by_value)
@@ -65,11 +66,6 @@ class LiteralLookup:
     def _is_unique(self, literal: Any) -> bool:
         """Whether a literal equals no other one."""
         return len(self._index(UTC).find(literal)) == 1
-
-    def _index(self, zone: tzinfo) -> ValueIndex:
-        if zone not in self._indexes:
-            self._indexes[zone] = ValueIndex(self._literals, zone)
-        return self._indexes[zone]
 
     def matching_cases(self, scope: Mapping[str, Any], value: Any) -> tuple[int, ...]:
         """The cases that are true for a value of the program, in order."""

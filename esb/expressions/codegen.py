@@ -14,6 +14,8 @@ from decimal import Decimal
 from functools import partial
 from typing import Any, Final
 
+from msgspec import Struct
+
 from esb.errors import BudgetExceeded, ExpressionError, StepTimeout
 from esb.expressions import (
     call_codegen,
@@ -91,15 +93,12 @@ _NAMESPACE: Final[Mapping[str, Any]] = {
 }
 
 
-class Line:
+class Line(Struct, frozen=True):
     """A line of Python. `node` is the part that may fail there, `base` the first name in its chain of fields."""
 
-    __slots__ = ("base", "node", "text")
-
-    def __init__(self, text: str, node: Any = None, base: str = "") -> None:
-        self.text = text
-        self.node = node
-        self.base = base
+    text: str
+    node: Any = None
+    base: str = ""
 
 
 class ExpressionCompiler:

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-from typing import Any, Final, Protocol
+from typing import Any, Protocol
 
 from esb.expressions import repetition_codegen as repeated
+from esb.expressions.operators import ORDER_FUNCTIONS
 from esb.expressions.syntax_tree import Call, Constant, ListLiteral
 from esb.expressions.values import DoubleLiteral
-
-_ORDER_FUNCTIONS: Final = {"<": "less", "<=": "less_equal", ">": "greater", ">=": "greater_equal"}
 
 
 class Compiler(repeated.Compiler, Protocol):
@@ -32,9 +31,9 @@ def compile_comparison(compiler: Compiler, node: Call) -> str:
         item, values = compiler.exact_atom(left), literal_items(right)
         listed = compiler.atom(right) if values is None else compiler.constant(values)
         return compiler.assign(f"is_in({item}, {listed}, {compiler.meter()})", node)
-    if node.name in _ORDER_FUNCTIONS:
+    if node.name in ORDER_FUNCTIONS:
         one, other = compiler.scalar(left, exact=True), compiler.scalar(right, exact=True)
-        return compiler.assign(f"{_ORDER_FUNCTIONS[node.name]}({one}, {other})", node)
+        return compiler.assign(f"compare({one}, {other}, {node.name!r})", node)
     called = f"equal({compiler.exact_atom(left)}, {compiler.exact_atom(right)}, {compiler.meter()})"
     return compiler.assign(called if node.name == "==" else f"not {called}", node)
 

@@ -226,9 +226,8 @@ class ErrorMapper:
         return self._error(f"{type(error).__name__}: {error}", node.start)
 
     def _missing_field(self, node: Any, owner: Any, key: Any) -> MissingField:
-        if isinstance(node, (Select, Index)):
-            return LazyMissingField(self._text, self._field_offset(node), self._source(node), owner, key)
-        return LazyMissingField(self._text, node.start, self._source(node), owner, key)
+        offset = self._field_offset(node) if isinstance(node, (Select, Index)) else node.start
+        return LazyMissingField(self._text, offset, self._source(node), owner, key)
 
     def _no_value_error(self, node: Any, argument: int) -> MissingField:
         part = _operands(node)[min(argument, len(_operands(node)) - 1)]
@@ -291,7 +290,7 @@ class ErrorMapper:
         for at, other in ((0, 1), (1, 0)):
             if isinstance(values[at], str) and type(values[other]) is not bool and isinstance(values[other], NUMBERS):
                 holder = self._source(parts[at])
-                whole = isinstance(values[other], int) and not (_has_fraction(values[at]) or is_money(holder))
+                whole = isinstance(values[other], int) and not ("." in values[at] or is_money(holder))
                 wanted = "int" if whole else "decimal"
                 hint = f"write {wanted}({holder})"
                 if operator == "+":
@@ -360,18 +359,12 @@ def _paths_in(node: Any, bound: Sequence[str]) -> Iterator[tuple[str, ...]]:
         yield from _paths_in(part, (*bound, *node.variables) if isinstance(node, Macro) else bound)
 
 
-def _has_fraction(text: str) -> bool:
-    return "." in text
-
-
 def _operands(node: Any) -> tuple[Any, ...]:
     """The parts of the expression whose values a TypeMismatch has."""
     match node:
         case Call(arguments=arguments):
             return tuple(arguments)
-        case Macro(operand=operand):
-            return (operand,)
-        case Select(operand=operand) | Index(operand=operand):
+        case Macro(operand=operand) | Select(operand=operand) | Index(operand=operand):
             return (operand,)
         case _:
             return (node,)

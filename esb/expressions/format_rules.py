@@ -6,6 +6,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Final
 
+from msgspec import Struct
+
 from esb.errors import BudgetExceeded, ExpressionError
 from esb.expressions.no_value import is_absent
 from esb.expressions.operators import Meter
@@ -20,27 +22,24 @@ _SECOND_BUDGET: Final = 100_000
 """The steps for the rule of format 2. They are not taken from the budget of the expression."""
 
 
-class Rule:
+class Rule(Struct, frozen=True, eq=False):
     """One place of an expression whose result may depend on the format. `place` is its text."""
 
-    __slots__ = ("_format", "_place")
-
-    def __init__(self, format: ConfigFormat, place: str) -> None:
-        self._format = format
-        self._place = place
+    format: ConfigFormat
+    place: str
 
     @property
     def is_new(self) -> bool:
         """Whether the rules of format 2 hold."""
-        return self._format.version >= 2
+        return self.format.version >= 2
 
     def note(self, difference: str) -> None:
         """Records that format 2 gives another result here."""
-        self._format.note(difference, self._place)
+        self.format.note(difference, self.place)
 
     def note_if_absent(self, error: ExpressionError) -> ExpressionError:
         """Returns the error of an operand, which format 2 does not raise for an absent field."""
-        if not self._format.is_noted(self._place) and is_absent(error):
+        if not self.format.is_noted(self.place) and is_absent(error):
             self.note("no value in comparisons")
         return error
 
@@ -49,7 +48,7 @@ class Rule:
         not silent."""
         if self.is_new:
             return new
-        is_noted, place = self._format.is_noted, self._place
+        is_noted, place = self.format.is_noted, self.place
 
         def watched(*arguments: Any) -> Any:
             result = old(*arguments)

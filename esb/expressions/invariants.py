@@ -15,7 +15,17 @@ from esb.errors import ExpressionError
 from esb.expressions import macro_codegen
 from esb.expressions.functions import Function
 from esb.expressions.selectors import ends_with_selector
-from esb.expressions.syntax_tree import Call, ListLiteral, Macro, MapLiteral, Name, Selector, Ternary, children
+from esb.expressions.syntax_tree import (
+    Call,
+    ListLiteral,
+    Macro,
+    MapLiteral,
+    Name,
+    Selector,
+    Ternary,
+    children,
+    walk,
+)
 
 ITEM_VARIABLES: Final = frozenset(("item", "index"))
 MEMO_LINE: Final = " c = memo_of(s)"
@@ -149,11 +159,7 @@ def invariant_parts(
     tree: Any, functions: Mapping[str, Function], changing: frozenset[str]
 ) -> dict[int, frozenset[str]]:
     """The `variables` of `InvariantParts`. Most trees are evaluated once and have no loop, and are not measured."""
-    return InvariantParts(tree, functions, changing).variables if changing or _has_loop(tree) else {}
-
-
-def _has_loop(node: Any) -> bool:
-    return _is_loop(node) or any(map(_has_loop, children(node)))
+    return InvariantParts(tree, functions, changing).variables if changing or any(map(_is_loop, walk(tree))) else {}
 
 
 def _is_loop(node: Any) -> bool:

@@ -40,6 +40,16 @@ _OCTET_OFFSET: Final = 0x10F000
 """Octet escapes of a bytes literal are held as private-use characters from here on, until the text becomes bytes."""
 
 
+_WRONG_CHARACTERS: Final = {
+    "=": ("a single = is not a comparison", "write =="),
+    "`": ("a field in backquotes that is not closed", "end it with another `"),
+    **{letter: (f"a single {letter}", f"write {letter * 2}") for letter in "&|"},
+    **{letter: (f"{letter} is no quote", "write \" or '") for letter in "“”„‘’‚"},
+    **{letter: (f"{letter} is no minus", "write -") for letter in "–—−"},
+}
+"""The message and the hint for a character that begins no token."""
+
+
 class Token(Struct, frozen=True):
     """A token. `kind` is name, quoted, literal, operator, selector or end. `digits` are the written digits of a
     double. A selector is `[*]`, `[type=ship]`, or `[type=` before an expression; its value is a `PathChoice`."""
@@ -191,16 +201,10 @@ def _unknown_character(text: str, place: int) -> ExpressionProblems:
     letter, before = text[place], text[:place].rstrip()
     if letter == "=" and text[place + 1 : place + 2] == ">":
         return syntax_error(text, place, place + 2, "there is no =>", "write list.map(x, x.field)")
-    if letter == "=":
-        return syntax_error(text, place, place + 1, "a single = is not a comparison", "write ==")
+    if letter in _WRONG_CHARACTERS:
+        return syntax_error(text, place, place + 1, *_WRONG_CHARACTERS[letter])
     if letter in "\"'":
         return syntax_error(text, place, len(text), "this string is not closed", f"end it with another {letter}")
-    if letter in "&|":
-        return syntax_error(text, place, place + 1, f"a single {letter}", f"write {letter * 2}")
-    if letter in "“”„‘’‚":
-        return syntax_error(text, place, place + 1, f"{letter} is no quote", "write \" or '")
-    if letter in "–—−":
-        return syntax_error(text, place, place + 1, f"{letter} is no minus", "write -")
     if letter.isspace() or not letter.isprintable():
         message = f"an invisible character (U+{ord(letter):04X})"
         return syntax_error(text, place, place + 1, message, "pasted text has such ones: type a space instead")
@@ -215,16 +219,9 @@ def _unknown_character(text: str, place: int) -> ExpressionProblems:
     if letter.isalpha():
         hint = f'write ["{_word_at(text, place)}"] for a field'
         return syntax_error(text, place, place + 1, f"{letter!r} is no letter of a name here", hint)
-    if letter == "`":
-        return syntax_error(text, place, place + 1, "a field in backquotes that is not closed", "end it with another `")
     return syntax_error(text, place, place + 1, f"{letter!r} has no meaning here")
 
 
 def _word_at(text: str, place: int) -> str:
     """Returns the word around a character."""
-    start = end = place
-    while start > 0 and (text[start - 1].isalnum() or text[start - 1] == "_"):
-        start -= 1
-    while end < len(text) and (text[end].isalnum() or text[end] == "_"):
-        end += 1
-    return text[start:end]
+    return next(word[0] for word in re.finditer(r"\w+", text) if word.end() > place)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from itertools import count
 from typing import Any, Final
 
@@ -17,6 +17,7 @@ from esb.expressions.syntax_tree import (
     Select,
     children,
     is_same_expression,
+    walk,
 )
 
 _INDEX: Final = re.compile(r"""\[[^"']""")
@@ -28,7 +29,7 @@ class ListAdvice:
     def __init__(self, text: str, tree: Any, functions: Mapping[str, Function], holder: Any, items: Any) -> None:
         """`items` is the value of the node `holder`."""
         self._text, self._functions = text, functions
-        self._parents = {id(child): node for node in _list_nodes(tree) for child in children(node)}
+        self._parents = {id(child): node for node in walk(tree) for child in children(node)}
         path, lists = self._follow_fields(holder, items)
         part = path
         while part is holder or not (self._may_be_list(part) or (part is not path and part.type == "bool")):
@@ -74,7 +75,7 @@ class ListAdvice:
         words = set(re.findall(r"\w+", self._text))
         name = next(name for name in ("x" * length for length in count(1)) if name not in words)
         body, at = "", part.start
-        for use in (node for node in _list_nodes(part) if is_same_expression(node, lists[-1]) and node.start >= at):
+        for use in (node for node in walk(part) if is_same_expression(node, lists[-1]) and node.start >= at):
             body, at = body + self._text[at : use.start] + name, use.end
         body += self._text[at : part.end]
         items = self._write(lists[-1], {node.end: "[*]" for node in lists})
@@ -82,9 +83,3 @@ class ListAdvice:
 
     def _write(self, node: Any, endings: Mapping[int, str]) -> str:
         return "".join(self._text[at] + endings.get(at + 1, "") for at in range(node.start, node.end))
-
-
-def _list_nodes(node: Any) -> Iterator[Any]:
-    yield node
-    for child in children(node):
-        yield from _list_nodes(child)

@@ -13,6 +13,7 @@ from esb.expressions.conversions import to_decimal
 from esb.expressions.file_numbers import decimal_of_file
 from esb.expressions.operators import ABSENT, Meter, TypeMismatch, add, find
 from esb.expressions.spellings import mark_of_scope, numbers_in
+from esb.expressions.text_functions import require_int
 from esb.expressions.values import Optional, describe_value, type_name
 from esb.message.element_text import element_text, operand_text
 
@@ -29,11 +30,10 @@ def items_of(scope: Any, meter: Meter, value: Any, function: str) -> Sequence[An
 
 
 def _require_count(value: Any, function: str) -> int:
-    if type(value) is not int:
-        raise ExpressionError(f"{function}() takes a whole number, not {describe_value(value)}", code="M254")
-    if value < 0:
+    count = require_int(value, f"{function}()")
+    if count < 0:
         raise ExpressionError(f"{function}() takes a number from 0 on, not {value}", code="M258")
-    return value
+    return count
 
 
 def total(scope: Any, meter: Meter, value: Any) -> Any:

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from contextlib import AbstractContextManager
-from typing import Any, Protocol
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import AbstractContextManager, contextmanager
+from typing import Any, Final, Protocol
 
 from msgspec.structs import replace
 
@@ -27,25 +27,7 @@ class Compiler(presence_codegen.Compiler, Protocol):
 
 def compile_macro(compiler: Compiler, node: Macro) -> str:
     """Returns the value of a macro."""
-    match node.name:
-        case "has":
-            return presence_codegen.compile_has(compiler, node)
-        case "default":
-            return presence_codegen.compile_default(compiler, node)
-        case "optional":
-            return presence_codegen.compile_optional(compiler, node)
-        case "presence":
-            return presence_codegen.compile_presence(compiler, node)
-        case "bind":
-            return _bind(compiler, node)
-        case "optMap" | "optFlatMap":
-            return _opt_map(compiler, node)
-        case "all" | "exists":
-            return _searching_loop(compiler, node)
-        case "reduce" | "accumulate":
-            return _folding_loop(compiler, node)
-        case _:
-            return _collecting_loop(compiler, node)
+    return _COMPILERS.get(node.name, _collecting_loop)(compiler, node)
 
 
 def _bind(compiler: Compiler, node: Macro) -> str:
@@ -92,6 +74,15 @@ def _loop_head(compiler: Compiler, node: Macro) -> tuple[str, dict[str, str], st
     return f"for {', '.join(names.values())} in {items}:", names, operand
 
 
+@contextmanager
+def _loop_body(compiler: Compiler, head: str, names: Mapping[str, str]) -> Iterator[None]:
+    """Puts the lines that are added meanwhile into the loop, where they see its variables."""
+    compiler.loop_depth += 1
+    with compiler.indented(head, block=True), compiler.bound(names):
+        yield
+    compiler.loop_depth -= 1
+
+
 def _searching_loop(compiler: Compiler, node: Macro) -> str:
     """`all` and `exists`: the loop stops at the item that decides. An error is raised only when no item decides."""
     result, error, held = compiler.new_name("r"), compiler.new_name("x"), compiler.new_name("r")
@@ -99,8 +90,7 @@ def _searching_loop(compiler: Compiler, node: Macro) -> str:
     head, names, _ = _loop_head(compiler, node)
     compiler.add_line(f"{result} = {every}")
     compiler.add_line(f"{error} = None")
-    compiler.loop_depth += 1
-    with compiler.indented(head, block=True), compiler.bound(names):
+    with _loop_body(compiler, head, names):
         with compiler.guarded() as fails:
             compiler.add_line(f"{held} = {compiler.condition(node.arguments[0])}")
         if fails:
@@ -111,7 +101,6 @@ def _searching_loop(compiler: Compiler, node: Macro) -> str:
         with compiler.indented(f"if {'not ' if every else ''}{held}:"):
             compiler.add_line(f"{result} = {not every}")
             compiler.add_line("break")
-    compiler.loop_depth -= 1
     if fails:
         with compiler.indented(f"if {error} is not None:"):
             with compiler.indented(f"if {result if every else f'not {result}'}:"):
@@ -125,12 +114,10 @@ def _folding_loop(compiler: Compiler, node: Macro) -> str:
     so_far, results = compiler.new_name("v"), compiler.new_name("r")
     head, names, _ = _loop_head(compiler, node)
     compiler.add_line(f"{so_far}, {results} = {compiler.value(node.arguments[0])}, []")
-    compiler.loop_depth += 1
-    with compiler.indented(head, block=True), compiler.bound({node.variables[0]: so_far, **names}):
+    with _loop_body(compiler, head, {node.variables[0]: so_far, **names}):
         compiler.add_line(f"{so_far} = {compiler.value(node.arguments[1])}")
         if node.name == "accumulate":
             compiler.add_line(f"{results}.append({so_far})")
-    compiler.loop_depth -= 1
     return results if node.name == "accumulate" else so_far
 
 
@@ -140,13 +127,11 @@ def _collecting_loop(compiler: Compiler, node: Macro) -> str:
     head, names, operand = _loop_head(compiler, node)
     start = {"exists_one": "0", "transformMap": "{}", "transformMapEntry": "{}"}.get(node.name, "[]")
     compiler.add_line(f"{result} = {start}")
-    compiler.loop_depth += 1
-    with compiler.indented(head, block=True), compiler.bound(names):
+    with _loop_body(compiler, head, names):
         if node.name in ("filter", "exists_one") or len(node.arguments) == 2:
             with compiler.indented(f"if not {compiler.condition(node.arguments[0])}:"):
                 compiler.add_line("continue")
         _collect_item(compiler, node, result, names)
-    compiler.loop_depth -= 1
     if node.name == "transformMap":
         compiler.add_line(f"if type({operand}) is {compiler.constant(KeyedMap)}: {result} = {operand}.alike({result})")
     return f"({result} == 1)" if node.name == "exists_one" else result
@@ -166,3 +151,18 @@ def _collect_item(compiler: Compiler, node: Macro, result: str, names: dict[str,
             compiler.add_line(f"add_entries({result}, {entries}, {compiler.meter()})", node.arguments[-1])
         case _:
             compiler.add_line(f"{result}.append({compiler.value(node.arguments[-1])})")
+
+
+_COMPILERS: Final[Mapping[str, Callable[[Compiler, Macro], str]]] = {
+    "has": presence_codegen.compile_has,
+    "default": presence_codegen.compile_default,
+    "optional": presence_codegen.compile_optional,
+    "presence": presence_codegen.compile_presence,
+    "bind": _bind,
+    "optMap": _opt_map,
+    "optFlatMap": _opt_map,
+    "all": _searching_loop,
+    "exists": _searching_loop,
+    "reduce": _folding_loop,
+    "accumulate": _folding_loop,
+}

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Any, Final, Protocol
 
+from msgspec import Struct
+
 from esb.expressions.lexer import Token, syntax_error
 from esb.expressions.selectors import ends_with_selector
 from esb.expressions.syntax_tree import Call, ExpressionProblems, Macro, Name, Select
@@ -95,15 +97,14 @@ def expand_call(parser: NodeFactory, token: Token, arguments: tuple[Any, ...], e
     return parser.make_node(Call, token.start, end, name=name, arguments=arguments)
 
 
-class _CallSite:
+class _CallSite(Struct, eq=False):
     """Makes the node that takes the place of a call."""
 
-    def __init__(self, text: str, call: Call) -> None:
-        self.text = text
-        self._call = call
+    text: str
+    call: Call
 
     def make_node(self, kind: Any, start: int, end: int, **fields: Any) -> Any:
-        return kind(start=min(start, self._call.start), end=end, depth=self._call.depth, **fields)
+        return kind(start=min(start, self.call.start), end=end, depth=self.call.depth, **fields)
 
 
 def expand_unknown_call(text: str, node: Call) -> Macro | None:

@@ -341,26 +341,6 @@ def _are_times(left: Any, right: Any) -> bool:
     )
 
 
-def less(left: Any, right: Any) -> bool:
-    """`left < right`."""
-    return compare(left, right, "<")
-
-
-def less_equal(left: Any, right: Any) -> bool:
-    """`left <= right`."""
-    return compare(left, right, "<=")
-
-
-def greater(left: Any, right: Any) -> bool:
-    """`left > right`."""
-    return compare(left, right, ">")
-
-
-def greater_equal(left: Any, right: Any) -> bool:
-    """`left >= right`."""
-    return compare(left, right, ">=")
-
-
 FUNCTIONS: Final = (
     add,
     subtract,
@@ -370,9 +350,6 @@ FUNCTIONS: Final = (
     negate,
     equal,
     is_in,
-    less,
-    less_equal,
-    greater,
-    greater_equal,
+    compare,
 )
 """Generated code calls these functions by name."""

@@ -57,10 +57,7 @@ N = TypeVar("N", bound=Node)
 
 def parse(text: str) -> Any:
     """Returns the tree of an expression. Raises ExpressionProblems with the first syntax error."""
-    parser = Parser(text, tokenize(text))
-    tree = parser.expression()
-    parser.expect_end()
-    return tree
+    return Parser(text, tokenize(text)).whole_expression()
 
 
 def parse_placeholder(text: str, start: int) -> tuple[Any, int]:
@@ -71,10 +68,7 @@ def parse_placeholder(text: str, start: int) -> tuple[Any, int]:
         raise syntax_error(text, start - 1, start, "a { without its }", "write {{ for a brace", "E226")
     if len(found) == 1:
         raise syntax_error(text, start - 1, end + 1, "an empty placeholder", "write {{}} for the braces", "E226")
-    parser = Parser(text, found)
-    tree = parser.expression()
-    parser.expect_end()
-    return tree, end
+    return Parser(text, found).whole_expression(), end
 
 
 class Parser:
@@ -161,10 +155,12 @@ class Parser:
             )
         return kind(start=start, end=end, depth=depth, **fields)
 
-    def expect_end(self) -> None:
-        """Raises ExpressionProblems when tokens are left."""
+    def whole_expression(self) -> Any:
+        """Reads an expression after which no token is left."""
+        tree = self.expression()
         if self._current.kind != "end":
             raise self._unexpected()
+        return tree
 
     def expression(self) -> Any:
         """Parses a ternary or a binary expression. A chain of ternaries is parsed in a loop, not recursively."""
@@ -255,9 +251,8 @@ class Parser:
     def _member(self, operand: Any, optional: bool) -> Any:
         token = self._current
         if token.kind not in ("name", "quoted"):
-            if token.kind == "literal":
-                raise self._error(token, "a field's name is missing", f'write ["{token.text}"] for the field')
-            raise self._error(token, "a field's name is missing")
+            hint = f'write ["{token.text}"] for the field' if token.kind == "literal" else ""
+            raise self._error(token, "a field's name is missing", hint)
         self._advance()
         if token.kind == "name" and token.text == "in":
             raise self._error(token, '"in" is an operator', 'write ["in"] for the field')
@@ -294,12 +289,9 @@ class Parser:
     def _try_part(self, start: int, end: int) -> Any:
         """The tree of a part of the text; None when that is no expression."""
         try:
-            parser = Parser(self.text, tokenize(self.text[:end], start))
-            tree = parser.expression()
-            parser.expect_end()
+            return Parser(self.text, tokenize(self.text[:end], start)).whole_expression()
         except ExpressionProblems:
             return None
-        return tree
 
     def _arguments(self) -> tuple[tuple[Any, ...], int]:
         opened = self._advance()

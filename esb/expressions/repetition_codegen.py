@@ -26,6 +26,7 @@ from esb.expressions.syntax_tree import (
     children,
     is_new,
     is_same_expression,
+    walk,
 )
 from esb.message.element_text import TEXT_KEY, is_attribute
 from esb.message.item_scope import ONE_ITEM
@@ -216,22 +217,20 @@ def is_key_literal(node: Any) -> bool:
 
 def compared_sizes(tree: Any) -> Iterator[tuple[int, int]]:
     """The id of each call of `size` that is compared with a whole number, and that number."""
-    if isinstance(tree, Call) and tree.name in _COMPARISONS:
-        for side, other in (tree.arguments, tree.arguments[::-1]):
-            if isinstance(side, Call) and side.name == "size" and type(getattr(other, "value", None)) is int:
-                yield id(side), other.value
-    for part in children(tree):
-        yield from compared_sizes(part)
+    for node in walk(tree):
+        if isinstance(node, Call) and node.name in _COMPARISONS:
+            for side, other in (node.arguments, node.arguments[::-1]):
+                if isinstance(side, Call) and side.name == "size" and type(getattr(other, "value", None)) is int:
+                    yield id(side), other.value
 
 
 def body_fields(tree: Any) -> Iterator[str]:
     """The names that an expression reads directly below `body`, and its literal texts."""
-    if isinstance(tree, Select) and _is_variable(tree.operand, "body"):
-        yield tree.field
-    elif isinstance(tree, Constant) and type(tree.value) is str:
-        yield tree.value
-    for part in children(tree):
-        yield from body_fields(part)
+    for node in walk(tree):
+        if isinstance(node, Select) and _is_variable(node.operand, "body"):
+            yield node.field
+        elif isinstance(node, Constant) and type(node.value) is str:
+            yield node.value
 
 
 # -- lines

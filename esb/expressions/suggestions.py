@@ -8,7 +8,7 @@ from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
 from esb.expressions.functions import Function
-from esb.expressions.syntax_tree import Call, Constant, Index, Name, Select, path_of
+from esb.expressions.syntax_tree import Call, Constant, Name, Select, chain_start, path_of
 
 _FOREIGN_NAMES: Final = {
     "True": "true", "TRUE": "true", "False": "false", "FALSE": "false", "None": "null", "nil": "null",
@@ -109,19 +109,12 @@ def hyphenated_field(node: Call, text: str, known: Iterable[str]) -> tuple[int, 
         if part.start != end + 1 or text[end] != "-" or (_root_name(part) is None and not isinstance(part, Constant)):
             return None
         end = part.end
-    last, owner = _root_end(parts[-1]), path_of(left.operand) or text[left.operand.start : left.operand.end]
+    last, owner = chain_start(parts[-1]).end, path_of(left.operand) or text[left.operand.start : left.operand.end]
     field = left.field + text[left.end : last]
     return left.start, end, f'{owner}["{field}"]{text[last:end]}'
 
 
 def _root_name(node: Any) -> str | None:
     """Returns the name that a chain of fields begins with."""
-    while isinstance(node, (Select, Index)):
-        node = node.operand
-    return node.name if isinstance(node, Name) else None
-
-
-def _root_end(node: Any) -> int:
-    while isinstance(node, (Select, Index)):
-        node = node.operand
-    return int(node.end)
+    root = chain_start(node)
+    return root.name if isinstance(root, Name) else None

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import Any, Final, Literal
 
 from msgspec import Struct
@@ -177,6 +178,20 @@ def children(node: Any) -> tuple[Any, ...]:
             return (operand, *arguments)
         case _:
             return ()
+
+
+def walk(node: Any) -> Iterator[Any]:
+    """Yields a node and all nodes in it, each before its parts."""
+    yield node
+    for part in children(node):
+        yield from walk(part)
+
+
+def chain_start(node: Any) -> Any:
+    """Returns the node with which a chain of fields and indexes begins: `body` of `body.lines[0].id`."""
+    while isinstance(node, (Select, Index)):
+        node = node.operand
+    return node
 
 
 def path_of(node: Any) -> str | None:

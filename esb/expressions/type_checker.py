@@ -93,6 +93,10 @@ class TypeChecker:
         severity = "warning" if code.startswith("W") else "error"
         self.findings.append(Finding(node.start, max(node.end - node.start, 1), code, message, hint, severity))
 
+    def _describe(self, node: Any, kind: str) -> str:
+        """Says which type a part has, such as `1 + 1 is a whole number`."""
+        return f"{signatures.source_text(node, self.text)} is {signatures.describe_type(kind)}"
+
     def check(self, node: Any) -> Any:
         """Returns the node with types, resolved names and rules."""
         made = self._typed(node)
@@ -134,10 +138,7 @@ class TypeChecker:
     def _condition(self, node: Any, operator: str) -> Any:
         made = self.check(node)
         if made.type not in ("bool", "dyn"):
-            source = signatures.source_text(node, self.text)
-            self.add_finding(
-                node, "E224", f"{operator} takes true or false, and {source} is {signatures.describe_type(made.type)}"
-            )
+            self.add_finding(node, "E224", f"{operator} takes true or false, and {self._describe(node, made.type)}")
         return made
 
     def _ternary(self, node: Ternary) -> Any:
@@ -181,8 +182,7 @@ class TypeChecker:
         if is_plural(operand):
             return replace(node, operand=operand, optional=False, type="list")
         if operand.type not in ("map", "dyn", "optional_type"):
-            source = signatures.source_text(node.operand, self.text)
-            self.add_finding(node, "E224", f"{source} is {signatures.describe_type(operand.type)}: it has no fields")
+            self.add_finding(node, "E224", f"{self._describe(node.operand, operand.type)}: it has no fields")
         if isinstance(operand, Name) and operand.name == "message" and not operand.local:
             self._check_message_field(node)
         optional = node.optional or operand.type == "optional_type"
@@ -220,8 +220,7 @@ class TypeChecker:
         if is_plural(made := replace(node, operand=operand, index=index)):
             return replace(made, type="list")
         if operand.type not in ("list", "map", "dyn", "optional_type"):
-            source = signatures.source_text(node.operand, self.text)
-            self.add_finding(node, "E224", f"{source} is {signatures.describe_type(operand.type)}: it has no items")
+            self.add_finding(node, "E224", f"{self._describe(node.operand, operand.type)}: it has no items")
         optional = node.optional or operand.type == "optional_type"
         return replace(node, operand=operand, index=index, type="optional_type" if optional else "dyn")
 
@@ -298,9 +297,8 @@ class TypeChecker:
         function = self._functions[node.name]
         for argument, accepted in zip(node.arguments, function.argument_types, strict=False):
             if not functions.is_accepted(argument.type, accepted) and not _is_converted(argument, accepted):
-                source = signatures.source_text(argument, self.text)
                 wanted = functions.describe_types(accepted)
-                message = f"{function.name}() takes {wanted}, and {source} is {signatures.describe_type(argument.type)}"
+                message = f"{function.name}() takes {wanted}, and {self._describe(argument, argument.type)}"
                 self.add_finding(argument, "E224", message)
                 return node
         constants = [argument.value for argument in node.arguments if isinstance(argument, Constant)]
@@ -374,10 +372,7 @@ class TypeChecker:
 
     def _require_optional(self, node: Any) -> None:
         if node.type not in ("optional_type", "dyn"):
-            source = signatures.source_text(node, self.text)
-            self.add_finding(
-                node, "E224", f"? takes an optional, and {source} is {signatures.describe_type(node.type)}"
-            )
+            self.add_finding(node, "E224", f"? takes an optional, and {self._describe(node, node.type)}")
 
     def _map(self, node: MapLiteral) -> Any:
         entries = tuple(
@@ -432,7 +427,7 @@ class TypeChecker:
         accepted = ("optional_type", "dyn") if node.name.startswith("opt") else ("list", "map", "dyn")
         kind = node.operand.type
         if kind not in accepted:
-            found = f"{signatures.source_text(node.operand, self.text)} is {signatures.describe_type(kind)}"
+            found = self._describe(node.operand, kind)
             self.add_finding(node.operand, "E224", f"{node.name} goes over a list or a map, and {found}")
         start = (self.check(node.arguments[0]),) if node.name in FOLDS else ()
         self._loop_depth += 1

@@ -19,7 +19,7 @@ from esb.expressions import Program
 from esb.expressions.operator_types import NUMERIC, is_cel_arithmetic, is_text_cast, meaning_of_plus, source_text
 from esb.expressions.operators import ORDER_FUNCTIONS
 from esb.expressions.spellings import number_in
-from esb.expressions.syntax_tree import Call, Constant, Index, Macro, Name, Select, children
+from esb.expressions.syntax_tree import Call, Constant, Macro, Name, chain_start, children
 from esb.expressions.time_checks import days_among_results
 from esb.message.tree_rules import TreeRules
 
@@ -176,9 +176,7 @@ class Operators:
 
 def _is_field(node: Any) -> bool:
     """Whether a part is a field of the body or of an item. Constants and variables have types of their own."""
-    root = node
-    while isinstance(root, (Select, Index)):
-        root = root.operand
+    root = chain_start(node)
     if isinstance(root, Call) and root.type == "dyn" and root.arguments and root.name.isidentifier():
         root = root.arguments[0]  # hl7(body, ...)
     return root is not node and isinstance(root, Name) and (root.local or root.name in ("body", "item"))

@@ -12,7 +12,7 @@ from esb.config.lint.edited_paths import Advice
 from esb.config.lint.fields_read import fields_read
 from esb.config.model import Config, StepSpec
 from esb.config.toml.diagnostics import suggest_name
-from esb.expressions.syntax_tree import Call, Constant, Select, children
+from esb.expressions.syntax_tree import Call, Constant, Select, walk
 from esb.message.tree_path import TreePath
 
 Keys = tuple[str, ...]
@@ -73,12 +73,11 @@ def missing_in_rows(tree: Any, rows: Sequence[AddedRow]) -> Iterator[Advice]:
 
 def missing_in_calls(tree: Any, config: Config) -> Iterator[Advice]:
     """The fields of `lookup("NAME", key).field` that the lookup lacks."""
-    match tree:
-        case Select(operand=Call(name="lookup", arguments=(Constant(value=str(name)), *_)) as call):
-            if (lookup := config.lookups.get(name)) is not None and lookup.columns:
-                yield from _check(tree.field, f"lookup {name}", lookup.columns, call.end + 1)
-    for part in children(tree):
-        yield from missing_in_calls(part, config)
+    for node in walk(tree):
+        match node:
+            case Select(operand=Call(name="lookup", arguments=(Constant(value=str(name)), *_)) as call):
+                if (lookup := config.lookups.get(name)) is not None and lookup.columns:
+                    yield from _check(node.field, f"lookup {name}", lookup.columns, call.end + 1)
 
 
 def _check(field: str, table: str, columns: Keys, offset: int) -> Iterator[Advice]:

@@ -12,7 +12,7 @@ from esb.config.model import Config, StepSpec
 from esb.config.sections.expressions import ExpressionChecker
 from esb.config.sections.option_values import leaves
 from esb.config.toml.diagnostics import Diagnostics, message_prefix
-from esb.expressions.syntax_tree import Call, Constant, Index, Macro, Name, Select, children
+from esb.expressions.syntax_tree import Call, Constant, Index, Macro, Name, Select, chain_start, children
 from esb.plugin.option_types import FolderTemplate, NameTemplate, TopicTemplate
 
 _NO_COPIES: Final = frozenset({"string", "formatNumber", "formatDate", "format", "translate", "uuid", "sha256", "hmac"})
@@ -130,9 +130,7 @@ def _copies_of(readings: Sequence[Reading], expressions: ExpressionChecker) -> I
 
 def _copied_columns(node: Any) -> Iterator[str]:
     """The columns, and the lookups, whose letters can be the result of an expression."""
-    base = node
-    while isinstance(base, (Select, Index)):
-        base = base.operand
+    base = chain_start(node)
     if node.type not in ("dyn", "string", "list", "map"):
         return
     if isinstance(base, Call) and base.name == "lookup":
