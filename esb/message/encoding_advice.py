@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
 from functools import lru_cache
+from itertools import islice
 from typing import Final
 
 _WESTERN: Final = (
@@ -70,17 +70,8 @@ def is_plausible(data: bytes, encoding: str) -> bool:
 
 def _foreign_words(data: bytes) -> tuple[bytes, ...]:
     """The first words with a letter that is not ASCII."""
-    return tuple(_take_words(data[:_SAMPLE_BYTES]))
-
-
-def _take_words(data: bytes) -> Iterator[bytes]:
-    found = 0
-    for word in _SEPARATORS.split(data):
-        if not word.isascii():
-            yield word
-            found += 1
-            if found == _MAX_WORDS:
-                return
+    words = (word for word in _SEPARATORS.split(data[:_SAMPLE_BYTES]) if not word.isascii())
+    return tuple(islice(words, _MAX_WORDS))
 
 
 @lru_cache(maxsize=32)

@@ -10,6 +10,7 @@ from collections.abc import Callable
 from contextvars import ContextVar
 from typing import Final, TypeVar
 
+from esb.message.guesses import call_with
 from esb.plugin.loop_budget import BUDGET_S
 from esb.plugin.thread_shares import THREADS_OF_OWNER
 
@@ -38,11 +39,7 @@ def _is_new_line(record: logging.LogRecord) -> bool:
 
 def rerun(plan: Callable[[], R]) -> R:
     """Plans a message that was given up, without the lines that it has logged."""
-    token = _RERUN_LINES.set(Counter())
-    try:
-        return plan()
-    finally:
-        _RERUN_LINES.reset(token)
+    return call_with(_RERUN_LINES, Counter(), plan)
 
 
 for _subject in ("esb.steps", "esb.routing"):

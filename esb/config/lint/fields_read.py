@@ -41,12 +41,10 @@ def _walk(node: Any, known: LoopPaths, *, guarded: bool, negated: bool) -> Itera
             inner = {**known, **dict.fromkeys(variables), **({variables[-1]: keys} if variables else {})}
             for argument in arguments:
                 yield from _walk(argument, inner, guarded=guarded, negated=False)
-        case Call(name=name):
-            for part in children(node):
-                yield from _walk(part, known, guarded=guarded, negated=name in ("!", "!="))
         case _:
+            is_negation = isinstance(node, Call) and node.name in ("!", "!=")
             for part in children(node):
-                yield from _walk(part, known, guarded=guarded, negated=False)
+                yield from _walk(part, known, guarded=guarded, negated=is_negation)
 
 
 def _read_chain(node: Any, known: LoopPaths, *, guarded: bool, negated: bool) -> Iterator[FieldPath]:

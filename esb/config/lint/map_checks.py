@@ -11,7 +11,7 @@ from esb.config.model import Config, Place, StepSpec, TargetSpec
 from esb.config.sections.expressions import MESSAGE_VARIABLES, ExpressionChecker, Scope
 from esb.config.sections.map_forms import OBJECT_TYPES
 from esb.config.sections.unavailable import each_of_step, steps_before_delivery, used_maps, with_inner_steps
-from esb.config.toml.diagnostics import Diagnostics, message_prefix
+from esb.config.toml.diagnostics import Diagnostics, message_prefix, suggest_name
 from esb.expressions import Program
 from esb.expressions.syntax_tree import Name
 from esb.expressions.values import type_name
@@ -74,8 +74,9 @@ class MapChecker:
         if isinstance(value, Each):
             self._check_each(value, scope, named)
             if value.map not in self._config.maps:
-                self._diagnostics.check_defined(
-                    value.map, self._config.named_maps, value.place, "map", "E207", offset=0
+                message = f'{message_prefix(value.place)}no map named "{value.map}"'
+                self._diagnostics.add(
+                    value.place, "E207", message, suggest_name(value.map, self._config.named_maps), offset=0
                 )
             return "list"
         program = self._check_expression(value, scope, named)
