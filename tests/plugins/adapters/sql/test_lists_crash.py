@@ -11,7 +11,7 @@ from support.bus_process import BusProcess
 from support.servers.databases import PASSWORD, postgresql_server
 from support.waiting import until
 
-pytestmark = pytest.mark.postgres
+pytestmark = [pytest.mark.postgres, pytest.mark.timeout(1500)]
 
 CONFIG = """esb = 2
 [defaults]
