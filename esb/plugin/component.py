@@ -69,6 +69,8 @@ class ListKey(Protocol):
     @property
     def scope(self) -> tuple[str, ...]: ...
 
+    def __call__(self, body: bytes, /) -> str | None: ...
+
     def read_scopes(self, chunks: Iterable[bytes], /) -> set[str]: ...
 
 
@@ -160,7 +162,7 @@ BUS_OPTIONS: Final[Mapping[BusOption, str]] = {
     "timeout": "steps that undo: `esb check` compares it with the wait of `ask_first`",
 }
 
-OverwrittenKey = Sequence[Template] | Callable[[bytes], str | None]
+OverwrittenKey = Sequence[Template] | Callable[[bytes], str | None] | ListKey
 """The templates of the options that name a place, or a function that finds the key in the body of a delivery."""
 
 O = TypeVar("O", bound=Struct)  # noqa: E741

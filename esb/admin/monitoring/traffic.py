@@ -7,7 +7,7 @@ import asyncio
 import math
 from collections import defaultdict
 from datetime import datetime
-from typing import Any, Final, NotRequired, TypedDict
+from typing import Any, Final, NotRequired, TypedDict, cast
 
 from msgspec.structs import replace
 
@@ -106,10 +106,8 @@ def _no_figures() -> Figures:
 
 
 def _list_rates(figures: Figures, joined: Figures) -> list[NamedRates]:
-    return [
-        {"name": name, **item, "joined": joined[name]} if any(joined[name].values()) else {"name": name, **item}
-        for name, item in figures.items()
-    ]
+    named = [cast(NamedRates, {"name": name, **item}) for name, item in figures.items()]
+    return [{**item, "joined": more} if any((more := joined[item["name"]]).values()) else item for item in named]
 
 
 def _add_rates(meter: TrafficMeter | None, config: Config, routes: Figures, targets: Figures, links: Figures) -> None:

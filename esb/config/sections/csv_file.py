@@ -224,7 +224,7 @@ class CsvFile:
             self.report_fault(start, 0, "E351", "the file is empty", "the first line must have the column names")
         self._warn_about_late_quotes()
         if len(self._widths) > 1 and not self._max_rows:  # a warning would refuse an upload
-            hint = f'put quotes around a cell that contains "{self._delimiter}", or remove the empty cells at the end'
+            hint = f'put quotes around a cell that contains "{self.delimiter}", or remove the empty cells at the end'
             message = "the row is longer than others, so its cells may be shifted"
             self.report_fault(self._widths[max(self._widths)], 0, "W955", message, hint, severity="warning")
 

@@ -299,7 +299,7 @@ class RecipientList:
         try:
             values = {item.key: item.fill(scope) for item in target.placeholders}
             if target.order_by is None or not target.has_default_order:
-                return values, target.order_by and target.order_by.fill_order(scope)
+                return values, None if target.order_by is None else target.order_by.fill_order(scope)
             key = target.order_by.fill(scope, required=False)
             return values, key if key.text else None
         except MessageError as error:

@@ -14,7 +14,7 @@ from esb.engine.routing.message_keys import fill_business_keys
 from esb.engine.routing.planner import Planner, Unplanned
 from esb.engine.routing.step_runner import PLUGIN_ERRORS
 from esb.engine.staged.row_parts import Row
-from esb.message.guesses import WORK
+from esb.message.guesses import WORK, Work
 from esb.message.joined_rows import RowPlace
 from esb.message.message import Message, Part, RowScope
 from esb.plugin.watchdog import GuardedCall
@@ -51,7 +51,9 @@ class AlikeRows:
             return
         self._model, self._scope = model, RowScope(planner.scope(pattern), self._own_message)
         work = replace(planner.work_on(""), find_uid=self._find_uid)
-        self._stages = [(work, self._fill_keys)] if planner.route.part_keys else []
+        self._stages: list[tuple[Work, Callable[[Any], Any]]] = (
+            [(work, self._fill_keys)] if planner.route.part_keys else []
+        )
         for step in planner.route.section_after(planner.route.split_index or 0)[0]:
             found = step.members.for_rows and step.members.for_rows(message, self._own_message)
             if not found or planner.is_watched(step):
