@@ -1,4 +1,8 @@
-"""The constants that make all sources of files behave alike."""
+"""The rules that make all sources of files behave alike."""
+
+from collections.abc import Sequence
+
+from esb import Context
 
 TODAY_PLACEHOLDER = "{today}"
 """Stands for the date in the options `done` and `bad`."""
@@ -13,3 +17,12 @@ UNREAD_AFTER_S = 3600.0
 """Age at which an unread file is reported."""
 MARKER_AFTER_S = 25 * 3600.0
 """The age at which files are reported that wait for one marker file together, which often comes once a day."""
+
+
+def report_problems(context: Context, problems: Sequence[str]) -> None:
+    """Sets the health of a source by the problems of its last poll."""
+    if problems:
+        more = f" (and {len(problems) - 1} more)" if len(problems) > 1 else ""
+        context.health("degraded", problems[0] + more)
+    else:
+        context.health("up")

@@ -6,7 +6,7 @@ import os
 import shutil
 import tempfile
 import time
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from typing import Final
@@ -108,8 +108,13 @@ def _extract(archive: Incoming, scratch: Path, limits: Unpack) -> list[Member]:
 
 def remove_stale_scratch() -> None:
     """Removes the temporary folders that a killed process has left."""
-    for path in Path(tempfile.gettempdir()).glob(f"{SCRATCH_PREFIX}*"):
+    remove_stale(SCRATCH_PREFIX, STALE_SCRATCH_S, shutil.rmtree)
+
+
+def remove_stale(prefix: str, age_s: float, remove: Callable[[Path], None]) -> None:
+    """Removes this user's old entries with this prefix from the temporary folder."""
+    for path in Path(tempfile.gettempdir()).glob(f"{prefix}*"):
         with suppress(OSError):
             state = path.lstat()
-            if state.st_uid == os.getuid() and state.st_mtime < time.time() - STALE_SCRATCH_S:
-                shutil.rmtree(path)
+            if state.st_uid == os.getuid() and state.st_mtime < time.time() - age_s:
+                remove(path)

@@ -212,19 +212,26 @@ def write_part(folder: Path, data: bytes) -> Path:
 
 
 @contextmanager
+def open_descriptor(path: Path, flags: int) -> Iterator[int]:
+    """A descriptor that is closed after the block, and its lock with it."""
+    descriptor = os.open(path, flags, 0o644)
+    try:
+        yield descriptor
+    finally:
+        os.close(descriptor)
+
+
+@contextmanager
 def lock_file(path: Path) -> Iterator[None]:
     """Holds an exclusive lock on this lock file, against other processes. On a share it depends on the share's
     support."""
-    descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW | os.O_CLOEXEC, 0o644)
-    try:
+    with open_descriptor(path, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW | os.O_CLOEXEC) as descriptor:
         try:
             fcntl.flock(descriptor, fcntl.LOCK_EX)
         except OSError as error:
             if error.errno not in (errno.ENOLCK, errno.ENOTSUP, errno.EINVAL):
                 raise
         yield
-    finally:
-        os.close(descriptor)
 
 
 def write_new_file(folder: Path, name: str, data: bytes) -> None:
@@ -245,17 +252,11 @@ def replace_file(path: Path, data: bytes) -> None:
 
 
 def sync_file(path: Path) -> None:
-    descriptor = os.open(path, os.O_RDONLY)
-    try:
+    with open_descriptor(path, os.O_RDONLY) as descriptor:
         os.fsync(descriptor)
-    finally:
-        os.close(descriptor)
 
 
 def sync_folder(folder: Path) -> None:
     """Writes the entries of a folder to disk, which makes renames durable."""
-    descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
-    try:
+    with open_descriptor(folder, os.O_RDONLY | os.O_DIRECTORY) as descriptor:
         os.fsync(descriptor)
-    finally:
-        os.close(descriptor)

@@ -408,11 +408,7 @@ def _read_begin(path: Path, size: int = BodyLines.HEADER_BYTES) -> bytes:
 
 def _inode_and_size(path: Path) -> tuple[int, int]:
     """Returns inode and size, or zeros if there is no file."""
-    try:
-        state = path.stat()
-    except FileNotFoundError:
-        return 0, 0
-    return state.st_ino, state.st_size
+    return _file_stamp(path)[:2]
 
 
 def _file_stamp(path: Path) -> tuple[int, int, int]:
@@ -434,13 +430,10 @@ def _create_file(path: Path) -> None:
 
 def _truncate(path: Path, length: int) -> None:
     """Truncates a file to `length` bytes, fsynced. A shorter file is not changed."""
-    descriptor = os.open(path, os.O_RDWR | os.O_NOFOLLOW)
-    try:
+    with durable_files.open_descriptor(path, os.O_RDWR | os.O_NOFOLLOW) as descriptor:
         if os.fstat(descriptor).st_size > length:
             os.ftruncate(descriptor, length)
             os.fsync(descriptor)
-    finally:
-        os.close(descriptor)
 
 
 def write_at(path: Path, data: bytes, offset: int) -> None:

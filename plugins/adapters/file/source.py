@@ -86,13 +86,12 @@ class FileOptions(Struct, frozen=True, forbid_unknown_fields=True):
     bad: str = "bad"
 
 
-class ActiveFiles:
+class ActiveFiles(Struct, eq=False):
     """State that all file sources of this process share: the sources, and the claimed files that they are
     submitting."""
 
-    def __init__(self) -> None:
-        self.sources: list[FileSource] = []
-        self.in_progress: set[Path] = set()
+    sources: list[FileSource] = []
+    in_progress: set[Path] = set()
 
 
 class FileSource:
@@ -151,11 +150,7 @@ class FileSource:
         problems += filter(None, [self._handover.return_problem])
         if self._lock.is_overdue:
             problems.append(f"another node works in {self._folder} and holds its lock")
-        if not problems:
-            self._context.health("up")
-            return
-        more = f" (and {len(problems) - 1} more)" if len(problems) > 1 else ""
-        self._context.health("degraded", f"{problems[0]}{more}")
+        source_rules.report_problems(self._context, problems)
 
     async def _poll(self, folders: Sequence[Path], accept: Accept) -> None:
         """Submits the leftover files of earlier runs, then the settled ones, each in the order of the whole source."""

@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 import hashlib
-import os
 import tempfile
-import time
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack
 from datetime import UTC, datetime
 from pathlib import Path
 from posixpath import join, relpath
@@ -16,6 +14,7 @@ from esb_plugins.adapters.remote_files.options import SourceOptions
 from esb_plugins.adapters.remote_files.remote_file import RemoteFile
 from esb_plugins.adapters.remote_files.session import Refused, Session
 from esb_plugins.file_kit.file_names import display_name
+from esb_plugins.file_kit.unpacking import remove_stale
 from msgspec import Struct
 
 from esb import Context, Incoming
@@ -113,8 +112,4 @@ async def measure(session: Session, path: str) -> tuple[int, bytes]:
 
 def remove_stale_spools() -> None:
     """Removes the temporary files that a killed process has left."""
-    for path in Path(tempfile.gettempdir()).glob(f"{SPOOL_PREFIX}*"):
-        with suppress(OSError):
-            state = path.lstat()
-            if state.st_uid == os.getuid() and state.st_mtime < time.time() - STALE_SPOOL_S:
-                path.unlink()
+    remove_stale(SPOOL_PREFIX, STALE_SPOOL_S, Path.unlink)

@@ -169,11 +169,7 @@ class RemoteSource:
             f"{display_name(path)}: {reason}. Move the file away after you have corrected it"
             for path, reason in self._disposal.grown.items()
         ]
-        if problems:
-            more = f" (and {len(problems) - 1} more)" if len(problems) > 1 else ""
-            self._context.health("degraded", problems[0] + more)
-        else:
-            self._context.health("up")
+        source_rules.report_problems(self._context, problems)
         return min(interval, max(self._options.settled, MIN_INTERVAL_S)) if is_settling else interval
 
     async def _poll(self, session: Session, accept: Accept) -> bool:
