@@ -5,8 +5,9 @@ from __future__ import annotations
 import asyncio
 import re
 import time
+from collections import defaultdict
 from collections.abc import AsyncIterator, Coroutine, Mapping
-from contextlib import asynccontextmanager, nullcontext, suppress
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext, suppress
 from functools import partial
 from typing import Any, Final
 
@@ -98,7 +99,7 @@ class Session:
             try:
                 values[path] = str(self._services.template(program.text).fill(message, quote))
             except MessageError:
-                values[path] = fill_template(program, quote, _Always(uid))
+                values[path] = fill_template(program, quote, defaultdict(lambda: uid))
         return values
 
     async def deliver(self, delivery: Delivery | None = None, seconds: float = WORK_S) -> DeliveryError | None:
@@ -148,16 +149,6 @@ class Session:
             await asyncio.sleep(attempt * 0.02)
         if error is not None:
             raise Violation(f"a message that the peer accepts ends as {_spell(error)}")
-
-
-class _Always(dict[str, str]):
-    """Has one value for every key."""
-
-    def __init__(self, value: str) -> None:
-        self._value = value
-
-    def __missing__(self, key: str) -> str:
-        return self._value
 
 
 def _spell(error: DeliveryError | None) -> str:
@@ -264,14 +255,18 @@ async def _try_repeat(trial: Trial) -> None:
             raise Violation(_spell(error))
 
 
+async def _deliver_one(opening: AbstractAsyncContextManager[Session], seconds: float) -> BaseException | None:
+    """The error of one delivery, or the error with which the target was not opened."""
+    try:
+        async with opening as session:
+            return await session.deliver(seconds=seconds)
+    except NotOpened as failure:
+        return failure.__cause__
+
+
 async def _try_unreachable(trial: Trial) -> None:
     refused: list[Any] = []
-    error: BaseException | None
-    try:
-        async with open_target_session(trial, refused=refused) as session:
-            error = await session.deliver(seconds=END_S)
-    except NotOpened as failure:
-        error = failure.__cause__
+    error = await _deliver_one(open_target_session(trial, refused=refused), END_S)
     if not refused:
         raise NotTried("it opens no connection with Python's sockets")
     if not isinstance(error, Unavailable):
@@ -371,11 +366,6 @@ async def _try_restart(trial: Trial) -> None:
 
 async def _try_login(trial: Trial) -> None:
     trial.require_login()
-    error: BaseException | None
-    try:
-        async with open_target_session(trial, wrong_login=True) as session:
-            error = await session.deliver()
-    except NotOpened as failure:
-        error = failure.__cause__
+    error = await _deliver_one(open_target_session(trial, wrong_login=True), WORK_S)
     if not isinstance(error, Unauthorized):
         raise Violation(f"with a wrong secret it ends as {'delivered' if error is None else trial.fault(error)}")

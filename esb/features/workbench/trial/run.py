@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
+from dataclasses import dataclass, field
 from itertools import chain, islice
 from typing import Any, Final
 
@@ -55,18 +56,18 @@ class Delivered(Struct, frozen=True):
     count: int
 
 
+@dataclass(eq=False)
 class StepRecorder(PlanListener):
     """Keeps the input of each map, the last tree, the last map before each target, and the errors of steps.
     `results` has the last tree behind each map, and `rejected` the bodies that a check has refused, by its place."""
 
-    def __init__(self) -> None:
-        self.inputs: dict[int, tuple[CompiledStep, Message]] = {}
-        self.first: Message | None = None
-        self.last: tuple[str, Any] | None = None
-        self.maps: dict[str, str] = {}
-        self.results: dict[str, Any] = {}
-        self.rejected: dict[Place, tuple[str, Message]] = {}
-        self.errors: dict[int, tuple[CompiledStep, BaseException]] = {}
+    inputs: dict[int, tuple[CompiledStep, Message]] = field(default_factory=dict)
+    first: Message | None = None
+    last: tuple[str, Any] | None = None
+    maps: dict[str, str] = field(default_factory=dict)
+    results: dict[str, Any] = field(default_factory=dict)
+    rejected: dict[Place, tuple[str, Message]] = field(default_factory=dict)
+    errors: dict[int, tuple[CompiledStep, BaseException]] = field(default_factory=dict)
 
     def on_step(self, step: CompiledStep, before: Message, after: Sequence[Message] | BaseException | None) -> None:
         if step.effect.map is not None:
@@ -84,13 +85,12 @@ class StepRecorder(PlanListener):
         self.maps.setdefault(delivery.target, self.last[0] if self.last else "")
 
 
-class Trial:
+class Trial(Struct, eq=False):
     """One route with its opened steps."""
 
-    def __init__(self, route: str, replanner: Replanner, services: TrialServices) -> None:
-        self.route = route
-        self.services = services
-        self.replanner = replanner
+    route: str
+    replanner: Replanner
+    services: TrialServices
 
     def plan(self, sample: Sample, listener: PlanListener | None = None, *, ago_s: float = 0) -> ReplanResult:
         headers = {name.lower(): value for name, value in sample.headers.items()}
