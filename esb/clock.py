@@ -6,6 +6,7 @@ from __future__ import annotations
 import asyncio
 import heapq
 import time
+from contextlib import suppress
 from typing import Protocol
 
 
@@ -97,3 +98,11 @@ async def sleep_or_event(clock: Clock, seconds: float, event: asyncio.Event) -> 
     finally:
         timer.cancel()
         waiter.cancel()
+
+
+async def wait_for_event(event: asyncio.Event, seconds: float | None) -> bool:
+    """Whether the event is set within this time of the event loop. None waits without a limit."""
+    with suppress(TimeoutError):
+        async with asyncio.timeout(seconds):
+            return await event.wait()
+    return False

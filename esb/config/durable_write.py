@@ -6,7 +6,8 @@ import errno
 import fcntl
 import os
 import shutil
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from pathlib import Path
 from uuid import uuid4
@@ -60,13 +61,30 @@ def fsync_tree(folder: Path) -> None:
         fsync_file(path)
 
 
-def fsync_file(path: Path) -> None:
-    """Fsyncs a file that is written and closed."""
-    descriptor = os.open(path, os.O_RDONLY)
+@contextmanager
+def open_descriptor(path: Path, flags: int = os.O_RDWR | os.O_CREAT) -> Iterator[int]:
+    """A descriptor that is closed after the block, and its lock with it. Only its owner may read a new file."""
+    descriptor = os.open(path, flags, 0o600)
     try:
-        os.fsync(descriptor)
+        yield descriptor
     finally:
         os.close(descriptor)
+
+
+@contextmanager
+def only_for_owner() -> Iterator[None]:
+    """Keeps other users from the sockets that are created in the block. A later chmod would leave them a moment."""
+    before = os.umask(0o177)
+    try:
+        yield
+    finally:
+        os.umask(before)
+
+
+def fsync_file(path: Path) -> None:
+    """Fsyncs a file that is written and closed."""
+    with open_descriptor(path, os.O_RDONLY) as descriptor:
+        os.fsync(descriptor)
 
 
 def fsync_folder(folder: Path) -> None:

@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import json
 import logging
-import os
 import re
 import ssl
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
@@ -68,6 +67,7 @@ from esb.admin.monitoring.status import read_status
 from esb.admin.request_parsing import BadRequest
 from esb.admin.serializers import to_plain
 from esb.clock import SystemClock
+from esb.config.durable_write import only_for_owner
 from esb.config.head import bus_time_zone
 from esb.config.model import LOCAL_ADMIN, Config
 from esb.engine.bus import Bus
@@ -376,9 +376,5 @@ async def _open_runner(application: web.Application) -> AsyncIterator[web.AppRun
 async def _listen_on_socket(runner: web.AppRunner, path: Path) -> None:
     """The socket of a killed process is replaced."""
     path.unlink(missing_ok=True)
-    before = os.umask(0o177)
-    try:
-        with short_socket_path(path) as name:
-            await web.UnixSite(runner, name).start()
-    finally:
-        os.umask(before)
+    with only_for_owner(), short_socket_path(path) as name:
+        await web.UnixSite(runner, name).start()

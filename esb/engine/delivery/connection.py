@@ -8,6 +8,8 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Coro
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
 from typing import Any, Protocol, TypeVar, runtime_checkable
 
+from msgspec import Struct
+
 from esb.config.model import TargetSpec
 from esb.errors import MaybeSent, Unavailable
 from esb.message.guesses import WORK, Listener, Work
@@ -35,17 +37,14 @@ class SelfTimedTarget(Protocol):
         """Such a call begins no further transaction, and raises the error instead."""
 
 
-class Deadline:
+class Deadline(Struct, eq=False):
     """The timeout of one attempt. `ended` is true after the attempt, `timed_out` when the timeout has cancelled its
     task."""
 
-    __slots__ = ("at", "ended", "task", "timed_out")
-
-    def __init__(self, task: asyncio.Task[Any], at: float) -> None:
-        self.task = task
-        self.at = at
-        self.ended = False
-        self.timed_out = False
+    task: asyncio.Task[Any]
+    at: float
+    ended: bool = False
+    timed_out: bool = False
 
     def end(self) -> bool:
         """Ends the timeout. Returns true once, when the timeout and nothing else has cancelled the task; then the

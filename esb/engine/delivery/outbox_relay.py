@@ -7,11 +7,10 @@ import asyncio
 import logging
 from collections import deque
 from collections.abc import Callable, Collection, Iterable, Sequence
-from contextlib import suppress
 from itertools import groupby
 from operator import attrgetter
 
-from esb.clock import Clock, sleep_or_event
+from esb.clock import Clock, sleep_or_event, wait_for_event
 from esb.engine.store.outbox import delivery_batches, engine_queries
 from esb.engine.store.outbox.engine_queries import read_due
 from esb.engine.store.outbox.handed_over import KEY_PENDING
@@ -134,9 +133,7 @@ class PrefetchWindow:
             return True
         if not self._is_too_slow:
             self._half_empty.clear()
-            with suppress(TimeoutError):
-                async with asyncio.timeout(ROOM_WAIT_S):
-                    await self._half_empty.wait()
+            await wait_for_event(self._half_empty, ROOM_WAIT_S)
             self._is_too_slow = not self._half_empty.is_set()
         return not self._is_too_slow
 

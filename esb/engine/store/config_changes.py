@@ -8,7 +8,9 @@ from __future__ import annotations
 
 import hashlib
 import sqlite3
+from bisect import bisect_left
 from collections.abc import Iterator, Mapping, Sequence
+from itertools import islice
 from math import inf
 from typing import Final
 
@@ -60,11 +62,10 @@ def find_outdated(db: sqlite3.Connection) -> list[str]:
         if item.plan.after in stored - used:
             ran.setdefault(item.plan.after, []).append((item.at, until))
         until = item.at
-    return list(_unnamed(db, [(name, spans) for name, spans in reversed(ran.items())]))
+    return list(islice(_unnamed(db, list(reversed(ran.items()))), MAX_DELETED))
 
 
 def _unnamed(db: sqlite3.Connection, ran: Sequence[tuple[str, Sequence[tuple[float, float]]]]) -> Iterator[str]:
-    found = 0
     for name, spans in ran:
         rows = [
             (_first_row_since(db, begin - MAX_HASH_LAG_S), _first_row_since(db, end + MAX_HASH_LAG_S), name)
@@ -72,22 +73,16 @@ def _unnamed(db: sqlite3.Connection, ran: Sequence[tuple[str, Sequence[tuple[flo
         ]
         if not any(db.execute(_NAMED, given).fetchone() for given in rows):
             yield name
-            found += 1
-            if found == MAX_DELETED:
-                return
 
 
 def _first_row_since(db: sqlite3.Connection, at: float) -> int:
     """The first message of that time or later, by binary search: rows are numbered in order of time."""
-    low, high = 0, int(db.execute("SELECT coalesce(max(id), 0) + 1 FROM message").fetchone()[0])
-    while low < high:
-        middle = (low + high) // 2
-        found = select_value(db, _ACCEPTED_AT, (middle,))
-        if found is None or found >= at:
-            high = middle
-        else:
-            low = middle + 1
-    return low
+
+    def is_late(row: int) -> bool:
+        found = select_value(db, _ACCEPTED_AT, (row,))
+        return found is None or found >= at
+
+    return bisect_left(range(select_value(db, "SELECT coalesce(max(id), 0) + 1 FROM message")), True, key=is_late)
 
 
 def delete_configs(transaction: Transaction, names: Sequence[str]) -> None:

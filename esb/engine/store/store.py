@@ -93,26 +93,25 @@ class StoreParts(Struct, frozen=True):
     inflight: InflightJournal
 
 
-class Listeners:
+class Listeners(Struct, eq=False):
     """The functions that a store calls when a commit is on disk."""
 
-    def __init__(self) -> None:
-        self.on_stored: Callable[[NewMessage, Stored], None] = lambda message, stored: None
-        """Gets each acceptance in order: before its sender gets the result, and also when that no longer waits."""
-        self.on_delayed: Callable[[str], None] = lambda target: None
-        """Gets the target of new deliveries that are not due yet."""
-        self.on_answer: Callable[[int], None] = lambda message: None
-        """Gets the row of a message whose request a route has answered."""
-        self.on_reply: Callable[[str, bytes], None] = lambda uid, answer: None
-        """Gets each reply for a sender."""
-        self.on_published: Callable[[], None] = lambda: None
-        """Is called for new events of topics."""
-        self.on_responses: Callable[[], None] = lambda: None
-        """Is called for responses of targets that have become messages."""
-        self.on_turns: Callable[[Collection[str]], None] = lambda stages: None
-        """Gets the stages of messages whose turn has come."""
-        self.on_counted: Callable[[Mapping[Entry, int]], None] = lambda entries: None
-        """Gets the accounting entries of each commit."""
+    on_stored: Callable[[NewMessage, Stored], None] = lambda message, stored: None
+    """Gets each acceptance in order: before its sender gets the result, and also when that no longer waits."""
+    on_delayed: Callable[[str], None] = lambda target: None
+    """Gets the target of new deliveries that are not due yet."""
+    on_answer: Callable[[int], None] = lambda message: None
+    """Gets the row of a message whose request a route has answered."""
+    on_reply: Callable[[str, bytes], None] = lambda uid, answer: None
+    """Gets each reply for a sender."""
+    on_published: Callable[[], None] = lambda: None
+    """Is called for new events of topics."""
+    on_responses: Callable[[], None] = lambda: None
+    """Is called for responses of targets that have become messages."""
+    on_turns: Callable[[Collection[str]], None] = lambda stages: None
+    """Gets the stages of messages whose turn has come."""
+    on_counted: Callable[[Mapping[Entry, int]], None] = lambda entries: None
+    """Gets the accounting entries of each commit."""
 
 
 class Store:

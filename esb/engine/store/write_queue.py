@@ -9,6 +9,8 @@ from collections.abc import Callable, Sequence
 from itertools import accumulate
 from typing import Any, Generic, NamedTuple, TypeVar
 
+from msgspec import Struct
+
 from esb.engine.store.outbox import lifecycle
 from esb.engine.store.outbox.rows import Draft
 from esb.engine.store.records import Settlement
@@ -38,36 +40,23 @@ class Outcomes(NamedTuple):
     is_single: bool
 
 
-class Job(Generic[T]):
+class Job(Struct, Generic[T], eq=False):
     """Any other write: a function that runs in a transaction of its own, or on the bare connection
     (`outside_transaction`)."""
 
-    __slots__ = ("call", "future", "outside_transaction")
-
-    def __init__(self, call: Callable[..., T], future: asyncio.Future[T], *, outside_transaction: bool = False) -> None:
-        self.call = call
-        self.future = future
-        self.outside_transaction = outside_transaction
+    call: Callable[..., T]
+    future: asyncio.Future[T]
+    outside_transaction: bool = False
 
 
-class Batch:
+class Batch(Struct, eq=False):
     """The contents of one transaction: acceptances and outcomes (plain deliveries apart). `is_isolated`: one item
     alone, after its batch has failed."""
 
-    __slots__ = ("delivered", "drafts", "is_isolated", "settlements")
-
-    def __init__(
-        self,
-        drafts: list[Draft],
-        delivered: list[Outcomes],
-        settlements: list[Outcomes],
-        *,
-        is_isolated: bool = False,
-    ) -> None:
-        self.drafts = drafts
-        self.delivered = delivered
-        self.settlements = settlements
-        self.is_isolated = is_isolated
+    drafts: list[Draft]
+    delivered: list[Outcomes]
+    settlements: list[Outcomes]
+    is_isolated: bool = False
 
     def __len__(self) -> int:
         return len(self.drafts) + len(self.delivered) + len(self.settlements)

@@ -7,13 +7,14 @@ It implements `ControlChannel` for heartbeats; requests use the admin sockets.
 from __future__ import annotations
 
 import asyncio
-import os
 import socket
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from pathlib import Path
 
 import msgspec
 
+from esb.config.durable_write import only_for_owner
 from esb.engine.peers import Disconnected
 from esb.features.cluster.rabbitmq.interfaces import ControlMessage
 
@@ -91,17 +92,12 @@ class NewsSocket:
         """Binds the socket with access for this user only, in place of one that a killed process has left."""
         opened.setblocking(False)
         self._path.unlink(missing_ok=True)
-        umask = os.umask(0o177)
-        try:
+        with only_for_owner():
             opened.bind(str(self._path))
-        finally:
-            os.umask(umask)
 
     def _receive(self, opened: socket.socket) -> None:
-        try:
+        with suppress(OSError, msgspec.DecodeError):
             self._received.put_nowait(_unpack(opened.recv(MAX_DATAGRAM_BYTES)))
-        except (OSError, msgspec.DecodeError):
-            return
 
 
 async def _ignore_message(message: ControlMessage) -> None:

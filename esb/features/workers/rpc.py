@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import itertools
 import logging
-import os
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -14,6 +13,7 @@ from typing import Any, TypeVar, cast
 import msgspec
 from msgspec import Raw, Struct
 
+from esb.config.durable_write import only_for_owner
 from esb.errors import Busy, StoreError
 
 log = logging.getLogger("esb.workers")
@@ -150,13 +150,10 @@ async def serve(path: Path, handle: Callable[[Raw], Awaitable[Any]]) -> AsyncIte
         task.add_done_callback(tasks.discard)
 
     path.unlink(missing_ok=True)
-    umask = os.umask(0o177)
-    try:
+    with only_for_owner():
         server = await asyncio.get_running_loop().create_unix_server(
             lambda: Connection(on_frame, connections.discard), str(path)
         )
-    finally:
-        os.umask(umask)
     try:
         yield
     finally:

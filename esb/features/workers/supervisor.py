@@ -18,7 +18,7 @@ from esb.admin.api.addresses import page_address
 from esb.admin.changes.file_watcher import watch_files
 from esb.admin.store.data_folder import save_worker_count, worker_folder
 from esb.cli.hangup import stop_at_hangup
-from esb.clock import SystemClock
+from esb.clock import SystemClock, wait_for_event
 from esb.config.locations import save_last_good
 from esb.config.model import Config, RouteSpec, SourceSpec
 from esb.config.tools.describe import describe_inputs
@@ -185,6 +185,5 @@ class Supervisor:
             if loop.time() - start > STEADY_S:
                 pause = FIRST_RESTART_S
             log.error("worker %d ended with code %d and is restarted in %.1f s", number, code, pause)
-            with suppress(TimeoutError):
-                await asyncio.wait_for(self._stopping.wait(), pause)
+            await wait_for_event(self._stopping, pause)
             pause = min(pause * 2, MAX_RESTART_S)

@@ -7,7 +7,7 @@ import asyncio
 import os
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from contextlib import AbstractAsyncContextManager, ExitStack, asynccontextmanager
 from pathlib import Path
 from typing import Any, TypeVar
 from uuid import uuid4
@@ -16,7 +16,7 @@ from msgspec import Raw
 
 from esb.admin.store.data_folder import worker_folder
 from esb.admin.store.source_positions import read_shared_checkpoint, shared_file
-from esb.config.durable_write import fsync_file, fsync_folder, try_lock
+from esb.config.durable_write import fsync_file, fsync_folder, open_descriptor, try_lock
 from esb.config.sealed_files import seal_for
 from esb.engine.store.sqlite.locations import find_stores
 from esb.features.workers.ownership import key_owner, source_message_owner
@@ -99,17 +99,11 @@ class WorkerGroup:
         its owner is away another worker gets the lease; `on_release` is called there when the owner is back."""
         is_owner = owner == self.number
         wanted = self.shared_file(name, "wanted")
-        descriptor = os.open(self.shared_file(name, "lease"), os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
-        try:
+        with open_descriptor(self.shared_file(name, "lease")) as descriptor, ExitStack() as stack:
             await _wait_for_lock(descriptor, wanted, is_owner)
-            watch = None if is_owner else asyncio.ensure_future(_wait_until_wanted(wanted, on_release))
-            try:
-                yield Share()
-            finally:
-                if watch is not None:
-                    watch.cancel()
-        finally:
-            os.close(descriptor)
+            if not is_owner:
+                stack.callback(asyncio.ensure_future(_wait_until_wanted(wanted, on_release)).cancel)
+            yield Share()
 
     def save_checkpoint(self, source: str, checkpoint: bytes) -> None:
         """Saves the position of a source for the worker that runs it next. Only the first one needs an fsync: a worker
@@ -180,11 +174,8 @@ async def _wait_until_wanted(wanted: Path, on_release: Callable[[], None]) -> No
 
 def _is_free(path: Path) -> bool:
     """Whether no process has locked this file."""
-    descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
-    try:
+    with open_descriptor(path) as descriptor:
         return try_lock(descriptor)
-    finally:
-        os.close(descriptor)
 
 
 def _modified_at(path: Path) -> int:

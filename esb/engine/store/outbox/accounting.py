@@ -51,14 +51,11 @@ def hour_of(created: float) -> int:
     return int(created) // 3600
 
 
-class AccountingEntries:
+class AccountingEntries(Struct, eq=False):
     """The accounting entries and backlog changes of one transaction, summed up before they are written."""
 
-    __slots__ = ("sums", "waiting")
-
-    def __init__(self) -> None:
-        self.sums: dict[Entry, int] = {}
-        self.waiting: dict[str, list[int]] = {}
+    sums: dict[Entry, int] = {}
+    waiting: dict[str, list[int]] = {}
 
     def add_message(self, route: str, created: float, entry: str, n: int = 1) -> None:
         self.add(("messages", route, hour_of(created), entry), n)

@@ -144,11 +144,8 @@ class BodyFiles:
         name = str(self._next_number())
         self._being_written.add(name)
         try:
-            sheet = BodyWriter(self.file(name), self._cipher, self._durable)
-            try:
+            with contextlib.closing(BodyWriter(self.file(name), self._cipher, self._durable)) as sheet:
                 yield sheet
-            finally:
-                sheet.close()
         except OSError as error:
             raise as_disk_error(error, "a body cannot be saved") from error
         finally:

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from esb.config.durable_write import try_lock
+from esb.config.durable_write import open_descriptor, try_lock
 from esb.engine.store.sqlite.open_checks import DATABASE_NAME
 
 
@@ -24,18 +24,12 @@ def find_stores(data: Path) -> dict[int, Path]:
 @contextmanager
 def lock_bodies(bodies: Path) -> Iterator[None]:
     """Prevents every process from removing body files in this folder during the block."""
-    descriptor = os.open(bodies, os.O_RDONLY | os.O_DIRECTORY)
-    try:
+    with open_descriptor(bodies, os.O_RDONLY | os.O_DIRECTORY) as descriptor:
         fcntl.flock(descriptor, fcntl.LOCK_SH)
         yield
-    finally:
-        os.close(descriptor)
 
 
 def are_bodies_locked(bodies: Path) -> bool:
     """Whether a process is copying this folder."""
-    descriptor = os.open(bodies, os.O_RDONLY | os.O_DIRECTORY)
-    try:
+    with open_descriptor(bodies, os.O_RDONLY | os.O_DIRECTORY) as descriptor:
         return not try_lock(descriptor)
-    finally:
-        os.close(descriptor)

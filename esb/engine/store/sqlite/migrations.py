@@ -28,13 +28,17 @@ ORDER BY type <> 'table', sql IS NOT NULL, rowid"""
 """The table, the index of its UNIQUE, and then its other indexes and its triggers."""
 
 
-def _run_script(db: sqlite3.Connection, name: str) -> None:
-    for statement in split_statements(SCHEMA_FILE.with_name(name).read_text()):
+def _read_sql(name: str) -> str:
+    return SCHEMA_FILE.with_name(name).read_text()
+
+
+def _run_script(db: sqlite3.Connection, script: str) -> None:
+    for statement in split_statements(script):
         db.execute(statement)
 
 
 def _add_governance(db: sqlite3.Connection) -> None:
-    _run_script(db, "governance.sql")
+    _run_script(db, _read_sql("governance.sql"))
     chain_older_records(db)
 
 
@@ -49,7 +53,7 @@ def _index_uids(db: sqlite3.Connection) -> None:
     db.execute("PRAGMA legacy_alter_table = 0")
     db.execute(table[-1].replace("uid TEXT NOT NULL UNIQUE", "uid TEXT NOT NULL"))
     indexes, triggers = ([sql for kind, _, sql in others if kind == wanted] for wanted in ("index", "trigger"))
-    for statement in (*indexes, *split_statements(SCHEMA_FILE.with_name("uid_index.sql").read_text())):
+    for statement in (*indexes, *split_statements(_read_sql("uid_index.sql"))):
         db.execute(statement)
     while run_sealed(db, f"INSERT INTO message SELECT * FROM old_message ORDER BY id LIMIT {MOVED_ROWS}").rowcount:
         db.execute("DELETE FROM old_message WHERE id <= (SELECT max(id) FROM message)")
@@ -59,7 +63,7 @@ def _index_uids(db: sqlite3.Connection) -> None:
 
 def _dirty_fewer_pages(db: sqlite3.Connection) -> None:
     _index_uids(db)
-    _run_script(db, "account_sums.sql")
+    _run_script(db, _read_sql("account_sums.sql"))
 
 
 MIGRATIONS: tuple[str | Callable[[sqlite3.Connection], None], ...] = (
@@ -132,19 +136,33 @@ MIGRATIONS: tuple[str | Callable[[sqlite3.Connection], None], ...] = (
     CREATE INDEX sent_delivered ON sent (route, delivered_at) WHERE delivered_at IS NOT NULL;
     CREATE INDEX message_held_age ON message (route, closed_at) WHERE state IN ('quarantined', 'unmatched', 'dead');
     """
-    + SCHEMA_FILE.with_name("kept_counts.sql").read_text(),
-    SCHEMA_FILE.with_name("search_indexes.sql").read_text(),
-    SCHEMA_FILE.with_name("account_totals.sql").read_text(),
-    SCHEMA_FILE.with_name("source_ids.sql").read_text(),
-    SCHEMA_FILE.with_name("state_indexes.sql").read_text(),
-    SCHEMA_FILE.with_name("counters.sql").read_text(),
-    SCHEMA_FILE.with_name("tables.sql").read_text(),
+    + _read_sql("kept_counts.sql"),
+    _read_sql("search_indexes.sql"),
+    _read_sql("account_totals.sql"),
+    _read_sql("source_ids.sql"),
+    _read_sql("state_indexes.sql"),
+    _read_sql("counters.sql"),
+    _read_sql("tables.sql"),
     _add_governance,
-    SCHEMA_FILE.with_name("facts.sql").read_text(),
+    _read_sql("facts.sql"),
     _dirty_fewer_pages,
-    SCHEMA_FILE.with_name("turns.sql").read_text(),
+    _read_sql("turns.sql"),
 )
 """MIGRATIONS[0] makes version 2 of version 1, and so on: SQL, or a function on the connection."""
+
+_STAND_INS = {
+    "sent": _read_sql("older_store.sql"),
+    "file_name": """CREATE TEMP VIEW file_name AS
+            SELECT id AS message, folded_file_name(source) AS name FROM message WHERE made = 'source';""",
+    "account_total": (
+        "CREATE TEMP TABLE account_total AS SELECT book, name, entry, sum(n) n FROM account GROUP BY 1, 2, 3;"
+    ),
+    "counter": _read_sql("counters.sql").replace("CREATE TABLE", "CREATE TEMP TABLE"),
+    "draft": _read_sql("tables.sql").replace("CREATE TABLE", "CREATE TEMP TABLE"),
+    "caller_day": "CREATE TEMP TABLE caller_day (day, source, caller, version, accepted, refused, last);",
+    "message_facts": _read_sql("older_facts.sql"),
+}
+"""The script that a reading connection runs when the store lacks this table or view."""
 
 NUMBERED_TABLES = ("body", "message", "delivery")
 
@@ -158,8 +176,7 @@ def create_schema(db: sqlite3.Connection, node: str) -> None:
     """Creates an empty store of the newest version in one transaction, with an id of its own for this node."""
     _add_functions(db, NO_CIPHER)
     db.execute("BEGIN IMMEDIATE")
-    for statement in split_statements(SCHEMA_FILE.read_text()):
-        db.execute(statement)
+    _run_script(db, SCHEMA_FILE.read_text())
     db.execute("INSERT INTO node (id, generation) VALUES (?, 1)", (f"{node}-{uuid4().hex[:8]}",))
     db.execute(f"PRAGMA application_id = {APPLICATION_ID}")
     for number in range(1, schema_version()):
@@ -188,23 +205,9 @@ def needs_migration(db: sqlite3.Connection) -> bool:
 
 def add_stand_ins(db: sqlite3.Connection) -> None:
     """Lets a reading connection run today's queries on a store of an older version. The file is not changed."""
-    script = ""
     _add_functions(db, cipher_of(db))
-    if db.execute("SELECT 1 FROM sqlite_schema WHERE name = 'sent'").fetchone() is None:
-        script += SCHEMA_FILE.with_name("older_store.sql").read_text()
-    if db.execute("SELECT 1 FROM sqlite_schema WHERE name = 'file_name'").fetchone() is None:
-        script += """CREATE TEMP VIEW file_name AS
-            SELECT id AS message, folded_file_name(source) AS name FROM message WHERE made = 'source';"""
-    if db.execute("SELECT 1 FROM sqlite_schema WHERE name = 'account_total'").fetchone() is None:
-        script += "CREATE TEMP TABLE account_total AS SELECT book, name, entry, sum(n) n FROM account GROUP BY 1, 2, 3;"
-    if db.execute("SELECT 1 FROM sqlite_schema WHERE name = 'counter'").fetchone() is None:
-        script += SCHEMA_FILE.with_name("counters.sql").read_text().replace("CREATE TABLE", "CREATE TEMP TABLE")
-    if db.execute("SELECT 1 FROM sqlite_schema WHERE name = 'draft'").fetchone() is None:
-        script += SCHEMA_FILE.with_name("tables.sql").read_text().replace("CREATE TABLE", "CREATE TEMP TABLE")
-    if db.execute("SELECT 1 FROM sqlite_schema WHERE name = 'caller_day'").fetchone() is None:
-        script += "CREATE TEMP TABLE caller_day (day, source, caller, version, accepted, refused, last);"
-    if db.execute("SELECT 1 FROM sqlite_schema WHERE name = 'message_facts'").fetchone() is None:
-        script += SCHEMA_FILE.with_name("older_facts.sql").read_text()
+    present = {name for (name,) in db.execute("SELECT name FROM sqlite_schema")}
+    script = "".join(stand_in for name, stand_in in _STAND_INS.items() if name not in present)
     if script:
         db.executescript(f"PRAGMA query_only = 0; PRAGMA temp_store = MEMORY;\n{script}PRAGMA query_only = 1;")
     uid_index.add_stand_ins(db)  # last: a change of `temp_store` deletes all temporary tables
@@ -244,8 +247,7 @@ def _apply(db: sqlite3.Connection, number: int) -> None:
     if callable(step):
         step(db)
     else:
-        for statement in split_statements(step):
-            db.execute(statement)
+        _run_script(db, step)
     db.execute(f"PRAGMA user_version = {number + 1}")
 
 

@@ -137,15 +137,12 @@ def _build_database(new_file: Path, node: str) -> None:
     """Builds the new file. The order matters: auto_vacuum would silently stay off once there are tables, and pages that
     are still in the -wal file when the last connection closes may stay there, while the file gets its name without
     it."""
-    db = sqlite3.connect(new_file, isolation_level=None)
-    try:
+    with contextlib.closing(sqlite3.connect(new_file, isolation_level=None)) as db:
         db.execute(f"PRAGMA page_size = {PAGE_BYTES}")
         db.execute("PRAGMA auto_vacuum = INCREMENTAL")
         db.execute("PRAGMA synchronous = OFF")  # the file is fsynced once, before it gets its name
         migrations.create_schema(db, node)
         (mode,) = db.execute("PRAGMA journal_mode = WAL").fetchone()
-    finally:
-        db.close()
     if mode != "wal":
         raise StoreError(f"{new_file} does not support WAL: its journal_mode stays {mode}")
     new_file.chmod(0o600)

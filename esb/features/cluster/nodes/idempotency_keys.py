@@ -15,6 +15,7 @@ from itertools import accumulate
 
 import msgspec
 
+from esb.clock import wait_for_event
 from esb.engine.peers import Disconnected
 from esb.engine.store.store import Store
 from esb.errors import EsbError, describe
@@ -87,11 +88,7 @@ class IdempotencyKeys:
                 log.warning("idempotency keys cannot be requested now: %s", describe(error))
                 has_more = False
             if not has_more:
-                try:
-                    async with asyncio.timeout(RETRY_DELAY_S if self._requested else None):
-                        await self._is_waiting.wait()
-                except TimeoutError:
-                    continue
+                await wait_for_event(self._is_waiting, RETRY_DELAY_S if self._requested else None)
 
     async def _wait_for_decider(self) -> None:
         """Returns when the broker is ready, or when this node is the last of its group and decides alone."""

@@ -5,11 +5,13 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from contextlib import suppress
 from uuid import uuid4
 
+from msgspec import Struct, field
 from msgspec.structs import replace
 
-from esb.clock import Clock
+from esb.clock import Clock, wait_for_event
 from esb.config.model import Config
 from esb.engine.delivery.flow_control import BY_TIME
 from esb.engine.peers import (
@@ -50,15 +52,14 @@ PROGRESS_DELAY_S = 1.0
 """Seconds after which a node reports that it is working on a request."""
 
 
-class PendingRequest:
+class PendingRequest(Struct, eq=False):
     """A request that was sent. With `changes_state` it changes state, and each node asks for confirmation before
     executing it."""
 
-    def __init__(self, *, changes_state: bool) -> None:
-        self.changes_state = changes_state
-        self.working: set[str] = set()
-        self.replies: dict[str, tuple[int, bytes]] = {}
-        self.changed = asyncio.Event()
+    changes_state: bool
+    working: set[str] = set()
+    replies: dict[str, tuple[int, bytes]] = {}
+    changed: asyncio.Event = field(default_factory=asyncio.Event)
 
     def add_reply(self, reply: Reply) -> None:
         if reply.status:
@@ -70,13 +71,11 @@ class PendingRequest:
 
     async def wait_for(self, nodes: Callable[[], set[str]], seconds: float) -> None:
         """Returns when all these nodes have replied, or when the time is over."""
-        try:
+        with suppress(TimeoutError):
             async with asyncio.timeout(seconds):
                 while nodes() - set(self.replies):
                     self.changed.clear()
                     await self.changed.wait()
-        except TimeoutError:
-            return
 
 
 class Membership:
@@ -180,11 +179,7 @@ class Membership:
         """Sends heartbeats, and new notices at once."""
         loop = asyncio.get_running_loop()
         while True:
-            try:
-                async with asyncio.timeout(NEWS_INTERVAL_S):
-                    await self._news_due.wait()
-            except TimeoutError:
-                pass
+            await wait_for_event(self._news_due, NEWS_INTERVAL_S)
             self._news_due.clear()
             notices, self._new_notices = self._new_notices, []
             if self._control_channel.connected:
@@ -366,10 +361,7 @@ class Membership:
             await self._control_channel.reply(
                 message, "answer", encode(Reply(VERSION, self.local_id, 0)), seconds=REPLY_TIMEOUT_S
             )
-            async with asyncio.timeout(REPLY_TIMEOUT_S):
-                return await confirmed.wait()
-        except TimeoutError:
-            return False
+            return await wait_for_event(confirmed, REPLY_TIMEOUT_S)
         finally:
             del self._confirmations[message.about]
 

@@ -11,6 +11,8 @@ import logging
 from collections.abc import Callable, Sequence
 from functools import partial
 
+from msgspec import Struct
+
 from esb.engine.delivery.batch_body import batch_id
 from esb.engine.delivery.batch_collector import BatchCollector
 from esb.engine.delivery.flow_control import FlowControl, Pause
@@ -51,16 +53,16 @@ received."""
 UNKNOWN_OUTCOME = "outcome unknown: a node may have sent it"
 
 
-class OutgoingFrame:
+class OutgoingFrame(Struct, eq=False):
     """The content of one frame for one queue. `heads` are the rows that were due; the others follow them in the order
     of their key."""
 
-    def __init__(self, queue: str) -> None:
-        self.queue = queue
-        self.rows: list[StoredDelivery] = []
-        self.heads: list[StoredDelivery] = []
-        self.deliveries: list[WireDelivery] = []
-        self._size = self._metadata_size = 0
+    queue: str
+    rows: list[StoredDelivery] = []
+    heads: list[StoredDelivery] = []
+    deliveries: list[WireDelivery] = []
+    _size: int = 0
+    _metadata_size: int = 0
 
     @property
     def is_full(self) -> bool:

@@ -21,7 +21,7 @@ from esb.engine.store.staged.topic_events import Event, SubscriptionSpec, read_e
 from esb.engine.store.store import Store
 from esb.engine.tasks import Tasks
 from esb.errors import EsbError, StoreError, describe
-from esb.features.cluster.rabbitmq.connect import CONNECTION_ERRORS, Server, is_cancelled, raise_if_cancelled
+from esb.features.cluster.rabbitmq.connect import CONNECTION_ERRORS, Server, raise_if_cancelled
 from esb.features.cluster.rabbitmq.event_format import BrokerEvent
 from esb.features.cluster.rabbitmq.topic_exchange import (
     SubscriptionEvents,
@@ -110,8 +110,7 @@ class TopicBridge(Struct, frozen=True):
                             raise_if_cancelled()
                             events = await reader.events()
             except asyncio.CancelledError:
-                if is_cancelled():
-                    raise
+                raise_if_cancelled()
                 reason = "the connection was lost"
             except (*CONNECTION_ERRORS, TimeoutError, StoreError) as error:
                 reason = self.server.without_password(describe(error))
@@ -133,8 +132,7 @@ class TopicBridge(Struct, frozen=True):
                             await self._retry_event(topic_exchange, seq, reason)
                     await self._report_refused()
             except asyncio.CancelledError:
-                if is_cancelled():
-                    raise
+                raise_if_cancelled()
             except (*CONNECTION_ERRORS, TimeoutError, StoreError) as error:
                 log.info("refused events wait: %s", self.server.without_password(describe(error)))
             raise_if_cancelled()
@@ -171,8 +169,7 @@ class TopicBridge(Struct, frozen=True):
                         raise_if_cancelled()
                         await asyncio.sleep(RETRY_DELAY_S)
             except asyncio.CancelledError:
-                if is_cancelled():
-                    raise
+                raise_if_cancelled()
             except (*CONNECTION_ERRORS, TimeoutError) as error:
                 log.debug("the backlog of subscriptions cannot be read: %s", describe(error))
             raise_if_cancelled()

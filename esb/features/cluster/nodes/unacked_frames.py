@@ -6,22 +6,21 @@ import asyncio
 import itertools
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 
+from msgspec import Struct
+
 from esb.engine.store.records import DeliveryState
 from esb.features.cluster.nodes.receipts import SendingKey, sending_key
 from esb.features.cluster.rabbitmq.interfaces import ReceivedFrame
 from esb.features.cluster.rabbitmq.wire_format import WireDelivery
 
 
-class UnackedFrame:
+class UnackedFrame(Struct, eq=False):
     """A frame and the number of its deliveries without an outcome. `received_at` is the time of the event loop."""
 
-    __slots__ = ("frame", "node", "received_at", "remaining")
-
-    def __init__(self, frame: ReceivedFrame, node: str, remaining: int, received_at: float) -> None:
-        self.frame = frame
-        self.node = node
-        self.remaining = remaining
-        self.received_at = received_at
+    frame: ReceivedFrame
+    node: str
+    remaining: int
+    received_at: float
 
 
 class UnackedFrames:

@@ -22,6 +22,7 @@ import aio_pika
 import aiormq
 from aio_pika.abc import AbstractChannel, AbstractConnection
 
+from esb.clock import wait_for_event
 from esb.engine.peers import Disconnected
 from esb.errors import StoreError, describe
 from esb.features.cluster.rabbitmq.connect import (
@@ -29,8 +30,8 @@ from esb.features.cluster.rabbitmq.connect import (
     CONNECTION_ERRORS,
     ReopenedChannel,
     Server,
+    close_quietly,
     is_blocked,
-    is_cancelled,
     keeping_cancellation,
     naming_closure,
     open_channel,
@@ -277,8 +278,7 @@ class RabbitMQBroker:
         except TimeoutError as error:
             raise Unconfirmed(f"no confirm within {CONFIRM_TIMEOUT_S:.0f} s") from error
         except asyncio.CancelledError as error:
-            if is_cancelled():
-                raise
+            raise_if_cancelled()
             self._drop_publisher()
             raise Unconfirmed("the connection was lost") from error
         except CONNECTION_ERRORS as error:
@@ -363,8 +363,7 @@ class RabbitMQBroker:
                 raise ConnectionError("the connection was lost")
             except asyncio.CancelledError:
                 await self._close()
-                if is_cancelled():
-                    raise
+                raise_if_cancelled()
                 reason = "the connection was lost"
             except StoreError:
                 await self._close()
@@ -394,13 +393,9 @@ class RabbitMQBroker:
 
     async def wait_until_unique(self) -> None:
         while not self._is_checked.is_set():
-            try:
-                async with asyncio.timeout(START_TIMEOUT_S):
-                    await self._is_checked.wait()
-            except TimeoutError:
-                if not self._has_duplicate:
-                    self._health("broker", "degraded", "no response yet: deliveries wait in the outbox")
-                    return
+            if not await wait_for_event(self._is_checked, START_TIMEOUT_S) and not self._has_duplicate:
+                self._health("broker", "degraded", "no response yet: deliveries wait in the outbox")
+                return
 
     def _is_duplicate_too_long(self) -> bool:
         timeout = max(DUPLICATE_TIMEOUT_S, DUPLICATE_HEARTBEATS * self._server.heartbeat)
@@ -440,9 +435,7 @@ class RabbitMQBroker:
         """Checks queues, locks and consumers regularly, so that a queue that was deleted is declared again. Returns
         when a connection is lost."""
         while all(not item.is_closed for item in self._connections) and self._can_publish():
-            with suppress(TimeoutError):
-                async with asyncio.timeout(CHECK_INTERVAL_S):
-                    await self._changed.wait()
+            await wait_for_event(self._changed, CHECK_INTERVAL_S)
             self._changed.clear()  # a change from here on wakes the next pass
             if any(item.is_closed for item in self._connections) or not self._can_publish():
                 return
@@ -477,9 +470,8 @@ class RabbitMQBroker:
         self._consumers.on_disconnected()
         connections, self._connections = self._connections, []
         for connection in connections:
-            with suppress(*CONNECTION_ERRORS, TimeoutError, asyncio.CancelledError), naming_closure():
-                async with asyncio.timeout(2):
-                    await connection.close()
+            with suppress(asyncio.CancelledError):
+                await close_quietly(connection)
 
 
 async def _ignore_queues(queues: Any) -> None:

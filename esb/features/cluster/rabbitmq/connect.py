@@ -12,7 +12,7 @@ from __future__ import annotations
 import asyncio
 import ssl
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
 from urllib.parse import unquote
@@ -29,6 +29,7 @@ from esb.message.masking.secret_search import search_for
 from esb.network.egress import check_egress
 from esb.network.tls import client_context
 
+CLOSE_TIMEOUT_S = 2.0
 HEARTBEAT_S = 10
 """Seconds between two heartbeats. A connection without any for twice as long is lost."""
 
@@ -226,3 +227,10 @@ def is_cancelled() -> bool:
     """Whether this task itself was cancelled. aio-pika raises CancelledError for a lost connection too."""
     task = asyncio.current_task()
     return task is not None and bool(task.cancelling())
+
+
+async def close_quietly(opened: AbstractConnection | AbstractChannel, seconds: float = CLOSE_TIMEOUT_S) -> None:
+    """Closes a connection or a channel, which may be lost already or may not respond."""
+    with suppress(*CONNECTION_ERRORS, TimeoutError), naming_closure():
+        async with asyncio.timeout(seconds):
+            await opened.close()

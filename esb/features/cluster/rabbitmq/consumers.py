@@ -10,15 +10,17 @@ from typing import Any
 
 import aiormq
 from aio_pika.abc import AbstractChannel, AbstractConnection, AbstractIncomingMessage
+from msgspec import Struct
 
 from esb.errors import describe
 from esb.features.cluster.rabbitmq.connect import (
     CONNECT_TIMEOUT_S,
     CONNECTION_ERRORS,
-    is_cancelled,
+    close_quietly,
     keeping_cancellation,
     naming_closure,
     open_channel,
+    raise_if_cancelled,
 )
 from esb.features.cluster.rabbitmq.interfaces import FrameHandler, ReceivedFrame
 
@@ -33,21 +35,20 @@ REFUSED_DELAY_S = 30.0
 """Seconds before a queue that the broker refuses is tried again."""
 
 
-class QueueConsumer:
+class QueueConsumer(Struct, eq=False):
     """The consumer of one queue, over all connections. `generation` counts its channels, so that a delivery tag is used
     only on the channel that it came from."""
 
-    def __init__(self, queue: str, handler: FrameHandler, prefetch: int) -> None:
-        self.queue = queue
-        self.handler = handler
-        self.prefetch = prefetch
-        self.channel: AbstractChannel | None = None
-        self.generation = 0
-        self.is_wanted = True
-        self.tag = ""
-        self.unanswered = 0
-        self.problem = ""
-        self.retry_at = 0.0
+    queue: str
+    handler: FrameHandler
+    prefetch: int
+    channel: AbstractChannel | None = None
+    generation: int = 0
+    is_wanted: bool = True
+    tag: str = ""
+    unanswered: int = 0
+    problem: str = ""
+    retry_at: float = 0.0
 
     @property
     def is_open(self) -> bool:
@@ -128,8 +129,7 @@ class Consumers:
             with naming_closure():
                 await call(await consumer.channel.get_underlay_channel())
         except asyncio.CancelledError:
-            if is_cancelled():
-                raise
+            raise_if_cancelled()
         except CONNECTION_ERRORS as error:
             log.info("an acknowledgement of %s was lost: %s", frame.queue, describe(error))
 
@@ -229,10 +229,4 @@ class Consumers:
         consumer.tag = ""
         consumer.generation += 1
         if channel is not None:
-            await _close_channel(channel)
-
-
-async def _close_channel(channel: AbstractChannel) -> None:
-    with suppress(*CONNECTION_ERRORS, TimeoutError), naming_closure():
-        async with asyncio.timeout(CONNECT_TIMEOUT_S):
-            await channel.close()
+            await close_quietly(channel, CONNECT_TIMEOUT_S)

@@ -17,12 +17,14 @@ import aio_pika
 import aiormq
 from aio_pika.abc import AbstractChannel, AbstractConnection, AbstractExchange, AbstractIncomingMessage
 
+from esb.clock import wait_for_event
 from esb.engine.peers import Disconnected
 from esb.errors import describe
 from esb.features.cluster.rabbitmq.connect import (
     CONNECT_TIMEOUT_S,
     CONNECTION_ERRORS,
     Server,
+    close_quietly,
     is_blocked,
     is_cancelled,
     naming_closure,
@@ -112,8 +114,7 @@ class RabbitMQControlChannel:
                     await exchange.publish(message, routing_key=key, mandatory=False)
             raise_if_cancelled()
         except asyncio.CancelledError as error:
-            if is_cancelled():
-                raise
+            raise_if_cancelled()
             self.reconnect()
             raise Disconnected("the connection was lost") from error
         except (*CONNECTION_ERRORS, TimeoutError) as error:
@@ -152,9 +153,7 @@ class RabbitMQControlChannel:
         """Returns when the connection is lost. A broker that is short of memory or disk keeps it open; `on_connected`
         is called again once it reads, because no node received the messages in between."""
         while not self._lost.is_set():
-            with suppress(TimeoutError):
-                async with asyncio.timeout(BLOCKED_POLL_S):
-                    await self._lost.wait()
+            await wait_for_event(self._lost, BLOCKED_POLL_S)
             if self._was_blocked and not await self._is_blocked():
                 self._was_blocked = False
                 await self.on_connected()
@@ -219,9 +218,8 @@ class RabbitMQControlChannel:
         self._exchange = self._channel = None
         connection, self._connection = self._connection, None
         if connection is not None:
-            with suppress(*CONNECTION_ERRORS, TimeoutError, asyncio.CancelledError), naming_closure():
-                async with asyncio.timeout(2):
-                    await connection.close()
+            with suppress(asyncio.CancelledError):
+                await close_quietly(connection)
 
 
 async def _ignore_message(message: ControlMessage) -> None:

@@ -13,7 +13,7 @@ import msgspec
 from msgspec import Struct
 
 from esb.engine.peers import Notice
-from esb.errors import DecodeError
+from esb.features.cluster.rabbitmq.wire_format import decode_versioned
 
 VERSION = 1
 
@@ -65,11 +65,4 @@ encode = msgspec.msgpack.Encoder().encode
 
 def decode(kind: type[S], data: bytes) -> S:
     """Decodes a message. Raises DecodeError for other content and for a newer version."""
-    name = kind.__name__.lower()
-    try:
-        message = msgspec.msgpack.decode(data, type=kind)
-    except (msgspec.DecodeError, UnicodeDecodeError) as error:
-        raise DecodeError(f"not a {name}: {error}", code="M297") from error
-    if message.version > VERSION:
-        raise DecodeError(f"a {name} of version {message.version}: this esb reads {VERSION}", code="M297")
-    return message
+    return decode_versioned(msgspec.msgpack.Decoder(kind).decode, data, kind.__name__.lower(), VERSION)

@@ -14,10 +14,11 @@ from esb.features.cluster.rabbitmq.connect import (
     CONNECTION_ERRORS,
     ReopenedChannel,
     Server,
-    is_cancelled,
+    close_quietly,
     keeping_cancellation,
     naming_closure,
     open_connection,
+    raise_if_cancelled,
 )
 from esb.features.cluster.rabbitmq.interfaces import MarkUnavailable
 from esb.features.cluster.rabbitmq.topology import MARK_ARGUMENTS
@@ -25,7 +26,6 @@ from esb.features.cluster.rabbitmq.topology import MARK_ARGUMENTS
 EMPTY_WAIT_S, EMPTY_POLL_S = 2.0, 0.05
 """Seconds for which an empty queue is read again, and between two reads. A queue looks empty while another reader holds
 its record."""
-CLOSE_TIMEOUT_S = 2.0
 
 
 async def read_mark(server: Server, host: int, queue: str, *, may_declare: bool) -> bytes | None:
@@ -41,8 +41,7 @@ async def read_mark(server: Server, host: int, queue: str, *, may_declare: bool)
                 connection = await open_connection(server, host, f"esb {queue}")
                 return await _read_queue(ReopenedChannel(connection), queue, may_declare=may_declare)
     except asyncio.CancelledError:
-        if is_cancelled():
-            raise
+        raise_if_cancelled()
         raise MarkUnavailable("the connection was lost") from None
     except TimeoutError:
         raise MarkUnavailable(f"queue {queue} does not respond") from None
@@ -50,9 +49,8 @@ async def read_mark(server: Server, host: int, queue: str, *, may_declare: bool)
         raise MarkUnavailable(server.without_password(describe(error))) from error
     finally:
         if connection is not None:
-            with keeping_cancellation(), suppress(*CONNECTION_ERRORS, asyncio.CancelledError), naming_closure():
-                async with asyncio.timeout(CLOSE_TIMEOUT_S):
-                    await connection.close()
+            with keeping_cancellation(), suppress(asyncio.CancelledError):
+                await close_quietly(connection)
 
 
 async def _read_queue(channel: ReopenedChannel, name: str, *, may_declare: bool) -> bytes | None:

@@ -16,10 +16,8 @@ from aio_pika.abc import AbstractChannel, AbstractExchange, AbstractIncomingMess
 
 from esb.features.cluster.rabbitmq.connect import (
     CONNECT_TIMEOUT_S,
-    CONNECTION_ERRORS,
     Server,
-    is_cancelled,
-    naming_closure,
+    close_quietly,
     open_channel,
     open_connection,
     raise_if_cancelled,
@@ -110,8 +108,7 @@ class TopicExchange:
             async with asyncio.timeout(CONFIRM_TIMEOUT_S):
                 await asyncio.gather(*(self._exchange.publish(*item, mandatory=False) for item in batch))
         except asyncio.CancelledError as error:
-            if is_cancelled():
-                raise
+            raise_if_cancelled()
             raise ConnectionError("the connection was lost") from error
 
 
@@ -237,8 +234,6 @@ async def _open_channel(server: Server, number: int, name: str) -> AsyncIterator
             raise_if_cancelled()
             yield channel
         finally:
-            with suppress(*CONNECTION_ERRORS, TimeoutError), naming_closure():
-                async with asyncio.timeout(2):
-                    await connection.close()
+            await close_quietly(connection)
     finally:
         raise_if_cancelled()

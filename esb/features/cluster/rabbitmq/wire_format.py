@@ -8,7 +8,7 @@ one is refused.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from typing import TypeVar
+from typing import Protocol, TypeVar
 
 import msgspec
 from msgspec import Struct
@@ -117,7 +117,12 @@ class ReceiptFrame(Struct, frozen=True, array_like=True):
     receipts: Sequence[DeliveryReceipt]
 
 
-F = TypeVar("F", DeliveryFrame, ReceiptFrame)
+class Versioned(Protocol):
+    @property
+    def version(self) -> int: ...
+
+
+F = TypeVar("F", bound=Versioned)
 
 _encode = msgspec.msgpack.Encoder(enc_hook=str).encode
 _decode_deliveries = msgspec.msgpack.Decoder(DeliveryFrame).decode
@@ -194,7 +199,7 @@ def encode_deliveries(node: str, target: str, deliveries: Sequence[WireDelivery]
 
 def decode_deliveries(data: bytes) -> DeliveryFrame:
     """Decodes a frame of deliveries. Raises DecodeError for other content and for a newer version."""
-    return _decode(_decode_deliveries, data, "deliveries")
+    return decode_versioned(_decode_deliveries, data, "frame of deliveries")
 
 
 def encode_receipts(node: str, receipts: Sequence[DeliveryReceipt]) -> bytes:
@@ -204,14 +209,15 @@ def encode_receipts(node: str, receipts: Sequence[DeliveryReceipt]) -> bytes:
 
 def decode_receipts(data: bytes) -> ReceiptFrame:
     """Decodes a frame of receipts. Raises DecodeError for other content and for a newer version."""
-    return _decode(_decode_receipts, data, "receipts")
+    return decode_versioned(_decode_receipts, data, "frame of receipts")
 
 
-def _decode(decode: Callable[[bytes], F], data: bytes, content: str) -> F:
+def decode_versioned(decode: Callable[[bytes], F], data: bytes, name: str, version: int = VERSION) -> F:
+    """Raises DecodeError for other bytes, and for a version newer than this one."""
     try:
-        frame = decode(data)
+        found = decode(data)
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
-        raise DecodeError(f"not a frame of {content}: {error}", code="M297") from error
-    if frame.version > VERSION:
-        raise DecodeError(f"a frame of {content} of version {frame.version}: this esb reads {VERSION}", code="M297")
-    return frame
+        raise DecodeError(f"not a {name}: {error}", code="M297") from error
+    if found.version > version:
+        raise DecodeError(f"a {name} of version {found.version}: this esb reads {version}", code="M297")
+    return found
