@@ -168,7 +168,8 @@ def _finish_search(file: Path | None, request: Mapping[str, object], last: Proof
     """A large store needs several requests for its search."""
     while not last["is_searched"]:
         print_line("the messages are erased; the search for what is left goes on", err=True)
-        last = call_api(file, "POST", "/subject/search", request)
+        response: Proof = call_api(file, "POST", "/subject/search", request)
+        last = response
     return last
 
 

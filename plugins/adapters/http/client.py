@@ -13,9 +13,9 @@ from base64 import b64encode
 from collections import defaultdict, deque
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import suppress
-from functools import lru_cache, partial
+from functools import lru_cache
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, cast
+from typing import Final, cast
 from urllib.parse import urlencode
 
 from esb_plugins.adapters.http.address import Origin, parse_origin, split_url
@@ -24,11 +24,7 @@ from esb_plugins.adapters.http.options import CONTROL_CHARACTER
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb import Context, Decompressor, Rejected, Tls, Unavailable, check_egress, connect_socket, unreachable
-
-if TYPE_CHECKING:
-    from esb_plugins.adapters.http.poll_options import HttpPoll
-    from esb_plugins.adapters.http.target_options import HttpTarget
+from esb import Decompressor, Rejected, Tls, Unavailable, check_egress, connect_socket, unreachable
 
 _PACKED_BEGINS: Final = (b"\x1f\x8b", b"x\x01", b"x\x9c", b"x\xda")
 
@@ -134,14 +130,6 @@ class ClientSettings(Struct, frozen=True):
     close_notify: bool | None = None
     keeps_content: bool = False
     """Whether a response keeps its Content-Encoding."""
-
-    @classmethod
-    def of(cls, options: HttpTarget | HttpPoll, context: Context) -> ClientSettings:
-        """The settings that the target and the source `poll` both have."""
-        files = (options.ca, options.cert, options.key)
-        ca, cert, key = (None if path is None else str(context.folder / path) for path in files)
-        login = None if options.proxy_login is None else partial(context.secret, options.proxy_login)
-        return cls(ca=ca, cert=cert, key=key, proxy=options.proxy, proxy_login=login, close_notify=options.close_notify)
 
     def for_strangers(self) -> ClientSettings:
         """The settings for a server that a redirect names: it gets no client certificate."""

@@ -21,7 +21,8 @@ from esb_plugins.adapters.http.call_url import (
     split_call,
     with_secrets,
 )
-from esb_plugins.adapters.http.client import Client, ClientSettings, post_form, unpack
+from esb_plugins.adapters.http.client import Client, post_form, unpack
+from esb_plugins.adapters.http.client_settings import read_settings
 from esb_plugins.adapters.http.connection import Response
 from esb_plugins.adapters.http.outcome import OutcomeClassifier, classify_response, delivery_error, without_part
 from esb_plugins.adapters.http.page_requests import for_page, page_receipt
@@ -341,7 +342,7 @@ async def open_target(options: HttpTarget, context: Context) -> AsyncIterator[Ht
     check_options(options)
     classifier = OutcomeClassifier(options, context, only_reads=_only_reads(options))
     settings = replace(
-        ClientSettings.of(options, context), connect=float(options.connect), keeps_content=options.passes_requests
+        read_settings(options, context), connect=float(options.connect), keeps_content=options.passes_requests
     )
     async with Client(settings) as client, Client(settings.for_strangers()) as plain:
         if context.auth is not None:
