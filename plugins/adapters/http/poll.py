@@ -9,7 +9,6 @@ from contextlib import asynccontextmanager
 from functools import partial
 from typing import Final
 
-from esb_plugins.adapters.http.client_settings import read_settings
 from esb_plugins.adapters.http.peers import poll_peer
 from esb_plugins.adapters.http.poll_options import HttpPoll, check_options
 from esb_plugins.adapters.http.poll_request import body_warnings
@@ -20,6 +19,7 @@ from esb import Component, Context, Reach, Remote, Sample, Source
 @asynccontextmanager
 async def open_source(options: HttpPoll, context: Context) -> AsyncIterator[Source]:
     from esb_plugins.adapters.http.client import Client, post_form
+    from esb_plugins.adapters.http.client_settings import read_settings
     from esb_plugins.adapters.http.poller import HttpPoller
     from esb_plugins.adapters.http.session import open_session
     from esb_plugins.adapters.http.source_client import SourceClient
