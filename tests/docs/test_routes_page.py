@@ -23,12 +23,12 @@ from esb.cli.docs import find_text
 from esb.config.loader import load_with_problems
 
 PAGE = ROOT / "docs" / "getting-started" / "routes.md"
-TOP, SECRETS, ROUTE, CASES, MAPS, TABLE, ALERT, PRICES, ORDERS, LOOKUP = (
+TOP, SECRETS, ROUTE, CASES, MAPS, CODES, TABLE, ALERT, PRICES, ORDERS, LOOKUP = (
     block.text for block in blocks(PAGE) if block.kind == "toml"
 )
 (COUNTRIES,) = (block for block in blocks(PAGE) if block.file)
 README = next(block.text for block in blocks(ROOT / "README.md") if block.kind == "toml")
-FRAME = TOP + SECRETS + 'mq = "env:MQ_PASSWORD"\n'
+FRAME = TOP + SECRETS + "".join(f'{name} = "env:{name.upper()}_PASSWORD"\n' for name in ("mq", "sftp", "api"))
 FOLDER = '[route.a]\nfrom = { file = "in" }\n'
 READ_XML = '{ read = "xml", arrays = ["Order.Line[*]"] }'
 WRITE = '{ write = "json" }'
@@ -50,7 +50,10 @@ def with_steps(*steps: str) -> str:
 
 def list_fragments() -> Iterator[str]:
     """Each block and each row of a table, with what the page leaves out around it."""
-    (json, plain_csv, csv, appended, xml), (rows, lines, mapped, enrich) = list_rows("Formats"), list_rows("Steps")
+    (json, plain_csv, csv, appended, xml), (rows, lines, keep, change, mapped, enrich) = (
+        list_rows("Formats"),
+        list_rows("Steps"),
+    )
     insert, upsert, query, *others = ("\n".join(row) + "\n" for row in list_rows("Targets"))
     yield ROUTE + ALERT
     yield f'{FOLDER}do = [{{ read = "json" }}]\n{CASES}{folders("review", "erp")}'
@@ -60,6 +63,9 @@ def list_fragments() -> Iterator[str]:
     yield with_steps(*json)
     yield with_steps(*plain_csv)
     yield with_steps(*csv, *rows, *appended) + 'name = "all.csv"\nappend = true\n'
+    yield with_steps(json[0], *keep, *change, WRITE)
+    (lookup,) = re.findall(r"`(lookup\(.*?)`", PAGE.read_text())
+    yield with_steps(json[0], *mapped, WRITE) + f"{CODES}[map.order]\nname = '{lookup}'\n"
     yield with_steps(*xml, *lines, WRITE)
     yield with_steps(*xml, *mapped, WRITE) + MAPS
     yield with_steps(json[0], *enrich, WRITE) + f"[target.stock]\n{query}"
@@ -72,9 +78,9 @@ def list_fragments() -> Iterator[str]:
 @pytest.mark.parametrize("text", [README, PRICES, ORDERS, LOOKUP, *(FRAME + text for text in list_fragments())])
 def test_an_example_has_no_error_and_no_warning(text: str, tmp_path: Path) -> None:
     (tmp_path / "routes.toml").write_text(text)
-    if "countries.csv" in text:
-        (tmp_path / "lookups").mkdir()
-        (tmp_path / COUNTRIES.file).write_text(COUNTRIES.text)
+    (tmp_path / "lookups").mkdir()
+    (tmp_path / COUNTRIES.file).write_text(COUNTRIES.text)
+    (tmp_path / "lookups" / "products.csv").write_text("sku,name\nA1,Door\n")
     _, problems = load_with_problems(tmp_path / "routes.toml", registry(), {})
     assert [str(problem) for problem in problems] == []
 
