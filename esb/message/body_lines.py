@@ -67,20 +67,20 @@ class BodyLines(Struct, frozen=True):
         """The number of lines without the header."""
         return max(self.data.count(b"\n", self.header if self.is_certain else self.head), 1)
 
-    def has_other_header(self, begin: bytes) -> bool:
-        """Whether these lines have another header of CSV than the file with this beginning."""
-        return self.is_certain and bool(begin) and _find_header(begin)[1] != _find_header(self.data)[1]
+    def fits(self, begin: bytes) -> bool:
+        """Whether these lines are known to be CSV with the header of the file that has this beginning."""
+        return self.is_certain and (not begin or _find_header(begin)[1] == _find_header(self.data)[1])
 
     def behind(self, begin: bytes, *, is_mixed: bool = False) -> bytes:
-        """The bytes to add to the file with this beginning. A file that `is_mixed` has several headers, so that rows
-        without their own could stand under the wrong one."""
+        """The bytes to add to the file with this beginning. A file that `is_mixed` may have several headers, so that
+        rows without their own could stand under the wrong one."""
         if not begin:
             return self.data
         if self.header and self.is_certain:
-            if not is_mixed and not self.has_other_header(begin):
+            if not is_mixed and self.fits(begin):
                 return self.data[self.header :]
-            remedy = f"give the write its columns, or {_EACH}"
-            note_guess("messages with different columns repeat their headers in one file", remedy, is_notice=True)
+            remedy = f"give the write its columns and move the file away, or {_EACH}"
+            note_guess("messages repeat their header in a file that may have different columns", remedy, is_notice=True)
         elif 0 < self.header < len(self.data) and _find_header(begin)[1] == _find_header(self.data)[1]:
             remedy = f"read the body as CSV, and leave header = true out of its write; {_EACH}"
             note_guess("the first line of a CSV file is repeated with each message", remedy, is_notice=True)

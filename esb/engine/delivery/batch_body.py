@@ -131,7 +131,7 @@ class _Lines:
         lines = [BodyLines.of(delivery, body) for delivery, body in zip(deliveries, bodies, strict=True) if body]
         begin = lines[0].data if lines else b""
         heads = {body[: delivery.head] for delivery, body in zip(deliveries, bodies, strict=True)}
-        if len(heads) > 1 or any(item.has_other_header(begin) for item in lines):
+        if len(heads) > 1 or (any(it.is_certain for it in lines) and not all(it.fits(begin) for it in lines)):
             raise Rejected("the bodies of the batch begin with different headers", code="D640")
         content = begin + b"".join(item.behind(begin) for item in lines[1:])
         return Joined(content, deliveries[0].media_type, deliveries[0].head)

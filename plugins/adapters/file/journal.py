@@ -271,14 +271,16 @@ class Journal:
         return entries
 
     def _is_mixed(self, lines: BodyLines, begin: bytes) -> bool:
-        """Whether the file with this beginning has several headers, once it has these lines. An empty file beside the
-        journal remembers that."""
-        marker = self._journal.with_suffix(".mixed")
-        if not begin:
-            marker.unlink(missing_ok=True)
-        elif lines.has_other_header(begin):
-            _create_file(marker)
-        return marker.exists()
+        """Whether the file with this beginning may have several headers, once it has these lines. An empty file beside
+        the journal vouches for one header, so a file that an earlier release has filled counts as mixed."""
+        marker = self._journal.with_suffix(".header")
+        if lines.fits(begin):
+            if not begin or self._last_entry is None:
+                _create_file(marker)
+        elif marker.exists():
+            marker.unlink()
+            durable_files.sync_folder(marker.parent)
+        return not marker.exists()
 
     def _confirm(self) -> None:
         """Records that the last lines are on disk, in case their file is moved away before the next start. No fsync is
@@ -344,7 +346,7 @@ def _lay_out(
     for item in chain([first], following):
         count = item.count
         is_full = last.end > limit or (names is not None and names.is_full(last.lines, count))
-        is_other = item.data[: item.head] not in heads or (not is_mixed and item.has_other_header(begin))
+        is_other = item.data[: item.head] not in heads or (not is_mixed and not item.fits(begin))
         if entries and (is_full or item.delivery_id in entries or is_other):
             break
         pieces.append(piece := item.behind(begin, is_mixed=is_mixed))

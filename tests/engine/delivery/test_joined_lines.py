@@ -14,7 +14,8 @@ from support.plugin_context import FakeServices, make_context, options_of
 from support.remote_folders import COMPONENTS
 from support.waiting import until
 
-from esb import BodyLines, Delivery, Incoming
+from esb import BodyLines, Delivery, Incoming, Rejected
+from esb.engine.delivery.batch_body import _Lines
 from esb.message.guesses import noting_guesses
 
 TARGETS = {
@@ -102,11 +103,11 @@ async def test_rows_of_a_part_with_many_get_one_header(tmp_path: Path) -> None:
         await until(lambda: (file := tmp_path / "out/all.csv").exists() and file.read_bytes() == ROWS)
 
 
-async def append(folder: Path, first_id: int, *bodies: bytes) -> list[str]:
+async def append(folder: Path, first_id: int, *bodies: bytes, joining: str = "header") -> list[str]:
     """Appends CSV with a new target, as after a restart. Returns the notices."""
     common: dict[str, Any] = {"message_id": "m", "route": "r", "target": "t", "values": {"name": "a"}}
     deliveries = {
-        at: Delivery(id=str(at), content=body, joining="header", **common) for at, body in enumerate(bodies, first_id)
+        at: Delivery(id=str(at), content=body, joining=joining, **common) for at, body in enumerate(bodies, first_id)
     }
     component, found = COMPONENTS["target", "file"], []
     with noting_guesses(found.append):
@@ -125,6 +126,27 @@ async def test_no_row_stands_under_another_header_and_a_new_file_has_one_again(t
     (tmp_path / "a").rename(tmp_path / "yesterday")
     assert await append(tmp_path, 6, b"b\n7\n", b"b\n8\n") == []
     assert (tmp_path / "a").read_bytes() == b"b\n7\n8\n"
+
+
+@pytest.mark.parametrize("first", ["header", ""], ids=["another route", "an earlier release"])
+async def test_rows_keep_their_header_behind_lines_of_unknown_columns(tmp_path: Path, first: str) -> None:
+    await append(tmp_path, 0, b"a\n1\n", joining=first)
+    await append(tmp_path, 1, b"b\n2\n", joining="")
+    assert await append(tmp_path, 2, b"a\n3\n")
+    assert (tmp_path / "a").read_bytes() == b"a\n1\nb\n2\na\n3\n"
+
+
+async def test_a_file_that_a_person_has_begun_keeps_its_one_header(tmp_path: Path) -> None:
+    (tmp_path / "a").write_bytes(b"a\n1\n")
+    assert await append(tmp_path, 0, b"a\n2\n") + await append(tmp_path, 1, b"a\n3\n") == []
+    assert (tmp_path / "a").read_bytes() == b"a\n1\n2\n3\n"
+
+
+async def test_a_batch_leaves_out_no_header_behind_lines_of_unknown_columns() -> None:
+    bodies = [b"a\n1\n", b"b\n2\n", b"a\n3\n"]
+    common: dict[str, Any] = {"id": "d", "message_id": "m", "route": "r", "target": "t"}
+    with pytest.raises(Rejected, match="different headers"):
+        await _Lines().join("t", [Delivery(joining=it, **common) for it in ("header", "", "header")], bodies)
 
 
 @pytest.mark.parametrize("body", [b"", b"{\n", b"[1]\n[2]\n", b"\xff\xfe\n", b"[" * 5000 + b"\n" + b"]" * 4999])
