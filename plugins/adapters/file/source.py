@@ -23,7 +23,14 @@ from esb_plugins.adapters.file.triggers import claim_release, find_releases, fin
 from esb_plugins.file_kit import file_names, source_rules
 from esb_plugins.file_kit.archives import Unpack
 from esb_plugins.file_kit.file_names import check_match, display_name
-from esb_plugins.file_kit.file_order import Order, latest_readable, order_warnings, runs_in_order
+from esb_plugins.file_kit.file_order import (
+    HELD_AFTER_S,
+    HOLDS_UP,
+    Order,
+    latest_readable,
+    order_warnings,
+    runs_in_order,
+)
 from esb_plugins.file_kit.markers import Trigger, check_trigger
 from esb_plugins.file_kit.source_rules import RECHECK_FACTOR, TODAY_PLACEHOLDER
 from esb_plugins.file_kit.unpacking import check_unpack, file_fields, limits_of
@@ -358,6 +365,10 @@ class FileSource:
         since = self._unchanged_since = {key: self._unchanged_since.get(key, now) for key in keys}
         unsettled = {key for key, time in since.items() if max(begun - time, 0) < self._options.settled}
         latest = latest_readable((item.mtime for _, item in unsettled), self._options.order)
+        overdue = begun - self._options.settled - HELD_AFTER_S
+        if any(item.mtime > latest and time <= overdue for (_, item), time in since.items()):
+            place, oldest = min(unsettled, key=lambda key: key[1].mtime)
+            self._pass_over(place, oldest.name, HOLDS_UP)
         return present, {
             folder: [item for item in items if item.mtime <= latest and (folder, item) not in unsettled]
             for folder, items in present.items()
@@ -454,5 +465,5 @@ SOURCE = Component(
     ),
     example='from = { file = "drop", match = "*.xml", settled = "2s" }',
     placement="one node",
-    shares=lambda options: options.trigger is None,
+    shares=lambda options: options.trigger is None and options.order in ("path", "name"),
 )

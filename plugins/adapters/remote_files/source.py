@@ -25,7 +25,7 @@ from esb_plugins.adapters.remote_files.remote_file import RemoteFile, new_claim,
 from esb_plugins.adapters.remote_files.session import Entry, InUse, Refused, Session, Sessions, check_count
 from esb_plugins.file_kit import file_names, source_rules
 from esb_plugins.file_kit.file_names import display_name
-from esb_plugins.file_kit.file_order import latest_readable, runs_in_order
+from esb_plugins.file_kit.file_order import HELD_AFTER_S, HOLDS_UP, latest_readable, runs_in_order
 from esb_plugins.file_kit.markers import Trigger
 from esb_plugins.file_kit.source_rules import MAX_BATCH_FILES, UNREAD_AFTER_S
 from esb_plugins.file_kit.unpacking import remove_stale_scratch
@@ -189,6 +189,8 @@ class RemoteSource:
         wanted = {file for files in folders for file in files if self._is_wanted(file)}
         waiting = [file for file in present if file in wanted and self._is_unsettled(file, begun)]
         latest = latest_readable((file.mtime for file in waiting), self._options.order)
+        if any(file.mtime > latest and not self._is_unsettled(file, begun - HELD_AFTER_S) for file in wanted):
+            self._problems.add(min(waiting, key=lambda file: file.mtime).path, f"is not read: {HOLDS_UP}")
         readable: dict[int, list[RemoteFile]] = {}
         for number, files in enumerate(folders):
             own = [file for file in files if file in wanted]

@@ -126,6 +126,31 @@ async def test_a_newer_file_waits_until_an_older_one_has_settled(tmp_path: Path,
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("kind", ["file", "sftp"])
+async def test_an_older_file_that_holds_up_others_is_named(tmp_path: Path, kind: str) -> None:
+    clock, growing = SteppedClock(), tmp_path / "server/in" / BY_AGE[0]
+    async with folder_of(kind, tmp_path) as (place, put):
+        for name in BY_AGE:
+            put(name)
+        async with reading(kind, clock, order="mtime", settled="100s", **place) as (accept, services):
+            for size in range(2, 6):
+                (part := tmp_path / "part").write_bytes(b"d" * size)
+                os.utime(part, (1_700_000_000, 1_700_000_000))
+                part.replace(growing)
+                for step in (0, 70):
+                    clock.seconds += step
+                    polls = len(services.healths) + 2
+                    await until(lambda: len(services.healths) >= polls)  # noqa: B023
+            assert not accept.taken and "south/d is not read: it has not settled" in str(services.healths[-1])
+
+
+@pytest.mark.parametrize("order", ORDERS)
+def test_workers_do_not_divide_files_that_are_sorted_across_folders(order: str) -> None:
+    component = COMPONENTS["source", "file"]
+    assert component.shares(options_of(component, folder="in", order=order)) == (order in ("path", "name"))
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", SOURCES)
 async def test_the_order_holds_for_files_with_markers(tmp_path: Path, kind: str) -> None:
     async with folder_of(kind, tmp_path) as (place, put):
