@@ -19,7 +19,7 @@ from esb.expressions.text_functions import index_of
 from esb.expressions.tree_access import KeyAbsent, wrap_optional
 from esb.expressions.value_lists import extreme_by, filled_items
 from esb.message.element_text import element_text, operand_text
-from esb.message.value_rules import has_no_value, keys_of
+from esb.message.value_rules import has_no_value, keys_of, note_empty_key
 from esb.redaction import quoted
 
 
@@ -101,8 +101,10 @@ def index_in(scope: Any, meter: Meter, value: Any, wanted: Any, start: Any = 0) 
     return next((place for place, other in enumerate(found, begin) if other == key), -1)
 
 
-def distinct_by(scope: Any, meter: Meter, pairs: Sequence[Any], _as_texts: Any) -> list[Any]:
+def distinct_by(scope: Any, meter: Meter, pairs: Sequence[Any], may_be_empty: bool) -> list[Any]:
     """`list.distinctBy(x, x.field)`: the first item of each key, in the order of the list."""
+    if pairs and not may_be_empty:
+        note_empty_key([key for key, _ in pairs])
     firsts: dict[str, Any] = {}
     for key, (_, item) in zip(_keys_of(scope, meter, [key for key, _ in pairs]), pairs, strict=True):
         firsts.setdefault(key, item)

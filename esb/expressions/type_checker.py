@@ -256,7 +256,7 @@ class TypeChecker:
             self.add_finding(node, "E223", f"{node.name} is not written like this", usage(function))
             return node
         operand, variable, key = given
-        flag = has_default(key) if function.name == "groupBy" else _is_written_as_text(key)
+        flag = has_default(key) if function.name in ("groupBy", "distinctBy") else _is_written_as_text(key)
         if function.name == "groupBy" and self.format.applies("no value in tables"):
             key = or_null(key)
         span: dict[str, Any] = {"start": node.start, "end": node.end}

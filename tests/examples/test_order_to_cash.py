@@ -86,6 +86,8 @@ class Company:
         if kafka:
             ports["9092"] = int(kafka.address.rpartition(":")[2])
         self.bus.table.write_text(re.sub(r"(?<=127\.0\.0\.1:)\d+", lambda port: str(ports.get(port[0], 0)), PROCESS))
+        (self.folder / "contracts").mkdir(exist_ok=True)
+        (self.folder / "contracts/rows@1.toml").write_text(FILES["contracts/rows@1.toml"])
         listener = f'bus.http = "127.0.0.1:{self.partners.hook_port}"\n'
         (self.folder / "routes.run.toml").write_text(listener + SHORT_WAITS + ("" if kafka else WITHOUT_KAFKA))
 

@@ -168,6 +168,7 @@ JOINING = {
         "", None, """{ map = "m", each = '[body, {"k": 1}]', by = ['1', 'KEY'] }, { write = "json" }""", GROUP_MAP
     ),
     "groupBy": expression("size([body].groupBy(item, KEY))"),
+    "distinctBy": expression("size([body].distinctBy(item, KEY))"),
     "groupBy of two": expression("size([body].groupBy(item, [item.n, KEY]))"),
     "order_by of a target": User("", None, target="order_by = '{KEY}'"),
     "order_by of a route": User("", None, route="order_by = '{KEY}'"),
@@ -190,12 +191,12 @@ JOINING = {
 @pytest.mark.parametrize("name", JOINING)
 @pytest.mark.parametrize("has_default", [False, True])
 async def test_no_empty_key_joins_in_silence_unless_it_has_a_default(name: str, has_default: bool) -> None:
-    field = "item.k" if name.startswith(("by", "groupBy")) else "body.k"
+    field = "item.k" if name.startswith(("by", "groupBy", "distinctBy")) else "body.k"
     default = '"none"' if name in ("lookup", "enrich") else '""'
     text = JOINING[name].config().replace("KEY", f"default({field}, {default})" if has_default else field)
     text += '[lookup.blank]\ncsv = "blank.csv"\nkey = "code"\nvalue = "town"\n'
     async with open_harness(text, files=FILES | {"lookups/blank.csv": "code,town\n,Ulm\n7,Bonn\n"}) as bus:
-        for spelling in ["7", *NO_VALUES[name.endswith("of a list") :]]:
+        for spelling in ["7", *NO_VALUES[name.endswith(("of a list", "distinctBy")) :]]:
             bus.bus.notices.clear()
             await bus.send(
                 "r",
