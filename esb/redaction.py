@@ -35,7 +35,8 @@ HIDDEN: Final = "***"
 MAX_SHOWN_CHARS: Final = 40
 """Longest value that an error shows."""
 
-_URL_LOGIN: Final = re.compile(r"(?<=://)[^/@\s]+@")
+_URL_LOGIN: Final = re.compile(r"(?<=://)[^/@\s]+@(?:[^/@\s?#\"',;<]*@)*")
+"""A login ends at the last `@`, because a password may contain one."""
 _QUOTED_VALUES: Final = re.compile(r"""(?<=; it is ).*|(?<==)\(.*\)|(?<!\w)b?["'](?:.*["'](?!\w)|.*)""", re.DOTALL)
 """The value that broke a rule, a key in an error of a database, and all from the first quote to the last: a value may
 contain quotes, and a reason may be cut before the closing one."""

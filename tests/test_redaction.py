@@ -85,6 +85,7 @@ def test_a_secret_that_is_not_there_says_where_it_should_be(
         ("X-API-Key: acme.12345678", "X-API-Key: ***"),
         ("sent Bearer abcdefgh12345678 there", "sent Bearer *** there"),
         ("POST https://user:pass@erp/x failed", "POST https://***@erp/x failed"),
+        ("https://user:p@ss@erp?to=a@b.example", "https://***@erp?to=a@b.example"),
         ("error: password=hunter2, sorry", "error: password=***, sorry"),
         ("note: the password: hunter2", "note: the password: ***"),
         ('{"o:password": "x", "Card No": "4111"}', '{"o:password": "***", "Card No": "***"}'),

@@ -18,7 +18,7 @@ from esb.redaction import HIDDEN
 
 _ADDRESS: Final = re.compile(r"(?:[A-Z]+ )?\w+://")
 _HAS_CONSTANT: Final = re.compile(r"""["']|^[\d\s.+-]+$""")
-_CONDITIONS: Final = ("when", "if")
+_CONDITIONS: Final = ("when", "if", "keep")
 _NEVER_REAL: Final = frozenset({"var", "map", "set", "template", "with", "test", "user", "group"})
 """A result could show the values below these keys, or an edited text could copy them into it."""
 
@@ -35,9 +35,10 @@ class StandIn(Struct, frozen=True):
 
 def make_stand_in(file: str, mark: str, item: WrittenValue, masked: str) -> StandIn:
     """`masked` is the value as other pages show it. An address keeps its form without its login, and an expression that
-    could give a secret constant becomes the constant `***`: neither needs its real value."""
+    could give a secret constant becomes the constant `***`: neither needs its real value. A value that a result could
+    show keeps none of its text, because the mask may have missed a part of the secret."""
     text, is_copied = str(item.value), not _NEVER_REAL.isdisjoint(item.keys)
-    masked, address = HIDDEN if masked == text else masked, _ADDRESS.match(text)
+    masked, address = HIDDEN if masked == text or is_copied else masked, _ADDRESS.match(text)
     if address and masked == HIDDEN:
         masked = f"{address[0]}hidden.invalid"
     elif not (address or is_copied or item.keys[-1] in _CONDITIONS) and _HAS_CONSTANT.search(text):

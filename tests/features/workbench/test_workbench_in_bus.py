@@ -72,7 +72,8 @@ file = "forms"
 name = "{body.card}.json"
 [route.forms]
 from = { memory = "forms" }
-do = [{ read = "json", types = { card = "int" } }, { set = { "body.token" = '"Qzset7"' } }, { write = "json" }]
+do = [{ read = "json", types = { card = "int" } }, { set = { "body.token" = '"Qzset7"' } },
+  { keep = '!(body.token == "Qzkeep7")', reason = "known" }, { set = { "body.db" = 'var.db' } }, { write = "json" }]
 cases = [
   { name = "known", when = 'body.iban == "x"', to = ["hook", "files"] },
   { name = "rest", otherwise = true, to = ["postgres", "maria"] },
@@ -191,6 +192,7 @@ class TestInOneProcess:
     @pytest.mark.slow
     async def test_a_route_whose_hidden_values_have_a_form_is_tried_and_keeps_its_secrets(self, tmp_path: Path) -> None:
         text = CONFIG + PROTECTED.replace('"City"', '"name"') + WITH_FORMS + PEOPLE
+        text = text.replace("[var]", '[var]\ndb = "postgresql://erp:a@Qzrest7@127.0.0.1/erp?sig=Qzsig7"')
         async with open_page_bus(tmp_path, text, {"key": "k" * 40}) as bus:
             opened, given = await call(bus, "open", {"route": "forms"}), [sample('{"iban": "x", "card": "7"}')]
             assert "postgresql://erp@" in opened["text"] and "Qz" not in str(opened)
