@@ -163,7 +163,7 @@ def _describe_component(spec: ComponentSpec) -> dict[str, Fact]:
 
 
 def describe_inputs(config: Config) -> str:
-    """The running sources and the ports that they listen on: `orders (http POST /orders), on 127.0.0.1:8080`."""
+    """The sources that are not off, and the addresses of their listeners. A port may still be taken."""
     sources = [
         (route.name, source) for route in config.routes.values() if route.off is None for source in route.sources
     ]
@@ -175,8 +175,8 @@ def describe_inputs(config: Config) -> str:
     used = {source.option("listener") for _, source in sources}
     ports = [listener.bind for name, listener in config.listeners.items() if name in used]
     more = f" and {len(texts) - MAX_INPUTS} more" if len(texts) > MAX_INPUTS else ""
-    listening = f"; listening on {', '.join(ports)}" if ports else ""
-    return mask_login(mask(f"{', '.join(texts[:MAX_INPUTS]) or 'none'}{more}{listening}"))
+    addresses = f"; configured address: {', '.join(ports)}" if ports else ""
+    return mask_login(mask(f"{', '.join(texts[:MAX_INPUTS]) or 'none'}{more}{addresses}"))
 
 
 def describe_case(case: CaseSpec) -> dict[str, Fact]:
