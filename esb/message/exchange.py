@@ -48,6 +48,11 @@ class Exchange(Struct):
             self.address = self.secrets.hide(self.address)
             self.headers = {name: self.secrets.hide(value) for name, value in self.headers.items()}
 
+    def note_left_out(self, names: Collection[str]) -> None:
+        """Records the headers of the response that are not in the reply."""
+        if names:
+            self.headers = {**self.headers, "(left out of the response)": ", ".join(sorted(names))}
+
     def sent_secrets(self) -> SentSecrets:
         """The secrets of the request, for an adapter that adds one."""
         if self.secrets is None:

@@ -89,6 +89,7 @@ class SoapServer:
         self.port = free_port()
         self.url = f"http://127.0.0.1:{self.port}/orders"
         self.requests: list[Request] = []
+        self.headers: dict[str, str] = {}
         self.answers: list[tuple[int, bytes, str] | Callable[[Request], tuple[int, bytes, str]]] = []
 
     async def handle(self, request: web.BaseRequest) -> web.Response:
@@ -103,7 +104,7 @@ class SoapServer:
         version = "1.1" if NAMESPACES["1.1"] in root.tag else "1.2"
         answer = self.answers.pop(0) if self.answers else (200, envelope(PLACED, version), "text/xml")
         status, body, media = answer(self.requests[-1]) if callable(answer) else answer
-        return web.Response(status=status, body=body, headers={"Content-Type": media})
+        return web.Response(status=status, body=body, headers={"Content-Type": media, **self.headers})
 
 
 @asynccontextmanager

@@ -21,11 +21,17 @@ _NOT_COPIED: Final = frozenset({"content-type", "set-cookie", "proxy-authenticat
 """Headers that have a field of `Reply`, and those about the way to the backend, which is not the caller's."""
 _OF_SERVER: Final = frozenset({"content-length", "content-type", "date", "server"})
 """Headers that esb writes for its own response."""
+_USUAL: Final = re.compile(
+    r"vary|via|age|pragma|expires|cache-control|accept-ranges|nel|report-to|server-timing|x-powered-by|x-aspnet.*"
+    r"|x-(?:content-type|frame|download)-options|x-xss-protection|x-cache|strict-transport-security"
+    r"|(?:access-control|cross-origin|cf)-.*|.*-policy|.*(?:request|trace|correlation)-?id"
+)
+"""Headers for browsers, caches and logs, which most servers send with every response. Only the trace names them."""
 _MAX_LOGGED_NAMES: Final = 200
 
 
 class ResponseHeaders:
-    """The option `response_headers`. Without it the log names each header that is left out, once."""
+    """The option `response_headers`. Without it the log names each unusual header that is left out, once."""
 
     def __init__(self, patterns: Sequence[str] | None, context: Context) -> None:
         self._patterns = patterns
@@ -43,9 +49,8 @@ class ResponseHeaders:
             for name, text in response.headers.items()
             if name in listed and not CONTROL_CHARACTER.search(text)
         }
-        if left_out := sorted(others - passed.keys()):
-            exchange = delivery.exchange
-            exchange.headers = {**exchange.headers, "(left out of the response)": ", ".join(left_out)}
+        delivery.exchange.note_left_out(others - passed.keys())
+        left_out = sorted(name for name in others - _NOT_COPIED if not _USUAL.fullmatch(name))
         if self._patterns is None and not self._logged.issuperset(left_out) and len(self._logged) < _MAX_LOGGED_NAMES:
             self._logged.update(left_out)
             self._log.info(

@@ -100,7 +100,7 @@ class HttpCaller:
         self._classifier = classifier
         self._has_warned = False
         self._echoes = EchoNotice(context)
-        self._response_headers = ResponseHeaders(options.response_headers, context)
+        self.response_headers = ResponseHeaders(options.response_headers, context)
         self._has_host_from_message = not Remote.of_url(split_call(options.http)[1]).host
         self._seconds = max(context.timeout * 0.95, context.timeout - 0.5)
         self._limit = int(options.max_reply)
@@ -116,7 +116,7 @@ class HttpCaller:
         response = await self.call(delivery)
         if delivery.wants_response:
             receipt = page_receipt(delivery, response, partial(self._check, delivery), takes_part=self._options.partial)
-            return self._response_headers.add(receipt, response, delivery)
+            return self.response_headers.add(receipt, response, delivery)
         return self._check(delivery, response)
 
     async def _pass_request(self, delivery: Delivery) -> Receipt:

@@ -130,6 +130,7 @@ class SoapTarget(SoapOptions, frozen=True, forbid_unknown_fields=True, kw_only=T
             redirects=self.redirects,
             hosts=self.hosts,
             pass_headers=self.pass_headers,
+            response_headers=[],
         )
 
 

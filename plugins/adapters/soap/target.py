@@ -54,6 +54,8 @@ class SoapCaller:
                 context.auth.invalidate_token()
             raise
         receipt = with_redirects(receipt, response) if response.redirects else receipt
+        if delivery.wants_response:
+            receipt = self.http.response_headers.add(receipt, response, delivery)
         return replace(receipt, note=f"({remark}) {receipt.note}"[:1000]) if remark else receipt
 
     def _report_left(self, names: Sequence[str]) -> str:

@@ -155,6 +155,8 @@ class StompSender:
             frame = await receive_reply(client, subscription, self._options, self._context)
         finally:
             client.unsubscribe(subscription)
+        names = frame.headers.keys() - _RESERVED_HEADERS - {STATUS_HEADER}
+        delivery.exchange.note_left_out([name for name in names if not _BROKER_HEADERS.match(name)])
         return _read_reply(frame, find_media_type(frame, client.server) or "application/octet-stream")
 
     def _destination_name(self, delivery: Delivery) -> str:

@@ -14,6 +14,7 @@ from support.ports import free_port
 from support.waiting import connect_when_open, until
 
 from esb import DecodeError
+from esb.message.masking import Mask
 
 CONFIG = """
 esb = 1
@@ -175,3 +176,9 @@ def test_a_field_beside_a_file_that_cannot_be_kept_is_named() -> None:
         {"a": ["1", "2"]},
         ["the field raw", "the field long"],
     )
+
+
+def test_a_secret_field_beside_a_file_is_masked_wherever_it_stands() -> None:
+    fields = {"user[password]": "Qzword77", "mail": "Qz@example.org", "note": "it is Qzword77", "centre": "CC-1"}
+    shown = Mask(["mail"]).source({"name": "a.csv", "fields": fields})
+    assert "Qz" not in str(shown) and shown["fields"]["centre"] == "CC-1"

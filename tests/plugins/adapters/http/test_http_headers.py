@@ -207,3 +207,15 @@ async def test_each_header_of_a_response_is_passed_on_or_named(listed, caplog):
     assert receipt.reply.headers == {"etag": "1"} | ({"x-total-count": "7"} if listed else {})
     assert ("x-total-count" in delivery.exchange.headers.get("(left out of the response)", "")) == (not listed)
     assert ("x-total-count" in caplog.text) == (listed is None)
+
+
+async def test_the_log_is_silent_about_the_usual_headers_of_a_server(caplog):
+    caplog.set_level("INFO")
+    names = ["Date", "Vary", "X-Powered-By", "Set-Cookie", "Strict-Transport-Security", "Access-Control-Allow-Origin"]
+    raw = b"HTTP/1.1 200 OK\r\n" + "".join(f"{name}: 1\r\n" for name in names).encode()
+    delivery = Delivery(id="1", message_id="1", route="r", target="t", wants_response=True)
+    async with peer(raw + b"Content-Length: 0\r\n\r\n") as there:
+        given = options_of(TARGET, http=f"GET {there.url()}")
+        async with TARGET.open(given, make_context(FakeServices(), "target.t")) as target:
+            await target.deliver(delivery)
+    assert "D550" not in caplog.text and "vary" in delivery.exchange.headers["(left out of the response)"]

@@ -64,6 +64,15 @@ def read_by_zeep(port: str, operation: str, root: Any) -> Any:
         return client.wsdl.services["Orders"].ports[port].binding.get(operation).input.deserialize(root)
 
 
+async def test_the_http_headers_of_a_response_are_named_as_left_out(server):
+    server.headers = {"X-Total": "7"}
+    options = options_of(TARGET, soap="contracts/orders.wsdl", operation="PlaceOrder", url=server.url)
+    sent = Delivery(id=ID, message_id=ID, route="r", target="erp", content=ORDER.encode(), wants_response=True)
+    async with TARGET.open(options, make_context(FakeServices(folder=FOLDER), "target.erp")) as target:
+        await target.deliver(sent)
+    assert sent.exchange.headers["(left out of the response)"] == "x-total"
+
+
 @pytest.mark.parametrize(
     ("version", "media", "action"),
     [

@@ -240,6 +240,16 @@ async def test_each_request_gets_its_own_reply_also_out_of_order_and_over_two_co
         assert [receipt.reply.body for receipt in await asking] == [b"A", b"B'", b"C"]
 
 
+async def test_the_headers_of_a_reply_are_named_as_left_out(artemis, other, queue):
+    await other.subscribe(queue)
+    async with opened(TARGET, artemis.url, queue=queue, reply_to=f"{queue}.replies", answer=True) as target:
+        asking = asyncio.ensure_future(target.deliver(sent := delivery(b"a", "a")))
+        headers = (await other.received(1))[0].headers
+        await other.send(headers["reply-to"], b"A", correlation_id=headers["correlation-id"], total="7")
+        await asking
+    assert sent.exchange.headers["(left out of the response)"] == "total"
+
+
 async def test_a_route_replies_to_a_request_and_tells_the_status_of_an_invalid_one(bus, other, queue):
     text = f"""
 [route.price]
