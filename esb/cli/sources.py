@@ -82,7 +82,7 @@ def reset_source(
 ) -> None:
     """Let a source poll now, from its first page and with the values of `start`. If its `state` uses `item`, it
     recognizes the items that it has taken before. Otherwise they are delivered again, as are the rows of `sql`.
-    A RabbitMQ stream takes --set start=VALUE: an offset, a time, "earliest" or "latest".
+    A RabbitMQ stream takes --set start=VALUE: an offset, a time, "earliest" or "latest". An export runs at once.
 
     With --offset or --time, set the position of a source at its broker. Pause its route first, or stop the bus.
     Messages that are read again are delivered again, and messages that are skipped are never read."""

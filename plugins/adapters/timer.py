@@ -55,7 +55,7 @@ class Timer:
                 continue
             last = self._latest_due(due, now)
             if is_on_time or self._options.missed == "once":
-                await self._submit_tick(accept, last)
+                await self.submit_tick(accept, last)
             is_on_time = False
 
     def _latest_due(self, due: float, now: float) -> float:
@@ -79,7 +79,8 @@ class Timer:
         moment = datetime.fromtimestamp(last, UTC).astimezone(self._zone)
         return float(next(CronSim(self._options.cron, moment)).timestamp())
 
-    async def _submit_tick(self, accept: Accept, instant: float) -> None:
+    async def submit_tick(self, accept: Accept, instant: float) -> None:
+        """Submits the message of this instant, and tries again while the bus is busy."""
         name = self._options.name
         scheduled = datetime.fromtimestamp(instant, UTC)
         message = Incoming(

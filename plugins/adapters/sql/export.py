@@ -10,10 +10,12 @@ from datetime import date
 from functools import partial
 from typing import Any, Final, cast
 
+import msgspec
 from esb_plugins.adapters.sql.connecting import connected
 from esb_plugins.adapters.sql.database import Rows
 from esb_plugins.adapters.sql.options import SqlSource
 from esb_plugins.adapters.sql.pages import in_time
+from esb_plugins.adapters.sql.position import Reset
 from esb_plugins.adapters.sql.row_bodies import row_bodies
 from esb_plugins.adapters.sql.statements import without_end
 from esb_plugins.adapters.sql.zones import zones_of
@@ -43,7 +45,7 @@ _ROW_PLACE: Final = re.compile(r"body\.rows\[(\d+)\]\.?")
 
 class Export:
     """The instant of a run is committed together with its whole body. So a run that has failed is still due, also after
-    a crash."""
+    a crash. `esb sources reset` asks for a run outside the schedule."""
 
     def __init__(self, options: SqlSource, context: Context) -> None:
         self._options = options
@@ -70,7 +72,12 @@ class Export:
                 # Without an instant of an earlier run, a crash in the first run would lose that run.
                 if not _INSTANT.fullmatch(await context.checkpoint() or b""):
                     await context.save_checkpoint(repr(context.clock.now()).encode())
-                await Timer(self._schedule, context).run(cast(Accept, partial(self._submit, accept)))
+                timer, submit = Timer(self._schedule, context), cast(Accept, partial(self._submit, accept))
+                reset = await context.checkpoint("reset")
+                asked_at = msgspec.json.decode(reset, type=Reset).at / 1000 if reset else 0.0
+                if asked_at > float(await context.checkpoint() or 0):
+                    await timer.submit_tick(submit, max(asked_at, context.clock.now()))
+                await timer.run(submit)
             except (DeliveryError, StoreError) as error:
                 context.health("down", f"{error.code} {error}")
                 await context.clock.sleep(max(self._delay_s, 60.0 if isinstance(error, Unauthorized) else 0.0))

@@ -228,9 +228,9 @@ def read_position(options: SqlSource, checkpoint: bytes | None, reset: bytes | N
 def describe_position(options: SqlSource, checkpoint: bytes | None, reset: bytes | None) -> dict[str, str]:
     """The highest value that was read, for `esb sources`."""
     if options.growing is None:
-        if reset is not None:
+        if reset is not None and (options.export is None or msgspec.json.decode(reset, type=Reset).values):
             raise ValueError("only a source with growing has a position that can be reset")
-        return {"position": "in the table" if options.table else "none"}
+        return {"position": "in the table" if options.table else "none" if options.export is None else "all rows"}
     position = read_position(options, checkpoint, reset)
     mark = position.latest or position.floor
     return {options.growing: "the first row" if mark is None else mark.text}

@@ -15,6 +15,7 @@ import pytest
 from esb_plugins.adapters.sql import export, target
 from msgspec.structs import replace
 from support.bus_process import BusProcess
+from support.interchanges import control
 from support.servers.databases import PASSWORD, Server, mariadb_server, pgbouncer_server, postgresql_server, sqlite_file
 from support.servers.sshd import running_sshd
 from support.small_configs import registry, written
@@ -22,6 +23,7 @@ from support.sql_targets import delivery, opened, outcomes, response
 from support.waiting import until
 
 from esb import Rejected, Unavailable
+from esb.admin.operation.sources import reset_source
 from esb.cli import main
 from esb.config.loader import load
 from esb.features.sql_lookups import lookup_refresh
@@ -295,6 +297,21 @@ async def test_an_outage_of_two_nights_leads_to_one_file(db: Server, tmp_path: P
         await until(is_exported)
         await bus.settled()
         assert files(tmp_path / "out") == [b"id\r\n1\r\n"] and "no such table" not in health(bus)
+
+
+async def test_a_reset_exports_at_once_and_only_once(db: Server, tmp_path: Path) -> None:
+    fill(db, 1)
+    text = config(db, nightly(query="SELECT id FROM t"), f'{FOLDER}exists = "number"\n')
+    async with started(text, tmp_path) as bus:
+        await until(lambda: bus.bus.services.checkpoint("route.stock", ""))
+        bus.clock.advance(1)
+        await reset_source(control(bus), {"name": "stock"})
+        await until(lambda: files(tmp_path / "out"))
+    async with started(text, tmp_path, bus.clock) as bus:
+        await bus.advance(1)
+        assert files(tmp_path / "out") == [b"id\r\n1\r\n"]
+        bus.clock.advance(DAY_S)
+        await until(lambda: len(files(tmp_path / "out")) == 2)
 
 
 @pytest.mark.sshd
