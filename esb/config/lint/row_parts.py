@@ -117,8 +117,11 @@ def obstacles_of_target(target: TargetSpec) -> Iterator[Obstacle]:
     for key in ("batch", "limit", "ask_first", "acknowledged_within"):
         if getattr(target, key) is not None:
             yield f"{key} of {name}", f"remove {key}"
-    if target.order_by is not None and (target.order_by != "all" or target.component.heads is None):
+    if target.order_by is not None and (target.order_by != "all" or "whole lists" in target.traits):
         yield f"order_by of {name}", "remove order_by (an upsert keeps the order of its key)"
+    elif target.order_by is not None and target.component.heads is None and target.when_stuck != "skip":
+        # The later rows of a part are written before a refused row could stop them.
+        yield f"order_by of {name}", 'add when_stuck = "skip"'
     elif target.overwrites is not None and target.when_stuck != "skip":
         yield f"when_stuck of {name}", "remove when_stuck"
 

@@ -248,6 +248,7 @@ async def test_a_double_gets_each_row_alone():
         ('table = "stock"', 'table = "stock"\nbatch = { count = 5 }', "batch of"),
         ('table = "stock"', 'table = "stock"\nlimit = "5/s"', "limit of"),
         ('table = "stock"', 'table = "stock"\norder_by = "{body.sku}"', "order_by of target"),
+        ('table = "stock"', 'table = "stock"\norder_by = "all"', 'add when_stuck = "skip"'),
         ('table = "stock"', 'table = "stock"\nupsert = "sku"\nwhen_stuck = "block"', "when_stuck of"),
         ('to = ["db"]', 'to = ["route:b"]\n[route.b]\nfrom = { route = true }\nto = ["db"]', "route:b"),
     ],

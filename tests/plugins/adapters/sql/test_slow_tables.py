@@ -139,6 +139,21 @@ async def test_a_table_that_refers_to_itself_gets_the_parts_of_a_file_in_their_o
     assert counts(db) == (400, 400)
 
 
+@on("postgresql", "mariadb")
+@pytest.mark.parametrize("keys", ['upsert = "n"', 'order_by = "all"\nwhen_stuck = "skip"'], ids=["upsert", "order_by"])
+async def test_the_order_for_such_a_table_outlasts_an_outage_a_condition_and_a_bad_row(db, keys):
+    rows = [{"n": n, "above": n - 1 if n else None} for n in range(60)]
+    rows.insert(15, {"n": 99, "above": 98})
+    steps = '{ set = { "body.x" = "1" }, if = "body.n == 25" }, { write = "json" }'
+    text = config(db.url, keys, ", size = 10", "60s").replace('{ write = "json" }', steps)
+    async with open_harness(text, files={"password": PASSWORD}, real=["db"]) as bus:
+        await bus.send("rows", json.dumps(rows))
+        await bus.advance(10)
+        db.run("CREATE TABLE t (n int PRIMARY KEY, above int, x int, FOREIGN KEY (above) REFERENCES t (n))")
+        await bus.advance(600)
+    assert counts(db) == (60, 60)
+
+
 @on("postgresql", "psqlodbc", "mariadb")
 async def test_the_database_gives_up_the_locks_of_a_transaction_that_ran_out_of_time(db):
     make_slow_table(db, "PRIMARY KEY")
