@@ -147,6 +147,7 @@ class HeldItemJson(Contacts):
     size: int
     group: str
     answer: NotRequired[str]
+    rows: NotRequired[str]  # an older node gives none
 
 
 class DeadLetterJson(HeldItemJson):
@@ -220,6 +221,7 @@ def dead_letter_json(item: dead_letter_queries.DeadLetter, redactor: TextRedacto
         "size": item.size,
         "edited": item.edited,
         "group": item.fingerprint,
+        "rows": item.part,
     }
 
 

@@ -10,7 +10,13 @@ from typing import TYPE_CHECKING, Any
 import click
 from click.core import ParameterSource
 
-from esb.admin.messages.message_words import describe_failed_call, describe_release, format_failure, next_list_command
+from esb.admin.messages.message_words import (
+    describe_failed_call,
+    describe_release,
+    format_failure,
+    next_list_command,
+    with_place,
+)
 from esb.cli.cli_part import add_verbs
 from esb.cli.client import call_api
 from esb.cli.export_edit import body_text, edit_command, export_command
@@ -215,9 +221,10 @@ def _print_contacts(items: Sequence[GroupJson | HeldItemJson], *, err: bool = Fa
 
 
 def _with_answer(item: GroupJson | HeldItemJson) -> Mapping[str, object]:
-    """The item with the response of the target as a part of its reason."""
+    """The item with its place in a split message and the response of the target as parts of its reason."""
     is_missing = item.get("answer") and not has_words(item["reason"])
-    return {**item, "reason": f"{item['reason']}: {item['answer']}"} if is_missing else item
+    reason = f"{item['reason']}: {item['answer']}" if is_missing else item["reason"]
+    return {**item, "reason": with_place(reason, str(item.get("rows", "")))}
 
 
 def _quote_group(item: Mapping[str, object]) -> str:
@@ -262,7 +269,7 @@ def _print_dead_letters(letters: Sequence[HeldDetails]) -> None:
 
 def _print_dead_letter(item: HeldDetails) -> None:
     """All details of one item."""
-    print_line(f"{item['id']}  {item['route']}  {item['state']}  {item['reason']}")
+    print_line(f"{item['id']}  {item['route']}  {item['state']}  {with_place(item['reason'], item.get('rows', ''))}")
     config_hash, group = item["table"][:12], printable(_quote_group(item))
     print_line(f"accepted {item['accepted']}, {item['size']} bytes, configuration {config_hash}, group {group}")
     place = f" at {item['place']}" if item["place"] else ""

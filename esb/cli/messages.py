@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 import time
 from collections.abc import Mapping, Sequence
 from functools import partial
@@ -20,6 +19,7 @@ from esb.admin.messages.message_words import (
     format_rows,
     left_out_parts,
     single_hit,
+    with_place,
 )
 from esb.cli.cli_part import add_verbs
 from esb.cli.client import call_api
@@ -42,7 +42,6 @@ if TYPE_CHECKING:
     )
     from esb.admin.messages.search import SearchResult
     from esb.admin.messages.waiting_reasons import WaitJson
-    from esb.admin.serializers import MessageJson
 
 
 MAX_CASES = 12
@@ -81,16 +80,17 @@ def messages(context: click.Context, /, file: Path | None, as_json: bool, **filt
 
 def _print_messages(response: MessageList, *, with_headers: bool = True) -> None:
     rows = [
-        [item["accepted"], item["id"], item["route"], item["state"], _format_keys(item["keys"]), _format_reason(item)]
+        [
+            item["accepted"],
+            item["id"],
+            item["route"],
+            item["state"],
+            _format_keys(item["keys"]),
+            with_place(item["reason"], item.get("place", "")),
+        ]
         for item in response["messages"]
     ]
     print_table(rows, ["accepted", "id", "route", "state", "keys", "reason"], with_headers=with_headers)
-
-
-def _format_reason(item: MessageJson) -> str:
-    """The reason of a message, with its place in a split message unless the reason names it."""
-    place, reason = item.get("place", ""), item["reason"]
-    return reason if re.search(rf"\b{place}\b", reason) else ": ".join(filter(None, (place, reason)))
 
 
 def _format_keys(keys: Mapping[str, str]) -> str:

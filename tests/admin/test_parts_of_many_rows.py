@@ -13,6 +13,7 @@ from support.workbooks import workbook
 
 from esb.admin.control_bus import create_control_bus
 from esb.admin.endpoints import find_endpoint
+from esb.cli import dead_letters
 from esb.cli import messages as commands
 from esb.cli.output import CommandError
 from esb.engine.store.outbox.accounting import check_accounting_now
@@ -231,6 +232,14 @@ async def test_a_part_is_printed_with_its_failures_and_few_of_its_keys(tmp_path,
     assert "49 rows; 1 more failed" in capsys.readouterr().out
     commands.print_message(trace["journeys"][-1])
     assert "A9 and 40 more\ndecision: 50 rows from line 2\n" in capsys.readouterr().out
+
+
+@pytest.mark.parametrize("size", [1, 50])
+async def test_a_held_row_is_shown_with_its_line_once(tmp_path, capsys, size):
+    async with open_shop(tmp_path, ("size = 50", f"size = {size}")) as shop:
+        await shop.load(1, -1, 2)
+        dead_letters._print_rows(await shop.get("/held/{kind}", kind="dead", all=True))
+    assert capsys.readouterr().out.count("line 3: the database refuses") == 1
 
 
 async def test_shares_of_failures_count_rows(tmp_path):

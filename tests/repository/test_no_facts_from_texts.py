@@ -33,7 +33,7 @@ EXCEPTIONS = {
     "a part of the text goes into another text": """read_window _parse_quantity SectionReader.quantity
         _check_time_limits check_match _describe _findings _name_error resolve Acknowledgement.quoted_reason shorten""",
     "the same words are not shown twice": """_is_repeated _halt_line list_other_titles list_problems format_rejected
-        Scanner._decode message.html supersede_failures read_failed_calls _with_line _format_reason
+        Scanner._decode message.html supersede_failures read_failed_calls _with_line with_place
         _ListWriter._read_bodies""",
     "the words of a target are found for lists and notifications": "has_words cause_mark",
     "the value is `KIND NAME` or `KIND: TEXT`, and the bus writes the kind": """past_pauses _MENDED erase_from_journal

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shlex
 from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
@@ -100,6 +101,11 @@ def _add(figures: Mapping[str, Any], more: Mapping[str, Any]) -> dict[str, Any]:
 def format_waiting(target: Mapping[str, Any]) -> int | str:
     """The backlog of a target for a table: `2345 rows` where deliveries have many rows, else their number."""
     return counted(rows, "row") if (rows := target.get("waiting_rows")) else int(target["waiting"])
+
+
+def with_place(reason: str, place: str) -> str:
+    """The reason of a part, with its place in the split message unless the reason names it."""
+    return reason if re.search(rf"\b{place}\b", reason) else ": ".join(filter(None, (place, reason)))
 
 
 def format_place(trace: Mapping[str, Any]) -> str:

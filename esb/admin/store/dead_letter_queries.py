@@ -32,6 +32,7 @@ from esb.engine.store.sqlite import body_table
 from esb.engine.store.sqlite.selects import Columns, select_value
 from esb.engine.store.sqlite.uid_index import ROW_OF_UID
 from esb.message.causes import Cause
+from esb.message.joined_rows import name_part
 
 Kind = Literal["delivery", "message"]
 
@@ -99,6 +100,8 @@ class DeadLetter(Struct, frozen=True, kw_only=True):
     edited: bool
     by_delivery: bool = False
     cause: Cause = ""
+    part: str = ""
+    """The place of a part in the split message, such as `line 5`."""
 
 
 class DeadLetterBody(Struct, frozen=True):
@@ -143,11 +146,11 @@ WHERE d.state IN ('dead', 'parked') AND d.state = :state"""
 _HELD_MESSAGES = f"WHERE {IS_HELD} AND m.state = :state AND m.{ENDED_IN_PLANNING}"
 _OF_DELIVERY = Columns(f"""d.id, m.uid, d.target, d.nr, d.round, m.route, d.state, d.error,
 {_NAMES["d"]} AS group_name, m.accepted_at, d.ended_at, d.attempts, d.crashes, d.size,
-d.edited IS NOT NULL AS is_edited, {DELIVERY_CAUSE} AS cause""")
+d.edited IS NOT NULL AS is_edited, {DELIVERY_CAUSE} AS cause, m.made, m.part, m.trace""")
 _DELIVERY = f"SELECT {_OF_DELIVERY}"
 _OF_MESSAGE = Columns(f"""m.id, m.uid, m.route, m.state, m.reason, {_NAMES["m"]} AS group_name, m.accepted_at,
 m.closed_at, coalesce(b.size, 0) AS size, m.edited IS NOT NULL AS is_edited,
-m.state = 'dead' AND NOT m.{ENDED_IN_PLANNING} AS by_delivery, {MESSAGE_CAUSE} AS cause""")
+m.state = 'dead' AND NOT m.{ENDED_IN_PLANNING} AS by_delivery, {MESSAGE_CAUSE} AS cause, m.made, m.part, m.trace""")
 _MESSAGE = f"SELECT {_OF_MESSAGE}"
 _DELIVERIES = f"{_DELIVERY} {_HELD_DELIVERIES}"
 _MESSAGES = f"""{_MESSAGE} FROM message m INDEXED BY message_held LEFT JOIN body b ON b.id = m.body {_HELD_MESSAGES}"""
@@ -350,6 +353,7 @@ def _delivery_letter(cells: Row) -> DeadLetter:
         size=row.size,
         edited=bool(row.is_edited),
         cause=row.cause,
+        part=name_part(row.part, row.trace) if row.made == "part" else "",
     )
 
 
@@ -373,6 +377,7 @@ def _message_letter(cells: Row) -> DeadLetter:
         edited=bool(row.is_edited),
         by_delivery=bool(row.by_delivery),
         cause=row.cause,
+        part=name_part(row.part, row.trace) if row.made == "part" else "",
     )
 
 
