@@ -19,7 +19,7 @@ _WORD: Final = re.compile(
 _LETTERS: Final = re.compile(r"[^\W\d]{4}")
 """More letters than a currency has."""
 _NUMBERED: Final = re.compile(r"[0-8]")
-"""A label has no digit, or is a record type of nines."""
+"""A label has no digit, is a record type of nines, or has a word for totals."""
 
 
 def note_totals(rows: Sequence[Sequence[str]], count: int) -> None:
@@ -36,7 +36,8 @@ def _is_totals(last: Sequence[str], above: Sequence[Sequence[str]], count: int) 
     if words and not any(_LETTERS.search(cell) for at, cell in filled.items() if at not in words):
         return not any(_WORD.fullmatch(cell) for row in above for cell in row[words[0] : words[0] + 1])
     is_sparse = len(filled) < sum(bool(cell.strip()) for cell in above[-1])
-    if _NUMBERED.search(filled.get(0, "")) or not (is_sparse or _NUMBERED.search("".join(above[-1][:1]))):
+    is_code = _NUMBERED.search(label := filled.get(0, "")) and not any(map(_WORD.fullmatch, label.split()))
+    if is_code or not (is_sparse or _NUMBERED.search("".join(above[-1][:1]))):
         return False
     columns = [[_number(row[at]) for row in (*above, last) if at < len(row)] for at in filled if at]
     return any(_sums_up(column, count, may_count=len(filled) <= 2) for column in columns)

@@ -49,6 +49,7 @@ async def test_foot_ends_the_notice(foot):
         (ROWS + "Grand total:;EUR;1.234,50", True),
         (ROWS + ";;34,5", True),
         (ROWS + "All stores;-;34,50", True),
+        (ROWS + "Total of store 12;;34,50", True),
         (ROWS + "99;3;", True),
         ("sku;n\nA1;5\nA2;7\nA3;1\nEND;3", True),
         (LONG + ";;44850", True),
