@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Awaitable, Mapping, Sequence
 from contextlib import suppress
 from itertools import groupby, repeat
 from operator import itemgetter
@@ -16,7 +16,7 @@ from esb_plugins.adapters.sql.database import ConnectionLost, CopyingDatabase, D
 from esb_plugins.adapters.sql.literals import literals
 from esb_plugins.adapters.sql.moments import UnknownForm
 from esb_plugins.adapters.sql.options import SqlTarget, names_of, only_reads, scope_of
-from esb_plugins.adapters.sql.statement_columns import change_of, statement_key
+from esb_plugins.adapters.sql.statement_columns import change_of, comparisons_of, statement_key
 from esb_plugins.adapters.sql.statements import PARAMETER, bind_names, parameters
 from esb_plugins.adapters.sql.zones import Zones
 from msgspec.structs import replace
@@ -120,7 +120,10 @@ async def open_writer(options: SqlTarget, database: Database, zones: Zones) -> W
         sql = call.format(database.dialect.path(options.procedure), parameters(len(names)))
     else:
         sql, names = bind_names(str(options.statement), parse_address(options.sql).kind)
-    columns = {at: one.in_zones(zones) for at, one in (await _assigned_columns(options, database, sql)).items()}
+    found = await _assigned_columns(options, database, sql)
+    if zones.is_named and parse_address(options.sql).kind == "mariadb":
+        found = await _compared_instants(database, sql) | found
+    columns = {at: one.in_zones(zones) for at, one in found.items()}
     types = [one.in_zones(zones) for one in await database.parameters(sql)] or [
         Column("", zones=zones, takes_time_texts=zones.has_time_texts or (zones.is_named and at not in columns))
         for at in range(len(names))
@@ -133,17 +136,30 @@ async def open_table_writer(options: SqlTarget, database: Database, zones: Zones
     return TableWriter(options, database, [one.in_zones(zones) for one in await database.columns(str(options.table))])
 
 
+async def _if_visible(columns: Awaitable[Sequence[Column]]) -> Sequence[Column]:
+    try:
+        return await columns
+    except ConnectionLost:
+        raise
+    except (Unavailable, Unauthorized):  # a statement may write to a table that its user cannot read
+        return ()
+
+
+async def _compared_instants(database: Database, sql: str) -> dict[int, Column]:
+    """The parameters beside a TIMESTAMP of MariaDB. It reads them with the offset that the session has today, so the
+    clock of a day in the other half of the year would be an hour off."""
+    tables, compared = comparisons_of(sql)
+    columns = [column for table in tables for column in await _if_visible(database.columns(table))]
+    kinds = {name: {column.kind for column in columns if column.name.lower() == name} for name in compared.values()}
+    return {number: Column(name, "instant") for number, name in compared.items() if kinds[name] == {"instant"}}
+
+
 async def _assigned_columns(options: SqlTarget, database: Database, sql: str) -> dict[int, Column]:
     """By the number of a parameter, the column that takes it and could change it."""
     change = change_of(sql, parse_address(options.sql).kind, database.dialect.fold)
     if change is None or not change.assigned:
         return {}
-    try:
-        columns = await (database.arguments if change.is_call else database.columns)(change.name)
-    except ConnectionLost:
-        raise
-    except (Unavailable, Unauthorized):  # a statement may write to a table that its user cannot read
-        return {}
+    columns = await _if_visible((database.arguments if change.is_call else database.columns)(change.name))
     known: dict[str | int, Column] = {column.name.lower(): column for column in columns}
     for place, column in enumerate(columns):
         known[place] = known[column.name] = column

@@ -20,6 +20,12 @@ _VERBS: Final = ("INSERT", "REPLACE", "UPDATE", "MERGE", "DELETE", "CALL")
 _BEFORE_NAME: Final = ("INTO", "FROM", "ONLY", "OR", "IGNORE", "REPLACE", "ABORT", "FAIL", "ROLLBACK", "LOW_PRIORITY")
 _OR_REPLACE: Final = ["OR", "REPLACE"]
 _AFTER_LIST: Final = ("WHERE", "FROM", "RETURNING", "OUTPUT", "ON", "WHEN", "ORDER", "LIMIT", "UNION", ";")
+_TABLE: Final = re.compile(r"\b(?:FROM|JOIN|UPDATE)\s+([\w.`]+)", re.IGNORECASE)
+_COMPARED: Final = re.compile(
+    r"(\w+)`?\s*(?:[<>=!]+\s*\0|(?:NOT\s+)?(?:BETWEEN\s*\0(?:\s*AND\s*\0)?|IN\s*\([\0\s,]+))"
+    r"|\0\s*[<>=!]+\s*(?:[\w`]+\.)*`?(\w+)",
+    re.IGNORECASE,
+)
 
 
 class _Node(Struct, frozen=True):
@@ -71,6 +77,15 @@ def change_of(sql: str, kind: Kind, fold: Callable[[str], str] = str) -> Change 
     assigned = _paired([], rest[0].inner) if verb == "CALL" and rest else _assigned(verb, rest)
     name = ".".join(fold(node.name) if node.name == node.text else node.name for node in path)
     return Change(name, verb == "CALL", dict(assigned), dict(_returned(rest)))
+
+
+def comparisons_of(sql: str) -> tuple[set[str], dict[int, str]]:
+    """The tables of a statement, and by the number of a parameter the name of the column that it is compared with."""
+    return {name.replace("`", "") for name in _TABLE.findall(sql)}, {
+        number: (found[1] or found[2]).lower()
+        for found in _COMPARED.finditer(sql)
+        for number in range(sql.count(PARAMETER, 0, found.start()), sql.count(PARAMETER, 0, found.end()))
+    }
 
 
 def statement_key(options: SqlTarget) -> tuple[str, ...] | None:

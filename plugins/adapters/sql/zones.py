@@ -17,6 +17,7 @@ from esb import note_guess
 
 _TIME_TEXT: Final = re.compile(r"\d{4}-\d\d-\d\d[T ]\d\d:\d\d(?::\d\d(?:\.\d{1,6})?)?(Z|[+-]\d\d:\d\d)?").fullmatch
 _SQLITE_CLOCK: Final = re.compile(r"\d{4}-\d\d-\d\d \d\d:\d\d:\d\d").fullmatch
+_RANGE: Final = re.compile(r"([\[(])({0})?,({0})?([\])])".format(r"\d{4}-\d\d-\d\dT[\d:.]{8,15}")).fullmatch
 _NO_TIME: Final = (MINYEAR, MAXYEAR)
 """These years stand for "never" and "no end", in every zone."""
 
@@ -67,6 +68,10 @@ class Zones(Struct, frozen=True):
             return list(map(self._with_offset, value))
         if isinstance(value, dict):
             return {name: self._with_offset(field) for name, field in value.items()}
+        if type(value) is str and not self.has_time_texts and (span := _RANGE(value)):
+            ends = (end and self._with_offset(datetime.fromisoformat(end)).isoformat() for end in span.groups("")[1:3])
+            with suppress(ValueError):  # a text that only looks like a range of PostgreSQL
+                return span[1] + ",".join(ends) + span[4]
         if self.has_time_texts and type(value) is str and (found := _TIME_TEXT(value)) and not found[1]:
             with suppress(ValueError):
                 value = datetime.fromisoformat(value)

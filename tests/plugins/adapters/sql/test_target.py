@@ -469,15 +469,34 @@ async def test_a_time_of_the_bus_is_the_same_in_each_column_on_each_way_and_when
         clock = CLOCKS["Etc/UTC" if "UTC" in shown or "UNIX" in shown else zone]
         assert db.run(f"SELECT {shown.format('at')} FROM t") == [clock] * 3 * len(ways), type_
         async with opened(db, statement="SELECT at FROM t WHERE at = :at", **zones) as target:
-            # A session of MariaDB has the offset of today, and so has a parameter beside a TIMESTAMP.
-            found = [] if "UNIX" in shown else await response(target, {"at": values[2]})
-        assert len(found) == (0 if "UNIX" in shown else 3 * len(ways)), type_
+            found = await response(target, {"at": values[2]})
+        assert len(found) == 3 * len(ways), type_
         accept = FakeAccept()
         async with opened(db, SOURCE, table="t", growing="id", **zones) as source, running(source, accept):
             await until(lambda: accept.taken)  # noqa: B023
         for row in (*found, json.loads(accept.taken[0].body)):
             read = datetime.fromisoformat(row["at"][0] if "[" in type_ else row["at"])
             assert read.replace(tzinfo=read.tzinfo or berlin) == datetime.fromisoformat(ONE_TIME[2]), type_
+
+
+@on("mariadb")
+@pytest.mark.parametrize("column", ["stamp", "clock"])
+async def test_a_compared_time_finds_its_row_in_summer_and_in_winter(db: Server, column: str) -> None:
+    db.run("CREATE TABLE t (id int, stamp timestamp NULL, clock datetime)")
+    times, zones = [ONE_TIME[0], "2026-01-03T00:30:00"], {"time_zone": "Europe/Berlin", "bus_zone": "Europe/Berlin"}
+    async with opened(db, table="t", **zones) as target:
+        await target.deliver(delivery([{"id": n, "stamp": at, "clock": at} for n, at in enumerate(times)]))
+    for condition in ("{0} = :at", "x.`{0}` BETWEEN :at AND :at", "{0} IN (:at, :at)", ":at >= x.{0} AND :at <= {0}"):
+        async with opened(db, statement=f"SELECT id FROM t x WHERE {condition.format(column)}", **zones) as target:
+            assert [await response(target, {"at": at}) for at in times] == [[{"id": 0}], [{"id": 1}]], condition
+
+
+@on("postgresql")
+async def test_a_range_of_times_has_the_zones_of_its_bounds(db: Server) -> None:
+    db.run("CREATE TABLE t (span tsrange)")
+    zones = {"time_zone": "UTC", "bus_zone": "Europe/Berlin"}
+    async with opened(db, statement="INSERT INTO t VALUES (:span) RETURNING span", **zones) as target:
+        assert await response(target, {"span": f"[{ONE_TIME[0]},)"}) == [{"span": "[2026-07-02T22:30:00+00:00,)"}]
 
 
 @on("sqlite")
