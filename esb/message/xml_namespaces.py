@@ -46,11 +46,12 @@ class Renamer:
     """Collects the `edits` of one document in UTF-8, while a parser walks it. With `names_root` a root without a
     namespace gets one. A root in any other namespace than the schema's leaves the document as it is."""
 
-    def __init__(self, contents: SchemaContents, shape: Shape, document: bytes, names_root: bool) -> None:
+    def __init__(self, contents: SchemaContents, shape: Shape, document: bytes, names_root: bool, is_new: bool) -> None:
         self.edits: list[tuple[int, int, bytes]] = []
         self._contents = contents
         self._document = document
         self._names_root = names_root
+        self._is_new = is_new
         self._open = [_Open(shape)]
         self._added: dict[str, str] = {}
         self._end_of_root_name = 0
@@ -66,7 +67,7 @@ class Renamer:
             self._end_of_root_name = start_tag(self._document, at).end(1)
             wanted = given if declared_as else self._of_root(name, given)
         else:
-            wanted = self._of_child(name, given, content) if self._is_active else given
+            wanted = self._of_child(at, name, given, content) if self._is_active else given
         read = (scope.get(None) or [""])[-1] or ""
         element = _Open(parent.shape.at([name]), given, wanted, read, parent.default if read == parent.read else read)
         self._open.append(element)
@@ -99,7 +100,7 @@ class Renamer:
             note_guess("the root is written without the namespace that the schema of order has", remedy, is_notice=True)
         return wanted if self._is_active else given
 
-    def _of_child(self, name: str, given: str, content: Content | None) -> str:
+    def _of_child(self, at: int, name: str, given: str, content: Content | None) -> str:
         parent, declarations = self._open[-1], {} if content is None else content.declarations
         tags = [tag for tag in declarations if tag == name or tag.endswith(f"}}{name}")]
         if len(tags) == 1 and self._contents.may_inherit_namespace(declarations[tags[0]]):
@@ -111,10 +112,19 @@ class Renamer:
             raise EncodeError(f"{message}, or read the document with prefixes = true", code="M420", place="body")
         if tags:
             return _namespace_of(tags[0])
-        if not given and parent.wanted and content is not None and ANY in content.particle.names:
+        if parent.wanted and content is not None and ANY in content.particle.names and self._is_unplaced(at, given):
             remedy = "give it a prefix of [namespaces], or read the document with prefixes = true"
-            note_guess("an element that the schema does not declare has no namespace", remedy, is_notice=True)
+            note_guess(
+                "an element that the schema does not declare gets no namespace of its own", remedy, is_notice=True
+            )
         return given
+
+    def _is_unplaced(self, at: int, given: str) -> bool:
+        """Whether an element has no namespace, or only the default one around it, in which no schema declares it."""
+        name, rest = start_tag(self._document, at).groups()
+        node = self._contents.find("element", tag := f"{{{given}}}{name.decode()}")
+        is_declared = node is not None and declared_tag(node) in (tag, name.decode())
+        return not given or (self._is_new and not (b":" in name or b"xmlns=" in rest or is_declared))
 
     def _attribute_names(self, attributes: Mapping[str, str], shape: Shape, scope: Scope) -> dict[str, str]:
         """The new spelling of each attribute that needs a namespace, with `{}` for its value."""

@@ -34,18 +34,27 @@ class ElementOrder:
         """The shape of a body by the same schemas."""
 
     def apply(
-        self, document: bytes, declared_as: str = "", namespaces: Literal["keep", "inner", "all"] = "keep"
+        self,
+        document: bytes,
+        declared_as: str = "",
+        namespaces: Literal["keep", "inner", "all"] = "keep",
+        is_new: bool = False,
     ) -> bytes:
         """The document in order. Elements that the schema lacks come last in their parent, and elements within a text
         stay. `declared_as` is the tag of the root's declaration, if that is not its own. With `namespaces` the names
-        get those of the schema: below a root that has its namespace, or with "all" also a root without one. Raises
-        EncodeError for an unknown root and when the order is unclear, and DecodeError."""
+        get those of the schema: below a root that has its namespace, or with "all" also a root without one. `is_new`:
+        the document is written from a tree, so no sender has chosen its namespaces. Raises EncodeError for an unknown
+        root and when the order is unclear, and DecodeError."""
         from xml.parsers import expat
 
         try:
             encoding = _encoding_of(document)
             given = document.decode(encoding).encode()
-            renamer = None if namespaces == "keep" else Renamer(self._contents, self.shape, given, namespaces == "all")
+            renamer = (
+                None
+                if namespaces == "keep"
+                else Renamer(self._contents, self.shape, given, namespaces == "all", is_new)
+            )
             ordered = _Sorter(self._contents, given, declared_as, renamer).run()
             if renamer is not None and renamer.edits:  # they move the offsets, so the new document is sorted again
                 ordered = _Sorter(self._contents, renamer.edited(), declared_as).run()

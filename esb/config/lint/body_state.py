@@ -106,6 +106,10 @@ class BodyFlow:
         """The fields that copy an amount which a shape declares as a string, by the origin of the map's result."""
         self._copied_lists: dict[str, list[tuple[Place, str]]] = {}
         """The fields that copy an element which may repeat, with its name, in the same way."""
+        paths = (path for step in with_inner_steps(route.do) for _, path in leaves(_arrays_of(step) or []))
+        self._arrays = {str(path).rpartition(".")[2].removesuffix(ALWAYS) for path in paths}
+        self._listed = {name.rpartition(":")[2] for name in self._arrays}
+        """The last names of the paths in `arrays`, without the prefixes that a shape does not have."""
         self._prefix = f'route "{route.name}": '
         self._contract_flow = ContractFlow(config, route, diagnostics, fields)
 
@@ -327,24 +331,23 @@ class BodyFlow:
 
     def _check_lists(self, write: StepSpec, body: BodyState) -> None:
         """Warns of elements that a shape lets repeat, unless `arrays` of the read says which of them are lists."""
-        reads = (step for step in with_inner_steps(self._route.do) if step.effect.shape and _arrays_of(step) is None)
+        shaped = (step for step in with_inner_steps(self._route.do) if step.effect.shape)
+        reads = (step for step in shaped if _arrays_of(step) not in ("shape", [], ()))
         read = next((step for step in reads if TreeRules.of(str(step.main_value)).xml), None)
         if read is None or (known := body.fields or self._fields.fields_of_contract(str(read.effect.shape))) is None:
             return
-        whole = first_list(known.shape) if TreeRules.of(body.format).xml else ""
+        whole = first_list(known.shape, self._listed) if TreeRules.of(body.format).xml else ""
         for place, name in [((*write.place, "write"), whole), *self._copied_lists.get(known.origin, ())]:
             self._advise(place, [written_in_two_forms(name)] if name else ())
 
     def _reading(self, body: BodyState) -> Reading:
         steps = list(with_inner_steps(self._route.do))
-        paths = (path for step in steps for _, path in leaves(_arrays_of(step) or []))
-        arrays = {str(path).rpartition(".")[2].removesuffix(ALWAYS) for path in paths}
         has_parts = any(step.effect.body == "parts" for step in steps)
         has_shape = any(step.effect.shape for step in steps)
 
         def is_declared(names: tuple[str, ...]) -> bool:
             is_lacking = body.fields is not None and body.fields.lacks(names[1:])
-            return names[-1] in arrays or (has_shape and not is_lacking)
+            return names[-1] in self._arrays or (has_shape and not is_lacking)
 
         return Reading(TreeRules.of(body.format), is_declared, not has_parts)
 
@@ -448,7 +451,9 @@ class BodyFlow:
                 if shaped.copies_amount(tree, known):
                     self._copied_amounts.setdefault(f"map {name}", []).append(here)
                 if {"each", "by"}.isdisjoint(here[-2:]) and not str(here[-1]).startswith("let "):
-                    self._copied_lists.setdefault(f"map {name}", []).append((here, shaped.copied_list(tree, known)))
+                    self._copied_lists.setdefault(f"map {name}", []).append(
+                        (here, shaped.copied_list(tree, known, self._listed))
+                    )
 
     def _report_unread(self, place: Place, reason: str, offset: int | None = None, *, written: bool = False) -> None:
         message, hint = "the body has not been read", 'add { read = "json" } (or xml, csv) before it'

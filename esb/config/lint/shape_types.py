@@ -49,13 +49,13 @@ class ShapedBody(Struct, frozen=True):
         """Whether an expression is a field with an amount that the schema declares as a string."""
         return bool(_decimal_places(self._shape_of(tree, known)))
 
-    def copied_list(self, tree: Any, known: Mapping[str, Names]) -> str:
-        """The name of an element that may repeat, if an expression is that element or a group with it; else ""."""
+    def copied_list(self, tree: Any, known: Mapping[str, Names], listed: Collection[str]) -> str:
+        """Like `first_list`, for the element that an expression copies, and for those within it."""
         names = field_names(tree, known) if type(tree) in (Select, Name) else ()
         field = self.shape.at(names[1:-1]).field(names[-1]) if names else None
-        return (
-            "" if field is None else field.name if field.most > 1 and type(tree) is Select else first_list(field.shape)
-        )
+        if field is not None and field.most > 1 and type(tree) is Select and field.name not in listed:
+            return field.name
+        return "" if field is None else first_list(field.shape, listed)
 
     def amount_columns(self) -> list[str]:
         """The columns of the rows that have such an amount."""
@@ -67,15 +67,15 @@ class ShapedBody(Struct, frozen=True):
         return self.shape.at(names[1:]) if names and names[-1] not in self.typed else UNKNOWN_SHAPE
 
 
-def first_list(shape: Shape) -> str:
-    """The path of a field in a shape that may repeat; "" if none may."""
+def first_list(shape: Shape, listed: Collection[str]) -> str:
+    """The path of a field in a shape that may repeat, and whose name is not `listed`; "" if there is none."""
     fields = ((path, shape.at(path[:-1]).fields()[path[-1]]) for path in first_paths(shape))
-    return next((".".join(path) for path, field in fields if field.most > 1), "")
+    return next((".".join(path) for path, field in fields if field.most > 1 and path[-1] not in listed), "")
 
 
 def written_in_two_forms(name: str) -> Advice:
     """The warning for an element that may repeat, in a format with lists."""
-    hint = 'write arrays = "shape" at the read; arrays with some paths or none keeps the other fields as they are'
+    hint = 'write arrays = "shape" at the read, or name its path in arrays; arrays = [] keeps the result'
     return Advice("W445", f"{name} may repeat, and is written as a list only if it occurs several times", hint)
 
 

@@ -158,7 +158,8 @@ class XmlCodec:
         else:
             written = self._writer.write(tree)
         namespaces: Literal["keep", "inner"] = "keep" if self._options.namespaces.get("default") == "" else "inner"
-        return written if self._order is None else self._order.apply(written, namespaces=namespaces)
+        is_new = not isinstance(memory, ParsedDocument)
+        return written if self._order is None else self._order.apply(written, namespaces=namespaces, is_new=is_new)
 
     def keeps(self, codec: object) -> bool:
         """Whether this codec writes the format that `codec` reads, so that unchanged bytes can be sent as they are."""

@@ -177,6 +177,29 @@ def test_a_shape_alone_warns_until_arrays_says_what_is_meant(
         assert [code for code in codes if code != "W322"] == ["W445"] * (warns and not arrays)
 
 
+@pytest.mark.parametrize(("named", "warns"), [("", True), (', "Order.Lines.Line.Qty[*]"', False)])
+@pytest.mark.parametrize("step", ['{ map = "m" }', """{ split = 'body.Order.Lines.Line' }"""])
+def test_arrays_with_some_paths_leaves_the_warning_for_the_others(
+    step: str, named: str, warns: bool, tmp_path: Path
+) -> None:
+    write_files(tmp_path, {name: text.encode() for name, text in FILES.items()})
+    steps = f'{{ read = "xml", shape = "o@1", arrays = ["Order.Lines.Line"{named}] }}, {step}, {TO_JSON}'
+    config = route_config(steps, "[map.m]\nx = 'body.Order.Lines.Line'")
+    found = [problem.message for problem in find_problems(written(tmp_path, config), registry())]
+    assert ["Qty may" in text for text in found if "may repeat" in text] == [True] * warns
+
+
+@pytest.mark.parametrize(("name", "notices"), [("Ext", 1), ("ID", 1), ("e:Ext", 0), ("o:Ext", 0), ("Tag", 0)])
+async def test_a_name_for_a_wildcard_does_not_get_the_default_namespace_in_silence(name: str, notices: int) -> None:
+    schema = f"""<xs:schema {XS} targetNamespace="urn:o"><xs:import namespace="urn:b" schemaLocation="parts/b.xsd"/>
+<xs:element name="Tag"/><xs:element name="A"><xs:complexType><xs:sequence><xs:any processContents="lax"/>
+</xs:sequence></xs:complexType></xs:element></xs:schema>"""
+    steps = '{ read = "json" }, { write = "xml", order = "o@1", namespaces = { default = "urn:o" } }'
+    more, files = '[namespaces]\ne = "urn:e"\no = "urn:o"', {**FILES, "contracts/o@1.xsd": schema}
+    sent, said = await run(steps, json.dumps({"A": {name: "1"}}), more=more, files=files)
+    assert (len(sent), len(said)) == (1, notices)
+
+
 async def test_a_shape_gives_all_documents_one_form() -> None:
     sent, said = await run(f"{SHAPED}, {TO_JSON}", SHORT, LONG)
     short, long = (json.loads(one)["Order"] for one in sent)
