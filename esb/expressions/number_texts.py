@@ -24,7 +24,7 @@ _DAY: Final = "(?:0[1-9]|[12][0-9]|3[01])"
 _HOUR: Final = "(?:[01][0-9]|2[0-3])"
 _YEAR: Final = "(?:19|20)[0-9][0-9]"
 _OF_CALENDAR: Final = re.compile(
-    rf"""(?:{_DAY}{_MONTH}|{_MONTH}{_DAY})(?:19|20)?\d\d | \d\d{_MONTH}{_DAY} | {_YEAR}{_MONTH}   # 15012026, 260115
+    rf"""(?:{_DAY}{_MONTH}|{_MONTH}{_DAY})(?:19|20)?\d\d | \d\d{_MONTH}{_DAY} | {_YEAR}{_MONTH}?  # 15012026, 260115
     | [1-9](?:{_MONTH}|{_DAY})(?:19|20)?\d\d                    # 5012026: a number has lost its zero
     | {_YEAR}{_MONTH}{_DAY}{_HOUR} | [2-9]\d{_MONTH}{_DAY}{_HOUR}[0-5]\d    # 2026011510, 2601151030
     | [3-5]\d{{4}}(?:\.\d+)?                                    # the day 46037 of a spreadsheet""",

@@ -96,6 +96,13 @@ CHANGES = [
         was='"none"',
         now='^done {"x":"[abc]"}',
     ),
+    Change(
+        "a text such as 260910 or 28102025 became a day of 1970 to 1973; the refusal names the way to ask for seconds",
+        route=r"^esb = 2.*timestamp\(A\)",
+        given=r'^"(\d{6}|\d{8})" ',
+        was='^done {"x":"197[0-3]-',
+        now="^quarantined .*digits of a date.*fromMillis",
+    ),
 ]
 
 BROKEN_BY_0_5 = [

@@ -41,7 +41,7 @@ def computed(read: str, expression: str) -> str:
 CELL, JSON, SEMICOLONS = "body.rows[0].a", '"json"', '{ read = "csv", delimiter = ";"'
 COMMA = '{ write = "csv", delimiter = ";", decimal = "," }'
 HL7 = "MSH|^~\\&|a|b|c|d|20260115||ORU^R01|1|P|2.5\rOBX|{}\r"
-DATES = ("2026011510", "2601151030", "15012026", "260115", "202601", "46037")
+DATES = ("2026011510", "2601151030", "15012026", "260115", "202601", "2026", "46037")
 WRITERS = ('"json"', '"jsonl"', '"yaml"', '"xml", root = "r"', '"csv"', '"msgpack"')
 PLACES: list[tuple[str, bytes | str, str]] = [
     (computed('"csv"', f"int({CELL})"), "a\n2.5\n", "refused"),
@@ -92,3 +92,10 @@ TABLE = 'sql = "sqlite:a.db"\ntable = "t"\nupsert = "a"'
 def test_check_warns_where_the_configuration_shows_the_doubt(steps: str, target: str, remedy: str) -> None:
     for more, count in (("", 1), (remedy, 0)):
         assert sum("W444" in line for line in lint_messages(config(steps.replace("MORE", more), target))) == count
+
+
+def test_a_file_that_takes_rows_is_no_table() -> None:
+    steps = f'{SEMICOLONS} }}, {{ split = "rows" }}, {{ write = "json" }}'
+    assert not [
+        line for line in lint_messages(config(steps, 'file = "out"\nappend = true\nname = "a"')) if "W444" in line
+    ]
