@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, Mapping
+from collections.abc import AsyncGenerator, AsyncIterator, Mapping
 from contextlib import aclosing
 from typing import Final
 
@@ -19,6 +19,7 @@ from esb import Context, Delivery, DeliveryError, Receipt, Rejected, Unavailable
 
 KEYS_TABLE: Final = "esb_listed_keys"
 MAX_KNOWN_SCOPES: Final = 50_000
+_SAVEPOINT: Final = "SAVEPOINT piece"
 
 
 class ShortList(Rejected):
@@ -100,10 +101,22 @@ class ListWrite:
         else:
             deleted = await self._database.execute(f"DELETE FROM {self._table}", ())
         async with aclosing(self._pieces()) as pieces:
-            async for piece in pieces:
-                await self._write(writer, piece)
+            await self._write_all(writer, ((piece, _bind(writer, piece)) async for piece in pieces))
         self._require_enough(deleted)
         return deleted
+
+    async def _write_all(self, writer: TableWriter, pieces: AsyncIterator[tuple[Piece, list[BoundRow]]]) -> None:
+        """Prepares each piece while the database writes the one before it, whose error comes first."""
+        ready = await anext(pieces, None)
+        while ready is not None:
+            await self._database.execute(_SAVEPOINT, ())
+            writing = self._write_bound(writer, *ready, is_first=self._count == len(ready[1]))
+            error, following = await asyncio.gather(writing, anext(pieces, None), return_exceptions=True)
+            if error is not None:
+                raise error
+            if isinstance(following, BaseException):
+                raise following
+            ready = following
 
     async def _delete_scopes(self, writer: TableWriter) -> int:
         """All are deleted before the first insert, because the database may take two spellings for one value."""
@@ -153,22 +166,25 @@ class ListWrite:
             yield piece
 
     async def _write(self, writer: TableWriter, piece: Piece) -> None:
-        """A piece that the database refuses is written again row by row, to find the line."""
-        bound, database = _bind(writer, piece), self._database
-        await database.execute("SAVEPOINT piece", ())
+        bound = _bind(writer, piece)
+        await self._database.execute(_SAVEPOINT, ())
+        await self._write_bound(writer, piece, bound, is_first=self._count == len(bound))
+
+    async def _write_bound(self, writer: TableWriter, piece: Piece, bound: list[BoundRow], *, is_first: bool) -> None:
+        """Ends the savepoint. A piece that the database refuses is written again row by row, to find the line."""
         try:
             await writer.write(bound)
         except (Rejected, UnclearError):
-            await database.execute("ROLLBACK TO SAVEPOINT piece", ())
+            await self._database.execute(f"ROLLBACK TO {_SAVEPOINT}", ())
             for at, row in enumerate(bound):
                 self._renew_timeout()
                 try:
                     await writer.write([row], is_last_try=True)
                 except (Rejected, UnclearError) as error:
-                    if isinstance(error, UnclearError) and not at and self._count == len(bound):
+                    if isinstance(error, UnclearError) and not at and is_first:
                         raise  # the database has taken no other row
                     raise Rejected(f"{piece.place(at)}: {error}") from error
-        await database.execute("RELEASE SAVEPOINT piece", ())
+        await self._database.execute(f"RELEASE {_SAVEPOINT}", ())
 
     def _require_enough(self, replaced: int) -> None:
         if (not self._count or 2 * self._count < replaced) and self._delivery.values["list"] != "agreed":

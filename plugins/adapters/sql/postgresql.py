@@ -77,6 +77,7 @@ class Postgresql:
         self.is_pooled = is_pooled
         self._begin = f"BEGIN; SET LOCAL {_INTERVAL_STYLE}" if is_pooled else "BEGIN"
         self._statements: dict[str, tuple[str, Sequence[Column]]] = {}
+        self._copied: tuple[str, Sequence[str]] | None = None
 
     async def fetch(self, sql: str, values: Values, count: int) -> Rows:
         async with self._session():
@@ -107,8 +108,12 @@ class Postgresql:
             await self._connection.executemany((await self._prepare(sql))[0], list(texts))
 
     async def can_copy(self, table: str, columns: Sequence[str]) -> bool:
-        async with self._session():
-            return bool(await self._connection.fetch(_CAN_COPY, self.dialect.path(table), columns))
+        """Asked once in a transaction: after its first write the table is locked against a change of its rules."""
+        if (table, columns) != self._copied:
+            async with self._session():
+                found = await self._connection.fetch(_CAN_COPY, self.dialect.path(table), columns)
+            self._copied = (table, columns) if found else None
+        return self._copied is not None
 
     async def copy(self, table: str, columns: Sequence[str], rows: Sequence[Values]) -> None:
         *_, schema, name = None, *table.split(".")
@@ -137,6 +142,7 @@ class Postgresql:
         return ()
 
     async def begin(self, *, lazily: bool = False) -> None:
+        self._copied = None
         with self._errors():
             await self._connection.execute(self._begin)
 

@@ -160,6 +160,17 @@ async def test_a_row_that_the_database_refuses_is_named_in_a_long_list(tmp_path,
         assert (shop.rows(), "line 1100: the database refuses" in (await shop.reasons("dead"))[0]) == ("", True)
 
 
+@pytest.mark.parametrize(("early", "named"), [(-1, "line 700: the database refuses"), (1, "line 1700: the field")])
+@pytest.mark.postgres
+@pytest.mark.parametrize("db", ["postgresql"], indirect=True)
+async def test_the_first_of_two_bad_rows_is_named_though_the_list_is_read_ahead(tmp_path, db, early, named):
+    db.run(f"DROP TABLE prices; {TABLE.replace('day varchar(9)', 'day date')}")
+    lines = [f"{'never' if n == 1700 else '2026-03-01'},s{n},{early if n == 700 else n}\n" for n in range(2, 1800)]
+    async with open_shop(tmp_path, db, REPLACE) as shop:
+        await shop.send_body("Day,Sku,N\n" + "".join(lines))
+        assert (shop.rows(), named in (await shop.reasons("dead"))[0]) == ("", True)
+
+
 @EVERYWHERE
 @pytest.mark.parametrize(("bad", "kind"), [("Bx", "quarantine"), ("B-1", "dead")])
 async def test_the_row_of_a_held_key_stays(tmp_path, db, bad, kind):
