@@ -55,6 +55,9 @@ _NAMED_FINDINGS: Final = 3
 MAX_CHUNK_BYTES = 2_000_000
 """Bytes of one commit's parts; the last part may exceed the limit."""
 
+LONG_CHUNK_ROWS = 2000
+"""Rows of one commit, if they share a plan. For 500 of them the commit would take a large part of the time."""
+
 BATCH_PARTS = 50
 """Parts that pass one step before the next. The results of that step are in memory for all of them."""
 
@@ -138,6 +141,8 @@ class PartReader:
         self._about: Mapping[str, Any] = {}
         is_file = bool(file_name(row.source)) and row.made == "source" and PROBE_HEADER not in row.headers
         self._alike: AlikeRows | None = None
+        size = part_size(planner.spec)
+        self.usual_rows = max(size, MAX_CHUNK_PARTS // size * size)  # of a chunk
         self.may_have_bad_parts = False  # one that it has planned has ended, or waits at a later stage
         self.may_write = any(to.may_change for step in planner.route.steps for to in step.request_targets.values())
         may_double = planner.route.part_once is None and (self.may_write or not planner.route.only_overwrites)
@@ -443,31 +448,36 @@ class PartReader:
                     return [replace(part, count=len(items)) for part in parts]
         return None
 
-    def next_chunk(self, *, only_one: bool = False) -> tuple[Sequence[NewMessage], MessageError | None, bool]:
-        """Plans the next parts. Returns them, the error that ends the input, and whether the input is finished."""
+    def next_chunk(
+        self, *, only_one: bool = False, most_rows: int = 0
+    ) -> tuple[Sequence[NewMessage], MessageError | None, bool]:
+        """Plans the next parts. Returns them, the error that ends the input, and whether the input is finished. Small
+        rows that share a plan fill several `usual_rows`, up to `most_rows`."""
         made: list[Any] = []
         plans = made if self._alike is None else PlannedRows(made)
-        row, size = self._row, part_size(self._planner.spec)
-        max_parts = 1 if only_one else max(size, MAX_CHUNK_PARTS // size * size)
+        row, count = self._row, 1 if only_one else self.usual_rows
+        most = count if only_one or self._alike is None else max(count, most_rows // count * count)
         try:
-            finished = self._watchdog.guard_in_thread(f"route {row.route}", row.size, self._fill, made, max_parts)
+            finished = self._watchdog.guard_in_thread(f"route {row.route}", row.size, self._fill, made, count, most)
         except MessageError as error:
             return plans, error, False
         own = made if self._alike is None else [item.plan for item in made if item.kind is None]
         self.may_have_bad_parts |= any(new.stage or new.state != "open" for new in own)
         return plans, None, finished
 
-    def _fill(self, made: list[Any], max_parts: int) -> bool:
+    def _fill(self, made: list[Any], count: int, most: int) -> bool:
         """Adds the parts of a chunk, also those before an error of the input; returns whether the input is finished.
         They are read and planned in batches. A listener follows one part to its end before the next."""
         batch_parts = BATCH_PARTS if self._listener is None and self._planner.listener is None else 1
-        room, is_finished = MAX_CHUNK_BYTES, False
+        room, max_parts, is_finished = MAX_CHUNK_BYTES, count, False
         while not is_finished and len(made) < max_parts and room > 0:
             parts: list[Any] = []
             try:
                 is_finished, room = self._read_batch(parts, min(batch_parts, max_parts - len(made)), room)
             finally:
                 made += self._plan_rows(self._alike, parts) if self._alike else self._plan_parts(parts)
+            if len(made) == max_parts < most and made[-1].data is not None and room > MAX_CHUNK_BYTES * 3 // 4:
+                max_parts += count
         return is_finished
 
     def _plan_parts(self, parts: Sequence[Unplanned]) -> list[NewMessage]:

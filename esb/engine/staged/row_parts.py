@@ -88,12 +88,16 @@ class PlannedRows(Sequence[NewMessage]):
         return PlannedRows(self.rows[at]) if isinstance(at, slice) else self.rows[at].own_plan()
 
 
-def join_rows(route: CompiledRoute, plans: Sequence[NewMessage], each_alone: bool = False) -> list[NewMessage]:
-    """The parts for these planned rows, in the order of their first rows. A row that has ended stays alone."""
+def join_rows(
+    route: CompiledRoute, plans: Sequence[NewMessage], each_alone: bool = False, span: int = 0
+) -> list[NewMessage]:
+    """The parts for these planned rows, in the order of their first rows. A row that has ended stays alone. Each `span`
+    of rows has parts of its own, so that the length of a chunk does not change them."""
     if not plans or PROBE_HEADER in plans[0].headers:
         return list(plans)
     rows = plans.rows if isinstance(plans, PlannedRows) else [read_row(new, route.row_targets) for new in plans]
-    groups = [[row] for row in rows] if each_alone else _group(route, rows)
+    span = 1 if each_alone else span or len(rows)
+    groups = [group for at in range(0, len(rows), span) for group in _group(route, rows[at : at + span])]
     parts = [_join(rows) if len(rows) > 1 else _with_line(_alone(rows[0]), rows[0].name) for rows in groups]
     return [with_any_key(route, part) for part in parts]
 

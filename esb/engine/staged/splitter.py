@@ -19,7 +19,7 @@ from esb.engine.routing.log_extras import about_message
 from esb.engine.routing.planner import Planner
 from esb.engine.staged.chunk_writer import ChunkWriter
 from esb.engine.staged.corrected_files import Correction, find_correction
-from esb.engine.staged.part_reader import PartReader, TooManyBadParts
+from esb.engine.staged.part_reader import LONG_CHUNK_ROWS, PartReader, TooManyBadParts
 from esb.engine.staged.reader_thread import ReaderThread
 from esb.engine.staged.resume import plan_released, plan_unsplit, to_progress
 from esb.engine.staged.row_parts import join_rows
@@ -364,6 +364,7 @@ class Splitter:
         context, route, done, is_paced = self._context, planner.route, row.parts_done, True
         # After a crash a chunk is saved before the next one is planned, so that one which causes crashes is found.
         may_overlap = not context.store.crashes.is_before_crash(row.accepted_at)
+        most_rows = LONG_CHUNK_ROWS if may_overlap and route.row_targets else 0
         writing: asyncio.Task[None] | None = None
         try:
             while True:
@@ -372,7 +373,7 @@ class Splitter:
                     # Part by part, a slow split moves on between two kills, and a deadly part stays in its place.
                     only_one = context.count_crashes(row, WHOLE_SPLIT) > 0 and context.follows_crash(row, done)
                     with context.track(row, done):
-                        made, error, finished = await thread.run(_next_chunk, reader, row, done, only_one)
+                        made, error, finished = await thread.run(_next_chunk, reader, row, done, only_one, most_rows)
                     await self._writer.wait_for_store(row.route)
                 await self._end_chunk(writing, planner, row)
                 made = correction.hold_repeats(made, planner.spec.duplicate)
@@ -382,7 +383,8 @@ class Splitter:
                 )
                 if route.row_targets:
                     # An outdated row would hold back all rows of its part.
-                    parts = await thread.run(join_rows, route, made, await context.store.staged.is_passed(row))
+                    each_alone = await context.store.staged.is_passed(row)
+                    parts = await thread.run(join_rows, route, made, each_alone, reader.usual_rows)
                     chunk = replace(chunk, made=parts, joined_rows=len(made) - len(parts))
                 if finished or error is not None:
                     return chunk, error
@@ -451,11 +453,11 @@ class Splitter:
 
 
 def _next_chunk(
-    reader: PartReader, row: OpenMessage, done: int, only_one: bool
+    reader: PartReader, row: OpenMessage, done: int, only_one: bool, most_rows: int
 ) -> tuple[Sequence[NewMessage], MessageError | None, bool]:
     """The next chunk. Once parts are made, a failure ends the split like bad input, so that its file is remembered."""
     try:
-        return reader.next_chunk(only_one=only_one)
+        return reader.next_chunk(only_one=only_one, most_rows=most_rows)
     except Exception as error:
         if not done or isinstance(error, (OSError, StoreError, NotReady)):
             raise

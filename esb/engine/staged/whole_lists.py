@@ -34,6 +34,8 @@ from esb.message.joined_rows import ANY_KEY, DeliveryRows, RowPlace, to_steps
 from esb.message.message import PROBE_HEADER
 
 NAMED_ROWS: Final = 10
+LINE_ROWS: Final = 1000
+"""The most rows in a line of the list. The target writes a line within one timeout."""
 _decode = msgspec.msgpack.Decoder(DecisionLog).decode
 _encode = msgspec.json.encode
 
@@ -111,7 +113,7 @@ class _ListWriter:
             raise TooManyBadParts(f"nothing is replaced, because {counts}: {'; '.join(self._held)}")
 
     def _next_piece(self) -> tuple[bytes, bool]:
-        plans, error, is_finished = self.reader.next_chunk()
+        plans, error, is_finished = self.reader.next_chunk(most_rows=LINE_ROWS)
         if error is not None:
             raise error
         listed: list[tuple[RowPlace, bytes]] = []

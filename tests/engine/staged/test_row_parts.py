@@ -5,6 +5,7 @@ import json
 import random
 import sqlite3
 from contextlib import asynccontextmanager, closing
+from itertools import chain
 
 import pytest
 from esb_plugins.adapters.sql.target import TableTarget
@@ -15,6 +16,7 @@ from esb.admin.store.dead_letter_queries import Selection
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.journeys import read_journey
 from esb.engine.store.outbox.accounting import check_accounting_now
+from esb.engine.store.staged.staged_messages import StagedMessages
 from esb.errors import BodyDamaged, ConfigError, MaybeSent, StoreError, Unavailable
 from esb.message.joined_rows import join_bodies
 from esb.message.message import Delivery
@@ -135,6 +137,33 @@ async def test_a_refused_row_is_taken_out_of_a_part_whose_bodies_are_files(tmp_p
         await load(bus, file_of(10, A4=-4).replace("A", "A" * 9000))
         assert [reason[:7] for reason in await reasons(bus, "dead")] == ["line 6:"]
     assert len(stock(tmp_path)) == 9
+
+
+async def test_a_long_chunk_takes_fewer_commits_for_the_same_parts(tmp_path, monkeypatch):
+    chunks, save = [], StagedMessages.save_progress
+
+    def record(self, progress):
+        chunks[-1].append([(part.part, part.state, part.body.data) for part in progress.made])
+        return save(self, progress)
+
+    monkeypatch.setattr(StagedMessages, "save_progress", record)
+    monkeypatch.setattr("esb.engine.staged.part_reader.MAX_CHUNK_PARTS", 100)
+    for rows in (0, 300):
+        monkeypatch.setattr("esb.engine.staged.splitter.LONG_CHUNK_ROWS", rows)
+        chunks.append([])
+        async with running(tmp_path / str(rows)) as bus:
+            await load(bus, file_of(350, A75="many", A210="few"))
+        assert len(stock(tmp_path / str(rows))) == 348
+    short, long = chunks
+    assert (len(short), len(long)) == (4, 2)
+    assert list(chain(*short)) == list(chain(*long))
+
+
+async def test_a_new_part_is_sent_without_reading_its_file_back(tmp_path, monkeypatch):
+    monkeypatch.setattr("esb.engine.store.body_rows.BodyRows.read", None)
+    async with running(tmp_path) as bus:
+        await load(bus, file_of(20).replace("A", "A" * 9000))
+    assert sorted(stock(tmp_path).values()) == list(range(20))
 
 
 FORMATS = {

@@ -14,7 +14,7 @@ from esb.engine.store.outbox.newer_values import NewerValues
 from esb.engine.store.outbox.rows import RowNumbers
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.reader import Readers
-from esb.engine.store.records import StoredDelivery
+from esb.engine.store.records import NewMessage, StoredDelivery
 from esb.engine.store.sqlite.body_files import MAX_INLINE_BYTES, BodyFiles
 from esb.engine.store.staged import aggregates, faulty_files, step_requests, unreturned_rows
 from esb.engine.store.staged.aggregates import AggregationCommit
@@ -23,7 +23,7 @@ from esb.engine.store.staged.failed_calls import supersede_failures
 from esb.engine.store.staged.open_messages import message_with_answers, open_messages, rejected_parts
 from esb.engine.store.staged.stages import OpenMessage, Progress, SplitFile
 from esb.engine.store.writer import Writer
-from esb.message.delivery_marks import RELEASED_KEY
+from esb.message.delivery_marks import RELEASED_KEY, ROWS_KEY
 from esb.plugin.sources import RefusedRows
 
 GUARD_LIFETIME_S: Final = 60.0
@@ -74,10 +74,15 @@ class StagedMessages:
         StoreError."""
         ready = await self._prepare_progress(progress)
         drafted = draft_ahead(ready, self._numbers, self._clock.now())
-        return await self._commit(
+        due = await self._commit(
             lambda transaction: commit_progress(transaction, [ready], drafted),
             [(ready.message.row, ready.message.source)],
         )
+        if progress.joined_rows:  # a part of many rows is sent from memory, so its file need not be read back
+            contents = _contents_of_files(progress.made, ready.made)
+            for row in due:
+                row.content = contents.get(row.body_file or "", row.content)
+        return due
 
     async def _prepare_progress(self, progress: Progress) -> Progress:
         """Returns the progress with its large bodies written to files."""
@@ -139,3 +144,13 @@ class StagedMessages:
             self._guards = {number: found}
             asyncio.get_running_loop().call_later(GUARD_LIFETIME_S, self._guards.clear)
         return found
+
+
+def _contents_of_files(made: Sequence[NewMessage], written: Sequence[NewMessage]) -> dict[str, bytes | None]:
+    """The bodies of the deliveries with many rows, by the files that they were written to."""
+    return {
+        file: (item.body or part.body).data
+        for part, saved in zip(made, written, strict=True)
+        for item, same in zip(part.deliveries, saved.deliveries, strict=False)
+        if ROWS_KEY in item.values and (file := (same.body or saved.body).file)
+    }
