@@ -131,6 +131,8 @@ class CodecMembers(_Members, frozen=True, kw_only=True):
     """The encoding that the codec reads. A source gets it as `Context.encoding`."""
     preview: Callable[[Iterable[bytes]], bytes] | None = None
     """The first rows of a packed body as text, from its chunks. Rejected rows that come back are recognised by it."""
+    is_returned: Callable[[bytes], bool] | None = None
+    """Whether a body that begins so, or has this `preview`, is rejected rows that come back, and no whole list."""
 
     _rules: ClassVar[Mapping[str, Rule]] = {
         "memory_of": _METHOD,
@@ -145,6 +147,7 @@ class CodecMembers(_Members, frozen=True, kw_only=True):
         "encoding": _TEXT,
         "divides": _METHOD,
         "preview": _METHOD,
+        "is_returned": _METHOD,
         "typed_value": _METHOD,
         "with_texts": _METHOD,
     }

@@ -30,9 +30,9 @@ def check_row_parts(config: Config, diagnostics: Diagnostics) -> None:
         for thing, remedy in dict.fromkeys((*obstacles_of_route(config, route, split), *_of_recipients(config, route))):
             hint = f"{remedy}, or remove size" if remedy else "remove size"
             diagnostics.add(place, "E993", f"{prefix}size cannot be combined with {thing}", hint)
-        for target, other in _unordered_writers(config, route):
+        for target, other, hint in _unordered_writers(config, route):
             message = f'{prefix}its rows and those of route "{other}" can overtake each other at target "{target}"'
-            diagnostics.warn(place, "W993", message, "remove size if both routes write the same keys")
+            diagnostics.warn(place, "W993", message, hint)
 
 
 def with_parts_for_lists(config: Config) -> Config:
@@ -126,12 +126,14 @@ def obstacles_of_target(target: TargetSpec) -> Iterator[Obstacle]:
         yield f"when_stuck of {name}", "remove when_stuck"
 
 
-def _unordered_writers(config: Config, route: RouteSpec) -> Iterator[tuple[str, str]]:
-    """Targets that overwrite, each with a route without `size`: its deliveries have keys of their own."""
+def _unordered_writers(config: Config, route: RouteSpec) -> Iterator[tuple[str, str, str]]:
+    """Targets that overwrite, each with a route without `size` and the remedy: its deliveries have keys of their own.
+    A whole list without a split does not wait for one that is being split."""
     for name in dict.fromkeys(to.name for to in route.recipients):
         if name in config.targets and config.targets[name].overwrites is not None:
-            if "whole lists" in config.targets[name].traits:
-                continue
-            for other in config.routes.values():
-                if part_size(other) == 1 and any(to.target == name for to in other.recipients):
-                    yield name, other.name
+            takes_lists = "whole lists" in config.targets[name].traits
+            for other in (it for it in config.routes.values() if any(to.target == name for to in it.recipients)):
+                if takes_lists and find_split(other) is None:
+                    yield name, other.name, f'split the list in route "{other.name}" too'
+                elif not takes_lists and part_size(other) == 1:
+                    yield name, other.name, "remove size if both routes write the same keys"

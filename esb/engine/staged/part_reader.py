@@ -143,6 +143,7 @@ class PartReader:
         self._alike: AlikeRows | None = None
         size = part_size(planner.spec)
         self.usual_rows = max(size, MAX_CHUNK_PARTS // size * size)  # of a chunk
+        self.is_list = False  # after `start`: its rows are a whole list for a target that takes one
         self.may_have_bad_parts = False  # one that it has planned has ended, or waits at a later stage
         self.may_write = any(to.may_change for step in planner.route.steps for to in step.request_targets.values())
         may_double = planner.route.part_once is None and (self.may_write or not planner.route.only_overwrites)
@@ -158,6 +159,7 @@ class PartReader:
             if allows_bad is not None:
                 self._require_few_bad(allows_bad)
             self._watchdog.guard_in_thread(f"route {self._row.route}", self._row.size, self._start, skip)
+            self.is_list = bool(self._planner.route.list_targets) and not self._is_excerpt()
         except MessageError as error:
             return error
         return None
@@ -168,6 +170,13 @@ class PartReader:
         while self._streams:
             if isinstance(stream := self._streams.pop(), Generator):
                 stream.close()
+
+    def _is_excerpt(self) -> bool:
+        """Whether the rows are a test message, or rejected rows that have come back."""
+        is_returned = CodecMembers.of(self._message.codec).is_returned
+        return PROBE_HEADER in self._row.headers or (
+            is_returned is not None and is_returned(self.read_head(READ_BYTES))
+        )
 
     def _is_waived(self) -> bool:
         return any(waiver.rule == MAX_BAD for waiver in waivers_of(self._row.source))

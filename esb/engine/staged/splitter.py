@@ -33,7 +33,7 @@ from esb.engine.staged.stage_context import (
     work_id,
 )
 from esb.engine.staged.stage_loop import RETRY_DELAY_S, StageLoop
-from esb.engine.staged.whole_lists import beside_lists, read_lists
+from esb.engine.staged.whole_lists import WholeLists, beside_lists, read_lists
 from esb.engine.store.outbox.engine_queries import message_state
 from esb.engine.store.outbox.facts import Stage
 from esb.engine.store.outbox.rows import pack, unpack_values
@@ -133,23 +133,27 @@ class Splitter:
                 return
             after = rows[-1].row
             for row in rows:
-                if row.row in self._running or row.route in passed:
+                if row.row in self._running:
                     continue
-                if self._blocked[row.route] or not await self._wait_for_turn(row.route):
-                    passed.add(row.route)
+                routes = [planner.route for planner in self._context.current_planners(row.route)]
+                # Lists for one target share a line: mixed with another, each would delete rows of the other.
+                lines = [row.route, *(f"target {name}" for route in routes for name in route.list_targets)]
+                is_passed = self._blocked[row.route] or not passed.isdisjoint(lines)
+                if is_passed or not all([await self._wait_for_turn(line) for line in lines]):
+                    passed.update(lines)
                     continue
                 if row.row in self._ended or self._blocked[row.route]:
                     continue
                 self._running.add(row.row)
                 with threads_of(f"staged {row.route}"):
-                    task = tasks.create_task(self._continue_in_slot(row), name=f"planning {row.uid}")
+                    task = tasks.create_task(self._continue_in_slot(row, lines), name=f"planning {row.uid}")
                 self._of_route[row.route][row.row] = task
-                if any(planner.route.is_ordered for planner in self._context.current_planners(row.route)):
-                    self._latest[row.route] = task
+                if any(route.is_ordered for route in routes):
+                    self._latest.update(dict.fromkeys(lines, task))
 
     async def _wait_for_turn(self, route: str) -> bool:
-        """Waits for the latest message of an ordered route, or for any of a route when no slot is free. False when
-        that takes long or the message has to be tried again; the loop is then woken later."""
+        """Waits for the latest message of an ordered route or of a target's lists, or for any of a route when no slot
+        is free. False when that takes long or the message has to be tried again; the loop is then woken later."""
         latest, running = self._latest.get(route), self._of_route[route]
         if latest is None and (not running or self._count_planning() < MAX_CONCURRENT):
             return True
@@ -161,14 +165,14 @@ class Splitter:
             return False
         return latest is None or latest.result() is None
 
-    async def _continue_in_slot(self, row: OpenMessage) -> Exception | None:
+    async def _continue_in_slot(self, row: OpenMessage, lines: Sequence[str]) -> Exception | None:
         """Continues one message, then frees its slot. Returns the error when it must wait for the store."""
         failure = await self._continue_or_fail(row)
         self._running.discard(row.row)
         del self._of_route[row.route][row.row]
         self._ended.add(row.row)
-        if row.route in self._overdue:
-            self._overdue.discard(row.route)
+        if not self._overdue.isdisjoint(lines):
+            self._overdue.difference_update(lines)
             self._context.planning_wakeup.set()
         if failure is not None:
             self._loop.retry(failure)
@@ -310,7 +314,7 @@ class Splitter:
                 if (fault := await thread.run(reader.start, done, whole=whole)) is not None:
                     raise fault
                 correction = await self._find_correction(planner, row, reader, thread)
-            lists = await read_lists(self._context, planner, row)
+            lists = await read_lists(self._context, planner, row) if reader.is_list else WholeLists()
         except MessageError as unreadable:
             await self._commit_end(planner, _end_split(Progress(message=row, next_index=done), unreadable))
             return
@@ -377,7 +381,7 @@ class Splitter:
                     await self._writer.wait_for_store(row.route)
                 await self._end_chunk(writing, planner, row)
                 made = correction.hold_repeats(made, planner.spec.duplicate)
-                made = beside_lists(route, row, made) if route.list_targets else made
+                made = beside_lists(route, made, is_list=reader.is_list) if route.list_targets else made
                 chunk = Progress(
                     message=row, made=made, next_index=done + len(made), has_part_keys=route.part_once is not None
                 )

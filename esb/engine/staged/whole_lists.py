@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 import time
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Sequence
 from contextlib import suppress
 from typing import Final
 
@@ -31,7 +31,6 @@ from esb.engine.store.staged.stages import OpenMessage
 from esb.errors import MessageError
 from esb.message.delivery_marks import LISTED_KEY
 from esb.message.joined_rows import ANY_KEY, DeliveryRows, RowPlace, to_steps
-from esb.message.message import PROBE_HEADER
 
 NAMED_ROWS: Final = 10
 LINE_ROWS: Final = 1000
@@ -57,7 +56,7 @@ class WholeLists(Struct):
 async def read_lists(context: StageContext, planner: Planner, row: OpenMessage) -> WholeLists:
     """Raises MessageError when the message breaks off, or has a bad row for a list that is written at once."""
     lists = WholeLists()
-    for target in _list_targets(planner.route, row).values():
+    for target in planner.route.list_targets.values():
         writer = _ListWriter(context, planner, row, target)
         with context.track(row, RESUMING), ReaderThread(writer.reader.close) as thread:
             body = await context.store.bodies.write(writer.pieces(thread))
@@ -71,16 +70,11 @@ async def read_lists(context: StageContext, planner: Planner, row: OpenMessage) 
     return lists
 
 
-def _list_targets(route: CompiledRoute, row: OpenMessage) -> Mapping[str, CompiledTarget]:
-    """The rows of a test message make no list."""
-    return {} if PROBE_HEADER in row.headers else route.list_targets
-
-
-def beside_lists(route: CompiledRoute, row: OpenMessage, plans: Sequence[NewMessage]) -> Sequence[NewMessage]:
+def beside_lists(route: CompiledRoute, plans: Sequence[NewMessage], *, is_list: bool) -> Sequence[NewMessage]:
     """The plans without the deliveries that a list has taken over. The others are in the line of the lists, so that no
     list deletes the rows of a later one."""
-    taken = {name for name, target in _list_targets(route, row).items() if target.takes_rows and not target.merges_rows}
-    if taken:
+    taken = {name for name, target in route.list_targets.items() if target.takes_rows and not target.merges_rows}
+    if taken and is_list:
         plans = [replace(new, deliveries=[it for it in new.deliveries if it.target not in taken]) for new in plans]
     return plans if route.row_targets else [with_any_key(route, new) for new in plans]
 

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, AsyncIterator, Mapping
+from collections.abc import AsyncGenerator, AsyncIterator, Mapping, Sequence
 from contextlib import aclosing
 from typing import Final
 
 from esb_plugins.adapters.sql.connecting import connected
-from esb_plugins.adapters.sql.database import Database, UnclearError
+from esb_plugins.adapters.sql.database import Database, UnclearError, Values
 from esb_plugins.adapters.sql.list_bodies import Piece, read_pieces
 from esb_plugins.adapters.sql.options import SqlTarget, names_of, scope_of
 from esb_plugins.adapters.sql.row_writers import BoundRow, TableWriter, open_table_writer
@@ -20,6 +20,7 @@ from esb import Context, Delivery, DeliveryError, Receipt, Rejected, Unavailable
 KEYS_TABLE: Final = "esb_listed_keys"
 MAX_KNOWN_SCOPES: Final = 50_000
 _SAVEPOINT: Final = "SAVEPOINT piece"
+MAX_NAMES: Final = 1000
 
 
 class ShortList(Rejected):
@@ -83,6 +84,7 @@ class ListWrite:
         self._delivery = delivery
         self._timer = timer
         self._table = database.dialect.path(str(options.table))
+        self._names = ["", *str(options.table).split(".")][-2:]
         self._count = 0
 
     async def run(self) -> str:
@@ -96,13 +98,17 @@ class ListWrite:
         return f"the list has {_rows(self._count)}; {_rows(deleted)} deleted"
 
     async def _replace(self, writer: TableWriter) -> int:
+        for other, *_ in await self._ask(self._database.dialect.cascades):
+            if scope_of(self._options) or other.lower() != self._names[1].lower():
+                text = f"ON DELETE of a foreign key would change {other}, also for the rows that stay in the list"
+                raise Rejected(f"{text}; add upsert, which deletes only the missing rows")
         if scope_of(self._options):
             deleted = await self._delete_scopes(writer)
         else:
             deleted = await self._database.execute(f"DELETE FROM {self._table}", ())
         async with aclosing(self._pieces()) as pieces:
             await self._write_all(writer, ((piece, _bind(writer, piece)) async for piece in pieces))
-        self._require_enough(deleted)
+        self._require_enough(deleted, self._count)
         return deleted
 
     async def _write_all(self, writer: TableWriter, pieces: AsyncIterator[tuple[Piece, list[BoundRow]]]) -> None:
@@ -149,12 +155,27 @@ class ListWrite:
         listed = f"SELECT * FROM (SELECT DISTINCT {scopes} FROM {KEYS_TABLE}) AS listed"
         rows = f"{table} WHERE ({scopes}) IN ({listed})" if scope else f"{table} WHERE 1 = 1"
         self._renew_timeout()
-        self._require_enough((await database.fetch(f"SELECT count(*) FROM {rows}", (), 1)).values[0][0])
+        before = (await database.fetch(f"SELECT count(*) FROM {rows}", (), 1)).values[0][0]
         self._renew_timeout()
-        missing = f"SELECT * FROM (SELECT {keys} FROM {rows} EXCEPT SELECT {keys} FROM {KEYS_TABLE}) AS missing"
+        indexed = await self._as_indexed(key)
+        missing = f"SELECT * FROM (SELECT {indexed} FROM {rows} EXCEPT SELECT {keys} FROM {KEYS_TABLE}) AS missing"
         deleted = await database.execute(f"DELETE FROM {rows} AND ({keys}) IN ({missing})", ())
+        self._require_enough(before, before - deleted)
         await database.execute(f"DROP TABLE {KEYS_TABLE}", ())  # a pooler gives the session to others
         return deleted
+
+    async def _as_indexed(self, key: Sequence[str]) -> str:
+        """The columns of the key, compared as the upsert has compared them."""
+        dialect = self._database.dialect
+        endings = {
+            name: f" COLLATE {dialect.name(collation)}"
+            for name, collation, _ in await self._ask(dialect.key_collations)
+        }
+        return ", ".join(dialect.name(name) + endings.get(name, "") for name in key)
+
+    async def _ask(self, query: str) -> Sequence[Values]:
+        """The answer to a question about the table; none if the dialect lacks the question."""
+        return (await self._database.fetch(query, self._names, MAX_NAMES)).values if query else ()
 
     async def _pieces(self) -> AsyncGenerator[Piece, None]:
         self._count = 0
@@ -186,10 +207,12 @@ class ListWrite:
                     raise Rejected(f"{piece.place(at)}: {error}") from error
         await self._database.execute(f"RELEASE {_SAVEPOINT}", ())
 
-    def _require_enough(self, replaced: int) -> None:
-        if (not self._count or 2 * self._count < replaced) and self._delivery.values["list"] != "agreed":
+    def _require_enough(self, replaced: int, left: int) -> None:
+        """Fewer rows are `left` than the list has if its keys repeat, or the table lacks them."""
+        if (not self._count or 2 * min(left, self._count) < replaced) and self._delivery.values["list"] != "agreed":
             counts = f"the list has {_rows(self._count)}, and would replace {_rows(replaced)} of {self._options.table}"
-            raise ShortList(f"{counts}; nothing is deleted until you release it")
+            rest = f", leaving {left}" if left < self._count else ""
+            raise ShortList(f"{counts}{rest}; nothing is deleted until you release it")
 
     def _renew_timeout(self) -> None:
         self._timer.reschedule(asyncio.get_running_loop().time() + self._context.timeout)

@@ -169,6 +169,9 @@ class Mariadb:
         lock=" FOR UPDATE",
         self_reference=f"SELECT 1 FROM information_schema.key_column_usage {OF_TABLE} "
         "AND referenced_table_schema = table_schema AND referenced_table_name = table_name",
+        cascades="SELECT table_name FROM information_schema.referential_constraints "
+        f"WHERE unique_constraint_schema = coalesce(nullif({PARAMETER}, ''), database()) "
+        f"AND referenced_table_name = {PARAMETER} AND delete_rule NOT IN ('NO ACTION', 'RESTRICT')",
         limited="SET STATEMENT sql_select_limit = {count} FOR {query}",
         is_null="{} <=> NULL",  # IS NULL is also true for the date 0000-00-00
         primary_key=_PRIMARY_KEY,

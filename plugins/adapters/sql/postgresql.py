@@ -62,6 +62,8 @@ class Postgresql:
         merges=True,
         self_reference="SELECT 1 FROM pg_constraint WHERE conrelid = confrelid AND conrelid = to_regclass("
         f"concat_ws('.', quote_ident(nullif({PARAMETER}::text, '')), quote_ident({PARAMETER}::text)))",
+        cascades="SELECT relname::text FROM pg_constraint JOIN pg_class c ON c.oid = conrelid "
+        f"WHERE confdeltype IN ('c', 'n', 'd') AND confrelid = {_TABLE}",
         arrays=True,
         limited="SELECT * FROM ({query}\n) AS found LIMIT {count}",
         storage="SELECT relfilenode, pg_stat_get_tuples_deleted(oid) || ' ' || pg_postmaster_start_time() "

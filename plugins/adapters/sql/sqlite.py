@@ -25,7 +25,16 @@ _PRIMARY_KEY: Final = f"SELECT name, {PARAMETER} FROM pragma_table_info({PARAMET
 _REFERENCED: Final = f"""WITH given (name, line_schema, line, head_schema, head) AS (VALUES ({parameters(5)}))
 SELECT DISTINCT whole.`to` FROM given, pragma_foreign_key_list(line) AS own, pragma_foreign_key_list(line) AS whole
 WHERE own.id = whole.id AND own.`table` = head COLLATE NOCASE AND own.`from` = given.name COLLATE NOCASE"""
-DIALECT: Final = Dialect("`", merges=True, primary_key=_PRIMARY_KEY, referenced=_REFERENCED)
+DIALECT: Final = Dialect(
+    "`",
+    merges=True,
+    primary_key=_PRIMARY_KEY,
+    referenced=_REFERENCED,
+    cascades=f"""SELECT name, {PARAMETER} FROM sqlite_master, pragma_foreign_key_list(name)
+WHERE type = 'table' AND `table` = {PARAMETER} COLLATE NOCASE AND on_delete NOT IN ('NO ACTION', 'RESTRICT')""",
+    key_collations=f"""SELECT part.name, coll, {PARAMETER} FROM pragma_index_list({PARAMETER}) AS list,
+pragma_index_xinfo(list.name) AS part WHERE list.`unique` AND part.`key` AND upper(coll) <> 'BINARY'""",
+)
 """SQLite takes an unknown name in double quotes for a text, but not one in back quotes."""
 _INTEGERS: Final = range(-(2**63), 2**63)
 _UNIQUE: Final = """SELECT max(part.name)

@@ -76,6 +76,10 @@ class Dialect(Struct, frozen=True):
     storage: str = ""
     self_reference: str = ""
     """A query that takes a schema, or "", and a table. It has a row if the table has a foreign key to itself."""
+    cascades: str = ""
+    """Like `self_reference`. It gives each table whose foreign key changes rows when one of this table is deleted."""
+    key_collations: str = ""
+    """Like `self_reference`. It gives each column with the collation that a unique index has for it."""
     fold: Callable[[str], str] = str
     table_lock: str = ""
     checked_call: str = ""

@@ -13,6 +13,7 @@ from typing import Any, Final, Literal
 from zoneinfo import ZoneInfo
 
 from esb_plugins.formats.csv.read_options import ReadOptions
+from esb_plugins.formats.csv.returned_rows import find_returned_form
 from esb_plugins.formats.csv.row_reader import BadRow, Row, RowReader
 from esb_plugins.formats.csv.writer import WriteOptions, Writer
 from msgspec import Struct
@@ -222,6 +223,9 @@ class CsvCodec:
     def keeps(self, codec: object) -> bool:
         """Whether this codec writes the format that `codec` reads, so that unchanged bytes can be sent as they are."""
         return isinstance(codec, CsvCodec) and codec._format == self._format
+
+    def is_returned(self, head: bytes, /) -> bool:
+        return find_returned_form(head, self._read_options) is not None
 
     def parts(self, chunks: Iterable[bytes], path: str, /) -> Iterator[Part | BadPart]:
         """Yields each row; an invalid one is a BadPart. Raises DecodeError at the end when a control total differs."""

@@ -103,6 +103,9 @@ class FixedCodec:
         """Whether this codec writes the format that `codec` reads, so that unchanged bytes can be sent as they are."""
         return isinstance(codec, FixedCodec) and (codec._options, codec._records) == (self._options, self._records)
 
+    def is_returned(self, head: bytes, /) -> bool:
+        return any(CsvDialect.without_reason(line) != line for line in head.decode("latin-1").splitlines()[:1])
+
     def parts(self, chunks: Iterable[bytes], path: str, /) -> Iterator[Part | BadPart]:
         """Yields each row. A line that does not match the layout is a BadPart."""
         if path not in ("rows", ""):

@@ -121,6 +121,9 @@ class XlsxCodec:
         """The value of a cell as the type of a shape. Raises ValueError."""
         return convert(value, kind, self._options.decimal, dates)
 
+    def is_returned(self, head: bytes, /) -> bool:
+        return bool(head)
+
     def preview(self, chunks: Iterable[bytes], /) -> bytes:
         """The first lines of returned rows as text; b"" for any other workbook."""
         with open_table(chunks, self._options) as table:

@@ -213,6 +213,7 @@ class NewerValues:
             return [Value(item.target, new_key or item.order_key, age)]
         (stored,) = read_deliveries(db, (item.id,))
         body, rows = stored.content or b"", DeliveryRows.of(stored.values)
+        of_scopes: list[Value] = []
         if (of_list := self._list_keys.get(item.target)) is not None:
             # Each later list outdates all rows of its scopes, also those that it lacks. Its own rows do not.
             scopes = {"*"}
@@ -220,22 +221,28 @@ class NewerValues:
                 scopes = of_list.read_scopes(
                     [body] if stored.body_file is None else file_of(db, stored.body_file).pieces()
                 )
-            return [Value(item.target, f"={scope}", age[:1]) for scope in scopes]
+            of_scopes = [Value(item.target, f"in {scope}", age[:1]) for scope in scopes]
+            if item.parent is None or not of_list.fields:
+                return of_scopes
         with suppress(StoreError, OSError):  # without its body the keys stay unknown
             body = body if stored.body_file is None else file_of(db, stored.body_file).read()
-        keys = self._divide(item.target, body)
+        keys = self._keys_of_rows(item.target, body)
         if item.order_key != ANY_KEY:  # an edit may change the key in the body, but leaves the order key as it is
             is_known = len(keys) == 1 and keys[0] not in (ANY_KEY, _NO_KEY)
-            return [Value(item.target, keys[0] if is_known else item.order_key, age)]
+            return [*of_scopes, Value(item.target, keys[0] if is_known else item.order_key, age)]
         if rows is None or rows.layout is None or len(keys) != len(rows.index_steps):
-            return [Value(item.target, key, age) for key in keys]
+            return of_scopes + [Value(item.target, key, age) for key in keys]
         numbers = list(accumulate(rows.index_steps))
-        return [Value(item.target, keys[at], (*age[:-1], numbers[at])) for at in rows.sent_places()]
+        return of_scopes + [Value(item.target, keys[at], (*age[:-1], numbers[at])) for at in rows.sent_places()]
 
     def _divide(self, target: str, body: bytes) -> list[str]:
-        """The key of each row in a body that shares its line with all other bodies of many rows."""
+        """The scopes of a list, or else the keys of the rows."""
         if target in self._list_keys:
-            return [f"={scope}" for scope in self._list_keys[target].read_scopes([body])]
+            return [f"in {scope}" for scope in self._list_keys[target].read_scopes([body])]
+        return self._keys_of_rows(target, body)
+
+    def _keys_of_rows(self, target: str, body: bytes) -> list[str]:
+        """The key of each row in a body that shares its line with all other bodies of many rows."""
         if (key_of := self._row_keys.get(target)) is None:
             return [ANY_KEY]
         try:

@@ -4,6 +4,7 @@ import json
 from contextlib import asynccontextmanager
 
 import pytest
+from esb_plugins.file_kit.rejected_files import rejected_files
 from support import held_items
 from support.servers.databases import PASSWORD, mariadb_server, pgbouncer_server, postgresql_server, sqlite_file
 from support.small_configs import found
@@ -347,6 +348,89 @@ async def test_a_message_with_rows_waits_behind_the_list_of_a_split(tmp_path, db
         await shop.harness.send("s", '{"rows": [{"sku": "A", "n": 3}, {"sku": "C", "n": 4}]}')
         await shop.harness.advance(600)
         assert shop.rows() == "A3 C4"
+
+
+@BOTH
+async def test_of_two_lists_from_two_routes_the_later_stays(tmp_path, db, keys):
+    async with open_shop(tmp_path, db, keys, f'{ROUTE}\n[route.s]\nfrom = {{ memory = "s" }}\n{ROUTE}') as shop:
+        for route, first, count in (("r", 0, 2400), ("r", 300, 2000), ("s", 1000, 1400)):
+            rows = "".join(f"mon,s{first + n},{count}\n" for n in range(count))
+            await shop.harness.send(route, f"Day,Sku,N\n{rows}")
+        await shop.harness.settled()
+        assert db.run("SELECT n, count(*) FROM prices GROUP BY n") == ["1400|1400"]
+
+
+@pytest.mark.parametrize(
+    ("keys", "other", "is_warned"),
+    [(EQUAL, 'to = ["db"]', True), (EQUAL, ROUTE, False), (REPLACE, 'to = ["db"]', True)],
+)
+def test_a_list_without_a_split_is_warned_of_beside_one_with_it(keys, other, is_warned):
+    route = f'{ROUTE}\n[route.s]\nfrom = {{ memory = "s" }}\n{other}'
+    text = CONFIG.replace("LOGIN", 'sql = "sqlite:///shop.db"').replace("KEYS", keys).replace("ROUTE", route)
+    assert ["split" in item.hint for item in found(text) if item.code == "W993"] == [True] * is_warned
+
+
+LAYOUT = 'field = [{ name = "Day", width = 3 }, { name = "Sku", width = 1 }, { name = "N", width = 1 }]'
+
+
+@pytest.mark.parametrize("keys", [EQUAL, REPLACE], ids=["equal", "replace"])
+@pytest.mark.parametrize("form", ["csv", "xlsx", "fixed"])
+async def test_returned_rows_are_no_list(tmp_path, db, keys, form):
+    head = b"Day,Sku,N\nmon,"
+    raws = {"csv": (head + b"b,7\n", head + b"c,8\n"), "fixed": (b"monb7", b"monc8")}
+    raws["xlsx"] = (b'{"Day":"mon","Sku":"b","N":7}', b'{"Day":"mon","Sku":"c","N":8}')
+    returned = rejected_files(f"prices.{form}", [(3, raws[form][0], "wrong"), (4, raws[form][1], "wrong")])
+    db.run("INSERT INTO prices (sku, n) VALUES ('A', 1), ('B', 2), ('C', 3)")
+    (tmp_path / "layout.toml").write_text(LAYOUT)
+    read = '"fixed", layout = "layout.toml"' if form == "fixed" else f'"{form}"'
+    async with open_shop(tmp_path, db, keys, ROUTE.replace('"csv"', read)) as shop:
+        await shop.send_body(*returned.values())
+        assert (shop.rows(), await shop.reasons("parked")) == ("A1 B7 C8" if keys == EQUAL else "A1 B2 C3", [])
+        assert {"only a part of a list" in it for it in await shop.reasons("dead")} == (
+            {True} if keys == REPLACE else set()
+        )
+
+
+@EVERYWHERE
+@pytest.mark.parametrize("action", ["CASCADE", "SET NULL"])
+async def test_replace_does_not_change_the_rows_that_refer_to_the_table(tmp_path, db, action):
+    db.run("INSERT INTO prices (sku, n) VALUES ('A', 1)")
+    db.run(f"CREATE TABLE stock (sku varchar(9), FOREIGN KEY (sku) REFERENCES prices (sku) ON DELETE {action})")
+    try:
+        db.run("INSERT INTO stock VALUES ('A')")
+        async with open_shop(tmp_path, db, REPLACE) as shop:
+            await shop.send("A2")
+            assert (shop.rows(), db.run("SELECT sku FROM stock")) == ("A1", ["A"])
+            assert "stock" in (await shop.reasons("dead"))[0]
+    finally:
+        db.run("DROP TABLE stock")
+
+
+async def test_a_key_is_compared_as_its_index_does(tmp_path, db):
+    db.run("DROP TABLE prices; CREATE TABLE prices (day, sku text, n, PRIMARY KEY (sku COLLATE NOCASE))")
+    db.run("INSERT INTO prices (sku, n) VALUES ('a', 1), ('B', 2), ('C', 3), ('d', 4)")
+    async with open_shop(tmp_path, db, EQUAL) as shop:
+        await shop.send("A5 B6 C7")
+        assert shop.rows() == "B6 C7 a5"
+
+
+@pytest.mark.parametrize("rows", ["A1 A2 A3", "X-1 Y-1 Z-1"], ids=["one key", "refused keys"])
+async def test_a_list_that_would_leave_few_rows_is_short(tmp_path, db, rows):
+    async with open_shop(tmp_path, db, EQUAL) as shop:
+        await shop.send("A3 B2 C1")
+        await shop.send(rows)
+        assert (shop.rows(), len(await shop.reasons("parked"))) == ("A3 B2 C1", 1)
+
+
+@pytest.mark.parametrize(("bad", "kind"), [("Ax", "quarantine"), ("A-1", "dead")])
+async def test_a_held_row_does_not_overwrite_a_later_row_of_its_list(tmp_path, db, bad, kind):
+    async with open_shop(tmp_path, db, EQUAL) as shop:
+        await shop.send(f"B2 {bad} C3 A9")
+        (item,) = await held_items.found(store := shop.harness.bus.store, kind)
+        body = b'{"day":"mon","sku":"A","n":1}' if kind == "dead" else b"Day,Sku,N\nmon,a,1\n"
+        await held_items.edit(store, item.id, body, OperatorAction(what="edit"))
+        await shop.release(kind)
+        assert (shop.rows(), len(await shop.reasons("held"))) == ("A9 B2 C3", 1)
 
 
 @pytest.mark.postgres
