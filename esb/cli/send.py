@@ -27,6 +27,7 @@ START_TIMEOUT_S = 15.0
 
 STATE_NAMES = {"unmatched": "parked"}
 """The displayed names of message states, where they differ from the stored ones."""
+NO_RESPONSES = "a dry run calls no other system, so the steps got no response; a [[test]] can give one in answers"
 
 
 class DryDelivery(TypedDict):
@@ -95,12 +96,14 @@ def _dry_run(file: Path | None, route: str, body: BinaryIO, headers: dict[str, s
     from esb.admin.serializers import body_json
     from esb.cli.config_files import load_config
     from esb.cli.test import run_in_memory
+    from esb.engine.store.outbox.facts import is_request
     from esb.testing.config_tests import dry_run_message
 
     config, registry = load_config(file)
     spec = dry_run_spec(config, route, headers, click.format_filename(body.name, shorten=True))
     outcome = run_in_memory(dry_run_message(config, registry, spec, body.read()))
     message = None if outcome.journey is None else outcome.journey.message
+    has_called = outcome.journey is not None and any(is_request(item.nr) for item in outcome.journey.deliveries)
     return {
         "status": outcome.status,
         "said": outcome.reply_body.decode("utf-8", "replace"),
@@ -112,7 +115,7 @@ def _dry_run(file: Path | None, route: str, body: BinaryIO, headers: dict[str, s
             for got in items
         ],
         "held": [{"part": item.part, "state": item.state, "reason": item.reason} for item in outcome.held],
-        "differences": list(outcome.differences),
+        "differences": [*outcome.differences, NO_RESPONSES] if has_called else list(outcome.differences),
     }
 
 

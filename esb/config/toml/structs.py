@@ -164,8 +164,13 @@ class StructValidator:
                 place, "E112", f"{prefix}must be {expected}, not {actual}", suggest_value(value, type_names, place[-1])
             )
         elif text.startswith("Invalid enum value"):
-            words = [str(word) for choice in _union_members(kind) for word in typing.get_args(choice)]
-            self._diagnostics.add(place, "E113", f'{prefix}cannot be "{value}"', suggest_word(value, words))
+            choices = _union_members(kind)
+            words = [str(word) for it in choices if typing.get_origin(it) is typing.Literal for word in it.__args__]
+            takes_number = any(int in (choice, *typing.get_args(choice)) for choice in choices)
+            hint = (
+                f'write "{words[0]}" or an integer' if takes_number and len(words) == 1 else suggest_word(value, words)
+            )
+            self._diagnostics.add(place, "E113", f'{prefix}cannot be "{value}"', hint)
         else:
             message, _, hint = text.partition("; ")
             code = "E172" if Secret in _union_members(kind) else "E112"
