@@ -29,7 +29,7 @@ def compile_held_row_keys(route: RouteSpec, config: Config, environment: Environ
             case [[]]:
                 found[target.name] = itemgetter("body")
             case [[step]] if step.effect.body == "mapped" and step.effect.map and not step.effect.map_each:
-                spec, names = config.maps[step.effect.map], {name.lower() for name in (*key.fields, *key.scope)}
+                spec, names = config.maps[step.effect.map], {name.lower() for name in key.fields}
                 entries = (it for it in spec.entries if it.role != "field" or it.path[0].lower() in names)
                 maps = {**config.maps, spec.name: replace(spec, entries=tuple(entries))}
                 if step.condition is None:

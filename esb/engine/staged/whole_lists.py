@@ -2,7 +2,7 @@
 those for the target are streamed into one body. It becomes a delivery of the split message itself.
 
 Each line of that body is an object with `lines` and `rows`. Its `esb list` says what they are: `new` rows, rows that
-are `sent` as parts too, or held rows of which nothing is known (`unknown`)."""
+are `sent` as parts too, the keys of `held` rows, or held rows of which nothing is known (`unknown`)."""
 
 from __future__ import annotations
 
@@ -111,12 +111,13 @@ class _ListWriter:
         if error is not None:
             raise error
         listed: list[tuple[RowPlace, bytes]] = []
-        unknown: list[tuple[RowPlace, bytes]] = []
+        held: dict[str, list[tuple[RowPlace, bytes]]] = {}
         for row in plans.rows if isinstance(plans, PlannedRows) else map(read_row, plans):
             if row.data is not None:  # it has the plan of an earlier row
                 listed.append((row.place, row.data))
             elif (bodies := self._read_bodies(row)) is None:
-                unknown.append((row.place, b"{}"))
+                key = self._key_of_held(row.plan)
+                held.setdefault("held" if key else "unknown", []).append((row.place, key or b"{}"))
             else:
                 listed += [(row.place, body) for body in bodies]
         self.rows += len(plans)
@@ -125,10 +126,10 @@ class _ListWriter:
             self.steps += first - self._last_listed, *rest
             self._last_listed = first + sum(rest)
         piece = _line("sent" if self._target.merges_rows else "new", listed)
-        return piece + _line("unknown", unknown) if unknown else piece, is_finished
+        return piece + b"".join(map(_line, held, held.values())), is_finished
 
     def _read_bodies(self, row: Row) -> list[bytes] | None:
-        """The bodies of a row with a plan of its own. A held row has only its key; None if that is not known."""
+        """The bodies of a row with a plan of its own. None for a held row."""
         new = row.plan
         own = [item for item in new.deliveries if item.target == self._target.name]
         is_held = new.state in HELD_STATES
@@ -140,7 +141,7 @@ class _ListWriter:
         if len(self._held) < NAMED_ROWS:  # only the first has its reason, in which a reader has named the line
             has_place = re.search(rf"\b{row.name}\b", new.reason)
             self._held.append(row.name if self._held else new.reason if has_place else f"{row.name}: {new.reason}")
-        return None if (key := self._key_of_held(new)) is None else [key]
+        return None
 
     def _key_of_held(self, new: NewMessage) -> bytes | None:
         """The fields by which the target would have found a held row, as JSON; None if they cannot be computed."""

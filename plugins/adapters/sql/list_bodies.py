@@ -17,9 +17,9 @@ PIECE_ROWS: Final = 1000
 
 class Piece(Struct, frozen=True):
     """Rows with their lines; a row without a line has the negative of its number. `sent` rows are written by
-    deliveries of their own. `unknown` stands for held rows, and has only their lines."""
+    deliveries of their own. `held` rows have only their keys, and `unknown` ones only their lines."""
 
-    kind: Literal["new", "sent", "unknown"]
+    kind: Literal["new", "sent", "held", "unknown"]
     lines: Sequence[int]
     rows: Sequence[Fields]
 

@@ -18,6 +18,7 @@ from esb_plugins.adapters.sql.zones import zones_of
 from esb import Context, Delivery, DeliveryError, Receipt, Rejected, Unavailable
 
 KEYS_TABLE: Final = "esb_listed_keys"
+HELD_TABLE: Final = "esb_held_keys"
 MAX_KNOWN_SCOPES: Final = 50_000
 _SAVEPOINT: Final = "SAVEPOINT piece"
 MAX_NAMES: Final = 1000
@@ -139,29 +140,32 @@ class ListWrite:
         return deleted
 
     async def _keep_equal(self, writer: TableWriter) -> int:
-        """The keys go to a temporary table, so that the database compares them by its own rules."""
+        """The keys go to a temporary table, so that the database compares them by its own rules. Those of held
+        rows have another one, because the scope of such a row may be its fault."""
         database, table = self._database, self._table
         key = [writer.column_name(name) for name in names_of(self._options.upsert)]
         scope = [writer.column_name(name) for name in scope_of(self._options)]
         needed = list(dict.fromkeys(key + scope))
         keys, scopes, columns = map(database.dialect.names, (key, scope, needed))
-        await database.execute(f"CREATE TEMPORARY TABLE {KEYS_TABLE} AS SELECT {columns} FROM {table} WHERE 1 = 0", ())
-        lister = writer.of_columns(needed, KEYS_TABLE)
+        for name, chosen in ((KEYS_TABLE, columns), (HELD_TABLE, keys)):
+            await database.execute(f"CREATE TEMPORARY TABLE {name} AS SELECT {chosen} FROM {table} WHERE 1 = 0", ())
+        lister, holder = writer.of_columns(needed, KEYS_TABLE), writer.of_columns(key, HELD_TABLE)
         async with aclosing(self._pieces()) as pieces:
             async for piece in pieces:
                 if piece.kind == "new":
                     await self._write(writer, piece)
-                await self._write(lister, piece)
+                await self._write(holder if piece.kind == "held" else lister, piece)
         listed = f"SELECT * FROM (SELECT DISTINCT {scopes} FROM {KEYS_TABLE}) AS listed"
         rows = f"{table} WHERE ({scopes}) IN ({listed})" if scope else f"{table} WHERE 1 = 1"
         self._renew_timeout()
         before = (await database.fetch(f"SELECT count(*) FROM {rows}", (), 1)).values[0][0]
         self._renew_timeout()
-        indexed = await self._as_indexed(key)
-        missing = f"SELECT * FROM (SELECT {indexed} FROM {rows} EXCEPT SELECT {keys} FROM {KEYS_TABLE}) AS missing"
+        known = f"EXCEPT SELECT {keys} FROM {KEYS_TABLE} EXCEPT SELECT {keys} FROM {HELD_TABLE}"
+        missing = f"SELECT * FROM (SELECT {await self._as_indexed(key)} FROM {rows} {known}) AS missing"
         deleted = await database.execute(f"DELETE FROM {rows} AND ({keys}) IN ({missing})", ())
         self._require_enough(before, before - deleted)
-        await database.execute(f"DROP TABLE {KEYS_TABLE}", ())  # a pooler gives the session to others
+        for name in (KEYS_TABLE, HELD_TABLE):  # a pooler gives the session to others
+            await database.execute(f"DROP TABLE {name}", ())
         return deleted
 
     async def _as_indexed(self, key: Sequence[str]) -> str:
@@ -180,7 +184,7 @@ class ListWrite:
     async def _pieces(self) -> AsyncGenerator[Piece, None]:
         self._count = 0
         async for piece in read_pieces(self._delivery, self._context.codec("json")):
-            if piece.kind == "unknown":
+            if piece.kind == "unknown" or (piece.kind == "held" and not self._options.upsert):
                 raise Rejected(f"{piece.place(0)} is held, and its key is not known; send the corrected list")
             self._count += len(piece.rows)
             self._renew_timeout()

@@ -406,6 +406,14 @@ async def test_replace_does_not_change_the_rows_that_refer_to_the_table(tmp_path
         db.run("DROP TABLE stock")
 
 
+@EVERYWHERE
+async def test_a_held_row_does_not_bring_its_day_into_the_list(tmp_path, db):
+    async with open_shop(tmp_path, db, EQUAL_BY_DAY) as shop:
+        await shop.send("A1 B2 C3 D4 tue:E5 tue:F6")
+        await shop.send("A1 B2 tue:Cx tue:Ex")
+        assert shop.rows() == "A1 B2 C3 E5 F6"
+
+
 async def test_a_key_is_compared_as_its_index_does(tmp_path, db):
     db.run("DROP TABLE prices; CREATE TABLE prices (day, sku text, n, PRIMARY KEY (sku COLLATE NOCASE))")
     db.run("INSERT INTO prices (sku, n) VALUES ('a', 1), ('B', 2), ('C', 3), ('d', 4)")
