@@ -307,8 +307,8 @@ class RowReader:
         fault = f"line {record.line} has {len(cells)} cells, but there are {len(columns)} columns"
         if len(cells) < len(columns):
             is_cut_off = not record.text.endswith(("\n", "\r"))
-            hint = '; if last cells can be missing, write short = "pad"'
-            return "" if self._options.pad and not is_cut_off else fault if self._options.pad else fault + hint
+            hint = "the file may be cut off" if is_cut_off else 'if last cells can be missing, write short = "pad"'
+            return "" if self._options.pad and not is_cut_off else f"{fault}; {hint}"
         if self._has_row_names:
             return f"{fault}; {header.ROW_NAMES_HINT}"
         at = next((at for at in range(len(columns), len(cells)) if cells[at].strip()), None)
