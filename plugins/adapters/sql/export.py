@@ -51,9 +51,11 @@ class Export:
         self._options = options
         self._context = context
         export = dict(options.export or {})
-        self._schedule = TimerOptions("export", str(export.pop("cron")) if "cron" in export else None)
-        check_options(self._schedule)
-        if (self._schedule.cron is None) == (context.every is None):
+        schedule = TimerOptions("export", str(export.pop("cron")) if "cron" in export else None)
+        check_options(schedule)
+        self._timer = Timer(schedule, context)
+        self.next_instant = self._timer.next_instant  # the status shows the next run
+        if (schedule.cron is None) == (context.every is None):
             hint = 'write export = { cron = "0 2 * * *" }, or every = "1h" beside export'
             raise OptionError("export", "an export needs either every or cron", hint, code="E241")
         idle = export.keys() & esb_codecs()[0].reading - {"types"}
@@ -72,7 +74,7 @@ class Export:
                 # Without an instant of an earlier run, a crash in the first run would lose that run.
                 if not _INSTANT.fullmatch(await context.checkpoint() or b""):
                     await context.save_checkpoint(repr(context.clock.now()).encode())
-                timer, submit = Timer(self._schedule, context), cast(Accept, partial(self._submit, accept))
+                timer, submit = self._timer, cast(Accept, partial(self._submit, accept))
                 reset = await context.checkpoint("reset")
                 asked_at = msgspec.json.decode(reset, type=Reset).at / 1000 if reset else 0.0
                 if asked_at > float(await context.checkpoint() or 0):

@@ -23,6 +23,8 @@ from support.sql_targets import delivery, opened, outcomes, response
 from support.waiting import until
 
 from esb import Rejected, Unavailable
+from esb.admin.control_bus import create_control_bus
+from esb.admin.endpoints import find_endpoint
 from esb.admin.operation.sources import reset_source
 from esb.cli import main
 from esb.config.loader import load
@@ -188,6 +190,13 @@ async def after_a_night(text: str, folder: Path) -> AsyncIterator[Harness]:
         await bus.settled()
         bus.clock.advance(DAY_S)
         yield bus
+
+
+async def test_the_status_names_the_next_export(db: Server, tmp_path: Path) -> None:
+    async with started(config(db, nightly()), tmp_path) as bus:
+        await until(lambda: bus.bus.services.checkpoint("route.stock", ""))
+        (route,) = (await find_endpoint("GET", "/status").handler(create_control_bus(bus.bus), {}))["routes"]
+        assert route["next_run"]
 
 
 def fill(db: Server, count: int, text: str = "'some remark about the sale'") -> None:
