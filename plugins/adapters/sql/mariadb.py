@@ -351,6 +351,8 @@ async def connect_mariadb(
             await connection.query(statement)
     except BaseException as error:
         connection.close()
+        if isinstance(error, RuntimeError):  # the driver found its socket closed already
+            raise ConnectionLost("it was reset at once") from error
         if not isinstance(error, MySQLError):
             raise
         cause = error.__cause__ or error.__context__
