@@ -55,14 +55,14 @@ class ListKey(RowKey, frozen=True):
         return RowKey.__call__(self, body) if self.fields else ANY_ROWS
 
     def read_scopes(self, chunks: Iterable[bytes]) -> set[str]:
-        """The keys of the scopes that a list or a row changes."""
+        """The keys of the scopes that a list or a row changes. By their capitals they differ from all keys of rows."""
         from esb_plugins.adapters.sql.list_bodies import ListReader
 
         if not self.scope:
-            return {""}
+            return {"ALL"}
         reader, scope = ListReader(_decode_any, takes_row=True), RowKey(self.scope)
         try:
-            return {scope.of_row(row) or "" for piece in reader.read(chunks) for row in piece.rows}
+            return {f"IN {scope.of_row(row) or ''}" for piece in reader.read(chunks) for row in piece.rows}
         except (Rejected, ValueError, RecursionError):
             return {ANY_ROWS}
 

@@ -221,7 +221,7 @@ class NewerValues:
                 scopes = of_list.read_scopes(
                     [body] if stored.body_file is None else file_of(db, stored.body_file).pieces()
                 )
-            of_scopes = [Value(item.target, f"in {scope}", age[:1]) for scope in scopes]
+            of_scopes = [Value(item.target, f"={scope}", age[:1]) for scope in scopes]
             if item.parent is None or not of_list.fields:
                 return of_scopes
         with suppress(StoreError, OSError):  # without its body the keys stay unknown
@@ -238,7 +238,7 @@ class NewerValues:
     def _divide(self, target: str, body: bytes) -> list[str]:
         """The scopes of a list, or else the keys of the rows."""
         if target in self._list_keys:
-            return [f"in {scope}" for scope in self._list_keys[target].read_scopes([body])]
+            return [f"={scope}" for scope in self._list_keys[target].read_scopes([body])]
         return self._keys_of_rows(target, body)
 
     def _keys_of_rows(self, target: str, body: bytes) -> list[str]:

@@ -294,6 +294,24 @@ async def test_a_held_item_does_not_bring_back_an_old_list(tmp_path, db, keys, o
         assert "newer value" in json.dumps(response)
 
 
+@pytest.mark.parametrize(
+    ("keys", "lists"),
+    [(EQUAL, ["A1 B{} C1 B2"]), (EQUAL_BY_DAY, ["A1 B{} C1", "tue:B2"])],
+    ids=["in its own list", "in the list of another day"],
+)
+@pytest.mark.parametrize(("bad", "kind"), [("x", "quarantine"), ("-1", "dead")])
+async def test_a_held_row_does_not_overwrite_a_later_row_of_its_key(tmp_path, db, keys, lists, bad, kind):
+    mended = {"quarantine": b"Day,Sku,N\nmon,b,7\n", "dead": b'{"day": "mon", "sku": "B", "n": 7}'}
+    async with open_shop(tmp_path, db, keys) as shop:
+        for rows in lists:
+            await shop.send(rows.format(bad))
+        (item,) = await held_items.found(store := shop.harness.bus.store, kind)
+        await held_items.edit(store, item.id, mended[kind], OperatorAction(what="edit"))
+        response = await shop.release(kind)
+        assert shop.rows() == "A1 B2 C1"
+        assert "newer value" in json.dumps([response, await shop.reasons("dead")])
+
+
 @BOTH
 async def test_a_replay_of_a_list_is_never_planned_in_part_and_warns_of_a_later_list(tmp_path, db, keys):
     async with open_shop(tmp_path, db, keys) as shop:
