@@ -8,8 +8,8 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from support.week.actions import ACTIONS, clear_up
-from support.week.kinds import PAIRS
+from support.week.actions import ACTIONS, clear_up, send
+from support.week.kinds import JOB_PAIRS, PAIRS
 from support.week.world import World
 
 pytestmark = pytest.mark.slow
@@ -19,12 +19,14 @@ NIGHT_S = 20 * 3600
 """The whole week stays within the seven days for which esb keeps keys and bodies, and retries."""
 ROUNDS = 50
 """A round has one week for each pair of a source and a target."""
-SEEDS_IN_CI = {*range(0, len(PAIRS), 2), 48}
+JOB_SEEDS = range(2000, 2000 + ROUNDS * len(JOB_PAIRS))
+SEEDS_IN_CI = {*range(0, len(PAIRS), 2), 48, *JOB_SEEDS[: len(JOB_PAIRS) : 3]}
 """Each source and each target, and a week in which a row is corrected after it has made a write."""
 
 
 def week(seed: int):
-    source, target = PAIRS[seed % len(PAIRS)]
+    pairs = JOB_PAIRS if seed in JOB_SEEDS else PAIRS
+    source, target = pairs[seed % len(pairs)]
     marks = [] if seed in SEEDS_IN_CI else [pytest.mark.soak]
     return pytest.param(source, target, seed, id=f"{source.name}-{target.name}-seed{seed:04}", marks=marks)
 
@@ -42,10 +44,17 @@ async def live_week(world: World) -> None:
     await clear_up(world)
     await world.check()
     world.judge.check_end(world.system.writes())
+    if world.target.lists:
+        await send(world)
+        await clear_up(world)
+        last = {row.id if world.target.lists == "replace" else row.sku: row.id for row in world.sent[-1]}
+        assert sorted(world.system.tables()[world.settings.to]) == sorted(last.values())
     assert (await world.get("/account"))["balanced"]
 
 
-@pytest.mark.parametrize(("source", "target", "seed"), [week(seed) for seed in range(ROUNDS * len(PAIRS))])
+@pytest.mark.parametrize(
+    ("source", "target", "seed"), [week(seed) for seed in (*range(ROUNDS * len(PAIRS)), *JOB_SEEDS)]
+)
 async def test_after_a_week_of_repairs_nothing_is_lost_repeated_or_outdated_r13_r14_r19_r21(
     source, target, seed: int, tmp_path: Path
 ) -> None:

@@ -124,7 +124,7 @@ async def edit(world: World) -> None:
 
 async def insist(world: World) -> None:
     for item in (await _choose(world))[:1]:
-        world.judge.insisted.add(item.row)
+        world.judge.insisted.update(world.judge.with_fellows(item.row))
         await _edit(world, item)
         await _release(world, [item], keep_newer=False)
 
@@ -146,7 +146,7 @@ async def redirect(world: World) -> None:
 
 async def discard(world: World) -> None:
     for item in (await _choose(world))[:1]:
-        world.judge.given_up.add(item.row)
+        world.judge.given_up.update(world.judge.with_fellows(item.row))
         await _discard(world, item)
 
 
@@ -257,6 +257,9 @@ async def clear_up(world: World) -> None:
     world.system.refuse("")
     if world.system.is_down:
         world.system.set_down(False)
+    for target in (await world.get("/status"))["targets"]:
+        if target["paused"]:  # after 20 refusals in a row
+            await world.post("/resume", scope="target", name=target["name"])
     for _ in range(10):
         await world.wait(600)
         items = await world.held()

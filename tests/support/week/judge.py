@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Iterable, Sequence
-from typing import NamedTuple
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Literal, NamedTuple
+
+Lists = Literal["", "replace", "equal"]
+"""How a target takes a file as its whole list: in one transaction, or row by row before it deletes the others."""
 
 
 class Row(NamedTuple):
@@ -35,8 +38,9 @@ def find_ids(text: str) -> list[str]:
 
 
 class Judge:
-    def __init__(self, steps: Sequence[str], overwrites: bool) -> None:
+    def __init__(self, steps: Sequence[str], overwrites: bool, lists: Lists = "") -> None:
         self.rows: dict[str, Row] = {}
+        self._lists, self._file_of = lists, dict[str, list[str]]()
         self.given_up: set[str] = set()
         """Rows that the operator has discarded of their own will. A discard on the advice of esb excuses nothing."""
         self.insisted: set[str] = set()
@@ -44,13 +48,38 @@ class Judge:
         self._steps, self._overwrites = steps, overwrites
         self._repeats: dict[tuple[str, str], list[str]] = {}
 
+    def add(self, rows: Sequence[Row]) -> None:
+        self.rows |= {row.id: row for row in rows}
+        self._file_of |= dict.fromkeys(ids := [row.id for row in rows], ids)
+
+    def with_fellows(self, id: str) -> list[str]:
+        """The rows that share the fate of this one."""
+        return self._file_of[id] if self._lists == "replace" else [id]
+
     def allow_repeat(self, writes: Iterable[Write], rule: str) -> None:
         """Each of these writes may happen once more, by this rule of the guarantees."""
         for write in writes:
             self._repeats.setdefault(write.step, []).append(rule)
 
     def has_newer(self, id: str, others: Iterable[str]) -> bool:
-        return self._overwrites and any(other > id and self.rows[other].sku == self.rows[id].sku for other in others)
+        return self._overwrites and any(self._outdates(other, id) for other in others)
+
+    def _outdates(self, other: str, id: str) -> bool:
+        if self._lists and self._file_of[other] > self._file_of[id]:
+            return True
+        return self._lists != "replace" and other > id and self.rows[other].sku == self.rows[id].sku
+
+    def check_tables(self, tables: Mapping[str, Sequence[str]], writes: Sequence[Write]) -> None:
+        """A replaced table has one whole list. Any other loses a key only by a list that lacks it."""
+        for target, ids in tables.items():
+            written = [write.id for write in writes if write.target == target]
+            if self._lists == "replace":
+                assert sorted(ids) == (self._file_of[written[-1]] if written else []), f"{target} has {ids}"
+                continue
+            for sku, id in {self.rows[id].sku: id for id in written}.items():
+                files = [file for other, file in self._file_of.items() if other > id or other in self.insisted]
+                may_be_deleted = self._lists and any(all(self.rows[it].sku != sku for it in file) for file in files)
+                assert id in ids or may_be_deleted, f"{id} is missing in {target}"
 
     def check(self, writes: Sequence[Write]) -> None:
         """The rules that hold at any time."""

@@ -8,8 +8,8 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
-from support.week.judge import Row
-from support.week.systems import PLACES, REFUSED_TERMS, Api, Database, Folder, System
+from support.week.judge import Lists, Row
+from support.week.systems import PLACES, REFUSED_TERMS, Api, Database, Folder, Orders, System
 
 BAD_QTY = "many"
 
@@ -37,6 +37,9 @@ class Target(NamedTuple):
     """The target recognises a delivery that it has, so not even a kill may repeat a write."""
     takes_parts: bool = True
     is_chain: bool = False
+    lists: Lists = ""
+    fields: str = ""
+    """Further fields of the map."""
 
     @property
     def steps(self) -> tuple[str, ...]:
@@ -65,6 +68,26 @@ TARGETS = (
 
 PAIRS = [(source, target) for source in SOURCES for target in TARGETS if target.takes_parts or not source.has_size]
 """All that `esb check` allows (E993)."""
+
+_REPLACE, _UPSERT = _TABLE + 'replace = "all"\n', 'upsert = "sku"\n'
+JOB_TARGETS = (
+    Target("replace", _REPLACE, Database, overwrites=True, lists="replace"),
+    Target("equal", _REPLACE + _UPSERT, partial(Database, unique="sku"), overwrites=True, lists="equal"),
+    Target(
+        "lines",
+        _TABLE + _UPSERT + 'lines = { lines = "NAME_lines.sku" }',
+        Orders,
+        overwrites=True,
+        fields="""lines = '[{"id": body.id}, {"id": body.id}]'""",
+    ),
+)
+JOB_PAIRS = [
+    (source, target)
+    for target in JOB_TARGETS
+    for source in SOURCES
+    if not target.lists or (source.split and not source.has_once)
+]
+"""The jobs with nightly lists. They have seeds of their own, so that each seed of `PAIRS` keeps its week."""
 
 
 class Settings(NamedTuple):
@@ -106,6 +129,7 @@ sku = "body.sku"
 qty = "int({qty})"
 plant = 'lookup("plants", body.code)'
 terms = "{terms}"
+{target.fields}
 {sections}
 [route.rows]
 from = {{ file = "in" }}

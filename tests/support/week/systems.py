@@ -10,6 +10,7 @@ import sqlite3
 from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
+from typing import Any
 
 from support.week.judge import Write, find_ids
 
@@ -34,6 +35,10 @@ class System:
 
     def writes(self) -> list[Write]:
         raise NotImplementedError
+
+    def tables(self) -> dict[str, list[str]]:
+        """The ids of the rows that each target has now. Only a database tells them."""
+        return {}
 
     def set_down(self, is_down: bool) -> None:
         self.is_down = is_down
@@ -63,9 +68,18 @@ class Database(System):
         with closing(sqlite3.connect(self.folder / "shop.db")) as db:
             db.executescript(script)
 
-    def writes(self) -> list[Write]:
+    def _select(self, query: str) -> list[Any]:
         with closing(sqlite3.connect(self.folder / "shop.db")) as db:
-            return [Write(*row) for row in db.execute("SELECT target, id FROM log ORDER BY rowid")]
+            return db.execute(query).fetchall()
+
+    def _table(self, name: str) -> str:
+        return f"{name}_away" if self.is_down else name
+
+    def writes(self) -> list[Write]:
+        return [Write(*row) for row in self._select("SELECT target, id FROM log ORDER BY rowid")]
+
+    def tables(self) -> dict[str, list[str]]:
+        return {name: [id for (id,) in self._select(f"SELECT id FROM {self._table(name)}")] for name in PLACES}
 
     def set_down(self, is_down: bool) -> None:
         super().set_down(is_down)
@@ -75,6 +89,21 @@ class Database(System):
 
     def refuse(self, sku: str) -> None:
         self._run(f"UPDATE refused SET sku = '{sku}'")
+
+
+class Orders(Database):
+    """Each row is a head with two lines, which repeat its id."""
+
+    def __init__(self, folder: Path) -> None:
+        super().__init__(folder, unique="sku")
+        for name in PLACES:
+            self._run(f"CREATE TABLE {name}_lines (sku TEXT REFERENCES {name} (sku), id TEXT)")
+
+    def tables(self) -> dict[str, list[str]]:
+        for name in PLACES:
+            heads = self._select(f"SELECT sku, id FROM {self._table(name)}")
+            assert sorted(self._select(f"SELECT sku, id FROM {name}_lines")) == sorted(2 * heads)
+        return super().tables()
 
 
 class Folder(System):

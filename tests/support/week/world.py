@@ -41,7 +41,7 @@ class World:
     def __init__(self, folder: Path, source: Source, target: Target, seed: int) -> None:
         self.folder, self.source, self.target = folder, source, target
         self.random, self.clock = Random(seed), VirtualClock()
-        self.system, self.judge = target.system(folder), Judge(target.steps, target.overwrites)
+        self.system, self.judge = target.system(folder), Judge(target.steps, target.overwrites, target.lists)
         self.settings = Settings(parks_unknown=self.random.random() < 0.5)
         self.sent: list[Sequence[Row]] = []
         """The rows of each message, in the order of sending."""
@@ -75,7 +75,7 @@ class World:
     async def send(self, rows: Sequence[Row]) -> None:
         self.log.append(f"  send {'; '.join(' '.join(row) for row in rows)}")
         self.sent.append(rows)
-        self.judge.rows |= {row.id: row for row in rows}
+        self.judge.add(rows)
         await self._hand_over(len(self.sent) - 1)
 
     async def _hand_over(self, number: int) -> None:
@@ -106,7 +106,8 @@ class World:
             for found in (await self.get("/held/{kind}/show", kind=kind, limit=1000))["letters"]:
                 is_message = not found["target"]
                 body = (found["edited"] or (None if is_message else found["failing"]) or found["original"])["text"]
-                items.append(Item(find_ids(body)[0], kind, is_message, body, found["reason"], found["id"]))
+                ids = find_ids(body) or find_ids(found["original"]["text"])  # a list has only the keys of held rows
+                items.append(Item(ids[0], kind, is_message, body, found["reason"], found["id"]))
         return sorted(items)
 
     def excuse(self, writes: Sequence[Write], rule: str) -> None:
@@ -117,7 +118,8 @@ class World:
     async def check(self) -> None:
         await self.harness.settled()
         assert await self.harness.bus.store.read(find_broken_rules) == []
-        self.judge.check(self.system.writes())
+        self.judge.check(writes := self.system.writes())
+        self.judge.check_tables(self.system.tables(), writes)
 
     @asynccontextmanager
     async def killed(self, commits: int) -> AsyncIterator[None]:
