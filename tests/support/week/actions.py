@@ -99,7 +99,8 @@ async def _release(world: World, items: Sequence[Item], **options: object) -> No
 
 
 async def _edit(world: World, item: Item) -> None:
-    if (body := _mend(item.body)) != item.body:
+    """A part of many rows cannot be edited. After its release the refused rows are held alone."""
+    if (body := _mend(item.body)) != item.body and not body.startswith("["):
         await world.post("/held/{kind}/edit", kind=item.kind, id=item.id, body=base64.b64encode(body.encode()).decode())
 
 
