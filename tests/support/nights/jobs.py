@@ -223,7 +223,7 @@ class Export(Job):
         CREATE VIEW stock AS SELECT sku, abs(quantity) AS quantity, price FROM goods"""
     edits: ClassVar = {
         'export = { cron = "0 2 * * *",': 'every = "400ms"\nexport = {',
-        'name = "stock-{today}.csv"': 'name = "stock.csv"\nexists = "replace"',
+        "stock-{today}.csv": "stock.csv",
     }
     moments = ([LAST_SKU],)
 
@@ -251,4 +251,5 @@ class Export(Job):
         return {"all": [*lines]}
 
 
-JOBS = (ReplaceAll, KeepEqual, HeadAndLines, Export, ReplaceDays)
+JOBS = (ReplaceDays, KeepEqual, HeadAndLines, ReplaceAll, Export)
+"""In this order the sample of CI has each page and each database."""
