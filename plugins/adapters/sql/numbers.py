@@ -48,7 +48,8 @@ def all_exact(values: Sequence[Any], scale: int | None) -> list[int | Decimal | 
     """`exact` of each value but None. Numbers in their usual spelling are checked by one pattern."""
     if (scale is None or scale >= 0) and set(map(type, values)) <= {str, Decimal}:
         fraction = "" if scale == 0 else rf"(?:\.[0-9]{{1,{min(scale or 18, 18)}}})?"
-        if all(map(re.compile(rf"-?[0-9]{{1,18}}{fraction}").fullmatch, map(str, values))):
+        text = ",".join(map(str, values)) + ","
+        if text.count(",") == len(values) and re.fullmatch(rf"(?>-?[0-9]{{1,18}}{fraction},)*+", text):
             return list(map(int, values)) if scale == 0 else list(map(Decimal, values))
     return [None if value is None else exact(value, scale) for value in values]
 
