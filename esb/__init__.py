@@ -64,6 +64,7 @@ __all__ = [
     "CsvDialect",
     "CsvReader",
     "CsvRecord",
+    "DatabaseZones",
     "DateFormat",
     "DeclaredText",
     "DecodeError",

@@ -45,6 +45,7 @@ from esb.message.compression import Decompressor
 from esb.message.config_format import ConfigFormat
 from esb.message.content_type import ContentType
 from esb.message.csv_reader import CsvDialect, CsvReader, CsvRecord
+from esb.message.database_zones import DatabaseZones
 from esb.message.element_text import element_text, key_text
 from esb.message.encoding import LineEncoding, as_declared, refuse_other_format
 from esb.message.guesses import note_guess

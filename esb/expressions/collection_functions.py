@@ -12,6 +12,7 @@ from esb.expressions import list_functions as lists
 from esb.expressions.argument_values import count_argument, text_argument
 from esb.expressions.conversions import to_decimal, to_string
 from esb.expressions.functions import Function
+from esb.expressions.key_functions import note_empty_keys
 from esb.expressions.no_value import NoValue
 from esb.expressions.operators import DIVISION_CONTEXT, Meter, TypeMismatch
 from esb.expressions.spellings import mark_of_scope
@@ -19,7 +20,7 @@ from esb.expressions.text_functions import index_of
 from esb.expressions.tree_access import KeyAbsent, wrap_optional
 from esb.expressions.value_lists import extreme_by, filled_items
 from esb.message.element_text import element_text, operand_text
-from esb.message.value_rules import has_no_value, keys_of, note_empty_key
+from esb.message.value_rules import has_no_value, keys_of
 from esb.redaction import quoted
 
 
@@ -101,10 +102,9 @@ def index_in(scope: Any, meter: Meter, value: Any, wanted: Any, start: Any = 0) 
     return next((place for place, other in enumerate(found, begin) if other == key), -1)
 
 
-def distinct_by(scope: Any, meter: Meter, pairs: Sequence[Any], may_be_empty: bool) -> list[Any]:
+def distinct_by(scope: Any, meter: Meter, pairs: Sequence[Any], defaults: int) -> list[Any]:
     """`list.distinctBy(x, x.field)`: the first item of each key, in the order of the list."""
-    if pairs and not may_be_empty:
-        note_empty_key([key for key, _ in pairs])
+    note_empty_keys([key for key, _ in pairs], defaults)
     firsts: dict[str, Any] = {}
     for key, (_, item) in zip(_keys_of(scope, meter, [key for key, _ in pairs]), pairs, strict=True):
         firsts.setdefault(key, item)
@@ -209,7 +209,7 @@ FUNCTIONS: Final = (
     Function("take", take, ("list", "int"), "list", wants_meter=True),
     Function("chunk", chunk, ("list", "int"), "list", wants_meter=True),
     Function("lists.indexOf", index_in, ("string|list", "dyn", "int"), "int", 2, **_IN_SCOPE),
-    Function("distinctBy", distinct_by, ("list", "bool"), "list", has_key=True, **_IN_SCOPE),
+    Function("distinctBy", distinct_by, ("list", "int"), "list", has_key=True, **_IN_SCOPE),
     Function("minBy", extreme_by(min, "minBy"), ("list", "bool"), has_key=True, **_IN_SCOPE),
     Function("maxBy", extreme_by(max, "maxBy"), ("list", "bool"), has_key=True, **_IN_SCOPE),
     Function("optional.unwrap", unwrap, ("list",), "list", wants_meter=True),

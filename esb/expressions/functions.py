@@ -228,7 +228,7 @@ def key_functions(format: ConfigFormat) -> dict[str, Function]:
     """The functions that compare values by their keys, with the rules of this format."""
     keys = KeyFunctions(format)
     return {
-        "groupBy": _of_list("groupBy", keys.group_by, "list bool", "map", has_key=True),
+        "groupBy": _of_list("groupBy", keys.group_by, "list int", "map", has_key=True),
         "translate": Function("translate", keys.translate, ("dyn", "map", "dyn"), "dyn", 2, wants_scope=True),
     }
 

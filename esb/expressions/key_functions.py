@@ -97,11 +97,10 @@ class KeyFunctions:
             self._indexes[id(codes)] = codes, index  # the reference keeps the id from being used again
         return index
 
-    def group_by(self, scope: Any, meter: Meter, pairs: Sequence[Any], may_be_empty: bool) -> dict[Any, list[Any]]:
+    def group_by(self, scope: Any, meter: Meter, pairs: Sequence[Any], defaults: int) -> dict[Any, list[Any]]:
         """`list.groupBy(x, x.field)`: a map from each key to its items, in the order of the list."""
         meter.charge(len(pairs))
-        if pairs and not may_be_empty:
-            note_empty_key([key for key, _ in pairs])
+        note_empty_keys([key for key, _ in pairs], defaults)
         mark = mark_of_scope(scope)
         if self._is_by_value or any(type(key) is list for key, _ in pairs):
             return _group_by_key(pairs, mark)
@@ -186,10 +185,24 @@ def with_optional_key(name: str, call: Any, arguments: tuple[Any, ...]) -> tuple
 
 
 def has_default(key: Any) -> bool:
-    """Whether the node of a key, or of one in a list of keys, says what a missing value means."""
+    """Whether the node of a key, or of each in a list of keys, says what a missing value means."""
     if isinstance(key, ListLiteral):
-        return any(map(has_default, key.items))
+        return all(map(has_default, key.items))
     return isinstance(key, (Macro, Call)) and key.name in ("default", "orValue")
+
+
+def defaults_in(key: Any) -> int:
+    """A bit for each position in a list of keys that has a default; -1 if the whole key has one."""
+    items = key.items if isinstance(key, ListLiteral) else ()
+    return -1 if has_default(key) else sum(has_default(item) << at for at, item in enumerate(items))
+
+
+def note_empty_keys(keys: list[Any], defaults: int, place: str = "") -> None:
+    """Makes a notice of a key, or a part of one, without a value. `defaults` is the result of `defaults_in`."""
+    if defaults > 0 and None not in keys:
+        keys = [part for key in keys for at, part in enumerate(key) if not defaults >> at & 1]
+    if keys and defaults >= 0:
+        note_empty_key(keys, place)
 
 
 def or_null(key: Any) -> Any:

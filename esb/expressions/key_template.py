@@ -10,7 +10,7 @@ from msgspec import Struct
 
 from esb.errors import MessageError, MissingField
 from esb.expressions.escaping import placeholder_text, require_value
-from esb.expressions.key_functions import has_default
+from esb.expressions.key_functions import defaults_in, has_default, note_empty_keys
 from esb.expressions.program import Program, TemplateProgram, root_of
 from esb.expressions.spellings import mark_of_scope
 from esb.expressions.syntax_tree import ListLiteral
@@ -25,7 +25,6 @@ from esb.message.value_rules import (
     has_no_value,
     has_thousands,
     key_of,
-    note_empty_key,
 )
 
 MAX_REMEMBERED_KEYS: Final = 4096
@@ -231,8 +230,7 @@ class KeyTemplate:
 
     def _note_empty(self, values: Sequence[Any]) -> None:
         for program, value in zip(self._programs, values, strict=True):
-            if not has_default(program.tree):
-                note_empty_key(value, self.text)
+            note_empty_keys([value], defaults_in(program.tree), self.text)
 
     def _watch(self, written: str, key: str) -> None:
         """Notes a key that comes in a second spelling. Only hashes are remembered, no values of messages."""

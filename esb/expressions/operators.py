@@ -24,7 +24,7 @@ from esb.expressions.values import (
     Uint,
     describe_value,
 )
-from esb.message.element_text import element_text, operand_text
+from esb.message.element_text import element_text, note_compared_children, operand_text
 from esb.message.typed_values import with_mark_of
 from esb.redaction import one_line
 
@@ -264,6 +264,7 @@ def equal(left: Any, right: Any, meter: Meter) -> bool:
         text_of = element_text if isinstance(left, Mapping) and isinstance(right, Mapping) else operand_text
         left, right = text_of(left), text_of(right)
         kind, other = type(left), type(right)
+        note_compared_children(*((left, right) if kind is dict else (right, left)))
     if isinstance(left, str) or isinstance(right, str):
         return bool(left == right)
     if kind is bool or other is bool:

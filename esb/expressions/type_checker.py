@@ -14,7 +14,7 @@ from esb.expressions import operator_types as signatures
 from esb.expressions.call_rules import as_optional, call_findings, index_findings, with_meaning
 from esb.expressions.cleansing import dialling_rules
 from esb.expressions.functions import Function
-from esb.expressions.key_functions import has_default, or_null, with_optional_key
+from esb.expressions.key_functions import defaults_in, or_null, with_optional_key
 from esb.expressions.macros import FOLDS, expand_unknown_call
 from esb.expressions.pattern_functions import parse_replacement, wanted_group
 from esb.expressions.selector_types import check_presence, check_selector
@@ -256,7 +256,7 @@ class TypeChecker:
             self.add_finding(node, "E223", f"{node.name} is not written like this", usage(function))
             return node
         operand, variable, key = given
-        flag = has_default(key) if function.name in ("groupBy", "distinctBy") else _is_written_as_text(key)
+        flag = defaults_in(key) if function.name in ("groupBy", "distinctBy") else _is_written_as_text(key)
         if function.name == "groupBy" and self.format.applies("no value in tables"):
             key = or_null(key)
         span: dict[str, Any] = {"start": node.start, "end": node.end}

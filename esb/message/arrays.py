@@ -50,7 +50,7 @@ class Arrays(Struct, frozen=True):
         return tree
 
     def absent_in(self, tree: Any) -> str:
-        """The path of a list that an object of the tree lacks; "" if there is none."""
+        """The path of a list that an object or an empty element lacks; "" if there is none."""
         return next((".".join(keys) for keys in self.paths if keys and _lacks(tree, keys)), "")
 
     def _apply(self, tree: Any, keys: Keys) -> Any:
@@ -60,14 +60,14 @@ class Arrays(Struct, frozen=True):
             return with_list(tree, keys[0], is_xml=self.is_xml)
         if type(tree) is dict and keys[0] in tree:
             return {**tree, keys[0]: self._apply(tree[keys[0]], keys[1:])}
-        return tree
+        return {} if self.is_xml and keys[-1].endswith(ALWAYS) and _is_empty(tree) else tree
 
 
 def with_list(owner: Any, spelled: str, *, is_xml: bool) -> Any:
     """An object in which one field is a list: of one item for a single value, and empty for null or for an element
     without content. A field that is absent stays absent, unless its name ends with `ALWAYS`."""
     name = spelled.removesuffix(ALWAYS)
-    if is_xml and isinstance(owner, str) and not owner.strip():
+    if is_xml and _is_empty(owner):
         return {ImpliedName(name): []}
     if type(owner) is not dict or type(value := owner.get(name)) is list:
         return owner
@@ -76,9 +76,13 @@ def with_list(owner: Any, spelled: str, *, is_xml: bool) -> Any:
     return {**owner, name: [] if value is None and not is_xml else [value]}
 
 
+def _is_empty(element: Any) -> bool:
+    return isinstance(element, str) and not element.strip()
+
+
 def _lacks(tree: Any, keys: Keys) -> bool:
     if type(tree) is list:
         return any(_lacks(item, keys) for item in tree)
     if type(tree) is not dict or keys[-1].endswith(ALWAYS):
-        return False
+        return _is_empty(tree) and not keys[-1].endswith(ALWAYS)
     return _lacks(tree.get(keys[0]), keys[1:]) if len(keys) > 1 else keys[0] not in tree

@@ -151,6 +151,10 @@ class CsvRecord(Struct, frozen=True, gc=False):
         file."""
         return delimiter.join(self.cells).lower() == f"sep={delimiter}"
 
+    def may_have_split_number(self) -> bool:
+        """Whether two cells read like one number with a comma, such as `1,50`."""
+        return re.search(r"\d,\d{2,3},", " ".join(self.text.split('"')[::2])) is not None
+
     def named_width(self) -> int:
         """The number of cells up to the last one that is not blank. In a header, the columns behind it have no name:
         spreadsheets write them for columns that were cleared."""

@@ -38,6 +38,15 @@ def note_cut_text(element: Any, key: Any) -> None:
         note_guess("the #text of an element ends before its first child", remedy, is_notice=True)
 
 
+def note_compared_children(element: Any, text: Any) -> None:
+    """Gives a notice if an element such as `Do <b>not</b>` or `<b>Do</b> <i>not</i>` is compared with a text."""
+    if type(element) is dict and isinstance(text, str) and text:
+        children = [value for name, value in element.items() if not is_attribute(name)]
+        if TEXT_KEY in element or (len(children) > 1 and text == " ".join(map(str, children))):
+            remedy = 'before the read, set a header to xpath("string(PATH)"), and compare that'
+            note_guess("an element with children equals no text", remedy, is_notice=True)
+
+
 def key_text(value: Any) -> str:
     """The text of a value that orders, groups or identifies messages. Attributes do not count, also in a list."""
     return str(_with_element_texts(value))

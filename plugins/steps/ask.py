@@ -9,6 +9,7 @@ from typing import Any, Literal
 
 from esb_plugins.steps.misses import missing_response
 from esb_plugins.steps.promises import CallPromises
+from esb_plugins.steps.response_lists import response_tree
 from esb_plugins.steps.whole_answers import check_whole
 from msgspec import field
 
@@ -37,6 +38,7 @@ class AskOptions(CallPromises, frozen=True, forbid_unknown_fields=True, kw_only=
 
     targets: str | tuple[str, ...]
     into: str | None = None
+    arrays: tuple[str, ...] | None = None
     key: RequestTemplate | None = field(name="with", default=None)
     need: Literal["all", "first"] | int = "all"
     timeout: Duration | None = None
@@ -55,7 +57,7 @@ class Ask:
         self.timeout = None if options.timeout is None else float(options.timeout)
         self._min_answers = {"all": len(options.names), "first": 1}.get(str(options.need)) or int(options.need)
         self._missing = options.missing
-        self._key = key
+        self._key, self._arrays = key, options.arrays
         self._into = None if options.into is None else TreePath.field(options.into, "into")
         self._codec = context.codec
         self._json = context.codec("json")
@@ -74,7 +76,9 @@ class Ask:
         answered = [name for name in self.targets if name in answers and answers[name].found]
         for name in answered:
             check_whole(name, answers[name], self._format)
-        found = {name: answers[name].tree(self._codec) for name in answered}
+        found = {
+            name: response_tree(answers[name], self._codec, self._arrays, message, self._into) for name in answered
+        }
         if len(found) < self._min_answers:
             reasons = ", ".join(f"{name}: {answers[name].missing}" for name in self.targets if name not in found)
             text = f"{len(found)} of {self._min_answers} answered; {reasons}"
@@ -113,7 +117,7 @@ class AskOne(Ask):
         if self._into is None or not answer.body:
             return self.with_result(message, None)
         check_whole(name, answer, self._format)
-        return self.with_result(message, answer.tree(self._codec))
+        return self.with_result(message, response_tree(answer, self._codec, self._arrays, message, self._into))
 
 
 def _check(options: AskOptions) -> None:

@@ -11,6 +11,7 @@ from esb_plugins.steps.enrich_pages import PagedEnrich
 from esb_plugins.steps.misses import check_miss, missing_response, resolve_miss
 from esb_plugins.steps.paging import check_paging
 from esb_plugins.steps.promises import CallPromises
+from esb_plugins.steps.response_lists import response_tree
 from esb_plugins.steps.whole_answers import check_whole
 from msgspec import Meta, field
 
@@ -55,6 +56,7 @@ class EnrichOptions(CallPromises, frozen=True, forbid_unknown_fields=True, kw_on
     source: str
     key: RequestTemplate = field(name="with")
     into: str
+    arrays: tuple[str, ...] | None = None
     miss: Any = "error"
     default: Any = None
     cache: Duration | None = None
@@ -78,7 +80,7 @@ class LookupEnrich:
     def __init__(self, lookup: Lookup, key: Text, into: TreePath, options: EnrichOptions) -> None:
         self.config_warnings = [
             Problem("W309", f"{name} has no effect: {lookup.name} is a lookup", "remove it", severity="warning")
-            for name in ("cache", "negative")
+            for name in ("cache", "negative", "arrays")
             if getattr(options, name) is not None
         ]
         self._lookup = lookup
@@ -136,7 +138,7 @@ class RequestEnrich:
         answer = answers[name]
         if answer.found:
             check_whole(name, answer, self._format)
-            found = answer.tree(self._codec)
+            found = response_tree(answer, self._codec, self._options.arrays, message, self._into)
         else:
             found = resolve_miss(self._options, missing_response(f"{name}: {answer.missing}", name, answer))
         return (message.with_fields([(self._into, found)], "enrich"),)
@@ -165,6 +167,8 @@ def _check(options: EnrichOptions) -> None:
         raise OptionError("next" if options.next else "end", "pages need items", "write items = 'body.data'")
     if options.items is not None and (options.cache is not None or options.negative is not None):
         raise OptionError("items", "a list of pages is not cached", "remove cache and negative")
+    if options.items is not None and options.arrays is not None:
+        raise OptionError("arrays", "arrays is not for pages", "end the path in items with [*]")
     for name, text in (("items", options.items), ("next", options.next), ("cursor", options.cursor)):
         if (found := _MESSAGE_VARIABLE.search(text or "")) and not re.search(rf"\( ?{found[1]} ?,", text or ""):
             hint = "here body, header, status and Link are those of the page"

@@ -130,6 +130,9 @@ class Write:
             refuse_misread_numbers(written, texts=self._options.text_columns)
         if memory is None and self._memory_of is not None and message.origin is not None:
             memory = self._memory_of(message.origin)
+        original = None if memory is not None else message.memory or getattr(message.origin, "memory", None)
+        if (note_lost_spaces := getattr(original, "note_lost_spaces", None)) is not None:
+            note_lost_spaces(written)
         written = tree_for(self.codec, written)
         if message.plain and self._encode_plain is not None and memory is None:
             data = self._encode_plain(written)
@@ -187,7 +190,9 @@ class Write:
 def _note_absent_list(arrays: Arrays | None, tree: Any) -> None:
     """XML has no empty list, so only the user knows whether the receiver needs one."""
     if arrays and (path := arrays.absent_in(tree)):
-        remedy = f"end {path} in arrays with [*] to write an empty list, or write omit_empty = true to leave it out"
+        remedy = (
+            f"end {path} in arrays with [*] for an empty list or object, or write omit_empty = true to leave it out"
+        )
         note_guess("a list of arrays is left out, because it has no elements", remedy, is_notice=True)
 
 

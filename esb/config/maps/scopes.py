@@ -9,7 +9,7 @@ from esb.errors import ExpressionError, MissingField
 from esb.expressions import Program
 from esb.expressions.error_mapping import LazyMissingField
 from esb.expressions.invariants import Failure, memo_of
-from esb.expressions.key_functions import has_default
+from esb.expressions.key_functions import defaults_in, note_empty_keys
 from esb.expressions.repetition_codegen import Names, fields_of_variable, item_origin, list_use, origin
 from esb.expressions.repetitions import ListUse, as_list, refuse_member
 from esb.expressions.selectors import split_path
@@ -19,7 +19,7 @@ from esb.expressions.tree_access import unwrap_optional
 from esb.message.absent_list import find_similar_name
 from esb.message.item_scope import ONE_ITEM, InnerScope, ItemScope, body_scope, full_names
 from esb.message.tree_rules import TREE_RULES
-from esb.message.value_rules import guessed_key, note_empty_key
+from esb.message.value_rules import guessed_key
 
 Scope = Mapping[str, Any]
 
@@ -103,8 +103,7 @@ def _keys(program: Program, scopes: Sequence[ItemScope]) -> list[str]:
             value = None
         values.append(value)
         keys.append(guessed_key(value, mark_of_scope(scope)))
-    if scopes and not has_default(program.tree):
-        note_empty_key(values, program.text)
+    note_empty_keys(values, defaults_in(program.tree), program.text)
     return keys
 
 

@@ -223,9 +223,11 @@ class CsvFile:
             start = CsvRecord([], "", 1)
             self.report_fault(start, 0, "E351", "the file is empty", "the first line must have the column names")
         self._warn_about_late_quotes()
-        if len(self._widths) > 1 and not self._max_rows:  # a warning would refuse an upload
+        are_long = max(self._widths, default=0) > self._header_width
+        are_all_split = are_long and all(row.may_have_split_number() for row in self.rows)
+        if (len(self._widths) > 1 or are_all_split) and not self._max_rows:  # a warning would refuse an upload
             hint = f'put quotes around a cell that contains "{self.delimiter}", or remove the empty cells at the end'
-            message = "the row is longer than others, so its cells may be shifted"
+            message = "the row is longer than others or the header, so its cells may be shifted"
             self.report_fault(self._widths[max(self._widths)], 0, "W955", message, hint, severity="warning")
 
     def _warn_about_late_quotes(self) -> None:

@@ -8,6 +8,7 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any, Final
 from urllib.parse import parse_qsl, unquote, urlsplit
+from zoneinfo import available_timezones
 
 import msgspec
 from msgspec import Struct
@@ -50,6 +51,7 @@ class LookupOptions(FileForm, frozen=True, forbid_unknown_fields=True, kw_only=T
     url: str = ""
     password: Secret | None = None
     every: Duration | None = None
+    time_zone: str | None = None
     key: str | tuple[str, ...]
     value: str = ""
     types: Mapping[str, CellType] = {}
@@ -67,6 +69,7 @@ class LookupQuery(Struct, frozen=True):
 
     name: str
     options: LookupOptions
+    bus_zone: str = "UTC"
 
     def result_file(self, folder: Path) -> Path:
         """The file with the rows of the last query."""
@@ -87,9 +90,9 @@ def postgres_servers(url: str) -> list[Remote]:
 
 def read_queries(raw_values: Mapping[str, Any]) -> list[LookupQuery]:
     """The lookups of a valid configuration whose rows come from a database."""
-    lookups = raw_values.get("lookup", {})
+    lookups, zone = raw_values.get("lookup", {}), raw_values.get("bus", {}).get("time_zone", "UTC")
     return [
-        LookupQuery(name, msgspec.convert(value, LookupOptions, dec_hook=decode_option))
+        LookupQuery(name, msgspec.convert(value, LookupOptions, dec_hook=decode_option), zone)
         for name, value in lookups.items()
         if "sql" in value
     ]
@@ -163,8 +166,10 @@ def _check_source(options: LookupOptions, place: Place, diagnostics: Diagnostics
         message, hint = "delimiter and decimal are only for CSV files", "leave it out"
     elif options.sql and (options.encoding or options.sheet or options.range):
         message, hint = "encoding, sheet and range are only for files", "leave them out"
-    elif options.csv and (options.url or options.password or options.every):
-        message, hint = "url, password and every need sql", "leave them out"
+    elif options.csv and (options.url or options.password or options.every or options.time_zone):
+        message, hint = "url, password, every and time_zone need sql", "leave them out"
+    elif options.time_zone is not None and options.time_zone not in available_timezones():
+        message, hint = f'no time zone "{options.time_zone}"', 'write a name such as "Europe/Berlin"'
     elif _URL_WITH_PASSWORD.match(options.url):
         diagnostics.add(
             (*place, "url"), "E172", "the configuration contains a secret", 'write password = "secret:NAME"'

@@ -264,7 +264,14 @@ class Diagnostics:
         """Whether the name is among the known ones. Reports it if it is not; `what` is its kind, such as "target"."""
         if name not in known:
             message = f'{message_prefix(place)}no {what} named "{name}"'
-            self.add(place, code, message, suggest_name(name, known, _section_of(what, name)), offset=offset)
+            usable = (
+                Path(name).name.partition(".")[0].lower()
+                if what in ("lookup", "decision", "map") and "." in name
+                else name
+            )
+            hint = suggest_name(usable, known, _section_of(what, usable))
+            hint = f'write "{usable}" and {hint}' if usable != name and hint.startswith("define") else hint
+            self.add(place, code, message, hint, offset=offset)
         return name in known
 
     def report(self, place: Place, code: str, message: str, hint: str, *, offset: int | None = None) -> None:

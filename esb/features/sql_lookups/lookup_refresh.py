@@ -16,11 +16,15 @@ from pathlib import Path
 from typing import Any, Final
 from uuid import UUID, uuid4
 
+from msgspec.structs import replace
+
 from esb.admin.changes.applying import apply_lookup_rows
 from esb.config.locations import rejection_reason
 from esb.config.sections.lookups import SQLITE_PREFIX, LookupQuery, first_fault, postgres_servers, read_queries
 from esb.engine.bus import Bus
 from esb.errors import EsbError, Unavailable, describe
+from esb.message.database_zones import DatabaseZones
+from esb.message.guesses import Guess, noting_guesses
 from esb.network.egress import check_egress
 from esb.plugin.extras import install_hint
 from esb.redaction import shown
@@ -42,17 +46,20 @@ class LookupUnavailable(EsbError):
     code = "S690"
 
 
-def read_rows(url: str, sql: str, password: str | None, folder: Path) -> bytes:
+def read_rows(
+    url: str, sql: str, password: str | None, folder: Path, zone: str | None = None, bus_zone: str = "UTC"
+) -> bytes:
     """Reads the rows of a lookup from SQLite, or from PostgreSQL with the extra `postgres` (`[lookup.NAME] sql`).
     Returns them as a CSV file. The same rows give the same file, in whatever order they arrive. The connection is
-    read-only. Blocks. Raises LookupUnavailable."""
+    read-only. `zone` is that of the database. Blocks. Raises LookupUnavailable."""
+    zones = DatabaseZones.of(bus_zone, zone, has_time_texts=url.startswith(SQLITE_PREFIX), may_doubt=True)
     try:
         if url.startswith(SQLITE_PREFIX):
-            columns, rows = _sqlite(folder / url.removeprefix(SQLITE_PREFIX), sql)
+            columns, rows = _sqlite(folder / url.removeprefix(SQLITE_PREFIX), sql, zones)
         else:
             for server in postgres_servers(url):
                 check_egress(server.host, server.port)
-            columns, rows = asyncio.run(_postgres(url, sql, password))
+            columns, rows = asyncio.run(_postgres(url, sql, password, zones))
     except Unavailable as error:
         raise LookupUnavailable(str(error)) from error
     except ImportError as error:
@@ -62,7 +69,7 @@ def read_rows(url: str, sql: str, password: str | None, folder: Path) -> bytes:
     return _write_csv(columns, rows)
 
 
-def _add_rows(lines: list[str], columns: Sequence[str], rows: Iterable[Sequence[Any]]) -> None:
+def _add_rows(lines: list[str], columns: Sequence[str], rows: Iterable[Sequence[Any]], zones: DatabaseZones) -> None:
     """Keeps each row as one text with NUL between its cells, which takes a fraction of the memory."""
     for row in rows:
         if len(lines) >= MAX_ROWS:
@@ -71,10 +78,10 @@ def _add_rows(lines: list[str], columns: Sequence[str], rows: Iterable[Sequence[
             if isinstance(value, str) and "\0" in value:
                 place = f"{column} of the row with {columns[0]} {shown(row[0], columns[0])}"
                 raise LookupUnavailable(f"{place} has a NUL character: correct it, or remove it in the query")
-        lines.append("\0".join(map(_format_cell, row)))
+        lines.append("\0".join(map(_format_cell, zones.read([row])[0])))
 
 
-def _sqlite(file: Path, sql: str) -> tuple[Sequence[str], list[str]]:
+def _sqlite(file: Path, sql: str, zones: DatabaseZones) -> tuple[Sequence[str], list[str]]:
     if not file.is_file():
         raise OSError(f"there is no file {file.name}")
     with closing(sqlite3.connect(f"{file.resolve().as_uri()}?mode=ro", uri=True, timeout=5.0)) as db:
@@ -82,11 +89,11 @@ def _sqlite(file: Path, sql: str) -> tuple[Sequence[str], list[str]]:
         if found.description is None:
             raise ValueError("the query returns no rows; write SELECT ...")
         columns, lines = [column[0] for column in found.description], list[str]()
-        _add_rows(lines, columns, found)
+        _add_rows(lines, columns, found, zones)
         return columns, lines
 
 
-async def _postgres(url: str, sql: str, password: str | None) -> tuple[Sequence[str], list[str]]:
+async def _postgres(url: str, sql: str, password: str | None, zones: DatabaseZones) -> tuple[Sequence[str], list[str]]:
     import asyncpg
 
     try:
@@ -99,11 +106,13 @@ async def _postgres(url: str, sql: str, password: str | None) -> tuple[Sequence[
                 # In its binary form the driver makes 0.10000000149 of a real 0.1.
                 await db.set_type_codec("float4", schema="pg_catalog", encoder=str, decoder=float, format="text")
                 async with db.transaction(readonly=True):
+                    if zones.is_named:
+                        await db.execute("SELECT set_config('TimeZone', $1, true)", str(zones.database))
                     query = await db.prepare(sql, name=f"esb_{uuid4().hex}")
                     columns = [column.name for column in query.get_attributes()]
                     cursor, lines = await query.cursor(), list[str]()
                     while rows := await cursor.fetch(PAGE_ROWS):
-                        _add_rows(lines, columns, rows)
+                        _add_rows(lines, columns, rows, zones)
                     return columns, lines
             finally:
                 await db.close(timeout=5.0)
@@ -145,7 +154,8 @@ def fetch(folder: Path, query: LookupQuery, secret: Callable[[str], str]) -> boo
     LookupUnavailable when there are none, or none that the lookup can use; then the file stays as it was."""
     options = query.options
     url = secret(options.url) if options.url.startswith("secret:") else options.url
-    found = read_rows(url, options.sql, None if options.password is None else secret(options.password), folder)
+    password = None if options.password is None else secret(options.password)
+    found = read_rows(url, options.sql, password, folder, options.time_zone, query.bus_zone)
     file = query.result_file(folder)
     if file.is_file() and file.read_bytes() == found:
         return False
@@ -211,12 +221,13 @@ def _check_interval(values: Mapping[str, object]) -> float:
 
 async def refresh(bus: Bus, query: LookupQuery, schedule: LookupSchedule, *, applies: bool) -> None:
     """Reads one lookup. After an error the old rows stay in use, and status has the reason."""
-    name = f"lookup.{query.name}"
+    name, guesses = f"lookup.{query.name}", set[Guess]()
     why = _postpone_reason(bus)
     try:
         if why:
             raise LookupUnavailable(why)
-        await asyncio.to_thread(fetch, bus.config.folder, query, bus.services.secret)
+        with noting_guesses(guesses.add):
+            await asyncio.to_thread(fetch, bus.config.folder, query, bus.services.secret)
         files = {str(one.result_file(Path())) for one in read_queries(bus.config.raw_values)}
         waits = applies and not await apply_lookup_rows(bus, files, f"lookup {query.name} was read")
     except (EsbError, OSError) as error:
@@ -225,6 +236,8 @@ async def refresh(bus: Bus, query: LookupQuery, schedule: LookupSchedule, *, app
         bus.services.health(name, "degraded", f"{describe(error)}; {old}")
         return
     schedule.read(query, bus.clock.now())
+    for guess in guesses:
+        bus.services.format.report(replace(guess, place=name))
     notice = "the new rows are not used yet: the configuration on disk has other changes too; esb plan, esb apply"
     bus.services.health(name, "degraded" if waits else "up", notice if waits else "")
 

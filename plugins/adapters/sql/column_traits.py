@@ -6,7 +6,8 @@ from __future__ import annotations
 import re
 from collections import defaultdict, deque
 from collections.abc import Mapping, Sequence
-from datetime import datetime, timedelta
+from contextlib import suppress
+from datetime import UTC, datetime, timedelta, tzinfo
 from typing import Any, Final, Literal
 
 from esb_plugins.adapters.sql.database import ConnectionLost, Database, Rows, Trait, Values
@@ -32,15 +33,21 @@ _HALF_MILLISECOND: Final = timedelta(microseconds=500)
 
 
 class OrderColumn(Struct, frozen=True):
-    """A column by which rows are sorted. `name` is quoted."""
+    """A column by which rows are sorted. `name` is quoted. `zone` is that of a time without an offset, if the session
+    would give it the offset of today."""
 
     name: str
     trait: Trait | None = None
+    zone: tzinfo | None = None
 
     def compare(self, comparison: Comparison, value: Any) -> Condition:
         """A condition that agrees with ORDER BY, and that takes a value which was read for equal to itself."""
         if self.trait == "numbered" and not isinstance(value, str):
             return f"{self.name} + 0 {comparison} {PARAMETER}", [value]
+        if self.zone is not None and (isinstance(value, str) or getattr(value, "tzinfo", UTC) is None):
+            with suppress(ValueError):  # the date 0000-00-00
+                moment = datetime.fromisoformat(str(value))
+                value = moment.replace(tzinfo=moment.tzinfo or self.zone)
         if self.trait == "milliseconds" and isinstance(value, datetime) and datetime.min < value < datetime.max:
             # SQL Server gives .007 for .0066667. A cast to datetime would be wrong for datetime2(3), which looks alike.
             value += _HALF_MILLISECOND if comparison in (">", "<=") else -_HALF_MILLISECOND

@@ -13,11 +13,10 @@ from typing import Any, Final, Literal
 import msgspec
 from esb_plugins.adapters.sql import moments, numbers
 from esb_plugins.adapters.sql.literals import join_fields, map_elements, map_ranges, split_fields
-from esb_plugins.adapters.sql.zones import Zones
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb import spell_number
+from esb import DatabaseZones, spell_number
 
 Kind = Literal[
     "any", "text", "enum", "set", "binary", "json", "bits", "flags", "boolean",
@@ -65,11 +64,11 @@ class Column(Struct, frozen=True):
     """A query that takes a list of texts, and has a row if the column would change one of them."""
     compared_as: str = "{}"
     """The SQL for a parameter that is compared with the column."""
-    zones: Zones = Zones()
+    zones: DatabaseZones = DatabaseZones()
     takes_time_texts: bool = False
     """No type says whether a value is a time, so its letters do."""
 
-    def in_zones(self, zones: Zones) -> Column:
+    def in_zones(self, zones: DatabaseZones) -> Column:
         """The column with these zones, also for its parts."""
         parts = [part.in_zones(zones) for part in self.parts]
         return replace(self, zones=zones, parts=parts, takes_time_texts=zones.has_time_texts)

@@ -86,11 +86,13 @@ class RowRefused(Rejected):
 
 
 class Rows(Struct, frozen=True):
-    """The result of a query. `traits` are listed by the index of the column."""
+    """The result of a query. `traits` are listed by the index of the column. `instants` are the columns whose times
+    the session converts with one fixed offset."""
 
     names: Sequence[str]
     values: Sequence[Values]
     traits: Mapping[int, Trait] = {}
+    instants: Sequence[int] = ()
 
 
 class Database(Protocol):

@@ -10,11 +10,10 @@ from esb_plugins.adapters.sql.database import Database
 from esb_plugins.adapters.sql.options import SqlTarget
 from esb_plugins.adapters.sql.row_writers import BoundRow, Fields, TableWriter, Writer, open_table_writer, open_writer
 from esb_plugins.adapters.sql.statements import PARAMETER
-from esb_plugins.adapters.sql.zones import Zones
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb import Rejected, Unavailable
+from esb import DatabaseZones, Rejected, Unavailable
 
 
 class LineTable(Struct, frozen=True):
@@ -93,7 +92,7 @@ class LineWriter:
         return await self._database.execute(sql, [head_id])
 
 
-async def open_line_writer(options: SqlTarget, database: Database, zones: Zones) -> Writer:
+async def open_line_writer(options: SqlTarget, database: Database, zones: DatabaseZones) -> Writer:
     """`open_writer` that also knows `lines`."""
     if not options.lines:
         return await open_writer(options, database, zones)
@@ -102,7 +101,7 @@ async def open_line_writer(options: SqlTarget, database: Database, zones: Zones)
     return LineWriter(options, database, head, tables)
 
 
-async def _open_table(options: SqlTarget, database: Database, zones: Zones, field: str) -> LineTable:
+async def _open_table(options: SqlTarget, database: Database, zones: DatabaseZones, field: str) -> LineTable:
     table, _, column = options.lines[field].rpartition(".")
     ignore = tuple(name.removeprefix(f"{field}.") for name in options.ignore if name.startswith((f"{field}.", "*")))
     of_lines = SqlTarget(sql=options.sql, table=table, id_column=column, ignore=ignore)

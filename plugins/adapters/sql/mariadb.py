@@ -128,7 +128,8 @@ def rows_of(result: Any, count: int, zone: timezone) -> Rows:
         if (read := readers.get(field.type_code)) is not None:
             rows = [(*row[:index], None if row[index] is None else read(row[index]), *row[index + 1 :]) for row in rows]
     traits = {index: trait for index, field in enumerate(result.fields) if (trait := _trait(field))}
-    return Rows([field.name for field in result.fields], rows, traits)
+    instants = [index for index, field in enumerate(result.fields) if field.type_code == FIELD_TYPE.TIMESTAMP]
+    return Rows([field.name for field in result.fields], rows, traits, instants=instants)
 
 
 def _trait(field: Any) -> Trait | None:

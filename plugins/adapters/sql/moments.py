@@ -8,9 +8,7 @@ from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
 from typing import Any, Final
 
-from esb_plugins.adapters.sql.zones import Zones
-
-from esb import read_moment
+from esb import DatabaseZones, read_moment
 
 MICROSECOND_DIGITS: Final = 6
 _DAY_CHARS: Final = len("2026-03-01")
@@ -35,7 +33,9 @@ def day(value: Any) -> date:
     return moment.date()
 
 
-def instant(value: Any, scale: int | None, step_s: float | None, zones: Zones, *, is_local: bool = False) -> datetime:
+def instant(
+    value: Any, scale: int | None, step_s: float | None, zones: DatabaseZones, *, is_local: bool = False
+) -> datetime:
     """The time in UTC, or with `is_local` the clock of the database. There a day begins at midnight in every zone.
     With `step_s` the column keeps only multiples of so many seconds, shown to the millisecond."""
     moment = _parse(value, "2026-03-01T19:30:00Z")
@@ -54,7 +54,7 @@ def instant(value: Any, scale: int | None, step_s: float | None, zones: Zones, *
     return moment
 
 
-def with_offset(value: Any, scale: int | None, zones: Zones) -> str:
+def with_offset(value: Any, scale: int | None, zones: DatabaseZones) -> str:
     """The text for a column that keeps the offset too, and may keep more digits than Python."""
     moment = _parse(value, "2026-03-01T19:30:00+01:00")
     digits = found[1].rstrip("0") if (found := _FRACTION.search(value)) else ""
@@ -64,7 +64,7 @@ def with_offset(value: Any, scale: int | None, zones: Zones) -> str:
     return f"{text[:19]}{digits and '.'}{digits}{text[19:]}"
 
 
-def time_of_day(value: Any, scale: int | None, zones: Zones, *, has_offset: bool) -> time:
+def time_of_day(value: Any, scale: int | None, zones: DatabaseZones, *, has_offset: bool) -> time:
     """The time for a column that keeps an offset, or none."""
     try:
         moment = time.fromisoformat("" if _MISREAD_TIME.match(value) else value)

@@ -9,10 +9,11 @@ from hashlib import blake2b
 from itertools import repeat
 from operator import eq, itemgetter
 from typing import Any, Final, TypeVar
+from zoneinfo import ZoneInfo
 
 from esb_plugins.adapters.sql.column_traits import Condition, OrderColumn, beyond, extra_columns, with_exact_values
 from esb_plugins.adapters.sql.database import Database, Rows, Trait, Values
-from esb_plugins.adapters.sql.options import SqlSource, names_of
+from esb_plugins.adapters.sql.options import SqlSource, named_zone, names_of
 from esb_plugins.adapters.sql.position import Edge
 from esb_plugins.adapters.sql.row_bodies import JSON, payload_body, row_bodies, row_text
 from esb_plugins.adapters.sql.statements import where
@@ -175,15 +176,17 @@ class Pages:
             traits = {index: trait for index, trait in found.traits.items() if index < len(names)}
             if traits == self._traits:
                 return self._rows(names, found)
-            self._learn(names, traits)
+            self._learn(names, traits, found.instants)
 
-    def _learn(self, names: Sequence[str], traits: Mapping[int, Trait]) -> None:
+    def _learn(self, names: Sequence[str], traits: Mapping[int, Trait], instants: Sequence[int]) -> None:
         indexes = [_index(names, name) for name in self.order]
         extras = extra_columns(traits, indexes)
         self._traits = traits
         self._extras = {index: text.format(self._dialect.name(names[index])) for index, text in extras.items()}
+        zone = named_zone(self._options)
         self.columns = [
-            OrderColumn(column.name, traits.get(index)) for column, index in zip(self.columns, indexes, strict=True)
+            OrderColumn(column.name, traits.get(index), ZoneInfo(zone) if zone and index in instants else None)
+            for column, index in zip(self.columns, indexes, strict=True)
         ]
 
     def _rows(self, names: Sequence[str], found: Rows) -> Sequence[Row]:

@@ -18,10 +18,9 @@ from esb_plugins.adapters.sql.moments import UnknownForm
 from esb_plugins.adapters.sql.options import SqlTarget, names_of, only_reads, scope_of
 from esb_plugins.adapters.sql.statement_columns import change_of, comparisons_of, statement_key
 from esb_plugins.adapters.sql.statements import PARAMETER, bind_names, parameters
-from esb_plugins.adapters.sql.zones import Zones
 from msgspec.structs import replace
 
-from esb import Codec, DecodeError, Rejected, Unauthorized, Unavailable, note_empty_key
+from esb import Codec, DatabaseZones, DecodeError, Rejected, Unauthorized, Unavailable, note_empty_key
 
 _GIVE_KEY: Final = "refuse or filter rows without {} first, or give them a value: each replaces the one before it"
 MAX_JOINED_BYTES: Final = 1_000_000
@@ -108,7 +107,7 @@ def field_parameters(options: SqlTarget) -> tuple[str, ...]:
     return tuple(name for name in dict.fromkeys(names) if name != DELIVERY_ID)
 
 
-async def open_writer(options: SqlTarget, database: Database, zones: Zones) -> Writer:
+async def open_writer(options: SqlTarget, database: Database, zones: DatabaseZones) -> Writer:
     """The writer for one connection, with the types that the database has now."""
     if options.table is not None:
         return await open_table_writer(options, database, zones)
@@ -131,7 +130,7 @@ async def open_writer(options: SqlTarget, database: Database, zones: Zones) -> W
     return StatementWriter(options, database, sql, names, types, columns)
 
 
-async def open_table_writer(options: SqlTarget, database: Database, zones: Zones) -> TableWriter:
+async def open_table_writer(options: SqlTarget, database: Database, zones: DatabaseZones) -> TableWriter:
     """Like `open_writer`, for a target with `table`."""
     return TableWriter(options, database, [one.in_zones(zones) for one in await database.columns(str(options.table))])
 

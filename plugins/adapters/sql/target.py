@@ -34,10 +34,10 @@ from esb_plugins.adapters.sql.row_writers import (
 )
 from esb_plugins.adapters.sql.statements import PARAMETER, without_end
 from esb_plugins.adapters.sql.transaction_size import TransactionSize
-from esb_plugins.adapters.sql.zones import Zones, zones_of
+from esb_plugins.adapters.sql.zones import zones_of
 from msgspec import Struct
 
-from esb import Context, Delivery, DeliveryError, MaybeSent, Receipt, Rejected, Reply, Unavailable
+from esb import Context, DatabaseZones, Delivery, DeliveryError, MaybeSent, Receipt, Rejected, Reply, Unavailable
 
 DEFAULT_MAX_ROWS: Final = 1000
 MAX_RESPONSE_BYTES: Final = 8_000_000
@@ -60,7 +60,7 @@ class Responder:
     """Runs a statement that returns rows, and makes them the response of its delivery. With `response_column` it saves
     each beside the id of its delivery."""
 
-    def __init__(self, options: SqlTarget, zones: Zones) -> None:
+    def __init__(self, options: SqlTarget, zones: DatabaseZones) -> None:
         self._options = options
         self._zones = zones
         self._is_single = options.rows == "one"
@@ -103,7 +103,7 @@ class Responder:
         return dialect.path(str(options.id_table)), f"{dialect.name(str(options.id_column))} = {PARAMETER}"
 
 
-def _objects(found: Rows, zones: Zones) -> list[bytes]:
+def _objects(found: Rows, zones: DatabaseZones) -> list[bytes]:
     names = list(found.names)
     if found.values and len(set(names)) < len(names):
         twice = next(name for name in names if names.count(name) > 1)

@@ -73,7 +73,7 @@ class RowReader:
         self.columns: Sequence[str] = options.columns
         self._unnamed_count = 0
         self._long_rows: dict[int, tuple[int, int]] = {}  # for a number of cells: how many rows, and the last line
-        self._bad_count = 0
+        self._bad_count = self._split_count = 0
         self.row_count = 0
         self.sums = dict.fromkeys(options.sums, Decimal(0))
         self.first_fault: DecodeError | None = None
@@ -120,11 +120,13 @@ class RowReader:
 
     def _note_long_rows(self) -> None:
         """A delimiter in a cell without quotes shifts the cells behind it. If the last column is empty, the only sign
-        is that the row is longer than others."""
+        is that the row is longer than others. If all rows are long, each must seem to have a split number."""
         long_count, line = min(self._long_rows.values(), default=(0, 0))
-        if 0 < long_count < self.row_count - self._bad_count and not self._options.pad:
+        good_count = self.row_count - self._bad_count
+        are_all_split = self._split_count >= good_count and not self._is_part
+        if long_count and (long_count < good_count or are_all_split) and not self._options.pad:
             remedy = f'put quotes around the cell if line {line} has a delimiter in one, or else write short = "pad"'
-            note_guess("a row that is longer than others only ends in empty cells", remedy, is_notice=True)
+            note_guess("a row that is too long only ends in empty cells", remedy, is_notice=True)
 
     def _rows_of_block(self, cells: list[list[str]], texts: list[str]) -> Iterator[Row | BadRow]:
         """The rows of the lines that the reader has just read."""
@@ -280,6 +282,7 @@ class RowReader:
                 return BadRow(DecodeError(message, code="M217", line=record.line), record.text, record.line)
             if len(cells) > len(columns) + self._unnamed_count:
                 self._long_rows[len(cells)] = (self._long_rows.get(len(cells), (0, 0))[0] + 1, record.line)
+                self._split_count += record.may_have_split_number()
             cells = cells[: len(columns)] + [""] * (len(columns) - len(cells))
         null = self._options.null
         values: dict[str, Any] = dict(zip(columns, cells, strict=True))

@@ -177,5 +177,13 @@ class XmlCodec:
         root = root if len(raw) <= SHARED_PARSER_MAX_BYTES else None
         interleaved = INTERLEAVING.name if self._reports_order else ""
         return ParsedDocument(
-            raw, self._parser, self._reader, bool(part), root, interleaved, self._simple_reader, self._arrays_of(part)
+            raw,
+            self._parser,
+            self._reader,
+            bool(part),
+            root,
+            interleaved,
+            self._simple_reader,
+            self._arrays_of(part),
+            reports_spaces="mixed" not in self._options.lossy,
         )

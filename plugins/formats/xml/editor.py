@@ -34,8 +34,10 @@ from lxml import etree
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb import Arrays, EncodeError, split_doctype
+from esb import Arrays, EncodeError, note_guess, split_doctype
 
+_SPACED: Final = "//*[node()[1][self::*]][text()[. = ' '][following-sibling::*]][not(text()[normalize-space()])]"
+"""Elements with a space between children. A space that only lays out a document stands before the first child too."""
 MAX_TAGS: Final = 200_000
 """A document with more tags keeps the spelling of lxml: the comparison would take seconds."""
 _PIECE: Final = re.compile(
@@ -166,6 +168,7 @@ class ParsedDocument(Struct, frozen=True):
     arrays: Arrays = Arrays()
     tree: Any = None
     fingerprint: int = 0
+    reports_spaces: bool = True
 
     def with_tree(self, tree: Any) -> ParsedDocument:
         """The same document, which knows the tree that has just been read from it."""
@@ -187,6 +190,20 @@ class ParsedDocument(Struct, frozen=True):
             return self.tree
         return self.arrays.apply(self._read())
 
+    def note_lost_spaces(self, written: Any) -> None:
+        """Gives a notice if a tree for a new document has an element of this one like `<p><b>Do</b> <i>not</i></p>`."""
+        if (
+            self.reports_spaces
+            and b"> <" in self.raw
+            and len(self.raw) <= LARGE_BYTES
+            and isinstance(self.reader, Reader)
+        ):
+            spaced = (self.parser.parse(self.raw) if self.root is None else self.root).xpath(_SPACED)
+            names = {frozenset(self.reader.elements[child.tag] for child in element) for element in spaced}
+            if names and _has_children(written, names):
+                remedy = 'at the read write mode = "jsonml" to keep it, or lossy = ["mixed"] if it does not matter'
+                note_guess("a space between two elements is left out", remedy, is_notice=True)
+
     def _read(self) -> Any:
         is_small = len(self.raw) <= SHARED_PARSER_MAX_BYTES
         if self.simple_reader is not None and self.root is None and is_small and not self.is_part:
@@ -197,6 +214,13 @@ class ParsedDocument(Struct, frozen=True):
                 return read_in_chunks(self.parser.checked_utf8(self.raw), self.reader)
         root = self.parser.parse(self.raw) if self.root is None else self.root
         return self.reader.content(root) if self.is_part else self.reader.document(root)
+
+
+def _has_children(tree: Any, names: set[frozenset[str]]) -> bool:
+    """Whether the children of some element of a tree are one of these sets."""
+    if isinstance(tree, dict):
+        return frozenset(key for key in tree if str(key)[:1] != "@") in names or _has_children([*tree.values()], names)
+    return isinstance(tree, list) and any(_has_children(item, names) for item in tree)
 
 
 def read_origin(memory: ParsedDocument, root: Element | None) -> Origin:
@@ -285,6 +309,7 @@ class Editor:
         if edited is not None:
             return edited
         self._refuse_losses(memory, origin())
+        memory.note_lost_spaces(tree_with_root)
         return self._writer.write(tree_with_root, origin(), memory.parser.doctype(memory.raw), memory.root_text)
 
     def _with_part_name(self, tree: Any, name: str, memory: ParsedDocument) -> Any:

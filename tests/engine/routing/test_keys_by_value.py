@@ -170,6 +170,10 @@ JOINING = {
     "groupBy": expression("size([body].groupBy(item, KEY))"),
     "distinctBy": expression("size([body].distinctBy(item, KEY))"),
     "groupBy of two": expression("size([body].groupBy(item, [item.n, KEY]))"),
+    "groupBy beside a default": expression('size([body].groupBy(item, [default(item.a, ""), KEY]))'),
+    "gather beside a default of a list": User(
+        "", None, """{ gather = '{[default(body.a, ""), body.n, KEY]}', until = { count = "1", idle = "1h" } }"""
+    ),
     "order_by of a target": User("", None, target="order_by = '{KEY}'"),
     "order_by of a route": User("", None, route="order_by = '{KEY}'"),
     "order_by of two": User("", None, route="order_by = '{body.n}-{KEY}'"),

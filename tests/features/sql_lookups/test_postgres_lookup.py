@@ -12,6 +12,7 @@ from support.servers.databases import PASSWORD, postgresql_server
 from esb.config.loader import load
 from esb.config.sections.lookups import read_queries
 from esb.features.sql_lookups.lookup_refresh import LookupUnavailable, fetch, read_rows
+from esb.message.guesses import Guess, noting_guesses
 from esb.plugin.registry import load_plugins
 
 pytestmark = pytest.mark.postgres
@@ -81,3 +82,16 @@ def test_an_error_of_postgresql_is_reported(port: int, tmp_path: Path, sql: str,
 def test_a_server_that_is_away_is_reported(tmp_path: Path) -> None:
     with pytest.raises(LookupUnavailable, match="returned no rows"):
         read_rows(f"postgresql://esb@127.0.0.1:{free_port()}/postgres", "SELECT 1", "", tmp_path)
+
+
+def test_a_time_of_a_lookup_has_the_zone_of_its_database(port: int, tmp_path: Path) -> None:
+    url, found = f"postgresql://esb@127.0.0.1:{port}/postgres", list[Guess]()
+    sql = "SELECT '2026-07-03 00:30'::timestamp AS at, current_setting('TimeZone') AS zone"
+    with noting_guesses(found.append):
+        assert b'T00:30:00+09:00","Asia/Tokyo"' in read_rows(
+            url, sql, PASSWORD, tmp_path, "Asia/Tokyo", "Europe/Berlin"
+        )
+        assert b'T00:30:00"' in read_rows(url, sql, PASSWORD, tmp_path)
+        assert not found
+        assert b'T00:30:00"' in read_rows(url, sql, PASSWORD, tmp_path, None, "Europe/Berlin")
+    assert [guess.is_notice for guess in found] == [True]

@@ -214,3 +214,21 @@ async def test_another_query_is_asked_at_once_and_old_rows_are_no_fault_of_the_c
         (folder / "routes.toml").write_text(other.replace('every = "1s"', 'value = "colour"').replace("'x'", "'y'"))
         await reload(bus)
         await until(lambda: bus.config.lookups["products"].find("Bolt") == "y")
+
+
+@pytest.mark.parametrize(
+    ("zone", "time", "lines"),
+    [
+        ("", "2026-07-03 00:30:00", [9]),
+        ('time_zone = "UTC"', "2026-07-03T00:30:00+00:00", []),
+        ('time_zone = "Europe/Berlin"', "2026-07-03 00:30:00", []),
+    ],
+)
+async def test_a_time_without_a_zone_makes_a_notice(folder: Path, zone: str, time: str, lines: list[int]) -> None:
+    text = CONFIG.replace("[defaults]", '[bus]\ntime_zone = "Europe/Berlin"\n[defaults]')
+    (folder / "routes.toml").write_text(text.replace('every = "1s"', zone))
+    sells(folder, ("A-0", None, 1), ("A-1", "2026-07-03 00:30:00", 1))
+    async with running(folder) as bus:
+        await until(lambda: "lookup.products" in bus.services.healths)
+        assert bus.config.lookups["products"].find("A-1")["name"] == time
+        assert [problem.line for _, problem in bus.notices.list_open()] == lines

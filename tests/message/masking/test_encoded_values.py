@@ -98,3 +98,23 @@ def test_a_masked_text_keeps_its_pseudonyms_when_it_is_masked_again() -> None:
 def test_the_name_of_a_file_is_no_field_of_its_body() -> None:
     assert MASK.source({"name": "a.csv", "row": {"name": NAME}}) == {"name": "a.csv", "row": {"name": "***"}}
     assert (MASK.hidden_field_in("source.name"), MASK.hidden_field_in("body.source.name")) == (None, "name")
+
+
+@pytest.mark.parametrize(
+    "condition",
+    [
+        'body.token == "abc"',
+        'body.token != "abc"',
+        "body.token!='abc'",
+        'header["x-token"] != "abc"',
+        'body.token in ["x", "abc"]',
+        'body.token.startsWith("abc")',
+    ],
+)
+def test_a_constant_that_is_compared_with_a_secret_field_is_hidden(condition: str) -> None:
+    assert "abc" not in Mask().text(condition)
+
+
+@pytest.mark.parametrize("condition", ['body.token != ""', "body.token != null", 'body.kind != "abc"'])
+def test_a_condition_without_a_secret_is_shown(condition: str) -> None:
+    assert Mask().text(condition) == condition

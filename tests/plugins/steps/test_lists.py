@@ -296,3 +296,46 @@ async def test_public_documents_come_back_valid_and_with_their_values(corpora: P
     assert (refused, bool(said)) == ([], declared != documents)
     assert {check.validate(etree.fromstring(one.encode())) for one in back} == {True}
     assert list(map(values_of, back)) == list(map(values_of, declared))
+
+
+async def test_an_empty_element_above_a_list_is_an_object_or_has_a_notice() -> None:
+    sent, said = await run(f'{{ read = "xml", arrays = ["o.l.n"] }}, {TO_JSON}', "<o/>")
+    assert (sent, len(said)) == (['{"o":""}'], 1)
+    read, bodies = '{ read = "xml", arrays = ["o.k.l.n[*]"] }', ("<o/>", "<o><k>\n</k></o>")
+    assert await run(f"{read}, {TO_JSON}", *bodies) == (['{"o":{}}', '{"o":{"k":{}}}'], [])
+    rules = "[map.m]\nseen = '[has(body.o.k), has(body.o.k.l.n), size(body.o.k.l.n[*])]'"
+    assert await run(f'{read}, {{ map = "m" }}, {TO_JSON}', *bodies, more=rules) == (
+        ['{"seen":[false,false,0]}'] * 2,
+        [],
+    )
+    sent, _ = await run(f'{read}, {{ set = {{ "body.o.z" = "1" }} }}, {{ write = "xml" }}', *bodies)
+    assert sent == ["<o><z>1</z></o>", "<o><k>\n</k><z>1</z></o>"]
+
+
+@pytest.mark.parametrize("step", ['enrich = "route:x", with = "{body}"', 'ask = "route:x"'])
+@pytest.mark.parametrize(
+    ("more", "one", "notices"),
+    [("", "a", 1), (', arrays = ["r.k"]', "a", 1), (", arrays = []", "a", 0), (', arrays = ["r.n"]', ["a"], 0)],
+)
+async def test_a_list_of_a_response_has_one_form_or_a_notice(step: str, more: str, one: Any, notices: int) -> None:
+    responder = '[route.x]\nfrom = { route = true }\ndo = [{ read = "json" }, { write = "xml" }, { reply = "{body}" }]'
+    steps = f'{{ read = "json" }}, {{ {step}, into = "body.got"{more} }}, {TO_JSON}'
+    sent, said = await run(steps, '{"r": {"n": "a"}}', '{"r": {"n": ["a", "b"]}}', more=responder)
+    assert [json.loads(body)["got"]["r"]["n"] for body in sent] == [one, ["a", "b"]]
+    assert len(said) == notices
+
+
+@pytest.mark.parametrize("steps", [TO_JSON, '{ map = "m" }, { write = "xml" }', '{ write = "xml", root = "q" }'])
+@pytest.mark.parametrize(
+    ("content", "option", "notices"),
+    [
+        ("<b>Do</b> <i>not</i>", "", 1),
+        ("<b>Do</b> <i>not</i>", ', lossy = ["mixed"]', 0),
+        (" <b>1</b> <i>2</i> ", "", 0),
+    ],
+)
+async def test_a_space_between_elements_is_not_lost_in_silence(
+    steps: str, content: str, option: str, notices: int
+) -> None:
+    sent, said = await run(f'{{ read = "xml"{option} }}, {steps}', f"<p>{content}</p>", more="[map.m]\nq = 'body.p'")
+    assert (len(sent), len(said)) == (1, notices)

@@ -900,3 +900,14 @@ async def test_a_procedure_responds_with_its_first_result_unless_an_error_follow
             await asked(target, -1)
         assert await asked(target, 2, "d1") == (200, b'{"1":1}')
     assert db.run("SELECT * FROM t; DROP PROCEDURE book") == ["d1|2.00"]
+
+
+@on_mariadb
+@pytest.mark.parametrize("month", ["01", "07"])
+@pytest.mark.parametrize("kind", ["timestamp", "datetime"])
+async def test_a_start_has_the_offset_of_its_own_day(db: Server, month: str, kind: str) -> None:
+    offset, day = {"01": "+01:00", "07": "+02:00"}[month], f"2020-{month}-15"
+    rows = f"(1, '{day} 09:30:00'), (2, '{day} 10:30:00')"
+    db.run(f"SET time_zone = '{offset}'; CREATE TABLE t (id int, at {kind} NULL); INSERT INTO t VALUES {rows}")
+    async with reading(db, growing="at", start=f"{day} 10:00:00", time_zone="Europe/Berlin") as bus:
+        assert taken(bus) == [2]

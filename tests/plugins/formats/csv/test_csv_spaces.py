@@ -84,6 +84,7 @@ def test_a_table_skips_spaces_before_a_quote_and_warns_of_a_tab(tmp_path: Path, 
     ("rows", "codes"),
     [
         ("A,1,50,\nB,2,", ["W955"]),
+        ("A,1,50,\nB,2,75,", ["W955"]),
         ("B,2,,\nA,1,50,,", ["W955"]),
         ('A,"1,50",\nB,2,', []),
         ("A,1,x,\nB,2,,", []),

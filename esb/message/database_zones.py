@@ -1,0 +1,100 @@
+"""Converts times between the zone of the bus and that of a database."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from contextlib import suppress
+from datetime import MAXYEAR, MINYEAR, UTC, datetime, tzinfo
+from typing import Any, Final
+from zoneinfo import ZoneInfo
+
+from msgspec import Struct
+
+from esb.message.guesses import note_guess
+
+_TIME_TEXT: Final = re.compile(r"\d{4}-\d\d-\d\d[T ]\d\d:\d\d(?::\d\d(?:\.\d{1,6})?)?(Z|[+-]\d\d:\d\d)?").fullmatch
+_SQLITE_CLOCK: Final = re.compile(r"\d{4}-\d\d-\d\d \d\d:\d\d:\d\d").fullmatch
+_RANGE: Final = re.compile(r"([\[(])({0})?,({0})?([\])])".format(r"\d{4}-\d\d-\d\dT[\d:.]{8,15}")).fullmatch
+_NO_TIME: Final = (MINYEAR, MAXYEAR)
+"""These years stand for "never" and "no end", in every zone."""
+
+
+class DatabaseZones(Struct, frozen=True):
+    """The zones of a time without an offset: in a message, and in a column.
+
+    Both are UTC unless `time_zone` names one.
+    `has_time_texts`: the database keeps times as texts. `is_in_doubt`: the bus may misread those."""
+
+    bus: tzinfo = UTC
+    database: tzinfo = UTC
+    has_time_texts: bool = False
+    is_in_doubt: bool = False
+
+    @staticmethod
+    def of(bus_zone: str, name: str | None, *, has_time_texts: bool, may_doubt: bool) -> DatabaseZones:
+        """`name` is the zone of the database. `may_doubt`: no warning asks for it, so a time makes a notice."""
+        bus = ZoneInfo(bus_zone)
+        if name is None:
+            return DatabaseZones(is_in_doubt=may_doubt and bus.utcoffset(None) != UTC.utcoffset(None))
+        return DatabaseZones(bus, ZoneInfo(name), has_time_texts)
+
+    @property
+    def is_named(self) -> bool:
+        return self.database is not UTC
+
+    def moment(self, time: datetime) -> datetime:
+        """A time of a message, with an offset. Raises ValueError."""
+        if time.tzinfo is not None:
+            return time
+        moment = time.replace(tzinfo=UTC if time.year in _NO_TIME else self.bus)
+        if self.bus is not UTC and _is_ambiguous(moment):
+            raise ValueError(f"it occurs twice or never in {self.bus}, because the clocks change; give it its offset")
+        return moment
+
+    def clock(self, time: datetime) -> datetime:
+        """A time of a message, as the clock of the database shows it. Raises ValueError and OverflowError."""
+        if time.tzinfo is None and self.bus is self.database:
+            return time
+        is_kept = self.is_named and time.year in _NO_TIME
+        return (time if is_kept else self.moment(time).astimezone(self.database)).replace(tzinfo=None)
+
+    def written(self, value: Any) -> Any:
+        """A value for a place without a type: the text of a time is converted by `clock`. Raises ValueError."""
+        is_time = isinstance(value, str) and _TIME_TEXT(value) and value[5:7] != "00" and value[8:10] != "00"
+        return str(self.clock(datetime.fromisoformat(value))) if is_time else value
+
+    def read(self, rows: Sequence[Sequence[Any]]) -> Sequence[Sequence[Any]]:
+        """Rows whose times have an offset, if the bus would read them in another zone without it."""
+        if self.is_in_doubt and rows and any(map(_lacks_offset, rows[0])):
+            meaning = "a time of the database is taken for one of the bus, though it may be in UTC"
+            note_guess(meaning, "write the zone of the database in time_zone", is_notice=True)
+        return rows if self.bus is self.database else [list(map(self._with_offset, row)) for row in rows]
+
+    def _with_offset(self, value: Any) -> Any:
+        if isinstance(value, list):
+            return list(map(self._with_offset, value))
+        if isinstance(value, dict):
+            return {name: self._with_offset(field) for name, field in value.items()}
+        if type(value) is str and not self.has_time_texts and (span := _RANGE(value)):
+            ends = (end and self._with_offset(datetime.fromisoformat(end)).isoformat() for end in span.groups("")[1:3])
+            with suppress(ValueError):  # a text that only looks like a range of PostgreSQL
+                return span[1] + ",".join(ends) + span[4]
+        if self.has_time_texts and type(value) is str and (found := _TIME_TEXT(value)) and not found[1]:
+            with suppress(ValueError):
+                value = datetime.fromisoformat(value)
+        if not isinstance(value, datetime) or value.tzinfo is not None or value.year in _NO_TIME:
+            return value
+        if _is_ambiguous(moment := value.replace(tzinfo=self.database)):
+            meaning = "a time of the hour in which the clocks change gets the offset from before the change"
+            note_guess(meaning, "keep such times in a column with a time zone", is_notice=True)
+        return moment
+
+
+def _lacks_offset(value: Any) -> bool:
+    """CURRENT_TIMESTAMP of SQLite gives UTC as such a text."""
+    return bool(_SQLITE_CLOCK(value)) if type(value) is str else isinstance(value, datetime) and value.tzinfo is None
+
+
+def _is_ambiguous(moment: datetime) -> bool:
+    return moment.utcoffset() != moment.replace(fold=1).utcoffset()
