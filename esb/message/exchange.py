@@ -29,6 +29,10 @@ class Exchange(Struct):
     secrets: SentSecrets | None = None
     """The secrets in the request, other than logins. They are hidden in all that is stored of the attempt."""
 
+    def __repr__(self) -> str:
+        """Leaves out the logins and secrets, because the driver of the store logs its arguments for debugging."""
+        return f"Exchange(status={self.status})"
+
     @contextmanager
     def before_sending(self) -> Iterator[None]:
         """Marks the block in which an adapter connects and logs in. When the target's timeout ends the attempt there,
