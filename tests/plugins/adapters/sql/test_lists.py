@@ -321,6 +321,24 @@ async def test_a_replay_of_a_list_is_never_planned_in_part_and_warns_of_a_later_
             await shop.act("/send-again", id=old)
         (warning,) = (await shop.act("/send-again", id=old, through="sent", dry=True))["warnings"]
         assert (shop.rows(), "overwrites a newer value" in warning) == ("A2 C2", True)
+        if keys == EQUAL:
+            with pytest.raises(BadRequest, match="would only delete"):
+                await shop.act("/send-again", id=old, through="sent")
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "rows", "left"),
+    [(REPLACE, EQUAL, "A5 B6", "A5 B6"), (EQUAL, REPLACE, "A5 Bx", "A1 B2 C3"), (REPLACE, "", "A5 B6", "A1 B2 C3")],
+)
+async def test_a_waiting_list_loses_no_row_by_a_change_of_its_target(tmp_path, db, old, new, rows, left):
+    async with open_shop(tmp_path, db, old) as shop:
+        await shop.send("A1 B2 C3")
+        db.run("ALTER TABLE prices RENAME TO away")
+        await shop.send(rows)
+        await shop.harness.apply_config((tmp_path / "routes.toml").read_text().replace(old, new))
+        db.run("ALTER TABLE away RENAME TO prices")
+        await shop.harness.advance(600)
+        assert (shop.rows(), bool(await shop.reasons("dead"))) == (left, left != rows)
 
 
 @SCOPED
