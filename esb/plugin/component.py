@@ -76,7 +76,7 @@ class ListKey(Protocol):
 
 Trait = Literal[
     "subscription", "files", "http", "ordered", "line", "texts", "rows", "lists", "elements", "inferred columns",
-    "null cells", "own days", "own numbers", "no days", "accumulates", "whole lists",
+    "null cells", "own days", "own numbers", "no days", "accumulates", "whole lists", "typed columns",
     "own names", "packed", "internal", "login", "appends", "confirms", "delimited", "record", "waits", "callers",
     "guarded", "repeats", "reply headers", "pages", "reads", "writes", "transactions", "passes requests", "no body",
 ]  # fmt: skip
@@ -102,6 +102,7 @@ TRAITS: Final[Mapping[Trait, str]] = {
     "writes": "targets: the options show that a request changes data, so `esb check` does not ask for `only_reads`",
     "ordered": "targets: the receiver relies on the order, so `esb check` asks for `order_by`. "
     "Sources: the options ask for an order, so `esb check` says where it ends",
+    "typed columns": "targets: stores a string such as `1.250` as a number, so `esb check` asks for its decimal mark",
     "line": "sources and targets: two with the same main option share one connection, and run in one worker",
     "appends": "trusted targets: writes many deliveries at the cost of one, so that each call of its "
     "`deliver_pipelined` gets all that are ready, whatever the `concurrency`",

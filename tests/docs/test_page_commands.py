@@ -652,6 +652,10 @@ def test_the_page_of_a_format(reader: Reader, name: str) -> None:
     walk(DOCS / "reference" / "formats" / name, reader, {})
 
 
+def test_the_page_of_values(reader: Reader) -> None:
+    walk(DOCS / "reference" / "values.md", reader, {})
+
+
 def test_the_page_of_edi(reader: Reader) -> None:
     walk(DOCS / "reference" / "formats" / "edi.md", reader, {})
 

@@ -33,9 +33,7 @@ def check_untyped_columns(config: Config, diagnostics: Diagnostics, expressions:
             readings[route.name].append(reading)
     for name, found in readings.items():
         targets = [config.targets.get(to.target or "") for to in config.routes[name].recipients]
-        has_table = any(
-            target and target.component.name == "sql" and "reads" not in target.traits for target in targets
-        )
+        has_table = any(target and "typed columns" in target.traits for target in targets)
         for at, (step, *_) in enumerate(found):
             if isinstance(step, StepSpec) and step.effect.body == "read":
                 _check_read(step, found[at + 1 :], has_table, diagnostics, expressions)

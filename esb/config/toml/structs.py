@@ -166,10 +166,9 @@ class StructValidator:
         elif text.startswith("Invalid enum value"):
             choices = _union_members(kind)
             words = [str(word) for it in choices if typing.get_origin(it) is typing.Literal for word in it.__args__]
-            takes_number = any(int in (choice, *typing.get_args(choice)) for choice in choices)
-            hint = (
-                f'write "{words[0]}" or an integer' if takes_number and len(words) == 1 else suggest_word(value, words)
-            )
+            hint = suggest_word(value, words)
+            if any(int in (it, *typing.get_args(it)) for it in choices) and not closest_name(str(value), words):
+                hint = f'write "{words[0]}" or an integer'
             self._diagnostics.add(place, "E113", f'{prefix}cannot be "{value}"', hint)
         else:
             message, _, hint = text.partition("; ")

@@ -130,12 +130,14 @@ def _is_safe_to_repeat(options: SqlTarget) -> bool:
 def _traits(options: SqlTarget) -> list[Trait]:
     """A crash repeats a whole transaction, so deliveries share one unasked only where a repeat does no harm."""
     if options.replace:
-        return ["rows", "whole lists"]
+        return ["rows", "typed columns", "whole lists"]
     if options.table is not None:
-        return ["rows", "appends"] if _is_safe_to_repeat(options) else ["rows"]
+        return ["rows", "typed columns", "appends"] if _is_safe_to_repeat(options) else ["rows", "typed columns"]
     if only_reads(options):
         return ["reads"]
-    traits: list[Trait] = ["transactions", "writes"] if writes(options) else ["transactions"]
+    traits: list[Trait] = ["transactions", "typed columns"]
+    if writes(options):
+        traits.append("writes")
     if accumulates(options):
         traits.append("accumulates")
     return [*traits, "ordered"] if has_unknown_key(options) else traits
