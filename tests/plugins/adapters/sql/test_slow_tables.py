@@ -7,6 +7,7 @@ from contextlib import asynccontextmanager
 
 import asyncpg
 import pytest
+from esb_plugins.adapters.sql.connecting import connect as connect_database
 from esb_plugins.adapters.sql.sqlite import SqliteDriver
 from esb_plugins.adapters.sql.transaction_size import TransactionSize
 from support.amqp_bus import running
@@ -16,6 +17,7 @@ from support.sql_targets import delivery, opened
 from support.waiting import until
 
 from esb import Incoming, MaybeSent, Unavailable
+from esb.engine.delivery.outcomes import attempts_log
 from esb.testing.harness import open_harness
 
 pytestmark = pytest.mark.slow
@@ -115,14 +117,53 @@ def counts(db):
     return tuple(map(int, db.run("SELECT count(*), count(DISTINCT n) FROM t")[0].split("|")))
 
 
+def watch_commits(monkeypatch, first_delay_s=0):
+    """Returns a list that gets an item for each commit which the timeout cuts off."""
+    cut_off, delays = [], [first_delay_s]
+
+    async def watched(*arguments):
+        database = await connect_database(*arguments)
+        commit = database.commit
+
+        async def watched_commit():
+            try:
+                await commit()
+                await asyncio.sleep(delays.pop() if delays else 0)
+            except asyncio.CancelledError:
+                cut_off.append(database)
+                raise
+
+        database.commit = watched_commit
+        return database
+
+    monkeypatch.setattr("esb_plugins.adapters.sql.target.connect", watched)
+    return cut_off
+
+
 @on(*MARKS)
 @pytest.mark.parametrize("way", WAYS)
 @pytest.mark.sampled(3)
-async def test_a_slow_table_gets_each_row_once(db, way):
+async def test_a_slow_table_gets_each_row_once(db, way, monkeypatch):
+    """A busy disk can make a commit late. Its outcome is unknown, and only a key then prevents a second row."""
     make_slow_table(db, "PRIMARY KEY" if way == "upsert" else "")
+    cut_off = watch_commits(monkeypatch)
     async with loading(db, *WAYS[way]) as bus:
         await bus.advance(60)
-    assert counts(db) == (ROWS, ROWS)
+    count, distinct = counts(db)
+    assert distinct == ROWS
+    assert count == ROWS or (cut_off and way in ("batch", "size"))
+
+
+@on("sqlite")
+@pytest.mark.parametrize("keys", ["", 'id_column = "id"'])
+async def test_the_row_of_a_late_commit_is_sent_again(db, keys, monkeypatch, caplog):
+    make_slow_table(db)
+    caplog.set_level("INFO", attempts_log.name)
+    cut_off = watch_commits(monkeypatch, first_delay_s=5)
+    async with loading(db, keys, ", size = 500") as bus:
+        await bus.advance(60)
+    count, distinct = counts(db)
+    assert (distinct, count > ROWS, bool(cut_off), "D451" in caplog.text) == (ROWS, not keys, True, True)
 
 
 @on("postgresql", "mariadb")
