@@ -205,7 +205,7 @@ class HeldDetailsRequest(Held, Limited, Selecting, Unmasking, total=False):
 
 
 class KeepingNewer(TypedDict, total=False):
-    """With `keep_newer` false, held items are sent although they overwrite newer values."""
+    """With `keep_newer` false, items are sent although they overwrite newer values."""
 
     keep_newer: bool
 

@@ -27,6 +27,7 @@ _PLACEHOLDER: Final = re.compile(r"\{[^{}]+\}")
 _METHOD: Final = re.compile(r"^[A-Z]+ +")
 _SAME_FIELDS: Final = ("same", "read", "written", "parts")
 _ANY_ORDER: Final = 'or order_by = "none" if the order does not matter'
+ONE_NODE_HINT: Final = 'write the same node = "NAME" in the sources that lead here'
 
 
 class Way(Struct, frozen=True):
@@ -109,17 +110,18 @@ def _check_times(config: Config, route: RouteSpec, diagnostics: Diagnostics) -> 
 
 
 def _check_nodes(config: Config, graph: RouteGraph, route: RouteSpec, diagnostics: Diagnostics) -> None:
+    if not meet_at_one_node(config, graph.feeding([route.name]), route.order_by or ""):
+        message = f'route "{route.name}": order_by holds only among the messages that one node has accepted'
+        diagnostics.warn(_order_place(route), "W785", message, ONE_NODE_HINT)
+
+
+def meet_at_one_node(config: Config, routes: Iterable[str], key: str = "") -> bool:
     """The messages of a key meet when one node accepts them all, or when the key is that of the source's partitions."""
-    if config.bus.broker == "embedded":
-        return
-    sources = [source for name in graph.feeding([route.name]) for source in config.routes[name].sources]
+    sources = [source for name in routes for source in config.routes[name].sources]
     nodes = {source.node for source in sources}
-    if len(nodes) == 1 and None not in nodes:
-        return
-    if len(sources) == 1 and (sources[0].runs_on_one_node or _source_key(sources[0]) == (route.order_by or "")):
-        return
-    message = f'route "{route.name}": order_by holds only among the messages that one node has accepted'
-    diagnostics.warn(_order_place(route), "W785", message, 'write the same node = "NAME" in the sources that lead here')
+    if config.bus.broker == "embedded" or (len(nodes) == 1 and None not in nodes):
+        return True
+    return len(sources) == 1 and (sources[0].runs_on_one_node or _source_key(sources[0]) == key)
 
 
 def _source_key(source: SourceSpec) -> str | None:

@@ -5,21 +5,32 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from itertools import islice
+from typing import Final
 
+from esb.config.lint.route_order import ONE_NODE_HINT, meet_at_one_node
 from esb.config.lint.row_parts import Obstacle, obstacles_of_route, obstacles_of_target
 from esb.config.model import Config, Place, RouteSpec, TargetSpec
 from esb.config.route_graph import ALL_EDGES, RouteGraph
-from esb.config.sections.part_keys import find_split, has_order
-from esb.config.sections.unavailable import steps_before_delivery
+from esb.config.sections.part_keys import find_split, has_order, steps_before_split
+from esb.config.sections.unavailable import steps_before_delivery, with_inner_steps
 from esb.config.toml.diagnostics import Diagnostics
+
+_DROPPED_ROWS: Final[Obstacle] = (
+    'bad = "drop": an invalid row would be deleted from the table',
+    'write bad = "quarantine", and leave out unwanted rows with the step keep',
+)
 
 
 def check_whole_lists(config: Config, diagnostics: Diagnostics) -> None:
+    graph = RouteGraph(config.routes, ALL_EDGES)
     for target in (target for target in config.targets.values() if "whole lists" in target.traits):
         for place, (thing, remedy) in dict.fromkeys(_obstacles(config, target)):
             message = f'target "{target.name}" takes whole lists, which cannot be combined with {thing}'
             diagnostics.add(place, "E993", message, remedy or "remove it")
-    graph = RouteGraph(config.routes, ALL_EDGES)
+        senders = [name for name, it in config.routes.items() if any(to.target == target.name for to in it.recipients)]
+        if senders and not meet_at_one_node(config, graph.feeding(senders)):
+            message = f'target "{target.name}": an old list can replace a later one that another node has accepted'
+            diagnostics.warn(target.place, "W785", message, ONE_NODE_HINT, key=True)
     for route in config.routes.values():
         for first, second in islice(_two_writes(config, graph, route), 1):
             message = f'route "{route.name}": the writes of "{first}" and "{second}" to one table can pass each other'
@@ -69,6 +80,10 @@ def _obstacles(config: Config, target: TargetSpec) -> Iterator[tuple[Place, Obst
             continue
         if (split := find_split(route)) is not None:
             yield from ((split.place, found) for found in obstacles_of_route(config, route, split))
+            of_file = {step.place for step in (*with_inner_steps(steps_before_split(route)), split)}
+            for it in (route, *steps_before_delivery(route, config.targets)):
+                if it.bad is not None and it.bad.kind == "drop" and it.place not in of_file:
+                    yield it.place, _DROPPED_ROWS
         for earlier in map(config.routes.__getitem__, sorted(graph.feeding([route.name]))):
             for step in earlier.do:
                 if step.component.stateful or (step is find_split(earlier) and earlier is not route):

@@ -227,6 +227,8 @@ class CompiledRoute(Struct, frozen=True, kw_only=True, dict=True):
     """All targets that a message may reach."""
     is_ordered: bool = False
     """Whether one of them, the route or a route behind it keeps an order."""
+    has_trigger: bool = False
+    """Whether it has a split, and each source that leads to it waits for a trigger file."""
     reading: ReadingRoute = ReadingRoute()
     """The requests that only read."""
     expects_body: bool = True
@@ -404,6 +406,7 @@ class RouteCompiler:
             format=self.environment.format,
             targets=targets,
             is_ordered=self._is_ordered(spec, targets),
+            has_trigger=split_at is not None and self._has_trigger(spec),
             reading=find_reading(self._config, spec),
             expects_body=spec.name not in self._config.routes_without_body,
             reads_cookie=spec.name not in self._config.routes_without_cookie,
@@ -413,6 +416,12 @@ class RouteCompiler:
             numberings=self._numberings,
             held_row_keys=compile_held_row_keys(spec, self._config, self.environment),
         )
+
+    def _has_trigger(self, spec: RouteSpec) -> bool:
+        routes = map(
+            self._config.routes.__getitem__, RouteGraph(self._config.routes, DIRECT_EDGES).feeding([spec.name])
+        )
+        return {bool(getattr(source.options, "trigger", None)) for it in routes for source in it.sources} == {True}
 
     def _is_ordered(self, spec: RouteSpec, targets: Collection[str]) -> bool:
         routes = RouteGraph(self._config.routes, DIRECT_EDGES).reached([spec.name])

@@ -3,6 +3,7 @@ so."""
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from contextlib import closing, suppress
 from io import BytesIO
@@ -50,6 +51,8 @@ MAX_BAD: Final = "max_bad"
 """The name under which an operator waives the limit for one message."""
 _NAMED_PARTS: Final = 10
 _NAMED_FINDINGS: Final = 3
+_RETURNED_ENDINGS: Final = (".bad.jsonl", ".bad.ndjson")
+"""Rejected lines of JSON are returned as they came, so only the name of their file shows what they are."""
 
 
 MAX_CHUNK_BYTES = 2_000_000
@@ -174,9 +177,21 @@ class PartReader:
     def _is_excerpt(self) -> bool:
         """Whether the rows are a test message, or rejected rows that have come back."""
         is_returned = CodecMembers.of(self._message.codec).is_returned
-        return PROBE_HEADER in self._row.headers or (
-            is_returned is not None and is_returned(self.read_head(READ_BYTES))
+        return (
+            PROBE_HEADER in self._row.headers
+            or file_name(self._row.source).lower().endswith(_RETURNED_ENDINGS)
+            or (is_returned is not None and is_returned(self.read_head(READ_BYTES)))
         )
+
+    def may_be_cut(self) -> bool:
+        """Whether the body is lines of cells, of which the last has no line end, and nothing else shows its end."""
+        route = self._planner.route
+        read = next(step for step in route.steps if step.effect.body != "same")
+        has_cells = read.effect.body == "read" and "delimited" in read.codec_traits
+        if route.has_trigger or not has_cells or CodecMembers.of(read.step.codec).whole:
+            return False
+        tail = b"".join(deque(_chunks(self._row), maxlen=2))
+        return not tail.rstrip(b"\0\x1a").endswith((b"\n", b"\r"))  # UTF-16, and the end mark of DOS
 
     def _is_waived(self) -> bool:
         return any(waiver.rule == MAX_BAD for waiver in waivers_of(self._row.source))

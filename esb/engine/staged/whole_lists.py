@@ -2,7 +2,8 @@
 those for the target are streamed into one body. It becomes a delivery of the split message itself.
 
 Each line of that body is an object with `lines` and `rows`. Its `esb list` says what they are: `new` rows, rows that
-are `sent` as parts too, the keys of `held` rows, or held rows of which nothing is known (`unknown`)."""
+are `sent` as parts too, the keys of `held` rows, or held rows of which nothing is known (`unknown`). A line
+without rows can say that the last row may be cut off (`unended`)."""
 
 from __future__ import annotations
 
@@ -105,6 +106,8 @@ class _ListWriter:
         if self._held and not self._target.merges_rows:
             counts = f"{self._held_count} of {self.rows} rows are invalid"
             raise TooManyBadParts(f"nothing is replaced, because {counts}: {'; '.join(self._held)}")
+        if await thread.run(self.reader.may_be_cut):
+            yield _line("unended", ())
 
     def _next_piece(self) -> tuple[bytes, bool]:
         plans, error, is_finished = self.reader.next_chunk(most_rows=LINE_ROWS)

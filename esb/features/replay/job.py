@@ -99,8 +99,9 @@ class ReplayJob:
         self._run = run
         self._items = items
         self._pace = pace
-        # A delivered item is sent again on purpose, and gets only a warning.
-        self._guard = NewerValues(control.config) if keeps_newer and run.kind != "delivered" else None
+        # A delivered item is sent again on purpose, and gets only a warning, unless it would undo a later list.
+        guard = NewerValues(control.config)
+        self._guard = (guard.of_lists() if run.kind == "delivered" else guard) if keeps_newer else None
         self._configuration = self._bus.config.stable_hash
 
     async def run(self) -> None:
@@ -114,7 +115,8 @@ class ReplayJob:
             log.warning("replay %s: %s", self._run.name, describe(error), exc_info=not isinstance(error, EsbError))
             end = _Ended("halted", describe(error))
         if self._guard and (count := len(self._guard.left_alone)) and not end.note:
-            end.note = f"{count} not sent because of a newer value: discard them, or replay them with --overwrite"
+            other_way = "send their files again" if self._run.kind == "delivered" else "discard them"
+            end.note = f"{count} not sent because of a newer value: {other_way}, or replay them with --overwrite"
         while not await self._save_end(end):
             await self._bus.clock.sleep(SAVE_RETRY_S)
 

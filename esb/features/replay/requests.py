@@ -47,7 +47,7 @@ class ResendChangedRequest(ResendChanged, total=False):
     route: str
 
 
-class SendAgainRequest(Action, Withholding, total=False):
+class SendAgainRequest(Action, KeepingNewer, Withholding, total=False):
     id: Required[str]
     through: str
     dry: bool

@@ -115,6 +115,7 @@ replay_options = combine_options(
 @click.option("--changed", is_flag=True, help="Only deliveries whose content would be different now.")
 @click.option("--first-time", is_flag=True, help="Leave out messages that were already replayed.")
 @click.option("--why", "--reason", "why", default="", help="The reason, which the audit log records.")
+@overwrite_option
 @replay_options
 @config_option
 @json_option
@@ -127,19 +128,21 @@ def replay_messages(
     wait: str,
     why: str,
     name: str | None,
+    overwrite: bool,
     **which: Any,
 ) -> None:
     """Send delivered messages to a target again, the oldest first, marked as a replay. They are planned again by the
     running configuration, or sent as before. The replay stops at the first failure. Select them with --route and
     --target, or name one message by its ID or key; that may also be a message that its route has dropped."""
     if name is not None:
-        send_again(file, name, which, {"through": through or "now", "dry": diff, "reason": why}, as_json)
+        fields = {"through": through or "now", "dry": diff, "reason": why, "keep_newer": False if overwrite else None}
+        send_again(file, name, which, fields, as_json)
         return
     if not (which["changed"] or (which["route"] and which["target"])):
         raise click.UsageError("name one message by its ID or key, or select many with --route and --target")
     from esb.features.replay.planned_commands import ReplayOptions, run_replay
 
-    options = ReplayOptions(through or "now", diff, rate, wait, why)
+    options = ReplayOptions(through or "now", diff, rate, wait, why, overwrite)
     words = " ".join(
         f"--{key.replace('_', '-')}" + ("" if value is True else f" {shlex.quote(value)}")
         for key, value in which.items()

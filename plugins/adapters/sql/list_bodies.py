@@ -17,9 +17,10 @@ PIECE_ROWS: Final = 1000
 
 class Piece(Struct, frozen=True):
     """Rows with their lines; a row without a line has the negative of its number. `sent` rows are written by
-    deliveries of their own. `held` rows have only their keys, and `unknown` ones only their lines."""
+    deliveries of their own. `held` rows have only their keys, and `unknown` ones only their lines. An `unended` piece
+    has no rows: it says that the last row of the file may be cut off."""
 
-    kind: Literal["new", "sent", "held", "unknown"]
+    kind: Literal["new", "sent", "held", "unknown", "unended"]
     lines: Sequence[int]
     rows: Sequence[Fields]
 

@@ -22,6 +22,9 @@ HELD_TABLE: Final = "esb_held_keys"
 MAX_KNOWN_SCOPES: Final = 50_000
 _SAVEPOINT: Final = "SAVEPOINT piece"
 MAX_NAMES: Final = 1000
+_MAY_BE_CUT: Final = (
+    ". Its last row has no line end, and may be cut off; if the sender never writes one, give the source a trigger"
+)
 
 
 class ShortList(Rejected):
@@ -87,6 +90,7 @@ class ListWrite:
         self._table = database.dialect.path(str(options.table))
         self._names = ["", *str(options.table).split(".")][-2:]
         self._count = 0
+        self._may_be_cut = False
 
     async def run(self) -> str:
         """Returns the note of the delivery. Raises Rejected, and ShortList unless an operator has agreed."""
@@ -128,6 +132,8 @@ class ListWrite:
     async def _delete_scopes(self, writer: TableWriter) -> int:
         """All are deleted before the first insert, because the database may take two spellings for one value."""
         finder, known, deleted = writer.of_columns(scope_of(self._options)), set[BoundRow](), 0
+        if name := finder.find_column("float32"):  # MariaDB finds no row by 0.1
+            raise Rejected(f"{name} is a FLOAT, which cannot choose the rows that are replaced; make it a DECIMAL")
         async with aclosing(self._pieces()) as pieces:
             async for piece in pieces:
                 for names, values in set(_bind(finder, piece)) - known:
@@ -187,6 +193,7 @@ class ListWrite:
             if piece.kind == "unknown" or (piece.kind == "held" and not self._options.upsert):
                 raise Rejected(f"{piece.place(0)} is held, and its key is not known; send the corrected list")
             self._count += len(piece.rows)
+            self._may_be_cut |= piece.kind == "unended"
             self._renew_timeout()
             yield piece
 
@@ -213,10 +220,12 @@ class ListWrite:
 
     def _require_enough(self, replaced: int, left: int) -> None:
         """Fewer rows are `left` than the list has if its keys repeat, or the table lacks them."""
-        if (not self._count or 2 * min(left, self._count) < replaced) and self._delivery.values["list"] != "agreed":
+        is_cut = self._may_be_cut and left < replaced
+        is_short = is_cut or not self._count or 2 * min(left, self._count) < replaced
+        if is_short and self._delivery.values["list"] != "agreed":
             counts = f"the list has {_rows(self._count)}, and would replace {_rows(replaced)} of {self._options.table}"
             rest = f", leaving {left}" if left < self._count else ""
-            raise ShortList(f"{counts}{rest}; nothing is deleted until you release it")
+            raise ShortList(f"{counts}{rest}; nothing is deleted until you release it{_MAY_BE_CUT if is_cut else ''}")
 
     def _renew_timeout(self) -> None:
         self._timer.reschedule(asyncio.get_running_loop().time() + self._context.timeout)

@@ -11,7 +11,7 @@ from typing import Any, Final, Protocol
 
 import msgspec
 from esb_plugins.adapters.sql.address import parse_address
-from esb_plugins.adapters.sql.columns import Column, fit_all
+from esb_plugins.adapters.sql.columns import Column, Kind, fit_all
 from esb_plugins.adapters.sql.database import ConnectionLost, CopyingDatabase, Database, Values
 from esb_plugins.adapters.sql.literals import literals
 from esb_plugins.adapters.sql.moments import UnknownForm
@@ -235,6 +235,10 @@ class TableWriter:
         needed = tuple(map(self.column_name, names))
         options = replace(self._options, table=table or self._table, upsert=(), replace=needed, ignore=("*",))
         return TableWriter(options, self._database, [self._columns[name] for name in needed])
+
+    def find_column(self, kind: Kind) -> str | None:
+        """The name of the first column of this kind."""
+        return next((name for name, column in self._columns.items() if column.kind == kind), None)
 
     def has_values(self, names: Sequence[str]) -> str:
         """The condition that compares each of these columns with a parameter."""

@@ -115,6 +115,9 @@ class NewerValues:
         guard.targets = list(self._list_keys)
         return guard
 
+    def takes_lists(self, target: str) -> bool:
+        return target in self._list_keys
+
     def find(
         self, db: sqlite3.Connection, rows: Sequence[int], *, are_new: bool = False, new_keys: Mapping[int, str] = {}
     ) -> dict[int, Outdated]:

@@ -156,7 +156,8 @@ def reenter(
     """Applies the items in their order, and writes the log of actions. Returns the present ids of each, separated by
     spaces; "" for one that was left alone. Raises StoreError when a body is deleted, or an item cannot be edited.
 
-    With a `guard` no held item overwrites a newer value. Without one the operator insists."""
+    With a `guard` no held item overwrites a newer value, and nothing a later list. Without one the operator
+    insists."""
     guard = guard if guard and guard.targets else None
     rows = [it.row for it in items if isinstance(it, Release) or (isinstance(it, Replay) and not _moves(it.outputs))]
     keys = {it.row: key for it in items if isinstance(it, Replay) and it.outputs and (key := it.outputs[0].order_key)}
@@ -169,7 +170,12 @@ def reenter(
         due = transaction.now + max(0, place - IMMEDIATE_DELIVERIES) / DELIVERIES_PER_S
         if isinstance(item, PlanAgain):
             sent.append(_plan_again(transaction, item, act, release))
-        elif guard and item.row in outdated and (found := read_delivery(transaction.db, item.row)) and found.is_held:
+        elif (
+            guard
+            and item.row in outdated
+            and (found := read_delivery(transaction.db, item.row))
+            and (found.is_held or guard.takes_lists(found.target))
+        ):
             guard.left_alone.append(found.id)
             sent.append("")
         else:

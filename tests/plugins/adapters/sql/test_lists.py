@@ -2,6 +2,7 @@
 
 import json
 from contextlib import asynccontextmanager
+from datetime import UTC, datetime
 
 import pytest
 from esb_plugins.file_kit.rejected_files import rejected_files
@@ -79,8 +80,8 @@ class Shop:
         lines = [f"{day if colon else 'mon'},{row[0].lower()},{row[1:]}" for day, colon, row in cells]
         return await self.send_body("\n".join(["Day,Sku,N", *lines]) + end)
 
-    async def send_body(self, body):
-        accepted = await self.harness.send("r", body)
+    async def send_body(self, body, **more):
+        accepted = await self.harness.send("r", body, **more)
         await self.harness.settled()
         return accepted.id
 
@@ -108,10 +109,10 @@ class Shop:
 
 
 @asynccontextmanager
-async def open_shop(folder, db, keys, route=ROUTE, real=("db",)):
+async def open_shop(folder, db, keys, route=ROUTE, real=("db",), source='memory = "r"'):
     login = f'sql = "{db.url}"' + ("" if db.file else '\npassword = "secret:db"')
     text = CONFIG.replace("LOGIN", login).replace("KEYS", keys).replace("ROUTE", route)
-    async with open_harness(text, folder=folder, real=real) as harness:
+    async with open_harness(text.replace('memory = "r"', source), folder=folder, real=real) as harness:
         yield Shop(harness, db)
 
 
@@ -228,6 +229,66 @@ async def test_a_short_list_deletes_nothing_until_an_operator_agrees(tmp_path, d
 
 
 @BOTH
+@pytest.mark.parametrize("between", ["", '{ set = { "header.x" = "1" } }, '], ids=["streamed", "whole"])
+async def test_a_list_without_its_last_line_end_shrinks_the_table_only_by_agreement(tmp_path, db, keys, between):
+    async with open_shop(tmp_path, db, keys, ROUTE.replace("{ split", between + "{ split")) as shop:
+        for rows in ("A1 B2 C345", "A1 B2 C345 D4", "A1 B2 C345 D4"):
+            await shop.send(rows, end="")
+        assert (shop.rows(), await shop.reasons("held")) == ("A1 B2 C345 D4", [])
+        await shop.send("A1 B2 C3", end="")
+        (reason,) = await shop.reasons("parked")
+        assert ("no line end" in reason, "trigger" in reason) == (True, True)
+        assert shop.rows() == ("A1 B2 C3 D4" if keys == EQUAL else "A1 B2 C345 D4")
+        await shop.release("parked")
+        assert shop.rows() == "A1 B2 C3"
+
+
+@pytest.mark.parametrize(
+    ("read", "source", "body"),
+    [
+        ('"csv"', 'file = "in", trigger = "NAME.ok"', b"Day,Sku,N\nmon,a,1"),
+        ('"csv", foot = 1', 'memory = "r"', b"Day,Sku,N\nmon,a,1\nEND"),
+        ('"csv", count = "1"', 'memory = "r"', b"Day,Sku,N\nmon,a,1"),
+        ('"csv"', 'memory = "r"', b"Day,Sku,N\rmon,a,1\r"),
+        ('"csv", encoding = "utf-16"', 'memory = "r"', "Day,Sku,N\nmon,a,1\n".encode("utf-16")),
+        ('"jsonl"', 'memory = "r"', b'{"Day": "mon", "Sku": "a", "N": 1}'),
+    ],
+    ids=["trigger", "foot", "count", "return", "utf-16", "jsonl"],
+)
+async def test_a_list_that_shows_its_end_needs_no_agreement(tmp_path, db, read, source, body):
+    db.run("INSERT INTO prices (sku, n) VALUES ('A', 5), ('B', 6)")
+    (tmp_path / "in").mkdir()
+    async with open_shop(tmp_path, db, REPLACE, ROUTE.replace('"csv"', read), source=source) as shop:
+        await shop.send_body(body)
+        assert (shop.rows(), await shop.reasons("held")) == ("A1", [])
+
+
+@SCOPED
+async def test_one_day_of_a_list_may_become_much_shorter(tmp_path, db, keys):
+    async with open_shop(tmp_path, db, keys) as shop:
+        await shop.send("A1 B1 C1 D1 tue:E1 tue:F1 tue:G1 tue:H1")
+        await shop.send("A2 B2 C2 D2 tue:E2")
+        assert (shop.rows(), await shop.reasons("held")) == ("A2 B2 C2 D2 E2", [])
+
+
+@BOTH
+async def test_a_line_of_totals_is_noticed(tmp_path, db, keys):
+    async with open_shop(tmp_path, db, keys) as shop:
+        await shop.send_body("Day,Sku,N\nmon,a,1\nmon,b,2\n,Total,3\n")
+        assert ["foot = 1" in problem.hint for _, problem in shop.harness.bus.notices.list_open()] == [True]
+
+
+@pytest.mark.mariadb
+@pytest.mark.parametrize("db", ["mariadb"], indirect=True)
+async def test_a_float_cannot_choose_the_rows_that_are_replaced(tmp_path, db):
+    db.run("DROP TABLE prices; CREATE TABLE prices (Day float, sku varchar(9), n integer)")
+    async with open_shop(tmp_path, db, BY_DAY) as shop:
+        await shop.send("0.1:A1")
+        await shop.send("0.1:A1")
+        assert (shop.rows(), ["Day is a FLOAT" in it for it in await shop.reasons("dead")]) == ("", [True, True])
+
+
+@BOTH
 async def test_a_file_without_bytes_deletes_nothing(tmp_path, db, keys):
     async with open_shop(tmp_path, db, keys) as shop:
         await shop.send("A1")
@@ -313,7 +374,7 @@ async def test_a_held_row_does_not_overwrite_a_later_row_of_its_key(tmp_path, db
 
 
 @BOTH
-async def test_a_replay_of_a_list_is_never_planned_in_part_and_warns_of_a_later_list(tmp_path, db, keys):
+async def test_a_replay_of_a_list_is_never_planned_in_part_and_spares_a_later_list(tmp_path, db, keys):
     async with open_shop(tmp_path, db, keys) as shop:
         old = f"{await shop.send('A1 B1')}.db"
         await shop.send("A2 C2")
@@ -321,9 +382,27 @@ async def test_a_replay_of_a_list_is_never_planned_in_part_and_warns_of_a_later_
             await shop.act("/send-again", id=old)
         (warning,) = (await shop.act("/send-again", id=old, through="sent", dry=True))["warnings"]
         assert (shop.rows(), "overwrites a newer value" in warning) == ("A2 C2", True)
-        if keys == EQUAL:
-            with pytest.raises(BadRequest, match="would only delete"):
-                await shop.act("/send-again", id=old, through="sent")
+        with pytest.raises(BadRequest, match="would only delete" if keys == EQUAL else "--overwrite"):
+            await shop.act("/send-again", id=old, through="sent")
+        if keys == REPLACE:
+            await shop.act("/send-again", id=old, through="sent", keep_newer=False)
+        assert shop.rows() == ("A2 C2" if keys == EQUAL else "A1 B1")
+
+
+@BOTH
+async def test_a_replay_of_many_leaves_out_an_outdated_list_unless_the_operator_insists(tmp_path, db, keys):
+    async with open_shop(tmp_path, db, keys) as shop:
+        await shop.send("A1 B1")
+        which = {"kind": "delivered", "through": "sent", "route": "r", "target": "db"}
+        await shop.harness.advance(60)
+        until = datetime.fromtimestamp(shop.harness.bus.clock.now() - 30, UTC).isoformat()
+        await shop.send("A2 C2")
+        await shop.act("/replays", name="careful", until=until, **which)
+        run = await shop.call("GET", "/replays/{name}", name="careful")
+        assert (shop.rows(), run["replayed"], "--overwrite" in run["note"]) == ("A2 C2", 0, True)
+        await shop.act("/replays", name="insisting", until=until, keep_newer=False, **which)
+        await shop.harness.advance(10)
+        assert shop.rows() == "A1 B1"
 
 
 @pytest.mark.parametrize(
@@ -406,21 +485,41 @@ def test_a_list_without_a_split_is_warned_of_beside_one_with_it(keys, other, is_
     assert ["split" in item.hint for item in found(text) if item.code == "W993"] == [True] * is_warned
 
 
+@pytest.mark.parametrize(
+    ("sources", "is_warned"),
+    [
+        (['http = "POST /a"'], True),
+        (['http = "POST /a", node = "one"'], False),
+        (['file = "a"'], False),
+        (['file = "a"', 'file = "b"'], True),
+        (['file = "a", node = "one"', 'file = "b", node = "one"'], False),
+    ],
+)
+def test_lists_that_several_nodes_accept_are_warned_of(sources, is_warned):
+    text = CONFIG.partition("[route.r]")[0].replace("LOGIN", 'sql = "sqlite:///shop.db"').replace("KEYS", REPLACE)
+    text += "".join(f"[route.r{at}]\nfrom = {{ {source} }}\n{ROUTE}\n" for at, source in enumerate(sources))
+    for bus, count in (("", 0), ('[bus]\nname = "shop"\nbroker = "amqp://127.0.0.1:9"\n', is_warned)):
+        problems = found(text + bus)
+        assert [item.message for item in problems if item.severity == "error"] == []
+        assert ["node =" in item.hint for item in problems if item.code == "W785"] == [True] * count
+
+
 LAYOUT = 'field = [{ name = "Day", width = 3 }, { name = "Sku", width = 1 }, { name = "N", width = 1 }]'
 
 
 @pytest.mark.parametrize("keys", [EQUAL, REPLACE], ids=["equal", "replace"])
-@pytest.mark.parametrize("form", ["csv", "xlsx", "fixed"])
+@pytest.mark.parametrize("form", ["csv", "xlsx", "fixed", "jsonl"])
 async def test_returned_rows_are_no_list(tmp_path, db, keys, form):
     head = b"Day,Sku,N\nmon,"
     raws = {"csv": (head + b"b,7\n", head + b"c,8\n"), "fixed": (b"monb7", b"monc8")}
-    raws["xlsx"] = (b'{"Day":"mon","Sku":"b","N":7}', b'{"Day":"mon","Sku":"c","N":8}')
+    raws["xlsx"] = raws["jsonl"] = (b'{"Day":"mon","Sku":"b","N":7}', b'{"Day":"mon","Sku":"c","N":8}')
     returned = rejected_files(f"prices.{form}", [(3, raws[form][0], "wrong"), (4, raws[form][1], "wrong")])
     db.run("INSERT INTO prices (sku, n) VALUES ('A', 1), ('B', 2), ('C', 3)")
     (tmp_path / "layout.toml").write_text(LAYOUT)
     read = '"fixed", layout = "layout.toml"' if form == "fixed" else f'"{form}"'
     async with open_shop(tmp_path, db, keys, ROUTE.replace('"csv"', read)) as shop:
-        await shop.send_body(*returned.values())
+        name, body = next(iter(returned.items()))
+        await shop.send_body(body, about={"name": name, "path": name, "size": len(body)} if form == "jsonl" else {})
         assert (shop.rows(), await shop.reasons("parked")) == ("A1 B7 C8" if keys == EQUAL else "A1 B2 C3", [])
         assert {"only a part of a list" in it for it in await shop.reasons("dead")} == (
             {True} if keys == REPLACE else set()
@@ -497,6 +596,8 @@ async def test_a_pooler_keeps_no_table_of_keys(tmp_path, db):
         (f'{REPLACE}\nid_column = "id"', ROUTE, "id_column"),
         ("replace = []", ROUTE, "no column"),
         (EQUAL, ROUTE.replace('"rows"', '"rows", once = "{body.Sku}"'), "once"),
+        (EQUAL, f'bad = "drop"\n{ROUTE}', 'bad = "drop"'),
+        (REPLACE, ROUTE.replace('"price"', '"price", bad = "drop"'), 'bad = "drop"'),
         (REPLACE, ROUTE.replace("{ write", '{ gather = "split" }, { write'), "gather"),
         (REPLACE, STEPS + 'to = ["route:s"]\n[route.s]\nfrom = { route = true }\nto = ["db"]', 'split in route "r"'),
         (f'{REPLACE}\n[target.both]\nany_of = ["db", "api"]', 'to = ["both"]', 'target "both"'),
