@@ -57,7 +57,7 @@ TAIL_START_COUNT = 10
 @config_option
 @table_options
 @click.option("--route", help="Only this route.")
-@click.option("--state", help="Only this state: open done quarantined unmatched dropped dead expired split gathered")
+@click.option("--state", help="Only this state: open done quarantined parked dropped dead expired split gathered")
 @click.option("--since", help="Only messages accepted from this time on, such as 2026-03-01T02:10:00+01:00.")
 @click.option("--key", help="A business key (`keys` of the route) as NAME=VALUE, or only its value.")
 @click.option(
@@ -141,6 +141,8 @@ def search_messages(context: click.Context, /, file: Path | None, as_json: bool,
     if not response["found"] and not as_json:
         hint = "; values in a body are found with --bodies" if criteria["q"] and not criteria["bodies"] else ""
         print_line(f"! no message found{hint}", err=True)
+    if len(response["found"]) > 1 and not as_json:
+        print_line("esb trace ID shows the history of each, and the account of a file's rows", err=True)
     print_next({"next": f"esb trace {response['found'][0]['id']}" if response["found"] else "esb messages"})
 
 

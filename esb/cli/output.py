@@ -145,9 +145,8 @@ def print_outdated(waiting: Sequence[TargetWaiting], when: str = "") -> None:
     """Prints which deliveries keep an earlier plan after a change of the configuration, and the command that plans them
     again."""
     for item in waiting:
-        sent = "is sent as it was" if item["waiting"] == 1 else "are sent as they were"
-        count = counted(item["waiting"], "delivery waits", "deliveries wait")
-        text = f"{count} for {item['target']} and {sent} planned before"
+        count = counted(item["waiting"], "waiting or parked delivery", "waiting or parked deliveries")
+        text = f"{count} for {item['target']} {'keeps its' if item['waiting'] == 1 else 'keep their'} earlier plan"
         print_line(f"{text}; to plan them again{when}: esb waiting replay {item['target']} --through now")
 
 

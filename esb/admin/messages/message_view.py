@@ -144,7 +144,7 @@ async def list_messages(control: ControlBus, request: MessagesRequest) -> Messag
     """The newest messages, by route, state, time or business key."""
     await control.check_known("route", request.get("route"))
     if request.get("state"):
-        check_name("state", request["state"], get_args(MessageState))
+        check_name("state", request["state"], (*get_args(MessageState), "parked"))
     rows = await control.query(
         message_queries.messages,
         any_spelling=finds_any_spelling(control),

@@ -48,7 +48,7 @@ def dead_letter_next_step(record: DeadLetterRecord, *, edited: bool = False) -> 
     if edited:
         return f"esb {_COMMAND_OF_STATE.get(letter.state, letter.state)} release {letter.id}"
     if letter.kind == "delivery":
-        return delivery_next_step(letter.id, letter.state, letter.target, error_class_of(record))
+        return delivery_next_step(letter.id, letter.state, letter.target, error_class_of(record), letter.cause)
     text = message_next_step(letter.id, letter.state, letter.route, error_class_of(record), letter.cause)
     rules = broken_rules({"errors": [item for item in record.errors if item.get("code") in FINDING_CODES]})
     if letter.state != "quarantined" or not rules:
@@ -64,17 +64,21 @@ def journey_next_step(journey: Journey) -> str:
     for row in journey.deliveries:
         if row.state in ("dead", "parked"):
             kind = row.attempt_rows[-1].kind if row.attempt_rows else ""
-            return delivery_next_step(row.id, row.state, row.target, kind)
+            return delivery_next_step(row.id, row.state, row.target, kind, row.cause)
     message = journey.message
     return message_next_step(message.uid, message.state, message.route, "", message.cause)
 
 
-def delivery_next_step(name: str, state: str, target: str, kind: str) -> str:
-    """The next step for a delivery that failed with this error class."""
+def delivery_next_step(name: str, state: str, target: str, kind: str, cause: Cause) -> str:
+    """The next step for a delivery that failed with this error class and cause."""
     if state not in ("dead", "parked"):
         return f"esb messages show {name}"
-    release = f"esb {state} release {name}"
+    release, discard = f"esb {state} release {name}", f"esb {state} discard {name} --why REASON"
     match kind:
+        case _ if cause == "unconfirmed":
+            return f"to keep the rows of the table, {discard}; to delete those that the list lacks, {release}"
+        case _ if cause == "whole-list":
+            return f"send the corrected list, then {discard}; if the fault is in the table, fix that, then {release}"
         case "permanent" if state == "dead":
             replay = f"fix the configuration, then esb dead replay --target {target} --through now --diff"
             return (

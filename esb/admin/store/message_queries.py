@@ -101,6 +101,8 @@ IN_ROUTES = "+m.route IN (SELECT value FROM json_each(:routes))"
 _TERMS = {
     "routes": IN_ROUTES,
     "route": "m.route = :route",
+    "parked": f"""m.id IN (SELECT id FROM message m WHERE {IS_HELD} AND m.state = 'unmatched' UNION ALL
+SELECT message FROM delivery WHERE state IN ('dead', 'parked') AND state = 'parked')""",
     "state": "m.state = :state",
     "since": "+m.accepted_at >= :since",
     "until": "+m.accepted_at < :until",
@@ -152,7 +154,8 @@ def messages(
         return [found[row] for row in sorted(found, reverse=True)[: None if limit < 0 else limit]]
     given = {
         "route": route,
-        "state": state,
+        "state": None if state == "parked" else state,
+        "parked": state == "parked" or None,
         "since": since,
         "until": until,
         "after": after,

@@ -70,10 +70,10 @@ _OF_GROUP: Final = _FAMILY % f"id = {ROW_OF_UID}"
 def count_rows(db: sqlite3.Connection, uid: str) -> RowAccount | None:
     """The account of a message; None if it was not split. Reads each stored part once."""
     whole = _WHOLE.read(db.execute(f"SELECT {_WHOLE} FROM message WHERE id = {ROW_OF_UID}", (uid,)).fetchone())
-    if whole is None or not (whole.parts or whole.state == "split"):
+    lists = [] if whole is None else db.execute(_OF_LISTS, (whole.id,)).fetchall()
+    if whole is None or not (whole.parts or whole.state == "split" or any(_fates_in_lists(lists))):
         return None
     fates = bytearray(whole.parts)
-    lists = db.execute(_OF_LISTS, (whole.id,)).fetchall()
     for numbers, fate in chain(_list_fates(db, _OF_PARTS, whole.id, uid, {}), _fates_in_lists(lists)):
         for number in numbers:
             if number <= whole.parts:  # else the split has gone on since the first query

@@ -82,6 +82,11 @@ def body_fields(code: str) -> set[str]:
     return {dotted or quoted for dotted, quoted in _BODY_FIELD.findall(code)}
 
 
+def reads_only_fields(code: str) -> bool:
+    """Whether `body_fields` are all that an expression reads of a part and of the message around it."""
+    return not re.search(r"""\b(parent|head|foot|body(?!\.\w+\b(?!\()|\[\s*["'][^"'\\]*["']\s*]))\b""", code)
+
+
 def is_streamed(route: RouteSpec) -> bool:
     """Whether the body is split in pieces: it is only unwrapped and read before, without conditions, and neither the
     keys of the route nor the `if` of the split need it."""

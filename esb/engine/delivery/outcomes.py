@@ -38,7 +38,7 @@ from esb.engine.store.outbox.early_retries import CIRCUIT_OPEN, RETRY_AFTER
 from esb.engine.store.records import AttemptRecord, Settlement, SettlementResult, StoredDelivery
 from esb.errors import BodyDamaged, DeliveryError, Rejected, StoreError, describe
 from esb.message.causes import Cause
-from esb.message.delivery_marks import RESPONSE_ROUTE_KEY
+from esb.message.delivery_marks import LISTED_KEY, RESPONSE_ROUTE_KEY
 from esb.message.exchange import Exchange
 from esb.message.guesses import note_guess
 from esb.message.masking import Mask, searchable_text
@@ -352,6 +352,8 @@ class OutcomeWriter:
         if isinstance(error, Rejected) and error.answer_type and not batch.id:
             refusal = Reply(status=502, body=recorder.answer(evidence), media_type=error.answer_type)
         outcome, reply = self._decide(row, failure, disposition, self.policy.complete(row, attempt), batch, refusal)
+        if failure.kind == "permanent" and outcome.state in ("dead", "parked") and LISTED_KEY in row.values:
+            outcome = replace(outcome, cause="whole-list")
         self.settle(replace(outcome, leaves_batch=batch.leaves_batch, sent=sent), reply)
 
     def _take_exchange(self, row: StoredDelivery) -> tuple[Exchange | None, SentRecorder]:

@@ -37,7 +37,7 @@ from esb.config.sections.topics import local_subscriptions
 from esb.config.sections.unavailable import steps_before_delivery
 from esb.config.writes import may_change
 from esb.engine.routing.content_router import Router
-from esb.engine.routing.held_row_keys import FindFields, compile_held_row_keys
+from esb.engine.routing.held_row_keys import HeldRowKey, compile_held_row_keys
 from esb.engine.routing.overwrite_key import FindKey, compile_overwrite_key
 from esb.engine.staged.topic_publisher import CompiledTopic
 from esb.errors import ConfigError, OptionError, Problem
@@ -254,7 +254,9 @@ class CompiledRoute(Struct, frozen=True, kw_only=True, dict=True):
     short_read: CompiledStep | None = None
     """Stands for the first step, a read, and builds only the fields that the route uses."""
     secrets: Secrets | None = None
-    held_row_keys: Mapping[str, FindFields] = {}
+    held_row_keys: Mapping[str, HeldRowKey] = {}
+    key_reads: Mapping[str, CompiledStep] = {}
+    """The `read` of each of them that has one."""
     """By target: computes the key of a row that a step has refused."""
 
     @cached_property
@@ -381,6 +383,7 @@ class RouteCompiler:
         asks_body = reads_body or mentions_body([*(case.when or "" for case in spec.cases), *choices])
         asked = (name for step in steps for name in step.request_targets)
         targets = frozenset([*self._reachable_targets(spec), *asked])
+        row_keys = compile_held_row_keys(spec, self._config, self.environment)
         return CompiledRoute(
             spec=spec,
             steps=steps,
@@ -414,7 +417,8 @@ class RouteCompiler:
             taps=await self._compile_taps(spec),
             hide=tuple(self._config.hidden_fields),
             numberings=self._numberings,
-            held_row_keys=compile_held_row_keys(spec, self._config, self.environment),
+            held_row_keys=row_keys,
+            key_reads={name: await self._compile_step(it.read, place) for name, it in row_keys.items() if it.read},
         )
 
     def _has_trigger(self, spec: RouteSpec) -> bool:

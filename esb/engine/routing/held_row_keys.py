@@ -1,40 +1,73 @@
-"""The key of a row that a step has refused, so that a whole list does not take the row for missing. It is known where
-the row goes to its target as it was read, or through one map whose fields for the key can be computed alone."""
+"""The key of a held row, so that a whole list does not take the row for missing. It is known where the row goes to its
+target as it was read, or through one map whose fields for the key can be computed alone."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping, Sequence
 from operator import itemgetter
-from typing import Any
+from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
+from esb.config.map_fields import Computed, Each, MapEntry
 from esb.config.maps.compiler import MapCompiler
 from esb.config.model import Config, RouteSpec, StepSpec, TargetSpec
-from esb.config.sections.part_keys import steps_before_split
+from esb.config.sections.part_keys import body_fields, is_streamed, reads_only_fields, steps_before_split
 from esb.expressions import Environment
 from esb.plugin.component import ListKey
 
-FindFields = Callable[[Mapping[str, Any]], Any]
-"""Takes the variables of a row. Raises MessageError."""
+
+class HeldRowKey(NamedTuple):
+    """`find` takes the variables of a row, and raises MessageError. `read` is the route's read with only the `types`
+    that the key needs, for a row that has failed in another one."""
+
+    find: Callable[[Mapping[str, Any]], Any]
+    read: StepSpec | None
 
 
-def compile_held_row_keys(route: RouteSpec, config: Config, environment: Environment) -> dict[str, FindFields]:
+def compile_held_row_keys(route: RouteSpec, config: Config, environment: Environment) -> dict[str, HeldRowKey]:
     """By the name of each target whose key can be known."""
-    found: dict[str, FindFields] = {}
+    found: dict[str, HeldRowKey] = {}
     for target in (config.targets[to.name] for to in route.recipients if to.name in config.targets):
         if not isinstance(key := target.overwrites, ListKey) or not key.fields:
             continue
         match _changing_steps(route, target):
             case [[]]:
-                found[target.name] = itemgetter("body")
+                found[target.name] = HeldRowKey(itemgetter("body"), _read_for(route, key.fields))
             case [[step]] if step.effect.body == "mapped" and step.effect.map and not step.effect.map_each:
                 spec, names = config.maps[step.effect.map], {name.lower() for name in key.fields}
-                entries = (it for it in spec.entries if it.role != "field" or it.path[0].lower() in names)
-                maps = {**config.maps, spec.name: replace(spec, entries=tuple(entries))}
+                entries = tuple(it for it in spec.entries if it.role != "field" or it.path[0].lower() in names)
+                maps = {**config.maps, spec.name: replace(spec, entries=entries)}
                 if step.condition is None:
-                    found[target.name] = MapCompiler(maps, environment).compile(spec.name).apply
+                    find = MapCompiler(maps, environment).compile(spec.name).apply
+                    found[target.name] = HeldRowKey(find, _read_for(route, _fields_read_by(entries)))
     return found
+
+
+def _fields_read_by(entries: Sequence[MapEntry]) -> set[str] | None:
+    """None if they may read more than these fields of the row."""
+    code = "\n".join(it.value.text for it in entries if isinstance(it.value, Computed))
+    is_plain = reads_only_fields(code) and not any(isinstance(it.value, Each) for it in entries)
+    return body_fields(code) if is_plain else None
+
+
+def _read_for(route: RouteSpec, fields: Collection[str] | None) -> StepSpec | None:
+    """The read before the split with the `types` of only these fields; None if it has no others."""
+    before = steps_before_split(route)
+    if fields is None or not is_streamed(route) or not hasattr(options := before[-1].options, "types"):
+        return None
+    above = f"{route.do[len(before)].main_value}.".removeprefix("body.")
+
+    def needed(types: Mapping[str, str]) -> dict[str, str]:
+        paths = {path: f".{path.removeprefix(above)}.".lower() for path in types}
+        return {path: types[path] for path in types if any(f".{name.lower()}." in paths[path] for name in fields)}
+
+    # In a padded row the wrong value may be the sign of a missing cell, which has shifted the key too.
+    of_codec = {
+        name: needed(it) if name == "types" else it for name, it in options.codec_options.items() if name != "short"
+    }
+    fewer = replace(options, types=needed(options.types), codec_options=of_codec)
+    return None if fewer == options else replace(before[-1], options=fewer)
 
 
 def _changing_steps(route: RouteSpec, target: TargetSpec) -> list[list[StepSpec]]:

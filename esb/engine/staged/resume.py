@@ -249,15 +249,16 @@ def read_body(row: OpenMessage) -> bytes:
 
 
 def decode_part(
-    planner: Planner, message: Message, decisions: DecisionLog, json: Codec
+    planner: Planner, message: Message, decisions: DecisionLog, json: Codec, other: CompiledStep | None = None
 ) -> tuple[Message, DecodeError | None]:
-    """A stored part as the steps after the split get it, or the error when it cannot be read."""
+    """A stored part as the steps after the split get it, or the error when it cannot be read. The `other` read takes
+    the place of the route's."""
     if decisions.raw_json:
         format, codec = decisions.format, json
     else:
-        read = read_step(planner)
+        read = other.step if other else read_step(planner)
         format, codec = read.format, read.codec
-    types = _types_of_parts(planner)
+    types = _types_of_parts(planner, other)
     try:
         decoded = codec.decode_part(message.raw)
         decoded = decoded if types is None or decisions.raw_json else types.give(decoded)
@@ -270,9 +271,9 @@ def decode_part(
     return seen.with_(part=part_variables(decisions), parent=carried, raw_is_json=decisions.raw_json), None
 
 
-def _types_of_parts(planner: Planner) -> TreeTypes | None:
+def _types_of_parts(planner: Planner, other: CompiledStep | None) -> TreeTypes | None:
     steps, split_at = planner.route.steps, planner.route.split_index or 0
-    read = next((step for step in reversed(steps[:split_at]) if step.kind == "read"), None)
+    read = other or next((step for step in reversed(steps[:split_at]) if step.kind == "read"), None)
     return None if read is None else types_of_parts(read.members.tree_types, read.step.codec, steps[split_at].step.path)
 
 

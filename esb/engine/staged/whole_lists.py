@@ -149,16 +149,19 @@ class _ListWriter:
     def _key_of_held(self, new: NewMessage) -> bytes | None:
         """The fields by which the target would have found a held row, as JSON; None if they cannot be computed."""
         planner, json = self._planner, self._context.json
-        if (find := planner.route.held_row_keys.get(self._target.name)) is None:
+        if (key := planner.route.held_row_keys.get(self._target.name)) is None:
             return None
         stored = stored_message(replace(self._row, made="part", source=new.source), new.body.data or b"")
         if new.last and not stored.raw.endswith(b"\n"):  # the file may be cut off in this row
             return None
+        decisions = _decode(new.trace)
+        has_wrong_type = not decisions.step and [it.code for it in decisions.errors] == ["M293"]
+        read = planner.route.key_reads.get(self._target.name) if has_wrong_type else None
         with suppress(MessageError):
-            message, unreadable = decode_part(planner, stored, _decode(new.trace), json)
-            if unreadable is None and _decode(new.trace).step:  # else the reader has refused it
+            message, unreadable = decode_part(planner, stored, decisions, json, read)
+            if unreadable is None and (decisions.step or read):  # else the reader has refused all its cells
                 guard = self._context.watchdog.guard_in_thread
-                return json.encode(guard(f"route {new.route}", new.body.size, find, planner.scope(message)))
+                return json.encode(guard(f"route {new.route}", new.body.size, key.find, planner.scope(message)))
         return None
 
 

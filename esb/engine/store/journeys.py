@@ -73,6 +73,7 @@ class DeliveryRow(Struct, frozen=True, kw_only=True):
     size: int
     edited: bool
     fingerprint: str
+    cause: Cause = ""
     nr: int = 1
     node: str = ""
     attempt_rows: tuple[AttemptRow, ...] = ()
@@ -113,8 +114,9 @@ _OF_JOURNEY = Columns(f"""{inherited.HEADERS} AS headers, {inherited.SOURCE} AS 
 _MORE = f"""SELECT {_OF_JOURNEY}
 FROM message m LEFT JOIN body b ON b.id = m.body LEFT JOIN message p ON p.id = m.parent
 LEFT JOIN message r ON r.id = m.root WHERE m.id = ?"""
-_OF_DELIVERY = Columns("""d.id, m.uid, d.target, d.nr, d.round, m.route, d.state, d.error, d.note, d.attempts,
-d.crashes, d.due, d.order_key, m.accepted_at, d.ended_at, d.size, d.edited, d.fingerprint, d.holder""")
+_OF_DELIVERY = Columns(f"""d.id, m.uid, d.target, d.nr, d.round, m.route, d.state, d.error, d.note, d.attempts,
+d.crashes, d.due, d.order_key, m.accepted_at, d.ended_at, d.size, d.edited, d.fingerprint, d.holder,
+{DELIVERY_CAUSE} AS cause""")
 _DELIVERY = f"""SELECT {_OF_DELIVERY} FROM delivery d
 JOIN message m ON m.id = d.message"""
 _ATTEMPTS = "SELECT n, at, node, class, code, place, params, ms FROM attempt WHERE delivery = ? ORDER BY n"
@@ -234,6 +236,7 @@ def delivery_row(db: sqlite3.Connection, cells: Row, *, with_attempts: bool = Fa
         size=row.size,
         edited=row.edited is not None,
         fingerprint=row.fingerprint or "",
+        cause=row.cause,
         node="" if is_queue_name(row.holder) else row.holder,
         attempt_rows=read_attempts(db, row.id) if with_attempts else (),
     )

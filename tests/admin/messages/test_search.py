@@ -112,6 +112,7 @@ async def test_only_one_exact_hit_leads_straight_to_the_message(tmp_path: Path) 
     assert '> {"number":"1","who":"Huber"}' in await command(tmp_path, "messages", "search", "1")
     listed = await command(tmp_path, "messages", "search", "1.csv", "--limit", "1")
     assert ("b1.csv" in listed, "a1.csv" in listed, "there are more messages: add --before" in listed) == (1, 0, 1)
+    assert "esb trace ID shows the history of each" in await command(tmp_path, "messages", "search", "1.csv")
 
 
 @pytest.mark.slow

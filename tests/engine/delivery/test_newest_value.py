@@ -191,7 +191,8 @@ async def test_the_view_and_the_release_of_a_dead_letter_warn_of_a_newer_value(e
         control, request = create_control_bus(bus.bus), {"kind": "dead", "all": True}
         await send(bus, NEW)
         old, _, new = (item.id for item in bus.targets["x"].received)
-        warning = f"sending {old} overwrites a newer value of its key, that of {new}; discard it to keep that value"
+        warning = f"sending {old} overwrites a newer value of its key, that of {new}"
+        warning += f"; to keep the newer value, discard {old}"
         assert [item["warning"] for item in (await show_held(control, request))["letters"]] == [warning, ""]
         assert (await release_held(control, {"kind": "held", "ids": [old]}))["outdated"] == [old]
         response = await release_held(control, request)  # a script that was written for 0.5

@@ -24,5 +24,6 @@ async def test_a_dry_run_warns_once_a_newer_value_has_arrived() -> None:
                 (await preview_replay(create_control_bus(bus.bus), {"kind": "dead", "all": True}))["warnings"]
             )
         old, _, new = (item.id for item in bus.targets["x"].received)
-        warning = f"sending {old} overwrites a newer value of its key, that of {new}; discard it to keep that value"
+        warning = f"sending {old} overwrites a newer value of its key, that of {new}"
+        warning += f"; to keep the newer value, discard {old}"
         assert warnings == [[], [], [warning]]

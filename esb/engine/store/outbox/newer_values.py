@@ -79,7 +79,7 @@ class Outdated(NamedTuple):
     def warning(self) -> str:
         if not self.is_sure:
             return f"sending {self.id} may overwrite a newer value: later rows were sent, whose keys are not known"
-        advice = "; discard it to keep that value" if self.is_needless else ""
+        advice = f"; to keep the newer value, discard {self.id}" if self.is_needless else ""
         return f"sending {self.id} overwrites a newer value of its key, that of {self.newer}{advice}"
 
 
