@@ -131,3 +131,12 @@ def test_looking_leaves_the_store_of_an_earlier_release_to_that_release(stopped)
         result = bus.call(*line.split())
         assert (result.exit_code, read_store() == before) == (0, True), (line, result.output)
         assert not line.startswith("subject") or (uid in result.stdout and "not recorded" in result.stderr)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("stopped", ["has run"], indirect=True)
+def test_each_looking_command_finds_its_tables_in_the_store_of_an_earlier_release(stopped):
+    bus, uid = stopped
+    rewrite_in_version(Path("var/esb.db"), 19)
+    outputs = {line: bus.call(*line.replace("ID", uid).split()).output for line in LOOKING}
+    assert [line for line, text in outputs.items() if "no such table" in text or "no such column" in text] == []

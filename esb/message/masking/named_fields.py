@@ -17,7 +17,7 @@ from esb.redaction import HIDDEN
 _LINE: Final = re.compile(r"[^\r\n\ufeff]+")
 _MAX_TITLE_LINES: Final = 10
 _COMPARISON: Final = r"""\]?\s*[=!]=(?=\s*["'][^"'])|\]?\s+in(?=\s*\[["'])|(?:(?<=sWith)|(?<=contains))\((?=["'])"""
-"""What stands between a field and a constant in a condition."""
+"""The operator between a field and a constant in a condition."""
 _FIELD: Final = re.compile(
     r"""(?:(?P<quote>["'])(?P<quoted>[^"'\\\n]{1,64})(?P=quote)|(?<![\w.-])(?P<bare>[\w.-]{1,64}))"""
     rf"(?:{_COMPARISON}|\s*[:=])\s*"

@@ -146,8 +146,8 @@ class ListWrite:
         return deleted
 
     async def _keep_equal(self, writer: TableWriter) -> int:
-        """The keys go to a temporary table, so that the database compares them by its own rules. Those of held
-        rows have another one, because the scope of such a row may be its fault."""
+        """The keys go to a temporary table, so that the database compares them by its own rules. The keys of
+        held rows go to a second table, because the scope of such a row may be its fault."""
         database, table = self._database, self._table
         key = [writer.column_name(name) for name in names_of(self._options.upsert)]
         scope = [writer.column_name(name) for name in scope_of(self._options)]

@@ -28,6 +28,7 @@ ELSEWHERE = {
     "plugins/adapters/mllp/test_source.py": "hl7_ack hl7_ack.text hl7_ack.fields",
     "plugins/steps/test_enrich_pages.py": "enrich.items enrich.next enrich.cursor enrich.next_method enrich.page "
     "enrich.first enrich.step enrich.end enrich.repeats enrich.pages",
+    "plugins/steps/test_lists.py": "ask.arrays enrich.arrays",
     "plugins/steps/test_pgp.py": "pgp_decrypt pgp_decrypt.passphrase pgp_decrypt.signed_by pgp_decrypt.unsigned "
     "pgp_decrypt.max_size pgp_decrypt.drop_unsigned pgp_verify pgp_verify.max_size pgp_verify.drop_unsigned "
     "pgp_verify.signature pgp_encrypt pgp_encrypt.sign pgp_encrypt.passphrase pgp_encrypt.armor pgp_sign "

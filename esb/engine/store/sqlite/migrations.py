@@ -161,6 +161,7 @@ _STAND_INS = {
     "draft": _read_sql("tables.sql").replace("CREATE TABLE", "CREATE TEMP TABLE"),
     "caller_day": "CREATE TEMP TABLE caller_day (day, source, caller, version, accepted, refused, last);",
     "message_facts": _read_sql("older_facts.sql"),
+    "turn": "CREATE TEMP TABLE turn (seq, line, key, message, mode);",
 }
 """The script that a reading connection runs when the store lacks this table or view."""
 
