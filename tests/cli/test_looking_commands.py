@@ -138,5 +138,9 @@ def test_looking_leaves_the_store_of_an_earlier_release_to_that_release(stopped)
 def test_each_looking_command_finds_its_tables_in_the_store_of_an_earlier_release(stopped):
     bus, uid = stopped
     rewrite_in_version(Path("var/esb.db"), 19)
-    outputs = {line: bus.call(*line.replace("ID", uid).split()).output for line in LOOKING}
+    shutil.copy("var/esb.db", "first.db")
+    outputs = {}
+    for line in LOOKING:
+        shutil.copyfile("first.db", "var/esb.db")
+        outputs[line] = bus.call(*line.replace("ID", uid).split()).output
     assert [line for line, text in outputs.items() if "no such table" in text or "no such column" in text] == []

@@ -9,7 +9,7 @@ from typing import Final
 
 from esb.config.lint.route_order import ONE_NODE_HINT, meet_at_one_node
 from esb.config.lint.row_parts import Obstacle, obstacles_of_route, obstacles_of_target
-from esb.config.model import Config, Place, RouteSpec, TargetSpec
+from esb.config.model import Config, Place, RouteSpec, StepSpec, TargetSpec
 from esb.config.route_graph import ALL_EDGES, RouteGraph
 from esb.config.sections.part_keys import find_split, has_order, steps_before_split
 from esb.config.sections.unavailable import steps_before_delivery, with_inner_steps
@@ -81,7 +81,8 @@ def _obstacles(config: Config, target: TargetSpec) -> Iterator[tuple[Place, Obst
         if (split := find_split(route)) is not None:
             yield from ((split.place, found) for found in obstacles_of_route(config, route, split))
             of_file = {step.place for step in (*with_inner_steps(steps_before_split(route)), split)}
-            for it in (route, *steps_before_delivery(route, config.targets)):
+            owners: list[RouteSpec | StepSpec] = [route, *steps_before_delivery(route, config.targets)]
+            for it in owners:
                 if it.bad is not None and it.bad.kind == "drop" and it.place not in of_file:
                     yield it.place, _DROPPED_ROWS
         for earlier in map(config.routes.__getitem__, sorted(graph.feeding([route.name]))):

@@ -14,7 +14,7 @@ from support.amqp_bus import running
 from support.servers.databases import PASSWORD, by_psqlodbc, mariadb_server, postgresql_server, sqlite_file
 from support.small_configs import lint_messages
 from support.sql_targets import delivery, opened
-from support.waiting import until
+from support.waiting import be_slow, until
 
 from esb import Incoming, MaybeSent, Unavailable
 from esb.engine.delivery.outcomes import attempts_log
@@ -128,7 +128,7 @@ def watch_commits(monkeypatch, first_delay_s=0):
         async def watched_commit():
             try:
                 await commit()
-                await asyncio.sleep(delays.pop() if delays else 0)
+                await be_slow(delays.pop() if delays else 0)
             except asyncio.CancelledError:
                 cut_off.append(database)
                 raise
