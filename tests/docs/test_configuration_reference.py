@@ -123,6 +123,7 @@ BESIDE = {
             "url": 'sql = "SELECT 1"\n',
             "password": 'sql = "SELECT 1"\nurl = "sqlite:shop.db"\n',
             "every": 'sql = "SELECT 1"\nurl = "sqlite:shop.db"\n',
+            "time_zone": 'sql = "SELECT 1"\nurl = "sqlite:shop.db"\n',
         }.items()
     },
     "lookup delimiter": '[lookup.x]\ncsv = "apart.csv"\nkey = "sku"\n{line}',
@@ -390,9 +391,16 @@ def body(given: dict[str, str]) -> str:
 
 
 SQL_BESIDE = {
-    "source": {"": ("table", "growing"), "query": ("growing",), "mark": ("table", "where"), "delete": ("table",)},
+    "source": {
+        "": ("table", "growing"),
+        "query": ("growing",),
+        "mark": ("table", "where"),
+        "delete": ("table",),
+        "export": ("query",),
+    },
     "target": {
         "": ("table", "id_column"),
+        "replace": ("table",),
         "procedure": (),
         "arguments": ("procedure",),
         "return_code": ("procedure",),

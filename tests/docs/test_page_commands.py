@@ -304,9 +304,9 @@ def test_the_job_look_up_by_soap(reader: Reader) -> None:
     fault = envelope % b"<e:Fault><faultcode>e:Server</faultcode><detail><UnknownSku/></detail></e:Fault>"
     with ExitStack() as stack:
         erp = neighbour(reader, stack, "9001")
-        erp.answer = lambda path, body: (200, stock) if b"Sku>A1<" in body else (500, fault)
+        erp.answer = lambda path, body: (200, stock) if b">A1</" in body else (500, fault)
         job(reader, "look-up-by-soap")
-        assert b"Plant>Linz<" in posted(erp, 1)[0][1]
+        assert b'<Plant xmlns="urn:stock">Linz<' in posted(erp, 1)[0][1]
 
 
 def test_the_job_soap_call_a_service(reader: Reader) -> None:

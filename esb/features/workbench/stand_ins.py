@@ -41,7 +41,9 @@ def make_stand_in(file: str, mark: str, item: WrittenValue, masked: str) -> Stan
     masked, address = HIDDEN if masked == text or is_copied else masked, _ADDRESS.match(text)
     if address and masked == HIDDEN:
         masked = f"{address[0]}hidden.invalid"
-    elif not (address or is_copied or item.keys[-1] in _CONDITIONS) and _HAS_CONSTANT.search(text):
+    elif item.keys[-1] in _CONDITIONS:
+        masked = HIDDEN  # this does not load, so the real condition decides, as in the bus
+    elif not (address or is_copied) and _HAS_CONSTANT.search(text):
         masked = f'"{HIDDEN}"'
     masked = f'"{HIDDEN}"' if item.keys[0] == "map" or "set" in item.keys else masked  # these are always expressions
     real = "" if address or is_copied else format_value(item.value)

@@ -87,7 +87,8 @@ def test_a_cause_that_halts_all_targets_has_one_line(status: Any) -> None:
 
 
 def test_a_target_that_is_down_and_fails_has_one_place_on_the_page(status: Any) -> None:
-    status["targets"][0] |= {"halt": halt_json("erp", Halt("down", "no such host")), "failing": "D411 no answer"}
+    halt = halt_json("erp", Halt("down", "no such host"))
+    status["targets"][0] |= {"halt": halt, "failing": "D411 no answer", "works": False}
     assert [item.title for item in list_incidents(status)] == ["Target erp gets nothing"]
 
 

@@ -8,6 +8,7 @@ import pytest
 from support import held_items
 from support.message_outcomes import balanced
 
+from esb import Delivery
 from esb.admin.control_bus import create_control_bus
 from esb.admin.held.dead_letter_commands import discard_held, release_held, show_held
 from esb.engine.store.journal_chain import OperatorAction
@@ -158,15 +159,19 @@ async def test_returned_rows_inherit_unless_the_sender_has_sorted_them(is_sorted
         assert ("which rows correct them" in str(await reasons(bus, "parked"))) == is_sorted
 
 
-async def test_the_release_of_a_row_that_corrects_a_dead_letter_keeps_its_writes() -> None:
-    async with open_harness(config_text(ONCE)) as bus:
+async def refuse_first_version(delivery: Delivery) -> str:
+    return "422" if json.loads(await delivery.body())["n"] == "1" else "ok"
+
+
+@each_way
+async def test_a_row_that_corrects_a_dead_letter_keeps_its_writes(key: str) -> None:
+    async with open_harness(config_text(key)) as bus:
         script(bus)
-        bus.targets["out"].answer("422")
-        await drop(bus, "a,x,1")
-        await drop(bus, "a,x,2")
-        assert "conflict" in str(await reasons(bus))
-        await release_newest(bus)
-        assert (created(bus), json.loads(bus.targets["out"].bodies[-1])["n"]) == ("a", "2")
+        bus.targets["out"].answer(*[refuse_first_version] * 9)
+        await drop(bus, "a,x,1", "b,x,5")
+        await drop(bus, "a,x,2", "b,x,5")
+        assert await reasons(bus) == await reasons(bus, "dead") == []
+        assert (created(bus), json.loads(bus.targets["out"].bodies[-1])["n"]) == ("ab", "2")
 
 
 HANDED = '[route.first]\nfrom = { memory = "first" }\nto = ["route:r"]\n'

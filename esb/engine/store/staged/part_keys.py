@@ -47,6 +47,8 @@ d.state IN ('dead', 'dropped') AND d.maybe_sent = 0 AND d.crashes = 0
 AND EXISTS (SELECT 1 FROM attempt WHERE delivery = d.id AND class = 'permanent')))"""
 """Each target has refused the part `m`, and none can have it from an earlier attempt."""
 _DEAD = f"SELECT id, target FROM delivery WHERE message = ? AND {IS_TO_RECIPIENT} AND state = 'dead'"
+_IS_DONE_BY_REQUESTS = f"""SELECT 1 FROM message WHERE id = ?1 AND state = 'done'
+AND NOT EXISTS (SELECT 1 FROM delivery WHERE message = ?1 AND {IS_TO_RECIPIENT} AND state = 'delivered')"""
 _PARTS = "SELECT uid FROM message WHERE parent = ? AND part IS NOT NULL AND made = 'part'"
 _BEFORE_PRUNING = f"""UPDATE ledger SET state = iif({HAS_RECIPIENTS} AND NOT ({_IS_REFUSED}), 'open', 'unsent')
 FROM message m WHERE m.id IN (SELECT value FROM json_each(?)) AND m.made = 'part' AND ledger.message = m.uid
@@ -248,9 +250,13 @@ def change_held(transaction: Transaction, row: int, state: MessageState, reason:
 
 def supersede_refused(transaction: Transaction, row: int, reason: str) -> None:
     """Ends the dead letters of a part that was corrected, because a release would send its row a second time."""
-    for delivery, target in transaction.db.execute(_DEAD, (row,)).fetchall():
+    dead = transaction.db.execute(_DEAD, (row,)).fetchall()
+    for delivery, target in dead:
         if transitions.end_delivery(transaction, delivery, "superseded", reason):
             transaction.delayed_targets.add(target)  # its lane then finds the deliveries that were blocked
+    # Its successful requests would make it `done`, and the correction inherits nothing from such a message.
+    if dead and transaction.db.execute(_IS_DONE_BY_REQUESTS, (row,)).fetchone():
+        transitions.end_message(transaction, row, "superseded", reason)
 
 
 def describe_unstored(transaction: Transaction, whole: int, parts: int, fate: str) -> str:

@@ -27,7 +27,7 @@ from support.servers.databases import PASSWORD, Server, by_psqlodbc, mariadb_ser
 from support.sql_targets import opened
 from support.waiting import until
 
-from esb import Accepted, Busy, Incoming, Rejected, Unavailable
+from esb import Accepted, Busy, DatabaseZones, Incoming, Rejected, Unavailable
 from esb.clock import VirtualClock
 
 POSTGRESQL = pytest.param("postgresql", marks=pytest.mark.postgres)
@@ -722,7 +722,7 @@ INSERT INTO t (id, born) VALUES (1, '1958-00-00'), (2, NULL), (3, '1971-06-00'),
 @on_mariadb
 async def test_a_date_that_is_not_in_the_calendar_stays_a_text_in_a_row_and_in_a_response(db: Server) -> None:
     async def respond(statement: str) -> Any:
-        responder = Responder(SqlTarget(sql=db.url, statement=statement, rows=9))
+        responder = Responder(SqlTarget(sql=db.url, statement=statement, rows=9), DatabaseZones())
         reply = (await responder.run(source.database, statement, [((), ())], "d")).reply
         return [row["born"] for row in json.loads(reply.body)]
 
