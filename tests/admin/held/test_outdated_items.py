@@ -94,7 +94,7 @@ async def test_an_outdated_row_stays_held_until_the_operator_insists(tmp_path, s
         await shop.send("A,2 B,14")
         await shop.correct(row("B", 10), row("C", 3))
         b, c = (await list_held(shop.control, {"kind": "quarantine", "answers": "1"}))["messages"]
-        assert ("discard it" in b["warning"], "warning" in c) == (True, False)
+        assert ("to keep the newer value, discard" in b["warning"], "warning" in c) == (True, False)
         assert (await preview_replay(shop.control, ALL))["warnings"] == [b["warning"]]
         response = await shop.release()
         assert (response["released"], response["outdated"], response["warnings"]) == (1, [b["id"]], [b["warning"]])

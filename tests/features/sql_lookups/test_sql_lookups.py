@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.waiting import until
+from support.waiting import until, until_tasks_wait
 
 from esb.admin.changes.applying import reload, roll_back
 from esb.config.loader import load, load_with_problems
@@ -231,4 +231,5 @@ async def test_a_time_without_a_zone_makes_a_notice(folder: Path, zone: str, tim
     async with running(folder) as bus:
         await until(lambda: "lookup.products" in bus.services.healths)
         assert bus.config.lookups["products"].find("A-1")["name"] == time
+        await until_tasks_wait()  # a notice is opened in a later turn of the loop
         assert [problem.line for _, problem in bus.notices.list_open()] == lines
