@@ -50,7 +50,7 @@ def with_steps(*steps: str) -> str:
 
 def list_fragments() -> Iterator[str]:
     """Each block and each row of a table, with what the page leaves out around it."""
-    (json, plain_csv, csv, appended, xml), (rows, lines, keep, change, mapped, enrich) = (
+    (json, plain_csv, csv, appended, xml), (rows, lines, keep, change, check, mapped, enrich) = (
         list_rows("Formats"),
         list_rows("Steps"),
     )
@@ -63,7 +63,7 @@ def list_fragments() -> Iterator[str]:
     yield with_steps(*json)
     yield with_steps(*plain_csv)
     yield with_steps(*csv, *rows, *appended) + 'name = "all.csv"\nappend = true\n'
-    yield with_steps(json[0], *keep, *change, WRITE)
+    yield with_steps(json[0], *check, *keep, *change, WRITE)
     (lookup,) = re.findall(r"`(lookup\(.*?)`", PAGE.read_text())
     yield with_steps(json[0], *mapped, WRITE) + f"{CODES}[map.order]\nname = '{lookup}'\n"
     yield with_steps(*xml, *lines, WRITE)
@@ -79,6 +79,9 @@ def list_fragments() -> Iterator[str]:
 def test_an_example_has_no_error_and_no_warning(text: str, tmp_path: Path) -> None:
     (tmp_path / "routes.toml").write_text(text)
     (tmp_path / "lookups").mkdir()
+    if "order@1" in text:
+        (tmp_path / "contracts").mkdir()
+        (tmp_path / "contracts" / "order@1.json").write_text('{"type": "object"}')
     (tmp_path / COUNTRIES.file).write_text(COUNTRIES.text)
     (tmp_path / "lookups" / "products.csv").write_text("sku,name\nA1,Door\n")
     _, problems = load_with_problems(tmp_path / "routes.toml", registry(), {})
