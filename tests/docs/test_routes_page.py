@@ -23,7 +23,7 @@ from esb.cli.docs import find_text
 from esb.config.loader import load_with_problems
 
 PAGE = ROOT / "docs" / "getting-started" / "routes.md"
-TOP, SECRETS, ROUTE, CASES, MAPS, CODES, TABLE, ALERT, PRICES, ORDERS, LOOKUP = (
+TOP, SECRETS, ROUTE, CASES, MAPS, CODES, TABLE, LOGINS, ALERT, PRICES, ORDERS, LOOKUP = (
     block.text for block in blocks(PAGE) if block.kind == "toml"
 )
 (COUNTRIES,) = (block for block in blocks(PAGE) if block.file)
@@ -50,11 +50,11 @@ def with_steps(*steps: str) -> str:
 
 def list_fragments() -> Iterator[str]:
     """Each block and each row of a table, with what the page leaves out around it."""
-    (json, plain_csv, csv, appended, xml), (rows, lines, keep, change, check, mapped, enrich) = (
+    (json, plain_csv, csv, appended, excel, xml), (rows, lines, keep, change, check, mapped, enrich) = (
         list_rows("Formats"),
         list_rows("Steps"),
     )
-    insert, upsert, query, *others = ("\n".join(row) + "\n" for row in list_rows("Targets"))
+    insert, upsert, with_lines, query, *others = ("\n".join(row) + "\n" for row in list_rows("Targets"))
     yield ROUTE + ALERT
     yield f'{FOLDER}do = [{{ read = "json" }}]\n{CASES}{folders("review", "erp")}'
     yield f"{FOLDER}do = [{READ_XML}]\n{TABLE}{folders('erp', 'export')}"
@@ -63,13 +63,17 @@ def list_fragments() -> Iterator[str]:
     yield with_steps(*json)
     yield with_steps(*plain_csv)
     yield with_steps(*csv, *rows, *appended) + 'name = "all.csv"\nappend = true\n'
+    yield with_steps(*excel, *rows, WRITE)
+    yield f'{LOGINS}[route.a]\nfrom = {{ http = "POST /a", auth = "partners" }}\nto = ["crm", "shop"]\n' + "".join(
+        f'[target.{name}]\n{others[0]}auth = "{name}"\n' for name in ("crm", "shop")
+    )
     yield with_steps(json[0], *check, *keep, *change, WRITE)
     (lookup,) = re.findall(r"`(lookup\(.*?)`", PAGE.read_text())
     yield with_steps(json[0], *mapped, WRITE) + f"{CODES}[map.order]\nname = '{lookup}'\n"
     yield with_steps(*xml, *lines, WRITE)
     yield with_steps(*xml, *mapped, WRITE) + MAPS
     yield with_steps(json[0], *enrich, WRITE) + f"[target.stock]\n{query}"
-    for target in (insert, upsert, *others):
+    for target in (insert, upsert, with_lines, *others):
         yield f'{FOLDER}do = [{", ".join(json)}]\nto = ["out"]\n[target.out]\n{target}'
     for outcome in re.findall(r'`("(?:park|reply \d+)"|\{ (?:drop|quarantine) = .*?\})`', PAGE.read_text()):
         yield LOOKUP.partition('.org"\n')[2].replace('"reply 404"', outcome)
