@@ -73,6 +73,7 @@ name = "{body.card}.json"
 [route.forms]
 from = { memory = "forms" }
 do = [{ read = "json", types = { card = "int" } }, { set = { "body.token" = '"Qzset7"' } },
+  { keep = '"Qzfirst7" != body.token', reason = "known" },
   { keep = '!(body.token == "Qzkeep7")', reason = "known" }, { set = { "body.db" = 'var.db' } }, { write = "json" }]
 cases = [
   { name = "known", when = 'body.iban == "x"', to = ["hook", "files"] },

@@ -109,12 +109,36 @@ def test_the_name_of_a_file_is_no_field_of_its_body() -> None:
         'header["x-token"] != "abc"',
         'body.token in ["x", "abc"]',
         'body.token.startsWith("abc")',
+        '"abc".startsWith(body.token)',
     ],
 )
 def test_a_constant_that_is_compared_with_a_secret_field_is_hidden(condition: str) -> None:
     assert "abc" not in Mask().text(condition)
 
 
-@pytest.mark.parametrize("condition", ['body.token != ""', "body.token != null", 'body.kind != "abc"'])
+@pytest.mark.parametrize("operator", [" == ", "!=", " in "])
+@pytest.mark.parametrize("field", ["body.token", 'header["x-token"]', "body.users[0].password"])
+@pytest.mark.parametrize("constant", ['"a4711"', "'a4711'", "4711", '[ "x]", "a4711" ]', "[1, 4711]", r'"\'\"4711"'])
+def test_a_constant_is_hidden_on_either_side_of_a_secret_field(constant: str, field: str, operator: str) -> None:
+    for pair in ((field, constant), (constant, field)):
+        masked = Mask().text(f'body.kind == "x" && {operator.join(pair)} || "y" != body.kind')
+        assert "4711" not in masked and field in masked and Mask().text(masked) == masked
+        assert masked.startswith('body.kind == "x" && ') and masked.endswith(' || "y" != body.kind')
+
+
+@pytest.mark.parametrize(
+    "condition",
+    [
+        'body.token != ""',
+        "body.token != null",
+        'body.kind != "abc"',
+        '"" != body.token',
+        '"abc" != body.kind && has(body.token)',
+        '"token" in body',
+        'body["kind"] != body.token',
+        "body.list[0] == body.token",
+        'there is no row "abc" in cards.csv',
+    ],
+)
 def test_a_condition_without_a_secret_is_shown(condition: str) -> None:
     assert Mask().text(condition) == condition
