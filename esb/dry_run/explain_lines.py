@@ -166,9 +166,10 @@ class ExplainWriter(PlanListener):
 
     def _leaf_line(self, leaf: Any, *, marked: bool) -> ExplainLine:
         shown = [(text, self._format(text, value).removeprefix(f"{text} is ")) for text, value in leaf.sides]
-        sides = tuple((text, value) for text, value in shown if text != value)
+        condition = self._mask.text(leaf.text)
+        sides = tuple((text, value) for text, value in shown if text != value and text in condition)
         value = self._format(leaf.text, leaf.value) if leaf.error is None else self._mask.text(leaf.error)
-        return ExplainLine("leaf", leaf.text, value, leaf.value is True, marked, leaf.decided, sides)
+        return ExplainLine("leaf", condition, value, leaf.value is True, marked, leaf.decided, sides)
 
     def on_choice(self, choice: CompiledChoice, scope: MessageScope, names: Sequence[str]) -> None:
         others = [name for name in choice.allowed if name not in names]

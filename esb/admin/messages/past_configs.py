@@ -32,6 +32,7 @@ from esb.engine.store.config_changes import read_history
 from esb.engine.store.journeys import Journey, read_journey
 from esb.engine.store.outbox import engine_queries
 from esb.errors import ConfigError, EsbError
+from esb.message.masking import Mask
 from esb.plugin.registry import Registry
 
 MAX_ROUTERS = 64
@@ -161,7 +162,10 @@ class PastConfigs(Struct, frozen=True):
             self.routers[key] = await self._build_router(*key)
         router, has_hidden_rows = self.routers[key]
         cases = () if router is None else router.restore(decisions.cases, decisions.missing, decisions.leaves)
-        return [_hide_row(at, case) for at, case in enumerate(cases)] if has_hidden_rows else cases
+        mask = Mask(self.config.hidden_fields)
+        return [
+            _hide_row(at, case) if has_hidden_rows else _hide_constants(case, mask) for at, case in enumerate(cases)
+        ]
 
     async def _build_router(self, name: str, route: str) -> tuple[Router | None, bool]:
         """The router, and whether the keys of its table are hidden values."""
@@ -180,6 +184,10 @@ class PastConfigs(Struct, frozen=True):
 class _HiddenLeaf(Struct, frozen=True):
     text: str
     true: bool
+
+
+def _hide_constants(case: CaseDecision, mask: Mask) -> CaseDecision:
+    return replace(case, leaves=tuple(_HiddenLeaf(mask.text(leaf.text), leaf.true) for leaf in case.leaves))
 
 
 def _hide_row(index: int, case: CaseDecision) -> CaseDecision:

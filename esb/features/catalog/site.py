@@ -204,9 +204,13 @@ class Catalog:
         ]
         sources = [Box(f"from {n}", "source", kind, about, ["route"]) for n, (kind, _, about) in enumerate(origins)]
         cases = [
-            Box(f"case {case.name}", "case", case.name, case.when or "otherwise", _ends([to.name for to in case.to]))
-            if case.outcome is None
-            else Box(f"case {case.name}", "case", case.name, case.when or "otherwise", [f"end {case.outcome.kind}"])
+            Box(
+                f"case {case.name}",
+                "case",
+                case.name,
+                without_logins(case.when or "otherwise"),
+                _ends([to.name for to in case.to]) if case.outcome is None else [f"end {case.outcome.kind}"],
+            )
             for case in route.cases
         ]
         always = {to.name for to in route.to}

@@ -47,7 +47,7 @@ do = [{ read = "json" }, { check = "order@1" }]
 once = "{body.id}"
 to = ["route:copies"]
 cases = [
-  { name = "test", when = 'body.customer == "TEST"', drop = "a test order" },
+  { name = "test", when = 'body.token == "private"', drop = "a test order" },
   { name = "big", when = "body.total > 10000", to = ["bank", "erp"] },
   { name = "usual", when = "body.total > 0", to = ["erp"] },
 ]

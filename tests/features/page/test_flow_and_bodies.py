@@ -75,3 +75,28 @@ async def test_bodies_are_coloured_as_text_and_rows_that_did_not_match_are_one_l
         async with tab.expect_download() as saved:
             await tab.get_by_role("link", name="Save as SVG").click()
         assert (await saved.value).suggested_filename == "flow.svg"
+
+
+SECRET_CASES = """
+esb = 2
+[defaults]
+owner = "Sales IT"
+[target.erp]
+memory = "erp"
+[route.orders]
+from = { memory = "orders" }
+do = [{ read = "json" }]
+cases = [
+  { when = 'body.token == "Qzsecret1" && body.kind == "rush"', to = ["erp"] },
+  { when = "'Qzsecret2' != body.token && body.kind == 'plain'", to = ["erp"] },
+]
+"""
+
+
+@pytest.mark.parametrize("path", ["/ui/routes/orders", "/ui/messages/ID", "/messages/ID", "/explain/ID"])
+async def test_the_cases_of_a_message_hide_a_secret_constant_as_its_route_does(path: str, tmp_path: Path) -> None:
+    async with open_page_bus(tmp_path, SECRET_CASES) as bus:
+        uid = (await bus.harness.send("orders", '{"token": "another", "kind": "plain"}')).id
+        await bus.harness.settled()
+        shown = await bus.text(path.replace("ID", uid))
+    assert "body.token" in shown and "Qzsecret" not in shown
