@@ -16,8 +16,8 @@ from esb.redaction import HIDDEN
 
 _LINE: Final = re.compile(r"[^\r\n\ufeff]+")
 _MAX_TITLE_LINES: Final = 10
-_SCALAR: Final = r"""(?:"(?:[^"\\\n]|\\.)++"|'(?:[^'\\\n]|\\.)++'|-?\d[\d.]*+)"""
-_CONSTANT: Final = rf"""(?:{_SCALAR}|\[\s*+{_SCALAR}(?:[\s,]++(?:{_SCALAR}|""|''))*+[\s,]*+\])"""
+_SCALAR: Final = r"""(?:"(?>[^"\\\n]|\\.)++"|'(?>[^'\\\n]|\\.)++'|-?\d[\d.]*+)"""
+_CONSTANT: Final = rf"""(?:{_SCALAR}|\[\s*+{_SCALAR}(?>[\s,]++(?:{_SCALAR}|""|''))*+[\s,]*+\])"""
 _COMPARISON: Final = (
     rf"""\]?\s*[=!]=(?=\s*+(?:\*\*\*|\[?\s*{_SCALAR}))|\]?\s+in(?=\s*(?:\[\s*(?:["']|{_SCALAR})|{_SCALAR}(?!\s*\w)))"""
     r"""|(?:(?<=sWith)|(?<=contains))\((?=["'])"""
