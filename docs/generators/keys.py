@@ -38,10 +38,10 @@ _UNITS: Final = {
     units.Rate: "rate",
     units.Percent: "percent",
     units.Expression: "expression",
-    units.Template: "text with `{CEL}`",
-    units.ChoiceTemplate: "text with `{CEL}`",
-    units.RequestTemplate: "text with `{CEL}`, or a map",
-    units.NumberTemplate: "whole number, or text with `{CEL}`",
+    units.Template: "string with `{CEL}`",
+    units.ChoiceTemplate: "string with `{CEL}`",
+    units.RequestTemplate: "string with `{CEL}`, or a map",
+    units.NumberTemplate: "integer, or string with `{CEL}`",
     units.DurationTemplate: "duration with `{CEL}`",
     units.UrlTemplate: "URL with `{CEL}`",
     units.HeaderTemplate: "header with `{CEL}`",
@@ -53,8 +53,8 @@ _UNITS: Final = {
     units.Secret: "`secret:NAME`",
     units.Encoding: "encoding",
     units.DateFormat: "date format",
-    str: "text",
-    int: "whole number",
+    str: "string",
+    int: "integer",
     float: "number",
     bool: "true or false",
     type(None): "",
@@ -107,7 +107,7 @@ def format_type(kind: Any) -> str:
     if origin in (typing.Union, types.UnionType):
         return " or ".join(dict.fromkeys(filter(None, (format_type(item) for item in get_args(kind)))))
     if origin in (tuple, list):
-        return f"list of {format_type(get_args(kind)[0])}".replace("list of text", "list of texts")
+        return re.sub(r"^(list of (?:string|integer))\b", r"\1s", f"list of {format_type(get_args(kind)[0])}")
     if origin is not None and isinstance(origin, type) and issubclass(origin, Mapping):
         return f"`{{ name = ... }}`, values: {format_type(get_args(kind)[1])}"
     return (
@@ -118,7 +118,7 @@ def format_type(kind: Any) -> str:
 
 
 def _escape(value: Any) -> str:
-    """A text as TOML writes it in double quotes: line breaks become visible."""
+    """A string as TOML writes it in double quotes: line breaks become visible."""
     return msgspec.json.encode(str(value)).decode()[1:-1]
 
 

@@ -331,7 +331,7 @@ def esb_codecs() -> list[Component[Any]]:
         Component(
             kind="codec",
             name="csv",
-            about="CSV with fields by column name. Values are texts unless `types` names their type",
+            about="CSV with fields by column name. Values are strings unless `types` names their type",
             options=Options,
             main="format",
             escapes=lambda field: '^""$',
