@@ -131,7 +131,7 @@ def parse_integer(value: str | None) -> int | None:
     try:
         return int(value) if value else None
     except ValueError:
-        raise BadRequest(f"{value!r:.40} is not a whole number") from None
+        raise BadRequest(f"{value!r:.40} is not an integer") from None
 
 
 def parse_limit(request: Limited, default: int) -> int:

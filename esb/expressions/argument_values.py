@@ -29,5 +29,5 @@ def count_argument(value: Any, function: str, least: int = 0) -> int:
     number = value if type(value) is int else decimal_of_file(None, value)
     count = to_int(number)
     if count != number or count < least:
-        raise ExpressionError(f"{function}() takes a whole number from {least} on, not {number}", code="M258")
+        raise ExpressionError(f"{function}() takes an integer of at least {least}, not {number}", code="M258")
     return count

@@ -106,5 +106,5 @@ def _number(value: Any, function: str, argument: int) -> Decimal:
 def _whole(value: Any, function: str) -> int:
     number = _number(value, function, 1)
     if number != int(number):
-        raise UnreadableValue(str(value), f"is not a whole number, which {function} needs")
+        raise UnreadableValue(str(value), f"is not an integer, which {function} needs")
     return int(number)

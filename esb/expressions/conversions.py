@@ -212,7 +212,7 @@ def to_duration(value: Any) -> timedelta:
 def _rounding_function(rounding: str) -> Callable[..., Decimal]:
     def rounded(value: Any, places: Any = 0) -> Decimal:
         if type(places) is not int or not 0 <= places <= 100:
-            raise ExpressionError("places are a whole number from 0 to 100", code="M254")
+            raise ExpressionError("places must be an integer from 0 to 100", code="M254")
         try:
             made = to_decimal(value).quantize(Decimal(1).scaleb(-places), rounding=rounding, context=_ROUNDING_CONTEXT)
             return made or made.copy_abs()

@@ -94,7 +94,7 @@ class DateFunctions:
         try:
             return write_date(read, parsed, zone or parsed.zone or self.zone, language)
         except ValueError as error:
-            raise UnreadableValue(form, f"is no format of a date: {error}") from None
+            raise UnreadableValue(form, f"is not a date format: {error}") from None
 
     def timestamp(self, value: Any, where: Any = None) -> datetime:
         """`timestamp(x)`: of a text of ISO 8601, a day, or seconds since 1970. A day begins in the zone."""
@@ -159,7 +159,7 @@ class DateFunctions:
 
     def _day_or_timestamp(self, value: Any, function: str) -> date:
         if isinstance(value, str) and as_day_or_time(value) is None and not value.strip().isdigit():
-            raise NoDay(value, f'is no day or time for {function}; date(text, "%d.%m.%Y") reads others')
+            raise NoDay(value, f'is not a date or time for {function}; date(x, "%d.%m.%Y") reads other forms')
         read = read_day_argument(value, function)
         if not isinstance(read, datetime):
             return read
@@ -198,7 +198,7 @@ class DateFunctions:
             reason = f"has the zone {error}, which {zone or self.zone} does not have at that time"
             raise AmbiguousTime(text, f"{reason}; name its time zone as the third argument") from None
         except ValueError:
-            raise UnreadableValue(text, f'is no date of the form "{form.text:.40}"') from None
+            raise UnreadableValue(text, f'is not a date of the form "{form.text:.40}"') from None
         if read.moment.year >= 2050 and "%y" in form.text:
             self._note("two_digit_year")
         if form.zone is None or zone is not None:
@@ -254,7 +254,7 @@ def read_day_argument(value: Any, function: str, argument: int = 0) -> date:
         try:
             return read_day_or_time(value)
         except ValueError:
-            reason = 'is no date of the form "%Y-%m-%d"; date(text, "%d.%m.%Y") reads others'
+            reason = 'is not a date of the form "%Y-%m-%d"; date(x, "%d.%m.%Y") reads other forms'
             raise UnreadableValue(value, reason) from None
     if type(value) is not bool and isinstance(value, NUMBERS) and (day := day_of_number(to_decimal(value))):
         return day
@@ -294,7 +294,7 @@ def _only_result(text: str, forms: Sequence[ParsedFormat], read: Callable[[Parse
         return next(iter(found))
     listed = ", ".join(f'"{form.text}"' for form in (found.values() if found else forms))[:200]
     raise UnreadableValue(
-        text, f"is another date by each of {listed}" if found else f"is no date of the forms {listed}"
+        text, f"is another date by each of {listed}" if found else f"is not a date of the forms {listed}"
     )
 
 

@@ -35,15 +35,15 @@ _END_CHARS = 200
 """A longer part of an expression loses its middle. Its end has the name that is missing."""
 _LOOP_OPERANDS = "lists and maps"
 _OPERAND_TYPES = {
-    "+": "numbers, texts, lists, timestamps and durations",
+    "+": "numbers, strings, lists, timestamps and durations",
     "-": "numbers, timestamps and durations",
     "*": "numbers",
     "/": "numbers",
-    "%": "whole numbers and decimals",
-    "<": "two numbers or two texts",
-    "<=": "two numbers or two texts",
-    ">": "two numbers or two texts",
-    ">=": "two numbers or two texts",
+    "%": "integers and decimals",
+    "<": "two numbers or two strings",
+    "<=": "two numbers or two strings",
+    ">": "two numbers or two strings",
+    ">=": "two numbers or two strings",
 }
 
 
@@ -294,12 +294,12 @@ class ErrorMapper:
                 wanted = "int" if whole else "decimal"
                 hint = f"write {wanted}({holder})"
                 if operator == "+":
-                    hint += f", or string({self._source(parts[other])}) to join texts"
-                return self._error(f"{holder} is a text; {hint}", parts[at].start, "M254", holder)
+                    hint += f", or string({self._source(parts[other])}) to join strings"
+                return self._error(f"{holder} is a string; {hint}", parts[at].start, "M254", holder)
         for at in (0, 1):
             if isinstance(error, InexactMismatch) and isinstance(values[at], float):
                 holder = self._source(parts[at])
-                message = f"{holder} is a double: beside a decimal it is not exact; write decimal({holder})"
+                message = f"{holder} is a double: combined with a decimal it is not exact; write decimal({holder})"
                 return self._error(message, parts[at].start, "M256", holder)
             if values[at] is None:
                 holder = self._source(parts[at])
@@ -316,9 +316,7 @@ class ErrorMapper:
         for at, other in ((0, 1), (1, 0)):
             if type(values[at]) is int and isinstance(values[other], float):
                 holder = self._source(parts[at])
-                message = (
-                    f"{holder} is a whole number and {self._source(parts[other])} a double: write decimal({holder})"
-                )
+                message = f"{holder} is an integer and {self._source(parts[other])} a double: write decimal({holder})"
                 return self._error(message, parts[at].start, "M254", holder)
         one, two = (
             f"{self._source(part)} is {describe_value(value)}" for part, value in zip(parts, values, strict=True)

@@ -46,7 +46,7 @@ def placeholder_text(value: Any, quote: str | None, text: str, offset: int = 0) 
     value = require_value(value, text, offset)
     if not isinstance(value, (str, bool, int, float, Decimal, bytes, date, timedelta)):
         raise ExpressionError(
-            f"{{{text:.60}}} is {describe_value(value)}: it cannot be used in a text",
+            f"{{{text:.60}}} is {describe_value(value)}: it cannot be used in a string",
             code="M261",
             text=text,
             offset=offset,

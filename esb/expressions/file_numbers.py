@@ -26,7 +26,7 @@ _DECLARE: Final = 'give its read step or table decimal = ","'
 
 
 def cell_number(text: str, mark: Mark = "", delimiter: str = ",") -> Decimal | None:
-    """The number that a text stands for; None when it is not a number.
+    """The number that a string stands for; None when it is not a number.
 
     Raises ValueError when the decimal mark is unclear: a file with semicolons between its cells probably comes from a
     country with a decimal comma.

@@ -22,13 +22,13 @@ from esb.message.value_rules import has_no_value
 _CLAUSE: Final = re.compile(r"%(?:(%)|([-+0]{0,3})(\d*)(?:\.(\d+))?(.?))", re.DOTALL)
 _NEGATIVE_ZERO: Final = re.compile(r"-0(?:\.0*)?(?:e\+00)?")
 _ARGUMENT_TYPES: Final = {
-    "d": "a whole number",
+    "d": "an integer",
     "f": "a number",
     "e": "a number",
-    "b": "a whole number, true or false",
-    "o": "a whole number",
-    "x": "a whole number, a text or bytes",
-    "X": "a whole number, a text or bytes",
+    "b": "an integer, true or false",
+    "o": "an integer",
+    "x": "an integer, a string or bytes",
+    "X": "an integer, a string or bytes",
 }
 
 

@@ -162,7 +162,7 @@ def _require_single(value: Any, kinds: tuple[type, ...]) -> Any:
     name = element_text(value)
     name = to_decimal(name) if isinstance(name, float) else name
     if not isinstance(name, kinds):
-        message = f"the key of groupBy() is a text, a number, true or false, not {describe_value(name)}"
+        message = f"the key of groupBy() must be a string, a number, true or false, not {describe_value(name)}"
         raise ExpressionError(message, code="M254")
     return name
 

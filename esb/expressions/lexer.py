@@ -154,7 +154,7 @@ def _parse_integer(text: str, lexeme: str, start: int, end: int) -> int:
 
 def integer_too_long(text: str, start: int, end: int) -> ExpressionProblems:
     """Returns the error for a whole number over 64 bit."""
-    return syntax_error(text, start, end, "a whole number over 64 bit", f'write decimal("{text[start:end]:.40}")')
+    return syntax_error(text, start, end, "an integer over 64 bit", f'write decimal("{text[start:end]:.40}")')
 
 
 def _parse_text(text: str, lexeme: str, start: int, end: int) -> str | bytes:
@@ -182,7 +182,7 @@ def _unescape(text: str, body: str, start: int, octets: bool) -> str:
             return _CONTROL_ESCAPES[simple]
         if simple in _LITERAL_ESCAPES:
             return str(simple)
-        hint = f"write \\\\{simple} for a backslash, or a raw text: r'...'"
+        hint = f"write \\\\{simple} for a backslash, or a raw string: r'...'"
         raise syntax_error(text, start + match.start(), start + match.end(), f"\\{simple} is no escape", hint)
 
     return _ESCAPE.sub(one, body)
@@ -207,7 +207,9 @@ def _unknown_character(text: str, place: int) -> ExpressionProblems:
         return syntax_error(text, place, len(text), "this string is not closed", f"end it with another {letter}")
     if letter.isspace() or not letter.isprintable():
         message = f"an invisible character (U+{ord(letter):04X})"
-        return syntax_error(text, place, place + 1, message, "pasted text has such ones: type a space instead")
+        return syntax_error(
+            text, place, place + 1, message, "pasted text can contain such characters: type a space instead"
+        )
     if letter in "@#$" and before.endswith("."):
         name = re.match(r"[@#$]\w*", text[place:])
         field = name[0] if name else letter
@@ -218,7 +220,7 @@ def _unknown_character(text: str, place: int) -> ExpressionProblems:
         return syntax_error(text, place, place + 1, "this is no selector", hint)
     if letter.isalpha():
         hint = f'write ["{_word_at(text, place)}"] for a field'
-        return syntax_error(text, place, place + 1, f"{letter!r} is no letter of a name here", hint)
+        return syntax_error(text, place, place + 1, f"{letter!r} cannot be part of a name here", hint)
     return syntax_error(text, place, place + 1, f"{letter!r} has no meaning here")
 
 

@@ -101,12 +101,12 @@ def comparable(values: list[Any], function: str) -> list[Any]:
     if len(kinds) == 1 and kinds.keys() <= _ORDERED_TYPES:
         return values
     found = " and ".join(map(describe_value, kinds.values()))
-    raise ExpressionError(f"{function}() compares only numbers, only texts or only times, not {found}", code="M254")
+    raise ExpressionError(f"{function}() compares only numbers, only strings or only times, not {found}", code="M254")
 
 
 def _two_orders(function: str, as_numbers: str) -> ExpressionError:
-    message = f'{function}() got texts that have another order as numbers, such as "10" and "9"'
-    return ExpressionError(f"{message}; write {as_numbers}, or list.sortBy(x, string(...)) for texts", code="M770")
+    message = f'{function}() got strings that sort differently as numbers, such as "10" and "9"'
+    return ExpressionError(f"{message}; write {as_numbers}, or list.sortBy(x, string(...)) for strings", code="M770")
 
 
 def refuse_colliding(entries: Mapping[Any, Any], key: Any) -> None:

@@ -45,7 +45,7 @@ def is_field(node: Any) -> bool:
 def check_lost_letters(scope: Any, names: Names, place: str = "") -> None:
     """Reports a field whose text is not the sender's, because a shape has made a number of it."""
     if (field := declared_field(scope, names)) is not None and field.has_lost_letters:
-        meaning = "a text is made of a field that has lost a zero or a plus to its shape, such as 3 of 03"
+        meaning = "a string is made from a field whose shape has removed a zero or a plus, such as 3 from 03"
         note_guess(meaning, 'give the field the type "text" or "int" in types of the read', place, is_notice=True)
 
 
@@ -66,9 +66,9 @@ def check_digits(scope: Any, node: Any, names: Names, value: Any, maker_of_ids: 
         if maker_of_ids:
             rule.note("point zero")
     elif maker_of_ids:
-        raise ExpressionError(f"{maker_of_ids}() got a whole number with .0; {remedy}", code="M258")
+        raise ExpressionError(f"{maker_of_ids}() got an integer with .0; {remedy}", code="M258")
     else:
-        note_guess("a whole number keeps its .0 in a text", remedy, place, is_notice=True)
+        note_guess("an integer keeps its .0 in a string", remedy, place, is_notice=True)
 
 
 def check_seconds(scope: Any, value: Any) -> None:

@@ -66,7 +66,7 @@ class UnreadableValue(ExpressionError):
     code = "M259"
 
     def __init__(self, value: str, reason: str) -> None:
-        super().__init__(f'"{one_line(value)}" {reason}' if value else f"an empty text {reason}")
+        super().__init__(f'"{one_line(value)}" {reason}' if value else f"an empty string {reason}")
         self.value = value
         self.reason = reason
 
@@ -103,14 +103,14 @@ def checked_int(value: int) -> int:
     """Returns a whole number within 64 bit. Raises ExpressionError."""
     if INT_MIN <= value <= INT_MAX:
         return value
-    raise ExpressionError("the whole number is over 64 bit; decimal(...) has no such limit", code="M255")
+    raise ExpressionError("the integer is over 64 bit; decimal(...) has no such limit", code="M255")
 
 
 def checked_uint(value: int) -> Uint:
     """Returns an unsigned whole number within 64 bit. Raises ExpressionError."""
     if 0 <= value <= UINT_MAX:
         return Uint(value)
-    raise ExpressionError("the unsigned whole number is below 0 or over 64 bit", code="M255")
+    raise ExpressionError("the unsigned integer is below 0 or over 64 bit", code="M255")
 
 
 def exact_decimals(left: Any, right: Any, operator: str) -> tuple[Decimal, Decimal]:

@@ -125,7 +125,9 @@ class Parser:
         if token.text == "," and before is not None and before.kind == "literal" and token.start == before.end:
             return self._error(token, '"," is not expected here', self._comma_hint(before))
         if token.text == ":" and before is not None and type(before.value) is str and not wanted:
-            return self._error(token, '":" is not expected here', 'a map in a text has braces of its own: { {"a": 1} }')
+            return self._error(
+                token, '":" is not expected here', 'a map in a template needs its own braces: { {"a": 1} }'
+            )
         if token.text == ":" and before is not None and before.kind == "name" and not wanted:
             return self._error(token, '":" is not expected here', 'a field with a colon is written ["ns:Name"]')
         if token.text in "=<>!" or (token.text == "==" and before is not None and before.text in _PRECEDENCE):

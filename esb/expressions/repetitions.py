@@ -172,7 +172,7 @@ def _is_one_field(value: Any, use: ListUse, repetition: str) -> bool:
     if repetition not in ("values", "texts") or is_length(use.compared_with):
         return False
     if repetition == "texts" and use.compared_with in _COUNTS:
-        raise _two_meanings(use, "is a text that can repeat", size_hint(use.text))
+        raise _two_meanings(use, "is a string that can repeat", size_hint(use.text))
     return repetition == "values"
 
 
@@ -183,7 +183,7 @@ def size_hint(path: str) -> str:
 
 def letters_hint(path: str, call: str) -> str:
     """The two forms of a call that takes a text or a list."""
-    return f"write string({path}).{call} for the letters, or {path}[*].{call} for the repetitions"
+    return f"write string({path}).{call} for the characters, or {path}[*].{call} for the repetitions"
 
 
 def loop_hint(path: str) -> str:
@@ -224,7 +224,7 @@ def _is_one_element(scope: Any, value: Any, use: ListUse, names: tuple[str, ...]
     match use.kind:
         case "size" if not is_item and not is_root and _has_only_attributes(value):
             if (use.compared_with or 0) < _FEWEST_CHARACTERS:
-                raise _two_meanings(use, "is one element without a text", size_hint(use.text))
+                raise _two_meanings(use, "is one element without text", size_hint(use.text))
             return False
         case "size":
             if is_item and not is_text:

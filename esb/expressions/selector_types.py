@@ -63,7 +63,7 @@ def _computed_value(checker: Checker, value: Any, own_names: Collection[str]) ->
     """The expression that an unquoted value stands for; None when it is a text."""
     if isinstance(value, Name):
         if value.name in own_names:
-            hint = f'write "{value.name}" for the text, or ({value.name}) for the value of the variable'
+            hint = f'write "{value.name}" for the string, or ({value.name}) for the value of the variable'
             checker.add_finding(value, "E431", f"{value.name} in a selector has two meanings", hint)
         return None
     root = _root(value)

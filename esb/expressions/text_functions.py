@@ -26,7 +26,7 @@ def require_int(value: Any, function: str) -> int:
     """Returns an argument that is a whole number. Raises ExpressionError."""
     if type(value) is int:
         return value
-    raise ExpressionError(f"{function} takes a whole number, not {describe_value(value)}", code="M254")
+    raise ExpressionError(f"{function} takes an integer, not {describe_value(value)}", code="M254")
 
 
 def _require_position(text: str, value: Any, function: str) -> int:
@@ -34,7 +34,7 @@ def _require_position(text: str, value: Any, function: str) -> int:
     at = require_int(value, function)
     if 0 <= at <= len(text):
         return at
-    raise ExpressionError(f"{function}: there is no position {at}, the text has {len(text)} characters", code="M258")
+    raise ExpressionError(f"{function}: there is no position {at}, the string has {len(text)} characters", code="M258")
 
 
 def _text_mismatch(function: str, *values: Any) -> TypeMismatch:
@@ -117,13 +117,15 @@ def _joined_text(item: Any) -> str:
     if item is None:
         return ""
     if isinstance(item, (bytes, list, tuple, Mapping, Optional, TypeName)):
-        raise ExpressionError(f"join() takes texts and numbers, and the list holds {describe_value(item)}", code="M254")
+        raise ExpressionError(
+            f"join() takes strings and numbers, and the list holds {describe_value(item)}", code="M254"
+        )
     return to_string(item)
 
 
 def text_too_long(function: str) -> BudgetExceeded:
     """Returns the error for a text that would fill the memory."""
-    return BudgetExceeded(f"{function} would make a text of over {MAX_LENGTH} characters")
+    return BudgetExceeded(f"{function} would make a string of over {MAX_LENGTH} characters")
 
 
 def split(value: Any, separator: Any, limit: Any = -1) -> list[str]:

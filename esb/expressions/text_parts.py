@@ -34,7 +34,7 @@ def pad_right(value: Any, width: Any, filler: Any = " ") -> str:
 def _padding(text: str, width: Any, filler: Any, function: str) -> str:
     wanted, letters = count_argument(width, function), text_argument(filler, function, 2)
     if not letters:
-        raise ExpressionError(f"{function}() cannot fill with an empty text", code="M258")
+        raise ExpressionError(f"{function}() cannot fill with an empty string", code="M258")
     if wanted > MAX_LENGTH:
         raise text_too_long(f"{function}()")
     lacking = max(wanted - len(text), 0)

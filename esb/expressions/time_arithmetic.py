@@ -40,7 +40,7 @@ def checked_timestamp(nanoseconds: int) -> datetime:
 
 def day_out_of_range() -> ExpressionError:
     """The error for a day before the year 1 or after 9999."""
-    return ExpressionError("the day is out of range: years are 1 to 9999", code="M255")
+    return ExpressionError("the date is out of range: years are 1 to 9999", code="M255")
 
 
 def days_later(day: date, count: int) -> date:
@@ -106,7 +106,7 @@ def _distance(left: date, right: date, zone: tzinfo | None) -> timedelta:
 
 def _with_offset(value: date, zone: tzinfo | None) -> datetime:
     if zone is None and (not isinstance(value, datetime) or value.tzinfo is None):
-        raise ExpressionError("a day or a time without an offset needs timestamp(...) around it here", code="M254")
+        raise ExpressionError("a date or a time without an offset needs timestamp(...) around it here", code="M254")
     return moment_in(value, zone or UTC)
 
 

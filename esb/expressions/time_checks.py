@@ -34,7 +34,7 @@ from esb.message.days import as_day_or_time
 _WITH_FORMAT: Final = ("date", "plainDate", "formatDate")
 _ADDING: Final = ("addDays", "addMonths", "addWorkdays")
 _GIVING_DAYS: Final = ("plainDate", "startOfMonth", "endOfMonth", *_ADDING)
-_AS_DAY: Final = "plainDate() gives the day in both formats"
+_AS_DAY: Final = "plainDate() gives the date in both formats"
 
 
 class TimeChecks:
@@ -112,8 +112,8 @@ class TimeChecks:
             message = f'the date format names another time zone than "{option.value}", which is used'
             yield _finding(option, "W450", message, "leave out the time zone, or write %z in the format")
         elif node.name == "date" and self._is_new and forms and not any(form.has_time for form in forms):
-            hint = f'leave it out; for the start of the day there write timestamp(day, "{option.value}")'
-            yield _finding(option, "W450", "a day has no time zone", hint)
+            hint = f'leave it out; for the start of the day there write timestamp(x, "{option.value}")'
+            yield _finding(option, "W450", "a date has no time zone", hint)
 
     def _differences(self, node: Call) -> Iterator[Finding]:
         if node.name in ("string", "format") and node.arguments:
@@ -126,9 +126,9 @@ class TimeChecks:
         elif node.name in ("+", "-") and any(map(_is_day, node.arguments)) and len(_offsets(self._zone)) > 1:
             if any(map(_is_days_as_hours, node.arguments)):
                 message = "whole days are added as hours, which misses the day when the clocks change"
-                yield _finding(node, "W451", message, "write addDays(day, n)")
+                yield _finding(node, "W451", message, "write addDays(x, n)")
             elif node.name == "-" and all(map(_is_day, node.arguments)):
-                message = "the time between two days is an hour off when the clocks change"
+                message = "the time between two dates is an hour off when the clocks change"
                 yield _finding(node, "W451", message, "write daysBetween(first, last)")
 
 
@@ -137,7 +137,7 @@ def review_written(tree: Any, zone: tzinfo, format: ConfigFormat, *, as_text: bo
     for node in () if format.applies("time_in_zone") else _results(tree):
         if _is_day(node):
             shown = "in UTC" if as_text and not is_utc(zone) else "at midnight"
-            message = f"date() without a time is written as a timestamp {shown}; in format 2 it is a day"
+            message = f"date() without a time is written as a timestamp {shown}; in format 2 it is a date"
             yield _finding(node, "W451", message, _AS_DAY)
         elif node.type == "timestamp" and not is_utc(zone) and (as_text or _origin(node) is None):
             message = f"this time is written in UTC; in format 2 it is written in {zone}"

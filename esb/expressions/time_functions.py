@@ -44,12 +44,14 @@ def read_timestamp(text: str) -> datetime:
     """Parses RFC 3339, up to nanoseconds. Raises ExpressionError."""
     found = _TIMESTAMP.fullmatch(text)
     if found is None:
-        raise UnreadableValue(text, 'is no timestamp: 2026-03-01T02:10:00Z is one; date(text, "%d.%m.%Y") reads others')
+        raise UnreadableValue(
+            text, 'is not a timestamp like 2026-03-01T02:10:00Z; date(x, "%d.%m.%Y") reads other forms'
+        )
     day, clock, fraction, where = found.groups()
     try:
         stamp = datetime.fromisoformat(f"{day}T{clock}").replace(tzinfo=UTC)
     except ValueError as error:
-        raise UnreadableValue(text, f"is no moment: {error}") from None
+        raise UnreadableValue(text, f"is not a valid time: {error}") from None
     nanoseconds = timestamp_ns(stamp) + int((fraction or "").ljust(9, "0"))
     return checked_timestamp(nanoseconds - (0 if where in "Zz" else _offset(where) * NS_PER_SECOND))
 
@@ -85,7 +87,7 @@ def read_duration(text: str) -> timedelta:
 
 def _duration_hint(text: str) -> str:
     if _MONTHS_OR_YEARS.match(text):
-        return "months and years differ in length: write addMonths(day, n)"
+        return "months and years differ in length: write addMonths(x, n)"
     if found := _DAYS_OR_WEEKS.match(text):
         return f'write "P{found[1]}{found[2].upper()}", or addDays(day, n)'
     return "write for example 1h30m"

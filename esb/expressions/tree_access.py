@@ -215,7 +215,7 @@ def build_map(entries: tuple[tuple[Any, Any], ...], optional: frozenset[int]) ->
         key = given.isoformat() if type(given) is date else given
         if not isinstance(key, _KEY_TYPES):
             raise ExpressionError(
-                f"a key is a text, a whole number, true or false, not {describe_value(key)}", code="M254"
+                f"a key must be a string, an integer, true or false, not {describe_value(key)}", code="M254"
             )
         if key in made:
             raise _key_twice(made, key)

@@ -382,7 +382,7 @@ class TypeChecker:
         for key, _ in entries:
             if key.type not in ("string", "int", "uint", "bool", "day", "dyn", *(["decimal"] if is_new(key) else [])):
                 found = signatures.describe_type(key.type)
-                self.add_finding(key, "E224", f"a key is a text, a whole number, true or false, not {found}")
+                self.add_finding(key, "E224", f"a key must be a string, an integer, true or false, not {found}")
         optional = self._optional_places(tuple(value for _, value in entries), node.optional)
         return replace(node, entries=entries, optional=optional, type="map")
 

@@ -15,7 +15,7 @@ ALWAYS: Final = "[*]"
 
 
 class Arrays(Struct, frozen=True):
-    """The paths of a tree that are lists. `is_xml`: a blank text is an element without children, and null an item."""
+    """The paths of a tree that are lists. `is_xml`: a blank string is an element without children, and null an item."""
 
     paths: tuple[Keys, ...] = ()
     is_xml: bool = False

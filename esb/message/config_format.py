@@ -29,29 +29,29 @@ DIFFERENCES: Final[Mapping[str, Difference]] = {
     "division": Difference("Numbers", "`body.total / body.qty` of 10 and 4", "2", "2.5"),
     "plus": Difference(
         "Numbers",
-        "`body.Net + body.Freight` of the texts 100 and 19",
+        "`body.Net + body.Freight` of the strings 100 and 19",
         "`10019`",
         "`esb check` asks for `decimal()` or `string()`",
     ),
     "equality": Difference(
-        "Numbers", '`body.code == 154` for the text `154`; `body.land == "DE"` for ` DE `', "false", "true"
+        "Numbers", '`body.code == 154` for the string `154`; `body.land == "DE"` for ` DE `', "false", "true"
     ),
     "order": Difference(
         "Numbers",
-        "`body.Total > body.Limit` of the texts 1000.00 and 500.00",
-        "false, by their letters",
+        "`body.Total > body.Limit` of the strings 1000.00 and 500.00",
+        "false, character by character",
         "true, as numbers",
     ),
     "foreign thousands": Difference(
         "Numbers",
-        'the text `1.075` of a header or of `var` as a number, beside a file with `decimal = ","`',
+        'the string `1.075` from a header or `var` as a number, combined with a file with `decimal = ","`',
         "1075",
         'refused; write `decimal(x, ".")`',
     ),
     "lists": Difference(
         "Numbers",
-        "`sort`, `min`, `max` and `distinct` of texts that are numbers, days or empty",
-        "by their letters, or refused",
+        "`sort`, `min`, `max` and `distinct` of strings that are numbers, dates or empty",
+        "character by character, or refused",
         "by their values; no value comes last, and is never the least",
     ),
     "no value in comparisons": Difference(
@@ -64,17 +64,17 @@ DIFFERENCES: Final[Mapping[str, Difference]] = {
     "empty item": Difference(
         "No value", "a loop, `each` or `size` over one empty element, `<Tag/>`", "one item", "no item"
     ),
-    "has": Difference("No value", "`has(body.note)` for null, an empty text or an empty list", "true", "false"),
+    "has": Difference("No value", "`has(body.note)` for null, an empty string or an empty list", "true", "false"),
     "default": Difference("No value", '`default(body.Discount, "0")` for `<Discount/>`', '`""`', '`"0"`'),
     "optional": Difference(
-        "No value", "`optional(body.note)` and `body.?note` for null or an empty text", "that value", "no field; none"
+        "No value", "`optional(body.note)` and `body.?note` for null or an empty string", "that value", "no field; none"
     ),
     # -- keys and tables
     "keys of messages": Difference(
         "Keys and tables",
         '`once`, `order_by`, `partition_by`, `gather`, `resequence`, `keys` or `by` of 100, 100.0 and `" 100"`',
         "three keys; a repeated `once` key with 100.0 for 100 in its JSON or its row is a conflict",
-        "one key; such a repeat is a duplicate",
+        "one key; such a message is a duplicate",
     ),
     "no value in keys": Difference(
         "Keys and tables",
@@ -83,13 +83,13 @@ DIFFERENCES: Final[Mapping[str, Difference]] = {
         "the empty key is refused; the absent one counts as empty",
     ),
     "keys of tables": Difference(
-        "Keys and tables", '`lookup` or `translate` of the text `"1.50"`, for the code `1.5`', "not found", "found"
+        "Keys and tables", '`lookup` or `translate` of the string `"1.50"`, for the code `1.5`', "not found", "found"
     ),
     "no value in tables": Difference(
         "Keys and tables",
         "null or an absent field in `lookup`, `enrich`, `translate`, `groupBy` or a decision table",
         "refused in most places",
-        "the same as an empty text",
+        "the same as an empty string",
     ),
     "decision tables": Difference(
         "Keys and tables",
@@ -100,10 +100,10 @@ DIFFERENCES: Final[Mapping[str, Difference]] = {
     "keys of groupBy": Difference("Keys and tables", '`groupBy` of 100 and `"100"`', "two groups", "one group"),
     # -- days and times
     "day": Difference(
-        "Days",
+        "Dates",
         '`date("01.01.2027", "%d.%m.%Y")`, `plainDate(x)`, `today`',
-        "`date()` gives a timestamp at midnight, the others a text",
-        "a day: `2027-01-01` in texts, a date in workbooks, HL7, EDI and databases",
+        "`date()` gives a timestamp at midnight, the others a string",
+        "a date: `2027-01-01` in strings, a native date in workbooks, HL7, EDI and databases",
     ),
     "time_in_zone": Difference(
         "Times",
@@ -111,8 +111,8 @@ DIFFERENCES: Final[Mapping[str, Difference]] = {
         "11 and `11:00:00Z`: in UTC",
         "12 and `12:00:00+01:00`: in the time zone of the bus, also in templates and writers",
     ),
-    "day_of_text": Difference("Days", '`plainDate("2026-02-28T23:00:00Z")` in Berlin', "28 February", "1 March"),
-    "day_as_number": Difference("Days", "`timestamp(20260301)`", "seconds since 1970", "the start of 1 March 2026"),
+    "day_of_text": Difference("Dates", '`plainDate("2026-02-28T23:00:00Z")` in Berlin', "28 February", "1 March"),
+    "day_as_number": Difference("Dates", "`timestamp(20260301)`", "seconds since 1970", "the start of 1 March 2026"),
     "two_digit_year": Difference("Date formats", "`%y` of 55", "2055: from 1969 to 2068", "1955: from 1950 to 2049"),
     "date_format": Difference(
         "Date formats", '`formatDate(t, "dd.MM.yyyy")`, `%Y-%M-%d`', "used as written, with a warning", "an error"
@@ -122,7 +122,7 @@ DIFFERENCES: Final[Mapping[str, Difference]] = {
         "Maps", '`validTo = "9999-12-31"` or `"0100"` in a map or a `set`', "9956 and 100", "refused by `esb check`"
     ),
     "field_named_text": Difference(
-        "Maps", "`code.text = 'body.name'` in a map", "`code` is the text `body.name`", "`code` has a field `text`"
+        "Maps", "`code.text = 'body.name'` in a map", "`code` is the string `body.name`", "`code` has a field `text`"
     ),
     "quoted_name": Difference(
         "Maps",
@@ -144,7 +144,7 @@ DIFFERENCES: Final[Mapping[str, Difference]] = {
         "Functions",
         '`"%.2f".format([body.price])` of 0.125; `"%s".format([body.note])` of null',
         "`0.12`; `null`",
-        "`0.13`, as `round` gives; an empty text",
+        "`0.13`, as `round` gives; an empty string",
     ),
     "point zero": Difference(
         "Functions",
@@ -161,14 +161,14 @@ DIFFERENCES: Final[Mapping[str, Difference]] = {
     "one element": Difference(
         "Functions",
         '`reverse()` of one XML element; `body.Tags.Tag.indexOf("red")` for one tag `darkred`',
-        "its letters in reverse; 4",
+        "its characters in reverse; 4",
         "a list of one, or `esb check` asks which is meant; -1",
     ),
     # -- formats
     "copied_numbers": Difference(
         "Formats",
         '`<Net>100.50</Net>` in CSV with `decimal = ","`, and in xlsx',
-        "`100.50`, and a text",
+        "`100.50`, and a string",
         "`100,50`, and a number",
     ),
     "xml_type_prefix": Difference(
@@ -189,7 +189,7 @@ DIFFERENCES: Final[Mapping[str, Difference]] = {
         "`20513`, an object with bytes",
         "`2026-03-01`, a number",
     ),
-    "binary_values": Difference("Formats", "bytes in Avro and Protobuf, without `binary`", "bytes", "a text in Base64"),
+    "binary_values": Difference("Formats", "bytes in Avro and Protobuf, without `binary`", "bytes", "a Base64 string"),
     "bare_bytes": Difference(
         "Formats", 'a record of a registry with the Avro schema `"bytes"`', "has a length", "has none, as for Confluent"
     ),
@@ -197,7 +197,7 @@ DIFFERENCES: Final[Mapping[str, Difference]] = {
         "Formats", "an empty body that is no tombstone of Kafka, read as a record of a registry", "null", "refused"
     ),
     "joined_bodies": Difference(
-        "Formats", "two Protobuf messages in one body; bytes behind a workbook", "merged; ignored", "refused"
+        "Formats", "two Protobuf messages in one body; bytes after a workbook", "merged; ignored", "refused"
     ),
     "strict_times": Difference(
         "Formats", "a time in a workbook of the strict form", "as in the file: `12:00:00.000`", "`12:00:00`"
@@ -231,8 +231,8 @@ DIFFERENCES: Final[Mapping[str, Difference]] = {
     "secret_in_text": Difference(
         "Addresses",
         "`?key=secret:shop` in a URL, or `secret:shop` in `headers`",
-        "these letters are sent, with a warning; `{secret:shop}` sends the secret",
-        "the secret is sent. In other texts `esb check` refuses it",
+        "these characters are sent, with a warning; `{secret:shop}` sends the secret",
+        "the secret is sent. In other strings `esb check` refuses it",
     ),
     "empty_address_part": Difference(
         "Addresses",
@@ -250,7 +250,7 @@ DIFFERENCES: Final[Mapping[str, Difference]] = {
     "plain_options": Difference(
         "Brokers",
         "`type` or `reply_to` of `amqp` that is no valid template: `{urn:acme}Order`, a GUID in braces; `body.kind`",
-        "sent as it is. A valid template is filled; each text with a brace has a warning",
+        "sent as it is. A valid template is filled; each string with a brace has a warning",
         "always a template: write `{{` and `}}` for braces; refused by `esb check`",
     ),
     "relayed_packing": Difference(
@@ -302,7 +302,7 @@ DIFFERENCES: Final[Mapping[str, Difference]] = {
     # -- tests
     "text_in_tests": Difference(
         "Tests",
-        "a text in `bodies` or in the `body` of `reply`, for a result with other line ends, another encoding, or "
+        "a string in `bodies` or in the `body` of `reply`, for a result with other line ends, another encoding, or "
         "another order of columns or fields",
         "the test fails; `{ file = NAME }` compares by content",
         "the test passes, with a warning for the order of CSV columns or XML elements; "
@@ -338,7 +338,7 @@ DIFFERENCES: Final[Mapping[str, Difference]] = {
     ),
     "text around armor": Difference(
         "Defaults",
-        "a line such as `Regards` before or behind an armored OpenPGP message, in a step without `drop_unsigned`",
+        "a line such as `Regards` before or after an armored OpenPGP message, in a step without `drop_unsigned`",
         "is dropped",
         "the body is refused",
     ),

@@ -465,7 +465,7 @@ def _encoding_error(error: UnicodeError, encoding: str, line: int, offset: int, 
             elif is_ascii and error.object.decode("utf-8", "ignore").isascii():
                 hint = '; from Windows? then write encoding = "windows-1252"'
             else:
-                hint = "; other letters are: the file has letters of two encodings, save it as UTF-8"
+                hint = "; other characters are: the file mixes two encodings, save it as UTF-8"
     elif encoding == "utf-16":
         hint = '; it has no byte order mark: write encoding = "utf-16-le", or "utf-8"'
     message = f"not {encoding} on line {line} (byte {offset + start}){hint}"

@@ -44,11 +44,11 @@ def note_compared_children(element: Any, text: Any) -> None:
         children = [value for name, value in element.items() if not is_attribute(name)]
         if TEXT_KEY in element or (len(children) > 1 and text == " ".join(map(str, children))):
             remedy = 'before the read, set a header to xpath("string(PATH)"), and compare that'
-            note_guess("an element with children equals no text", remedy, is_notice=True)
+            note_guess("an element with children never equals a string", remedy, is_notice=True)
 
 
 def key_text(value: Any) -> str:
-    """The text of a value that orders, groups or identifies messages. Attributes do not count, also in a list."""
+    """The string for a value that orders, groups or identifies messages. Attributes do not count, also in a list."""
     return str(_with_element_texts(value))
 
 

@@ -109,7 +109,7 @@ class LineEncoding:
             return "" if self._is_utf8 else find_misread_line(text, self._encoding, line)
         fault = f"line {line} is not {self._encoding} (character {found.start() + 1} of the line)"
         if self._has_utf8_letters:
-            return f"{fault}; other letters are: the file has letters of two encodings, save it as UTF-8"
+            return f"{fault}; other characters are: the file mixes two encodings, save it as UTF-8"
         if not self._is_utf8:
             return fault
         self._advice = self._advice or advise_encoding(text.encode("utf-8", "surrogateescape") + b" " + self._chunk)
@@ -136,7 +136,7 @@ def as_declared(chunks: Iterable[bytes], encoding: str, *, by_line: bool = False
         while decoded_mark and start.startswith(mark):
             start = start.removeprefix(mark)
     elif start and b"\0" not in start and encoding.startswith(_WIDE_ENCODINGS):
-        raise _wrong_encoding("utf-8", encoding, 1, "a letter has one byte")
+        raise _wrong_encoding("utf-8", encoding, 1, "each character has one byte")
     whole: Iterable[bytes] = chain([start], stream)
     if wide_mark := _WIDE_END_MARKS.get(mark or encoding):
         whole = _without_wide_end_mark(whole, wide_mark)
@@ -220,7 +220,7 @@ def _reject_utf8(chunks: Iterable[bytes], encoding: str, by_line: bool) -> Itera
         except UnicodeDecodeError as error:
             if encoding == "cp1252" and not is_plausible(chunk, encoding):
                 line += error.object.count(b"\n", 0, error.start)
-                message = f"line {line} is not {encoding}, its letters would be wrong; {advise_encoding(chunk)}"
+                message = f"line {line} is not {encoding}, its characters would be wrong; {advise_encoding(chunk)}"
                 raise DecodeError(message, code="M213", line=line) from None
             yield chunk
             break

@@ -33,7 +33,7 @@ def spell_tree(tree: Any, leaf: Callable[[Any, str], Any], depth: int, place: st
         return [spell_tree(item, leaf, depth - 1, f"{place}[{index}]") for index, item in enumerate(tree)]
     for key in tree:
         if not isinstance(key, str):
-            raise EncodeError(f"names are texts, this one is {key!r:.40}", code="M224", place=place)
+            raise EncodeError(f"names must be strings, this one is {key!r:.40}", code="M224", place=place)
     return {key: spell_tree(item, leaf, depth - 1, f"{place}.{key}") for key, item in tree.items()}
 
 

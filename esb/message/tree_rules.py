@@ -19,11 +19,11 @@ class TreeRules(Struct, frozen=True, kw_only=True):
     """The meaning of a format's trees for expressions, paths and contracts, with any options of its codec."""
 
     typed: bool = False
-    """Numbers and booleans differ from texts. Otherwise a contract reads a text as the type of its field."""
+    """Numbers and booleans differ from strings. Otherwise a contract reads a string as the type of its field."""
     only_texts: bool = False
-    """All values are texts until `types` convert them, so the number 100 may have been `0100` and finds that key."""
+    """All values are strings until `types` convert them, so the number 100 may have been `0100` and finds that key."""
     numbered: bool = False
-    """Fields have numbers, as in `body.PID.5.1`. A text is its own first part, and of a list a number takes the first
+    """Fields have numbers, as in `body.PID.5.1`. A string is its own first part, and of a list a number takes the first
     item."""
     xml: bool = False
     """The codec reads and writes XML documents, and the tree has their elements. An XML Schema can check the tree, and
@@ -39,13 +39,13 @@ class TreeRules(Struct, frozen=True, kw_only=True):
     """How the field with a number repeats in a segment, for `size()`: "never", as "values" such as codes and names, as
     free "texts", or "" when that is not known."""
     resolve: Callable[[TreePath], tuple[TreePath, str]] | None = None
-    """Replaces the names of numbered fields in a path by their numbers, for contracts and `esb check`. The text
-    describes a name that is not known, with a hint behind a semicolon; else it is empty."""
+    """Replaces the names of numbered fields in a path by their numbers, for contracts and `esb check`. The string
+    describes a name that is not known, with a hint after a semicolon; else it is empty."""
     names_in: Callable[[tuple[str, ...]], Mapping[str, int]] | None = None
     """The names of the numbered parts of a segment or field such as `("PID", "5")`, with their numbers. The workbench
     shows them."""
     joined_text: Callable[[tuple[str, ...], str, str], str] | None = None
-    """The hint of `esb check` for a text with separators where parts are meant; "" for a harmless text. It gets the
+    """The hint of `esb check` for a string with separators where parts are meant; "" for a harmless string. It gets the
     keys of the field, the function that gives its value ("" for a literal, "==" in a comparison), and the literal or
     the function's last argument."""
     put: Callable[[Any, TreePath, NewValue], Any] | None = None

@@ -45,7 +45,7 @@ def choose_key(own: K, others: list[K], rows: Mapping[K, Any], typed_from: Typed
     if not others or (own in rows and typed_from != "texts"):
         return own
     if not typed_from:
-        meaning = "a number, a boolean or a day does not find the key with another spelling, such as 0100 for 100"
+        meaning = "a number, a boolean or a date does not find the key with another spelling, such as 0100 for 100"
         note_guess(meaning, "write string(x), with padLeft() for the zeros", is_notice=True)
         return own
     if twins := [key for key in (own, *others) if key in rows and rows[key] != rows[others[0]]]:
@@ -68,5 +68,5 @@ def sent_key(value: Any, rows: Mapping[Any, Any], typed_from: TypedFrom) -> Any:
 
 def note_missed_key(remedy: str = "write decimal(x) or string(x)", place: str = "") -> None:
     """Reports a declared text that would have found a key without its declaration."""
-    meaning = "a declared text does not find the key of the same number, such as 1.1 for 1.10"
+    meaning = "a declared string does not find the key of the same number, such as 1.1 for 1.10"
     note_guess(meaning, remedy, place, is_notice=True)

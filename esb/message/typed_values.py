@@ -35,7 +35,7 @@ class TypedText(str):
 
 
 class DeclaredText(TypedText):
-    """A text that `types`, a shape or `string()` calls a text: never a number, a day or a boolean. Its `mark`, if
+    """A string that `types`, a shape or `string()` declares: never a number, a date or a boolean. Its `mark`, if
     it has one, is for `decimal()` alone."""
 
     __slots__ = ("mark",)
@@ -43,13 +43,13 @@ class DeclaredText(TypedText):
 
 
 class SchemaText(DeclaredText):
-    """A declared text that only a schema calls a string. It may be an amount or a time with a fixed form."""
+    """A declared string that only a schema declares. It may be an amount or a time with a fixed form."""
 
     __slots__ = ()
 
 
 class ComposedText(TypedText):
-    """A text of the configuration or of an expression. Writers keep its letters, and operators see a plain text."""
+    """A string from the configuration or an expression. Writers keep its characters; operators see a plain string."""
 
     __slots__ = ()
 
@@ -119,7 +119,7 @@ TYPED_TEXTS: Final = (TypedText, DeclaredText, TimeText, _CommaText, _PointText,
 
 
 def declared_text(text: str) -> DeclaredText:
-    """The text as a DeclaredText. It keeps its decimal mark."""
+    """The string as a DeclaredText. It keeps its decimal mark."""
     return declared_as(DeclaredText, text)
 
 
@@ -137,8 +137,8 @@ def undeclared(value: Any) -> Any:
 
 
 def with_decimal_mark(value: Any, mark: str) -> Any:
-    """A text, or a copy of a tree, with this mark on each text whose meaning as a number depends on it. A text that has
-    a mark keeps it. The mark "" changes nothing."""
+    """A string, or a copy of a tree, with this mark on each string whose meaning as a number depends on it. A string
+    that has a mark keeps it. The mark "" changes nothing."""
     if not mark:
         return value
     kind, needs_mark = _MARKS[mark]
@@ -216,12 +216,12 @@ def _field_name(key: str, repeats: bool) -> _FieldName:
 
 
 def plain_text(value: Any) -> Any:
-    """A text without its type. Any other value is unchanged."""
+    """A string without its type. Any other value is unchanged."""
     return str(value) if isinstance(value, (TypedText, _FieldName)) else value
 
 
 def plain_tree(tree: Any) -> Any:
-    """A tree whose texts have no types. A branch without types is not copied."""
+    """A tree whose strings have no types. A branch without types is not copied."""
     if type(tree) is list:
         items = list(map(plain_tree, tree))
         return tree if all(map(is_, items, tree)) else items
@@ -232,13 +232,13 @@ def plain_tree(tree: Any) -> Any:
 
 
 def tree_from(codec: object, tree: Any) -> Any:
-    """A tree that a codec has read. The texts of a codec without `wants_types` get its `decimal_mark` here."""
+    """A tree that a codec has read. The strings of a codec without `wants_types` get its `decimal_mark` here."""
     mark = getattr(codec, "decimal_mark", "")
     return with_decimal_mark(tree, mark) if mark and not _wants_types(codec) else tree
 
 
 def tree_for(codec: object, tree: Any) -> Any:
-    """A tree as a codec can write it. A codec without `wants_types` gets plain texts."""
+    """A tree as a codec can write it. A codec without `wants_types` gets plain strings."""
     return tree if _wants_types(codec) else plain_tree(tree)
 
 

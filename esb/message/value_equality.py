@@ -57,7 +57,7 @@ def are_equal(left: Any, right: Any, zone: tzinfo = UTC) -> bool:
     is_equal = _are_equal_readings(left, right, zone)
     if is_equal and are_texts:
         remedy = "write decimal(FIELD) or string(FIELD)"
-        note_guess("two different texts are equal as numbers or times", remedy, is_notice=True)
+        note_guess("two different strings are equal as numbers or times", remedy, is_notice=True)
     return is_equal
 
 
@@ -67,7 +67,7 @@ def _are_equal_strings(left: str, right: str, zone: tzinfo) -> bool:
         if without_guesses(are_equal, left, right, zone):
             if all(read_day(text) or read_clock(text) for text in (left, right)):
                 return True
-            meaning = "two strings of a schema differ by their letters, but are one value, such as 6.00 and 6.0000"
+            meaning = "two strings of a schema have different characters but the same value, such as 6.00 and 6.0000"
             note_guess(meaning, "write decimal(x) or string(x)", is_notice=True)
     return False
 
@@ -80,7 +80,7 @@ def _equals_declared(text: str, other: Any, zone: tzinfo) -> bool:
         return True
     is_equal = are_equal(text, other, zone)
     if is_equal and not (isinstance(other, date) and as_day_or_time(text)):
-        raise UnclearValue("a declared text", "the other value", "convert it, or compare it with a text")
+        raise UnclearValue("a declared string", "the other value", "convert it, or compare it with a string")
     return is_equal
 
 
@@ -96,7 +96,7 @@ def _are_equal_truths(boolean: Any, other: Any) -> bool:
     if likely is None and (number := read_number(other)) is not None:
         return read_truth(number) is read_truth(boolean)
     if likely is read_truth(boolean):
-        raise UnclearValue("a text", "true or false", 'compare it with its own word: x == "X"')
+        raise UnclearValue("a string", "true or false", 'compare it with its own word: x == "X"')
     return False
 
 
@@ -105,12 +105,12 @@ def _are_equal_readings(left: Any, right: Any, zone: tzinfo) -> bool:
     if one is not None and other is not None:
         if one == other and _may_be_codes(left, right):
             raise UnclearValue(
-                "a text with a leading zero or plus", "the other number", "write decimal(x) or string(x)"
+                "a string with a leading zero or plus", "the other number", "write decimal(x) or string(x)"
             )
         return one == other
     for value, number in ((left, right), (right, left)) if one is not None or other is not None else ():
         if read_number(value) is None and _may_be_number(letters_of(value), number):
-            raise UnclearValue("a text", "the other number", _AS_NUMBER)
+            raise UnclearValue("a string", "the other number", _AS_NUMBER)
     day, other_day = read_day(left), read_day(right)
     if day is not None and other_day is not None:
         is_equal = (
@@ -120,7 +120,7 @@ def _are_equal_readings(left: Any, right: Any, zone: tzinfo) -> bool:
         )
         return is_equal and not any(isinstance(value, str) and _NANOSECONDS.search(value) for value in (left, right))
     if (day or other_day) and readings.resembles_day(letters_of(right if day else left), in_digits=True):
-        raise UnclearValue("a value", "a day", 'read it with its format: date(x, "%d/%m/%Y"), or write string(x)')
+        raise UnclearValue("a value", "a date", 'read it with its format: date(x, "%d/%m/%Y"), or write string(x)')
     return (clock := read_clock(left)) is not None and clock == read_clock(right)
 
 

@@ -59,7 +59,7 @@ def order_keys(values: Sequence[Any], zone: tzinfo, operator: str) -> Sequence[A
         return numbers
     if (days := _read_all(read_day, values)) is not None:
         if are_texts and is_noting_guesses() and not any(map(as_day_or_time, values)):
-            note_guess("texts are ordered as days", 'write date(FIELD, "FORMAT") or string(FIELD)')
+            note_guess("strings are compared as dates", 'write date(FIELD, "FORMAT") or string(FIELD)')
         return [moment_in(day, zone) for day in days] if any(isinstance(day, datetime) for day in days) else days
     if not are_texts:
         return values
@@ -82,7 +82,7 @@ def refuse_unreadable_days(values: Sequence[Any]) -> None:
     """Raises ExpressionError for a text that needs a format to be ordered with the days beside it."""
     if any(isinstance(text, str) and readings.resembles_time(text.strip()) and not read_day(text) for text in values):
         hint = 'read it with its format, such as date(x, "%d.%m.%y"), or give its field the type "date"'
-        raise UnclearValue("a text", "a day", hint)
+        raise UnclearValue("a string", "a date", hint)
 
 
 def _read_all(read: Any, values: Sequence[Any]) -> list[Any] | None:
@@ -98,12 +98,12 @@ def _declared_letters(values: Sequence[str], zone: tzinfo, operator: str) -> lis
     """The letters of `20260115` are behind those of `2026-06-01`, which nobody means."""
     texts = [text.strip() for text in values]
     if any(type(value) is not DeclaredText and as_day_or_time(value) for value in values) and not _begin_alike(texts):
-        raise _no_order(operator, "a day, and a declared text in another form", _AS_DAYS)
+        raise _no_order(operator, "a date, and a declared string in another form", _AS_DAYS)
     if operator[0] in "<>" and not all(isinstance(value, DeclaredText) for value in values):
         with suppress(ExpressionError):
             keys = without_guesses(order_keys, list(map(undeclared, values)), zone, operator)
             if not _is_order_of_letters(dict(zip(texts, keys, strict=True))):
-                meaning = "a declared text is ordered by its letters, and the values have another order"
+                meaning = "a declared string is compared character by character, but the values sort differently"
                 note_guess(meaning, "write decimal(x) or date(x, FORMAT), or string(x) on both sides", is_notice=True)
     return texts
 
@@ -115,7 +115,7 @@ def _schema_letters(values: Sequence[str], zone: tzinfo, operator: str) -> list[
     keys = without_guesses(order_keys, list(map(undeclared, values)), zone, operator)
     pairs = pairwise(key for _, key in sorted(dict(zip(texts, keys, strict=True)).items()))
     if any(one > other or (one == other and not operator.endswith("()")) for one, other in pairs):
-        found = "strings of a schema whose letters have another order than their values"
+        found = "strings of a schema that sort differently as characters and as values"
         raise _no_order(operator, found, "write decimal(x), timestamp(x), date(x, FORMAT) or string(x)")
     return texts
 
@@ -129,7 +129,7 @@ def _check_numbers(texts: Sequence[str], numbers: Sequence[Any], operator: str) 
             found = "numbers that look like times, such as 199912312359 and 20000101, or 11.2025 and 02.2026"
             raise _no_order(operator, found, "read them as times, or write decimal(x) or string(x)")
     if is_noting_guesses() and not _is_order_of_letters(dict(zip(texts, numbers, strict=True))):
-        note_guess("texts are ordered as numbers", "write decimal(FIELD) or string(FIELD)")
+        note_guess("strings are compared as numbers", "write decimal(FIELD) or string(FIELD)")
 
 
 def _check_letters(texts: set[str], number_texts: set[str], operator: str) -> None:
@@ -142,7 +142,7 @@ def _check_letters(texts: set[str], number_texts: set[str], operator: str) -> No
     if times and _is_order_of_years(texts):
         return
     if times == texts or not all(map(str.isidentifier, times)):  # among other codes, SET10 is no September
-        raise _no_order(operator, "days or times that cannot all be read", _AS_DAYS)
+        raise _no_order(operator, "dates or times that cannot all be read", _AS_DAYS)
     numbers = {text: Decimal(text) for text in number_texts}
     others = texts - numbers.keys()
     is_beside_word = numbers and not operator.startswith("sort") and not all(map(_WHOLE_PART.search, others))
@@ -154,10 +154,10 @@ def _check_letters(texts: set[str], number_texts: set[str], operator: str) -> No
         or not _is_order_of_letters(numbers)
         or (len(widths) > 1 and all(map(readings.has_unit, others)))
     ):
-        kind = "texts that have another order as numbers, and not all can be read as numbers"
+        kind = "strings that sort differently as numbers, and not all can be read as numbers"
         raise _no_order(operator, kind, _AS_NUMBERS)
     if is_beside_word:
-        note_guess("a text of digits is ordered by its letters beside a word", _AS_NUMBERS, is_notice=True)
+        note_guess("digits are compared with a word character by character", _AS_NUMBERS, is_notice=True)
 
 
 def _is_order_of_any_days(texts: set[str]) -> bool:

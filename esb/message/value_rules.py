@@ -73,7 +73,7 @@ def _without_layout(element: Any) -> Any:
 
 def key_of(value: Any, decimal_mark: str = "") -> str:
     """The key of a value: 100, 100.0, 1e2 and " 100" all give "100", and "007" stays. No value gives "". A
-    declared text keeps its letters. `decimal_mark` is that of the file that the value was read from."""
+    declared string is unchanged. `decimal_mark` is that of the file that the value was read from."""
     if type(value) is str:
         return _key_of_text(value.strip(), decimal_mark)
     if isinstance(value, str):
@@ -112,7 +112,7 @@ def guessed_key(value: Any, decimal_mark: str = "", place: str = "") -> str:
     """Like `key_of`, for a key that decides something. Records the guess that the text `1.10` is the number 1.1."""
     key = key_of(value, decimal_mark)
     if isinstance(value, str) and key != value and key != value.strip() and not isinstance(value, TimeText):
-        note_guess("a text has the key of a number or a time, such as 1.1 for 1.10", _DECLARE_KEY, place)
+        note_guess("a string has the key of a number or a time, such as 1.1 for 1.10", _DECLARE_KEY, place)
     return key
 
 

@@ -19,20 +19,20 @@ _NAMES: Final = re.compile(r"\.(\w+)")
 
 
 def time_of(value: Any) -> Any:
-    """The `date` or `datetime` of a TimeText that has a day. Any other value is unchanged."""
+    """The `date` or `datetime` of a TimeText that has a date. Any other value is unchanged."""
     return as_day_or_time(value) or value if isinstance(value, TimeText) else value
 
 
 def refuse_misread_numbers(tree: Any, place: str = "body", texts: Collection[str] = ()) -> None:
-    """Raises EncodeError for a text such as 1.250 from a file with a decimal comma, which a receiver with a decimal
+    """Raises EncodeError for a string such as 1.250 from a file with a decimal comma, which a receiver with a decimal
     point takes for a fraction. Its digits alone would be wrong for a code. The fields in `texts` are codes.
-    Such a text from a file with an unclear mark makes a notice."""
+    Such a string from a file with an unclear mark makes a notice."""
     if has_made_thousands() and (path := _find_thousands(tree, texts)) is not None:
         raise misread_number(place + path)
 
 
 def misread_number(place: str, mark: str = ",") -> EncodeError:
-    """The error for a text at this place, from a file with this decimal mark, whose thousands look like a fraction."""
+    """The error for a string at this place from a file with this decimal mark, whose thousands look like a fraction."""
     own, other = ("comma", "point") if mark == "," else ("point", "comma")
     column = next(reversed(_NAMES.findall(place)), "NAME")
     return EncodeError(
@@ -49,7 +49,7 @@ def _find_thousands(tree: Any, texts: Collection[str]) -> str | None:
     if not is_map and not isinstance(tree, (list, tuple)):
         mark = tree.mark if looks_like_fraction(tree) else ""
         if mark == "?":
-            note_guess("a text such as 1.250 is passed on as a fraction, but can be 1250", _DECLARE, is_notice=True)
+            note_guess("a string such as 1.250 is passed on as a fraction, but can be 1250", _DECLARE, is_notice=True)
         return "" if mark == "," else None
     for key, value in tree.items() if is_map else enumerate(tree):
         if type(value) in _WITHOUT_MARK or (isinstance(value, str) and value.count(".") != 1):

@@ -102,7 +102,7 @@ def _check_message(message: Incoming) -> None:
         texts = (message.media_type, message.source_id or "", *message.headers, *map(str, message.headers.values()))
         "".join(texts).encode()
     except TypeError as error:
-        raise TypeError("its media_type, its source_id or the name of a header is not a text") from error
+        raise TypeError("its media_type, its source_id or the name of a header is not a string") from error
     "".join([value for value in message.about.values() if isinstance(value, str)]).encode()
 
 

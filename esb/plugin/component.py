@@ -107,22 +107,22 @@ TRAITS: Final[Mapping[Trait, str]] = {
     "appends": "trusted targets: writes many deliveries at the cost of one, so that each call of its "
     "`deliver_pipelined` gets all that are ready, whatever the `concurrency`",
     "confirms": "trusted targets: like `appends`, unless the target has a `concurrency` of its own",
-    "transactions": "targets: commits each delivery alone, so `esb check` asks for `batch` behind a split",
+    "transactions": "targets: commits each delivery alone, so `esb check` asks for `batch` after a split",
     "accumulates": "targets: the new value of a key may depend on its old one, so a repeated row is not harmless",
     "whole lists": "trusted targets: a list replaces earlier rows, so the rows of a split come as one list. Such a "
     "delivery has the value `list`, and the key of `overwrites` is a `ListKey`",
     "internal": "targets: uses only the store of the bus, so tests run it in place of a double",
-    "delimited": "codecs: reads lines of cells, with the options and defaults of `csv`, so the page shows a bad row as "
-    "fields",
+    "delimited": "codecs: reads lines of cells, with the options and defaults of `csv`, so the web UI shows an invalid "
+    "row as fields",
     "record": "codecs: a body is read as a whole, so a split takes its parts from the tree and never calls `parts`",
-    "texts": "codecs: every value that it reads is a text",
+    "texts": "codecs: every value that it reads is a string",
     "rows": "codecs: the tree that it reads has only the field `rows`. Trusted targets: its `deliver_pipelined` "
-    "also takes repeats, so a split can have `size`",
+    "also takes retries, so a split can have `size`",
     "lists": "codecs: the tree that it reads may be a list without items",
     "elements": "codecs: a tree has one root, and may have attributes",
-    "own days": "codecs: it may write a day otherwise than the text of that day",
-    "own numbers": "codecs: the step `write` gives it numbers in place of copied texts that look like them",
-    "no days": "codecs: it reads a day as a text without a type",
+    "own days": "codecs: it may write a date differently from a string with that date",
+    "own numbers": "codecs: the step `write` gives it numbers in place of copied strings that look like numbers",
+    "no days": "codecs: it reads a date as a string without a type",
     "null cells": "codecs: an empty cell is read as null",
     "inferred columns": "codecs: the header that it writes is taken from the first item",
     "own names": "codecs: the names in its tree are not those of a contract",

@@ -12,7 +12,7 @@ from esb.keys import Key
 
 class StepEffect(Struct, frozen=True, kw_only=True):
     """The effect of a step with given options. The default promises nothing: `esb check` then knows no fields of the
-    body behind the step."""
+    body after the step."""
 
     body: Literal[
         "unknown", "same", "changed", "tree", "mapped", "read", "written", "parts", "reference", "inner", "unwrapped"
@@ -45,7 +45,7 @@ class StepEffect(Struct, frozen=True, kw_only=True):
     needs_fields_for: str = ""
     """The option for which the body must have been read. It may have been written since."""
     needs_headers: bool = False
-    """Beside "unwrapped": the content depends on the headers, so a split behind the step reads the body as a whole."""
+    """With "unwrapped": the content depends on the headers, so a split after the step reads the body as a whole."""
     reads_only_options: bool = False
     """The step reads no XML attribute that its options do not name, so a map before it need not keep the others."""
     contract: str | None = None
@@ -80,7 +80,7 @@ class StepEffect(Struct, frozen=True, kw_only=True):
     after_commit: bool = False
     """The step runs from the store although it is no split, keeps no state and names no target."""
     rows: int = 1
-    """Beside "parts": up to so many items with the same deliveries are stored as one message."""
+    """With "parts": up to this many items with the same deliveries are stored as one message."""
     seals: bool = False
     """The step encrypts or signs the whole body. A plan and a rollback warn when it goes away, as for `protects`."""
 

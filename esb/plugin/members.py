@@ -38,7 +38,7 @@ def _to_number(value: Any) -> int | None:
 
 _TRUTH: Final = Rule("True or False", lambda value: isinstance(value, int), bool)
 _NUMBER: Final = Rule("a number", lambda value: isinstance(value, int | float), _to_number)
-_TEXT: Final = Rule("a text", lambda value: isinstance(value, str))
+_TEXT: Final = Rule("a string", lambda value: isinstance(value, str))
 _METHOD: Final = Rule("a method", callable)
 _KEEPS: Final = Rule("a method", callable, lambda value: lambda codec: False)  # encoding again is always right
 _NAMES: Final = Rule(
@@ -118,13 +118,13 @@ class CodecMembers(_Members, frozen=True, kw_only=True):
     encode_plain: Callable[[Any], bytes] | None = None
     """A faster `encode` for a tree that is `Decoded.plain`."""
     decimal_mark: str = ""
-    """The decimal mark of numbers in the texts that the codec reads; "?" when it is unclear."""
+    """The decimal mark of numbers in the strings that the codec reads; "?" when it is unclear."""
     typed_value: Callable[[Any, FieldType, Sequence[str]], Any] | None = None
     """Converts a value to the type of a `shape`, where options of the codec say how numbers or booleans are spelled.
     The last argument has the contract's formats of a date. Raises ValueError."""
     with_texts: Callable[[Callable[[Iterable[str]], bool]], Any] | None = None
-    """A codec that keeps the letters of declared texts, in a format that would read `+49` as a number. The argument
-    tells whether the value at a path of names is such a text."""
+    """A codec that keeps the characters of declared strings, in a format that would read `+49` as a number. The
+    argument tells whether the value at a path of names is such a string."""
     columns: Collection[str] = ()
     """The fields that the codec writes. `esb explain` names the columns that a map never sets."""
     encoding: str | None = None
@@ -174,7 +174,7 @@ class StepMembers(_Members, frozen=True, kw_only=True):
     apply_with_version: Callable[[Message, Callable[[Version], None]], Sequence[Message]] | None = None
     """Is called in place of `apply`, with a function to which it gives the version of the message."""
     for_rows: Callable[[Message, Callable[[], Message]], tuple[Callable[[Any], Any], Message] | None] | None = None
-    """A trusted step without effects, behind a split with `size`. It gets a message that stands for many rows, and a
+    """A trusted step without effects, after a split with `size`. It gets a message that stands for many rows, and a
     function that makes the message of the current row. It returns a function from the body of a row to its new body,
     and the message that stands for the results; or None if it must see each message."""
     fields_read: Callable[[], Iterable[str]] | None = None
@@ -210,7 +210,7 @@ class StepMembers(_Members, frozen=True, kw_only=True):
 
 
 class FoldMembers(_Members, frozen=True, kw_only=True):
-    """The optional members of an opened `Fold`, beside the members of any step."""
+    """The optional members of an opened `Fold`, besides the members of any step."""
 
     needs_only_last: bool = False
     """`Fold.body` uses only the last item, so the others are not read."""

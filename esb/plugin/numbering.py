@@ -40,7 +40,7 @@ class Numbering(Struct, frozen=True, kw_only=True):
     media_type: str
     """The media type of bodies that can have the mark."""
     mark: bytes
-    """A text that each body has which lacks a number."""
+    """Bytes that occur in every body that lacks a number."""
     counters: Callable[[bytes], Sequence[str]]
     """Returns the name of a counter for each number that a body lacks."""
     insert: Callable[[bytes, Sequence[int]], bytes]

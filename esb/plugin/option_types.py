@@ -200,7 +200,7 @@ class QuotedText(Expression):
 
 
 class Template(str):
-    """A text with `{CEL}` in it. A target gets its value in `delivery.values` under the option's name."""
+    """A string with `{CEL}` in it. A target gets its value in `delivery.values` under the option's name."""
 
     __slots__ = ()
 
@@ -257,7 +257,7 @@ class ChoiceTemplate(Template):
 
 
 class NumberTemplate(Template):
-    """A whole number, or a template that gives one."""
+    """An integer, or a template that gives one."""
 
     __slots__ = ()
 
@@ -345,7 +345,7 @@ class Encoding(str):
 
 
 class DateFormat(str):
-    """A format for writing days and times, as in `formatDate`: `"%d.%m.%Y"`. It is checked with the configuration."""
+    """A format for writing dates and times, as in `formatDate`: `"%d.%m.%Y"`. It is checked with the configuration."""
 
     __slots__ = ()
 
@@ -363,7 +363,7 @@ _TEXT_TYPES: Final = (Expression, *QUOTING, Secret, DateFormat)
 def _whole_number(value: object) -> int:
     if type(value) is int or (isinstance(value, str) and value.isdecimal()):
         return int(value)
-    raise ValueError('not a whole number; write for example 5, or a template such as "{body.number}"')
+    raise ValueError('not an integer; write for example 5, or a template such as "{body.number}"')
 
 
 def decode_option(kind: type, value: Any) -> Any:

@@ -88,7 +88,7 @@ def check_options(options: AnyOfOptions) -> None:
         reason = (
             f"{unknown[0]} is not in any_of"
             if unknown
-            else ('weights must be whole numbers from 1, and need by = "weight"')
+            else ('weights must be integers of at least 1, and need by = "weight"')
         )
         raise OptionError("weights", reason, 'write by = "weight", weights = { erp1 = 3 }', code="E363")
     if set(options.shares) - set(options.members) or by.startswith("share:") != bool(options.shares):

@@ -46,7 +46,7 @@ _write_json_text: Final = msgspec.json.Encoder(decimal_format="number", enc_hook
 
 def _whole(value: Any) -> int:
     if type(value) is not int:
-        raise TypeError("it is no whole number")
+        raise TypeError("it is not an integer")
     return value
 
 
@@ -175,7 +175,7 @@ def _read_bits(value: Any, parameters: Parameters) -> str:
 
 def _write_bits(value: Any, _: Parameters) -> bytes:
     if not isinstance(value, str) or value.strip("01"):
-        raise ValueError("it is no text of 0 and 1")
+        raise ValueError("it is not a string of 0 and 1")
     return int(value, 2).to_bytes((len(value) + 7) // 8, "little")
 
 

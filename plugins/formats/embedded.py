@@ -29,7 +29,7 @@ def _read(codec: Codec, document: Any, function: str) -> Any:
     if document is None:
         return None
     if not isinstance(document, (str, bytes)):
-        raise MessageError(f"{function}() takes a text or bytes", code="M254")
+        raise MessageError(f"{function}() takes a string or bytes", code="M254")
     body = document.strip().encode("utf-8", "surrogatepass") if isinstance(document, str) else document
     return codec.decode(body).tree if body else None
 

@@ -57,7 +57,7 @@ class ValueForms:
         try:
             return base64.b64decode(value, validate=True)
         except ValueError:
-            raise EncodeError("bytes or Base64 belong here, not this text", code="M389", place=place) from None
+            raise EncodeError("bytes or Base64 belong here, not this string", code="M389", place=place) from None
 
 
 def read_empty_record(rule: FormatRule) -> Decoded:

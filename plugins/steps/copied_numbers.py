@@ -60,7 +60,7 @@ class CopiedNumbers:
         source = message.format or message.mapped_from
         changes = [self._changes(row, source) if isinstance(row, Mapping) else {} for row in listed]
         for name in {name: None for change in changes for name in change}:
-            self._note("a copied text that looks like a number is written as one", _REMEDY, f"column {name}")
+            self._note("a copied string that looks like a number is written as one", _REMEDY, f"column {name}")
         if not any(changes):
             return tree
         return {"rows": [{**row, **change} if change else row for row, change in zip(listed, changes, strict=True)]}
@@ -73,11 +73,11 @@ class CopiedNumbers:
             if is_copy and name not in self._texts and (number := self._number(text, name, source)) is not None:
                 changes[name] = number
                 if _was_text(text, source):
-                    meaning = "a value that its sender calls a text is written as a number, such as 1.10"
+                    meaning = "a value that its sender calls a string is written as a number, such as 1.10"
                     self._note(meaning, f"for column {name:.80}, {_REMEDY}", is_notice=True)
             elif type(text) is SchemaText and name not in self._texts and self._mark != "." and _FRACTION(text):
                 note_guess(
-                    "a string of a schema that looks like an amount is written as a text", _DECLARE, is_notice=True
+                    "a string of a schema that looks like an amount is written as a string", _DECLARE, is_notice=True
                 )
         return changes
 
@@ -91,7 +91,9 @@ class CopiedNumbers:
         if mark == "?":
             if _UNCLEAR.fullmatch(text):
                 remedy = 'write decimal = "," or "." at the read'
-                self._note("a text that can have thousands or a fraction is written as it is", remedy, f"column {name}")
+                self._note(
+                    "a string that can have thousands or a fraction is written as it is", remedy, f"column {name}"
+                )
                 return None
             mark = max(",.", key=text.rfind)
         if mark == self._mark or (self._mark is None and source == "xlsx"):
@@ -108,6 +110,6 @@ class CopiedNumbers:
         if not self._mark or not (is_grouped or _AMOUNT.fullmatch(text)):
             return None
         if not is_marked:
-            meaning = "a copied text such as +1.25 or 0001.10 is taken for an amount, and gets the decimal mark"
+            meaning = "a copied string such as +1.25 or 0001.10 is taken for an amount, and gets the decimal mark"
             self._note(meaning, f"for column {name:.80}, {_REMEDY}", is_notice=True)
         return text.replace(".", self._mark)

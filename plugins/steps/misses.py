@@ -20,7 +20,7 @@ class MissOptions(Protocol):
 
 def check_miss(options: MissOptions) -> None:
     if options.default is not None and options.miss != "error":
-        raise OptionError("default", "miss has no effect beside default", "remove one of them")
+        raise OptionError("default", "miss has no effect if default is set", "remove one of them")
 
 
 def resolve_miss(options: MissOptions, error: MissingField, columns: Collection[str] = ()) -> Any:

@@ -147,7 +147,7 @@ def header_text(name: str, value: Any) -> str:
     if not isinstance(value, str):
         type_name = "null" if value is None else f"a {type(value).__name__}"
         raise MessageError(
-            f"{place} must be a text, and this is {type_name}; write string(...)", code="M285", place=place
+            f"{place} must be a string, and this is {type_name}; write string(...)", code="M285", place=place
         )
     refuse_misread_numbers(value, place)
     if any(mark in value for mark in "\r\n\0"):  # it would inject another header

@@ -22,7 +22,7 @@ def test_a_valid_configuration_has_no_problems() -> None:
 
 def test_a_format_version_in_quotes_is_named_as_a_text() -> None:
     assert lint_messages((BEGIN + ROUTE).replace("esb = 1", 'esb = "1"')) == [
-        '1:7 E106 the format version is a number without quotes, not the text "1"; write esb = 2'
+        '1:7 E106 the format version is a number without quotes, not the string "1"; write esb = 2'
     ]
 
 
@@ -34,7 +34,7 @@ def test_all_faults_are_reported_at_once_by_place() -> None:
         '3:2 E110 unknown section or key "defaluts"; did you mean "defaults"?',
         '5:8 E114 "Plant 1" cannot be a name; names are a-z 0-9 _ -, at most 48, and begin with a-z or 0-9',
         '6:9 E112 "drain" is wrong: a duration needs its unit; write "30s"',
-        '7:10 E112 "budget" must be a whole number, not a string; write budget = 12',
+        '7:10 E112 "budget" must be an integer, not a string; write budget = 12',
         '11:1 E168 route "orders": owner is missing; write owner = "team@example.org" here or under [defaults]',
     ]
 
@@ -70,7 +70,7 @@ SETTINGS = {
     'outbox = { rows = "many", sice = "5MB" }': 'unknown key "sice"; did you mean "size"?',
     'step_timout = "1s"': 'unknown key "step_timout"; did you mean "step_timeout"?',
     'outbox = { size = 5 }': '"size" is wrong: a size needs its unit; write "5B"',
-    "name = 5": '"name" must be a string, not a whole number; write name = "5"',
+    "name = 5": '"name" must be a string, not an integer; write name = "5"',
 }  # fmt: skip
 
 

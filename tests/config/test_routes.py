@@ -40,9 +40,9 @@ UNKNOWN = {
     '[target.x]\nhttp = "POST http://x/"\nconcurency = 2': (
         '6:1 E110 target "x": unknown key "concurency"; did you mean "concurrency"?'
     ),
-    '[target.x]\nhttp = 5': '5:8 E112 target "x": "http" must be a string, not a whole number; write http = "5"',
+    '[target.x]\nhttp = 5': '5:8 E112 target "x": "http" must be a string, not an integer; write http = "5"',
     '[target.x]\nhttp = "POST http://x/"\nheaders = { a = 1, b = 2 }': (
-        '6:17 E112 target "x": "a" must be a string, not a whole number; write a = "1"'
+        '6:17 E112 target "x": "a" must be a string, not an integer; write a = "1"'
     ),
     '[target.x]\nhttp = "POST http://x/"\nheaders = { Authorization = "Bearer abc" }': (
         '6:29 E172 target "x": the configuration contains a secret; move it to an [auth.NAME], with a reference to the secret'
@@ -134,7 +134,7 @@ def test_a_limit_has_a_short_and_a_long_form() -> None:
     assert limit('{ rate = "300/m", burst = 100 }') == (Rate(300, 60), 100)
     assert errors(BEGIN + "limit = 50\n") == ['7:9 E112 target "erp": a rate needs its time; write "50/s"']
     assert errors(BEGIN + 'limit = { rate = "5", burst = 0 }\n') == [
-        '7:31 E112 target "erp": burst must be a whole number from 1; write burst = 100'
+        '7:31 E112 target "erp": burst must be an integer of at least 1; write burst = 100'
     ]
     assert errors(BEGIN + "limit = { burst = 2, rte = 1 }\n") == [
         '7:22 E110 target "erp": unknown key "rte"; did you mean "rate"?'
@@ -154,7 +154,7 @@ def test_a_route_has_one_source_or_several_and_may_be_handed_messages() -> None:
 SOURCES = {
     'from = "in"': '8:8 E112 route "a": from must be { ... }; write from = { file = "in" }',
     'from = { route = "b" }': '8:18 E112 route "a": route must be true; write from = { route = true }',
-    'from = { route = true, every = "5s" }': '8:24 E110 route "a": unknown key "every"; beside route = true only reply',
+    'from = { route = true, every = "5s" }': '8:24 E110 route "a": unknown key "every"; route = true can be combined only',
     'from = { fiel = "in" }': '8:10 E203 route "a": no source named "fiel"; did you mean "file"?',
     'from = { topic = "GET http://x/" }': '8:18 E600 route "a": "GET http://x/" is not a valid topic name; write words with dots',
     'from = { file = "in", name = "x" }': '8:23 E604 route "a": a file source cannot have a name; remove name',
@@ -313,7 +313,7 @@ ROUTES = {
     'to = "erp"\nmatch = "al"': '10:9 E113 route "a": "match" cannot be "al"; did you mean "all"?',
     'to = "erp"\nonce = 5': '10:8 E112 route "a": "once" must be a string; write once = "5"',
     'to = "erp"\nonce = "{body.x"': '10:9 E226 route "a": a { without its }',
-    'to = "erp"\nkeys = { order = 5 }': '10:8 E112 route "a": keys must be { NAME = TEXT, ... }',
+    'to = "erp"\nkeys = { order = 5 }': '10:8 E112 route "a": keys must be { NAME = STRING, ... }',
     'to = "erp"\nkeys = { order = "{bdy}" }': '10:20 E221 route "a": there is no variable "bdy"',
     'to = "erp"\nretain = "7d"': '10:10 E112 route "a": retain must be { ... }; write retain = { body = "7d"',
     'to = "erp"\nretain = { bdy = "7d" }': '10:12 E110 route "a": unknown key "bdy"; did you mean "body"?',

@@ -63,7 +63,7 @@ FAULTS = {
     'template = "partnr"': '16:12 E272 route "acme": no template named "partnr"; did you mean "partner"?',
     "with = {}": '16:1 E272 route "acme": with needs a template; write template = "NAME"',
     'template = "partner"': '15:8 E111 route "acme": "name" is missing; add name = ...',
-    'template = "partner"\nwith = { name = 5 }': '17:17 E112 route "acme": "name" must be a string, not a whole number; write name '
+    'template = "partner"\nwith = { name = 5 }': '17:17 E112 route "acme": "name" must be a string, not an integer; write name '
     '= "5"',
     'template = "partner"\nwith = { name = "a", setled = "5s" }': '17:22 E110 route "acme": unknown key "setled"; did you '
     'mean "settled"?',

@@ -138,7 +138,7 @@ def test_a_dry_run_says_which_parts_fail_and_why(tmp_path: Path) -> None:
     code, output = dry_run(tmp_path, "day\n14.03.2026\n15.03.2026\n2026-03-16\n")
     assert code == 1
     assert "=> 2 parts quarantined; the first reason is:" in output
-    assert '"14.03.2026" is no date of the form' in output
+    assert '"14.03.2026" is not a date of the form' in output
     assert "-> out" in output
 
 

@@ -64,7 +64,7 @@ CHANGES = [
     Change(
         "4711.0 can be the ID 4711 or not, and a wrong ID cannot be taken back; the refusal names both remedies",
         route="^esb = 2.*padLeft",
-        now=r"^quarantined .*whole number with \.0",
+        now=r"^quarantined .*integer with \.0",
     ),
     Change(
         "an order was refused although the values have one reading, or all their readings agree",
@@ -82,7 +82,7 @@ CHANGES = [
     Change(
         "the strings of a schema were ordered by their letters, so 10.00 came before 9.00; the refusal names the remedy",
         route=f"^esb = 2; csv, shape of text.*{ORDER}",
-        now="^quarantined .* got (strings of a schema|days or times|texts that have another order|a day, and)",
+        now="^quarantined .* got (strings of a schema|dates or times|strings that sort differently|a date, and)",
     ),
     Change(
         "one day in two spellings was unequal to itself if a schema declared it as a string",

@@ -61,7 +61,7 @@ def test_the_size_of_an_object_is_listed_in_the_text_too(tmp_path: Path) -> None
 
 def test_two_texts_that_are_ordered_as_days_are_listed(tmp_path: Path) -> None:
     [(_, text)] = guesses(tmp_path, "body.a < body.b", '"json"', '{"a": "15.01.2026", "b": "02.02.2026"}')
-    assert text.startswith("texts are ordered as days; write date(body.a, ")
+    assert text.startswith("strings are compared as dates; write date(body.a, ")
 
 
 def test_plain_forms_and_declared_lists_need_no_guess(tmp_path: Path) -> None:

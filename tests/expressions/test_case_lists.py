@@ -53,7 +53,7 @@ def test_any_other_error_stops_and_names_its_case() -> None:
 
 
 def test_a_case_that_gives_no_boolean_is_an_error() -> None:
-    with pytest.raises(ExpressionError, match="body.n is a whole number, where true or false is wanted") as caught:
+    with pytest.raises(ExpressionError, match="body.n is an integer, where true or false is wanted") as caught:
         choose(["body.n"], {"n": 1})
     assert caught.value.code == "M253"
 

@@ -69,7 +69,7 @@ def test_an_unambiguous_value_is_cleansed(text: str, result: Any) -> None:
     ("text", "code", "output"),
     [
         ("date('02/03/2026', ['%d/%m/%Y', '%m/%d/%Y'])", "M259", "another date by each"),
-        ("date('2026', ['%d.%m.%Y', '%Y-%m-%d'])", "M259", "no date of the forms"),
+        ("date('2026', ['%d.%m.%Y', '%Y-%m-%d'])", "M259", "not a date of the forms"),
         ("decimal('1.23', ',')", "M259", 'with "," before'),
         ("decimal('1.234.56', ',')", "M259", 'with "," before'),
         ("decimal('1,234,567', ',')", "M259", 'with "," before'),

@@ -92,7 +92,7 @@ def test_a_refusal_in_a_case_is_an_error_and_not_false(texts):
 
 
 def test_a_refusal_names_its_comparison():
-    with pytest.raises(ExpressionError, match="^body.a == true: a text resembles"):
+    with pytest.raises(ExpressionError, match="^body.a == true: a string resembles"):
         NEW.compile("body.b > 0 && body.a == true").evaluate({"body": {"a": "X", "b": 1}})
 
 

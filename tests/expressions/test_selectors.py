@@ -127,7 +127,7 @@ def test_a_value_is_read_with_the_decimal_mark_of_its_file() -> None:
 
 
 def test_a_value_that_is_also_a_variable_is_refused_with_both_spellings() -> None:
-    with pytest.raises(ExpressionProblems, match=r'write "s" for the text, or \(s\)'):
+    with pytest.raises(ExpressionProblems, match=r'write "s" for the string, or \(s\)'):
         value('["A"].map(s, body.Order[id=s])')
 
 

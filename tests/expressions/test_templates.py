@@ -145,7 +145,7 @@ def test_the_offsets_of_findings_count_in_the_whole_text(text: str, code: str, o
 def test_a_map_in_a_text_without_braces_of_its_own_is_reported() -> None:
     with pytest.raises(ExpressionProblems) as error:
         COMPILE('{"name": body.name}')
-    assert error.value.findings[0].hint == 'a map in a text has braces of its own: { {"a": 1} }'
+    assert error.value.findings[0].hint == 'a map in a template needs its own braces: { {"a": 1} }'
 
 
 def test_every_placeholder_is_checked() -> None:

@@ -147,7 +147,7 @@ def _check_value(item: Parameter, value: Any) -> Any:
     kind = str(item.schema["type"])
     if kind == "integer" and item.place == "query":
         if not re.fullmatch(r"-?\d{1,18}", str(value), re.ASCII):
-            raise BadRequest(f"{item.name} must be a whole number")
+            raise BadRequest(f"{item.name} must be an integer")
         return int(value)
     if not isinstance(value, _TYPES.get(kind, object)):
         raise BadRequest(f"{item.name} must be a {kind}")
@@ -155,7 +155,7 @@ def _check_value(item: Parameter, value: Any) -> Any:
     inner = item.schema.get("items") or item.schema.get("additionalProperties")
     parts = content if kind == "array" else content.values() if kind == "object" else ()
     if inner and inner["type"] == "string" and not all(isinstance(part, str) for part in parts):
-        raise BadRequest(f"{item.name} must contain only texts")
+        raise BadRequest(f"{item.name} must contain only strings")
     if "enum" in item.schema and value not in item.schema["enum"]:
         raise NotFound(f"{item.name} must be one of {', '.join(item.schema['enum'])}")
     if item.schema.get("format") == "byte" and (len(content) % 4 or not _BASE64.fullmatch(content)):

@@ -241,9 +241,9 @@ def _compare_order(old: ExpandedSchema, new: ExpandedSchema) -> Iterator[Change]
 
 
 _TYPE_NAMES: Final = {
-    "string": "a text",
+    "string": "a string",
     "number": "a number",
-    "integer": "a whole number",
+    "integer": "an integer",
     "boolean": "true or false",
     "object": "a map",
     "array": "a list",
@@ -263,7 +263,7 @@ def _describe_value(schema: ExpandedSchema) -> str:
 def _describe_types(types: frozenset[str]) -> str:
     """The types in words, without the types that a wider type includes."""
     if types >= set(_JSON_TYPES) or "text" in types:
-        return "a text" if "text" in types else "anything"
+        return "a string" if "text" in types else "anything"
     named = types - {"integer"} if "number" in types else types
     named = named.difference(_TEXT_FORMATS) if "string" in named else named
     words = [text for name, text in _TYPE_NAMES.items() if name in named] + sorted(named - _TYPE_NAMES.keys())

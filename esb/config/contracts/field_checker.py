@@ -88,7 +88,7 @@ def _explain_type(field: Field, value: Any, *, is_cell: bool) -> str:
         hint = '; a date cell of a workbook needs "%Y-%m-%d" in format' if is_date_cell else ""
         return f"is not a {spec.type} of the form {forms}{hint}"
     if is_cell and spec.type == "text" and type(value) in (int, Decimal):
-        return 'is not a text; a number cell of a workbook needs "text" in types of the read'
+        return 'is not a string; a number cell of a workbook needs "text" in types of the read'
     return f"is not {_TYPE_NAMES[spec.type or 'text']}"
 
 
@@ -113,8 +113,8 @@ def _format_values(values: tuple[Any, ...]) -> str:
 
 
 _TYPE_NAMES: Final = {
-    "text": "a text",
-    "int": "a whole number",
+    "text": "a string",
+    "int": "an integer",
     "decimal": "a number",
     "boolean": "true or false",
     "date": "a date (2027-03-31)",

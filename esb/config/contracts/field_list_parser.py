@@ -47,7 +47,7 @@ def find_void_settings(field_list: FieldList, places: Sequence[Place]) -> Iterat
 
 def _void_in_line(spec: FieldSpec, place: Place) -> Iterator[Finding]:
     if spec.enum and spec.lookup:
-        yield (*place, "enum"), "enum does not apply beside lookup", "put its values into the code list"
+        yield (*place, "enum"), "enum cannot be combined with lookup", "put its values into the code list"
     if spec.format and spec.type not in ("date", "timestamp"):
         yield (*place, "format"), "format applies only to dates", 'add type = "date" or "timestamp", or use pattern'
     for form in [spec.format] if isinstance(spec.format, str) else spec.format:
@@ -195,7 +195,7 @@ class FieldListParser:
             compile_pattern(text)  # without the anchors, so that the error shows the pattern of the file
             return compile_pattern(f"^(?:{text})$")
         except ExpressionError as error:
-            self._report(place, str(error), "the syntax is RE2, and the pattern must match the whole text")
+            self._report(place, str(error), "the syntax is RE2, and the pattern must match the whole string")
             return None
 
     def _allowed_values(self, spec: FieldSpec, place: Place) -> frozenset[Any] | None:

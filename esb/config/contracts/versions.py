@@ -62,7 +62,7 @@ def read_version_policy(file: Path, names: Sequence[str]) -> tuple[VersionPolicy
             diagnostics.add(("version", version), "E371", message, suggest_name(version, versions), key=True)
     for version, spec in () if policy is None else policy.version.items():
         if spec.sunset and spec.deprecated and spec.sunset < spec.deprecated:
-            hint = f"write a day from {spec.deprecated} on"
+            hint = f"write a date from {spec.deprecated} on"
             diagnostics.add(("version", version, "sunset"), "E371", "sunset is before deprecated", hint)
     if policy is None or diagnostics.problems:
         raise ConfigError(diagnostics.sorted())

@@ -362,7 +362,7 @@ class BodyFlow:
         if not paths or any("rows" in path.keys[:2] for path in paths):
             return
         known, reason = self._fields.fields_of_contract(name), "before a split the body has only the field rows"
-        hint = 'move the check behind { split = "rows" }, or begin its lines with "rows."'
+        hint = 'move the check after { split = "rows" }, or begin its lines with "rows."'
         if known is not None and (known.shape.closed or any(one.least for one in known.shape.fields().values())):
             self._diagnostics.warn(where, "W359", f"{self._prefix}every message breaks {name}: {reason}", hint)
         else:

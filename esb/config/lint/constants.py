@@ -32,9 +32,9 @@ def check_calculated(program: Program, place: Place, diagnostics: Diagnostics, f
     text = program.text.strip()
     if number := _as_number(text, program):
         kind = "number" if isinstance(program.tree, Constant) else "calculation"
-        hint = f'write {{ text = "{text}" }} for the text, or {number} for the {kind}'
+        hint = f'write {{ text = "{text}" }} for the string, or {number} for the {kind}'
         is_strict = format.applies("calculated_constant")
-        message = f"{message_prefix(place)}{text} {'can be a text or' if is_strict else 'is read as'} a {kind}"
+        message = f"{message_prefix(place)}{text} {'can be a string or' if is_strict else 'is read as'} a {kind}"
         diagnostics.report(place, "E430" if is_strict else "W430", message, hint)
 
 

@@ -65,7 +65,7 @@ def joined_texts(tree: Any, keys: Keys, rules: TreeRules) -> Iterator[Advice]:
         text = getattr(node.arguments[-1] if function and node.arguments else node, "value", None)
         if type(text) is str and (hint := rules.joined_text(place, function, text)):
             message = (
-                f"{'.'.join(place)} gets one text, whose separators are written as escapes, and not its components"
+                f"{'.'.join(place)} gets one string, whose separators are written as escapes, and not its components"
             )
             yield Advice("W751", message, hint, node.start)
 
@@ -99,5 +99,5 @@ def compared_texts(tree: Any, rules: TreeRules) -> Iterator[Advice]:
             for node, keys in _results(other, (field.operand.field, field.field)):
                 text = node.value if isinstance(node, Constant) else None
                 if type(text) is str and (hint := rules.joined_text(keys, "==", text)):
-                    message = f"{'.'.join(keys)} has its parts by number, and is never equal to this text"
+                    message = f"{'.'.join(keys)} has its parts by number, and is never equal to this string"
                     yield Advice("W751", message, hint, node.start)

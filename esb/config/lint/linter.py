@@ -302,7 +302,7 @@ class Linter:
         if _UNBRACED_EXPRESSION.fullmatch(text):
             self._report_constant(text, place)
         elif _MAP_IN_TWO_BRACES.fullmatch(text):
-            message = f"{message_prefix(place)}{place[-1]} is the same text for every message"
+            message = f"{message_prefix(place)}{place[-1]} is the same string for every message"
             self._diagnostics.warn(place, "W821", message, "for a map put a space between the braces: { {...} }")
 
     def _report_constant(self, text: str, place: Place) -> None:

@@ -34,7 +34,7 @@ def _findings(program: Program, node: Any, *, is_rounded: bool = False) -> Itera
                 divisor = ("({})" if isinstance(right, Call) else "{}").format(source_text(right, program.text))
                 exact = f"decimal({source_text(left, program.text)}) / {divisor}"
                 message = f"{source_text(node, program.text)} drops the remainder"
-                hint = f"write {exact}, or floor({exact}) for a whole number"
+                hint = f"write {exact}, or floor({exact}) for an integer"
                 yield Finding(node.start, node.end - node.start, "W441", message, hint, "warning")
         case Macro(name="default", operand=Call() as calculation):
             if len(fields := list(dict.fromkeys(_operand_fields(calculation, program.text)))) > 1:

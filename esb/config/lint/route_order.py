@@ -91,7 +91,7 @@ def _check_turns(graph: RouteGraph, route: RouteSpec, diagnostics: Diagnostics) 
             name = f"{step.component.name} of route {here.name}"
             if step.effect.body == "same":
                 message = f"{prefix}{name} waits for later messages, which order_by holds back"
-                diagnostics.add(place, "E784", message, "write order_by in a route behind that step")
+                diagnostics.add(place, "E784", message, "write order_by in a route after that step")
             elif here is route:
                 message = f"{prefix}order_by ends at {name}"
                 diagnostics.warn(place, "W785", message, "send its result to another route with order_by")
@@ -105,7 +105,7 @@ def _check_times(config: Config, route: RouteSpec, diagnostics: Diagnostics) -> 
         if to.route is None or timing is None:
             continue
         if ordered := next(filter(has_order, graph.reached([to.route])), None):
-            message = f'route "{route.name}": {timing.component.name} has no effect behind the order_by'
+            message = f'route "{route.name}": {timing.component.name} has no effect after the order_by'
             diagnostics.add(to.place, "E784", f"{message} of route {ordered.name}", "move it to that route")
 
 

@@ -115,5 +115,5 @@ class SecretNames:
         if (place, name) not in self._reported:
             self._reported.add((place, name))
             reference = f"secret:{name} in {file}" if file else f"secret:{name}"
-            message = f"{message_prefix(place)}{reference} is used as these letters, not as the secret"
+            message = f"{message_prefix(place)}{reference} is used literally, not as the secret"
             self._diagnostics.report(place, "E530" if is_error else "W530", message, hint)

@@ -81,7 +81,7 @@ def written_in_two_forms(name: str) -> Advice:
 
 def written_as_text(column: str) -> Advice:
     """The warning for a column with such an amount, in a format with numbers of its own."""
-    message = f"the shape declares the amount in {column} as a string, so it is written as a text with a decimal point"
+    message = f"the shape declares the amount in {column} as a string, so it stays a string with a decimal point"
     return Advice("W443", message, 'write decimal(x) or string(x), or give it the type "decimal" or "text" in types')
 
 

@@ -58,8 +58,8 @@ def _writes_own_days(route: RouteSpec, config: Config) -> bool:
 
 
 def _day_in_format_2(node: Any) -> Advice:
-    message = "this day is written as the text 2026-12-24; in format 2 the writer spells it as its format does"
-    return Advice("W451", message, "formatDate(day, FORMAT) gives the same text in both formats", node.start)
+    message = "this date is written as the string 2026-12-24; in format 2 the writer spells it as its format does"
+    return Advice("W451", message, "formatDate(x, FORMAT) gives the same string in both formats", node.start)
 
 
 def doubts_about(program: Program, config: Config, bodies: Sequence[BodyState] = ()) -> Iterator[Advice]:
@@ -103,7 +103,7 @@ class Operators:
         hint = f"write decimal({one}) + decimal({other}) to add them, or string({one}) + string({other}) to join them"
         if self._config.format == 1:
             yield Advice(
-                "W400", "+ joins these texts, also when they are numbers: 100 and 19 give 10019", hint, node.start
+                "W400", "+ joins these strings, even if they are numbers: 100 and 19 give 10019", hint, node.start
             )
         else:
             yield Advice("E400", "+ of two fields has two meanings: 100 and 19 give 119 or 10019", hint, node.start)
@@ -158,14 +158,14 @@ class Operators:
             return
         one, other = (source_text(side, self._text) for side in node.arguments)
         if all(_is_field(side) or _is_number_text(side) for side in node.arguments):
-            hint = f"write decimal({one}) {node.name} decimal({other}), or string() for letters; {_TO_FORMAT_2}"
-            message = f"{node.name} compares these texts by their letters: 1000.00 is less than 500.00"
+            hint = f"write decimal({one}) {node.name} decimal({other}), or string() for characters; {_TO_FORMAT_2}"
+            message = f"{node.name} compares these strings character by character: 1000.00 is less than 500.00"
             yield Advice("W400", message, hint, node.start)
         elif _is_field(lower) and not self._is_guarded(lower):
             field = source_text(lower, self._text)
             hint = f'write {field} != "" && ..., {_TO_FORMAT_2}'
             yield Advice(
-                "W400", f"an empty {field} comes before every other text, so this is true for it", hint, node.start
+                "W400", f"an empty {field} comes before every other string, so this is true for it", hint, node.start
             )
 
     def _is_guarded(self, field: Any) -> bool:

@@ -20,7 +20,7 @@ def check_split_reach(config: Config, route: RouteSpec, diagnostics: Diagnostics
         diagnostics.warn((*split.place, "if"), "W952", message, "to choose rows, put the condition in a case")
     elif _asks_for_any_part(split, path) and not _expects_whole_messages(config, route):
         message = f"{prefix}a message with an empty list is not dropped, but continues whole"
-        hint = "remove if to send nothing, or ask for has(part.index) behind the split"
+        hint = "remove if to send nothing, or test has(part.index) after the split"
         diagnostics.warn((*split.place, "if"), "W952", message, hint)
     for name, text in split.options.carry.items() if is_streamed(route) else ():
         if path.startswith(f"{text.strip()}."):

@@ -58,7 +58,7 @@ def _size_advice(
     is_field = len(names) > 2 and is_position(names[-1]) and not is_position(names[-2])
     repetition = rules.repetition(*names[-2:]) if is_field and rules.repetition is not None else ""
     if is_element or repetition == "texts" or (repetition == "values" and is_length(compared)):
-        message = f"size({text}) can count the characters of a single text, but repetitions when the field repeats"
+        message = f"size({text}) can count the characters of a single string, but repetitions when the field repeats"
         yield Advice("W752", message, size_hint(text), node.start)
 
 
@@ -67,7 +67,7 @@ def _text_or_list_advice(node: Call, names: Names) -> Advice:
     call = "reverse()" if function == "reverse" else "indexOf(...)"
     is_refused = function == "reverse" and is_new(node) and not is_list_of(*names[-2:])
     hint = letters_hint(text, call)
-    message = f"{function}() may mean the letters of {text}, or its repetitions"
+    message = f"{function}() may mean the characters of {text}, or its repetitions"
     return Advice("E440" if is_refused else "W752", message, hint, node.start)
 
 

@@ -70,7 +70,7 @@ def _check_read(
         message = (
             f"{message_prefix(read.place)}{columns} can be taken for thousands, so a code such as {code} is refused"
         )
-        hint = f'write types = {{ {untyped[-1] or "NAME"} = "text" }} for codes and texts, and "decimal" for numbers'
+        hint = f'write types = {{ {untyped[-1] or "NAME"} = "text" }} for codes and words, and "decimal" for numbers'
         hint += "" if named else "; for a file of only numbers, list its columns too"
         if doubt:
             message, hint = f"{message_prefix(read.place)}in {columns} {doubt[0]}", doubt[1]

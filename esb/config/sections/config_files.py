@@ -35,7 +35,7 @@ _NO_COMPONENTS: ComponentNames = {}
 def describe_wrong_format(version: Any) -> str:
     """The error for a value of `esb` that is not the format version."""
     if isinstance(version, str):
-        return f'the format version is a number without quotes, not the text "{version[:40]}"'
+        return f'the format version is a number without quotes, not the string "{version[:40]}"'
     return f"this esb reads the formats {' and '.join(map(str, FORMATS))}, not {version}"
 
 

@@ -269,8 +269,8 @@ class ExpressionChecker:
         is_strict, key = self._format.applies("field_named_text"), format_key(str(place[-1]))
         field = f"""{key}.'["text"]'""" if _is_in_map(place) else format_key(f"{place[-1]}.text")
         quoted = format_value(json.dumps(text, ensure_ascii=False))
-        hint = f"write {field} = {format_value(text)} for a field text, or {key} = {quoted} for the text"
-        found = "can be a text, or the expression of a field text" if is_strict else "is sent as a text"
+        hint = f"write {field} = {format_value(text)} for a field named text, or {key} = {quoted} for the string"
+        found = "can be a string, or the expression of a field named text" if is_strict else "is sent as a string"
         self._diagnostics.report(
             (*place, "text"), "E431" if is_strict else "W431", f"{message_prefix(place)}{text:.60} {found}", hint
         )

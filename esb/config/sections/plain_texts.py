@@ -73,6 +73,6 @@ def _read(target: TargetSpec, checker: ExpressionChecker, diagnostics: Diagnosti
             found = (
                 "is a template; version 0.3 sent it as it is" if is_template else "is no template, and is sent as it is"
             )
-            hint = f"for the text write {option} = {escaped} with esb = 2"
+            hint = f"for the string itself write {option} = {escaped} with esb = 2"
             diagnostics.warn(place, "W431", f"{message_prefix(place)}{option} {found}", hint)
     return replace(target, options=replace(target.options, **plain))

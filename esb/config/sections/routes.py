@@ -43,7 +43,7 @@ def with_terms(context: ParseContext, spec: SourceSpec, value: Mapping[str, Any]
         context.report_invalid((*place, "limit"), "limit is too high", f"write at most {MAX_COUNT}")
     deprecated, sunset = (_read_day(context, spec, value, key) for key in ("deprecated", "sunset"))
     if deprecated and sunset and sunset < deprecated:
-        context.report_invalid((*place, "sunset"), "sunset is before deprecated", f"write a day from {deprecated} on")
+        context.report_invalid((*place, "sunset"), "sunset is before deprecated", f"write a date from {deprecated} on")
     quota = _read_quota(context, value["quota"], (*place, "quota")) if "quota" in value else None
     rate, burst = limit or (None, None)
     ending = replace(spec, limit=rate, burst=burst, quota=quota, deprecated=deprecated, sunset=sunset)
@@ -66,7 +66,7 @@ def _read_quota(context: ParseContext, value: Any, place: Place) -> Rate | None:
         quota = Rate.parse(value)
         if quota.seconds == 86_400 and quota.count.is_integer() and quota.count <= MAX_COUNT:
             return quota
-    context.report_invalid(place, f"quota must be a whole number a day, up to {MAX_COUNT}", 'write quota = "10000/d"')
+    context.report_invalid(place, f"quota must be an integer per day, up to {MAX_COUNT}", 'write quota = "10000/d"')
     return None
 
 
@@ -79,7 +79,7 @@ def _read_day(context: ParseContext, spec: SourceSpec, value: Mapping[str, Any],
         return None
     with suppress(ValueError):
         return date.fromisoformat(str(value[key]))
-    context.report_invalid((*spec.place, key), f"{key} must be a day", f"write {key} = 2030-03-31")
+    context.report_invalid((*spec.place, key), f"{key} must be a date", f"write {key} = 2030-03-31")
     return None
 
 
@@ -159,7 +159,7 @@ def _read_retention(context: ParseContext, value: Mapping[str, Any], place: Plac
 def _read_keys(context: ParseContext, value: Any, place: Place) -> Mapping[str, Template]:
     """Business keys by which a message can be searched."""
     if not isinstance(value, Mapping) or not all(isinstance(item, str) for item in value.values()):
-        context.report_invalid(place, "keys must be { NAME = TEXT, ... }", 'write keys = { order = "{body.id}" }')
+        context.report_invalid(place, "keys must be { NAME = STRING, ... }", 'write keys = { order = "{body.id}" }')
         return {}
     context.expressions += [ExpressionText(text, (*place, name), True) for name, text in value.items()]
     return {name: Template(text) for name, text in value.items()}
@@ -207,7 +207,7 @@ def _check_route_source(context: ParseContext, item: Mapping[str, Any], place: P
     if item["route"] is not True:
         context.report_invalid((*place, "route"), "route must be true", "write from = { route = true }")
     for key in sorted(set(item) - {"route", "reply"}):
-        hint = "beside route = true only reply is allowed"
+        hint = "route = true can be combined only with reply"
         keys.add_unknown_key(context.diagnostics, place, key, hint, message_prefix(place))
 
 

@@ -36,7 +36,7 @@ class SectionReader(Struct, frozen=True):
 
     def number(self, key: str, default: Any) -> Any:
         """A whole number of 1 or more."""
-        found = self._read(key, int, default, "a whole number", "int")
+        found = self._read(key, int, default, "an integer", "int")
         if found is not default and found < 1:
             self._report(key, "E112", f"is {found}", "it must be 1 or more")
             return default

@@ -151,7 +151,9 @@ def _parse_long_reply(value: Mapping[str, Any]) -> ReplySpec:
 
 def _parse_reply_headers(value: Any) -> tuple[tuple[str, str], ...]:
     if not isinstance(value, Mapping) or not all(isinstance(text, str) for text in value.values()):
-        raise ShortFormError("E112", "headers must be texts by name", 'write { X-Id = "{message.id}" }', key="headers")
+        raise ShortFormError(
+            "E112", "headers must be strings by name", 'write { X-Id = "{message.id}" }', key="headers"
+        )
     try:
         ReplyHeaders.check(value)
     except OptionError as error:
@@ -187,7 +189,7 @@ def parse_limit(value: Any) -> tuple[Rate, int | None]:
         raise ShortFormError("E111", '"rate" is missing', 'write { rate = "50/s", burst = 100 }')
     burst = value.get("burst")
     if burst is not None and (type(burst) is not int or burst < 1):
-        raise ShortFormError("E112", "burst must be a whole number from 1", "write burst = 100", key="burst")
+        raise ShortFormError("E112", "burst must be an integer of at least 1", "write burst = 100", key="burst")
     return _parse_quantity(Rate, value["rate"], "rate"), burst
 
 

@@ -156,7 +156,7 @@ def _check_given(scenario: ScenarioSpec, diagnostics: Diagnostics) -> Iterator[F
 
     before = scenario.given.get("before", [])
     if not isinstance(before, list) or not all(isinstance(text, str) for text in before):
-        yield ("given", "before"), "before must be a list of texts", "write before = ['{ ... }', '{ ... }']"
+        yield ("given", "before"), "before must be a list of strings", "write before = ['{ ... }', '{ ... }']"
     elif before and not isinstance(scenario, TestSpec):
         yield ("given", "before"), "a probe sends one message", "remove before"
 
@@ -164,7 +164,7 @@ def _check_given(scenario: ScenarioSpec, diagnostics: Diagnostics) -> Iterator[F
 def _check_answers(scenario: ScenarioSpec) -> Iterator[Fault]:
     for name, script in _scripted_answers(scenario).items():
         if not isinstance(script, list) or not all(isinstance(item, (str, Mapping)) for item in script):
-            yield ("answers", name), "answers must be a list of texts", f'write {name} = ["503", "200"]'
+            yield ("answers", name), "answers must be a list of strings", f'write {name} = ["503", "200"]'
             continue
         for index, item in enumerate(script):
             if isinstance(item, str) and not TARGET_ANSWER.fullmatch(item):

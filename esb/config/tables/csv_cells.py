@@ -66,7 +66,7 @@ def cell_value(
         raise ValueError(f'"{text}" is not true or false')
     value = cell_number(text, mark, delimiter)
     if value is None or (kind == "int" and value != value.to_integral_value()):
-        expected = "a whole number" if kind == "int" else f"a number such as 12{mark or '.'}50"
+        expected = "an integer" if kind == "int" else f"a number such as 12{mark or '.'}50"
         marks = [
             f'"{other}"' for other in _MARKS if not mark and value is None and cell_number(text, other) is not None
         ]

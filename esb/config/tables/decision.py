@@ -33,7 +33,7 @@ MessageError."""
 
 def type_name(value: Any) -> str:
     if isinstance(value, str):
-        return "a text"
+        return "a string"
     if value is None:
         return "null"
     is_number = isinstance(value, (int, float, Decimal)) and not isinstance(value, bool)

@@ -120,7 +120,7 @@ class Lookup(Struct, frozen=True, dict=True):
             raise MessageError(text, code="M351", place=f"lookup.{self.name}")
         if any(map(is_other_text, parts, equal[0])):
             remedy = 'look up decimal(x) to keep the match, or string(x) with types = { COLUMN = "text" } for two codes'
-            meaning = "a text finds the row of the same number, such as 1.1 for 1.10"
+            meaning = "a string finds the row of the same number, such as 1.1 for 1.10"
             note_guess(meaning, remedy, f"lookup.{self.name}", is_notice=True)
         return equal[0]
 
@@ -151,7 +151,7 @@ class Lookup(Struct, frozen=True, dict=True):
         if has_no_value(value) and self.format.applies("no value in tables"):
             return ""
         kind = {type(None): "null", dict: "a map", list: "a list"}.get(type(value), f"a {type(value).__name__}")
-        text = f"lookup {self.name}: the key must be a text or a number, not {kind}"
+        text = f"lookup {self.name}: the key must be a string or a number, not {kind}"
         raise MessageError(text, code="M351", place=f"lookup.{self.name}")
 
 

@@ -26,7 +26,7 @@ _ERROR_PATH: Final = re.compile(r" - at `\$([^`]*)`$")
 _TYPE_ERROR: Final = re.compile(r"Expected `([^`]+)`, got `([^`]+)`")
 _TYPE_NAMES: Final = {
     "str": "a string",
-    "int": "a whole number",
+    "int": "an integer",
     "float": "a number",
     "decimal": "a number with a fraction",
     "bool": "true or false",

@@ -138,6 +138,6 @@ def _reading_fault(form: ParsedFormat) -> Fault | None:
             return Fault(f"{shown} reads {part.text} twice", f'write "{_with(form, part, "").strip()}"')
         seen.add(meaning)
     if not form.letters.isdisjoint(DAYS) and form.letters.isdisjoint(YEARS):
-        hint = f'put one before the text: date(formatDate(now, "%Y ") + text, "%Y {form.text}")'
+        hint = f'put a year before the string: date(formatDate(now, "%Y ") + x, "%Y {form.text}")'
         return Fault(f"{shown} has a day without a year, which would be 1900", hint)
     return None

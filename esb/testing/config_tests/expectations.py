@@ -29,7 +29,7 @@ MAX_DIFFERENCES: Final = 20
 ACCEPTED_ONLY_KEYS: Final = frozenset({"case", "state", "dropped", "parts", "ends"})
 """Keys of `expect` that only an accepted message can fulfil."""
 _EXACT_TEXT_HINT: Final = (
-    'format 1 compares a text exactly; to compare by content, save the text and write { file = "NAME" }, '
+    'format 1 compares a string exactly; to compare by content, save the text and write { file = "NAME" }, '
     "or move to esb = 2"
 )
 

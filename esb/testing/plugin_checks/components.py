@@ -104,7 +104,7 @@ def _run_fold(step: Fold, message: Message, now: float) -> Sequence[Message]:
             raise TypeError(f"fold returned {folded!r:.80}, then {again!r:.80} for the same state and message")
         state = msgspec.msgpack.decode(msgspec.msgpack.encode(folded.state))
     if not isinstance(key, str) or not isinstance(step.explain(message), str):
-        raise TypeError("key and explain must return texts")
+        raise TypeError("key and explain must return strings")
     if state is not None and not isinstance(step.on_timeout(state, now), Folded):
         raise TypeError("over must return Folded")
     step.body([message.body])

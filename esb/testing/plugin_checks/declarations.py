@@ -86,4 +86,4 @@ def _try_locations(trial: Trial) -> str:
 def _try_secret_names(trial: Trial) -> None:
     for key in _options_of_type(trial, str):
         if _SECRET_OPTION.fullmatch(key):
-            raise Violation(f"the option {key} is a plain text; give it the type Secret, and call context.secret")
+            raise Violation(f"the option {key} is a plain string; give it the type Secret, and call context.secret")

@@ -114,7 +114,7 @@ def _detail(body: bytes) -> str:
         text = body.decode()
         detail = json.loads(text, parse_int=_long, parse_constant=_long)
     except OverflowError:
-        raise Rejected("the body has a whole number of more than 64 bits", code="D961") from None
+        raise Rejected("the body has an integer of more than 64 bits", code="D961") from None
     except RecursionError:
         raise Rejected(_TOO_DEEP, code="D961") from None
     except ValueError:

@@ -56,7 +56,7 @@ def check_options(options: SqsTargetOptions) -> None:
     """Raises OptionError."""
     check_queue("queue", options.queue, options)
     if is_fifo(options.queue) and not options.group:
-        raise OptionError("queue", "a FIFO queue needs a group", 'write group = "{body.customer}", or a fixed text')
+        raise OptionError("queue", "a FIFO queue needs a group", 'write group = "{body.customer}", or a fixed string')
     if not is_fifo(options.queue) and options.deduplication_id is not None:
         raise OptionError("deduplication_id", "only a FIFO queue takes a deduplication_id", "leave it out")
     if options.delay is not None and is_fifo(options.queue):

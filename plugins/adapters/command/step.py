@@ -113,7 +113,7 @@ def _argument(text: Text, message: Message) -> str:
     """The filled template. Raises MessageError for a list or a map."""
     value = text.fill(message)
     if isinstance(value, (list, dict)):
-        fault = f"run: {text.text:.60} is a list or a map, and a program needs a text; use one item, or join"
+        fault = f"run: {text.text:.60} is a list or a map, and a program needs a string; use one item, or join"
         raise MessageError(fault, code="M261", place=text.text[:80])
     return str(value)
 

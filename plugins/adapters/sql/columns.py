@@ -124,7 +124,7 @@ def _check_limits(value: Any, column: Column) -> None:
         if column.max_bytes is not None and len(value.encode()) > column.max_bytes:
             raise ValueError(f"it is too long: the column keeps {column.max_bytes} bytes")
         if column.encoding and value.encode(column.encoding, "replace").decode(column.encoding) != value:
-            raise ValueError(f"it has a letter that the character set of the column lacks, {column.encoding}")
+            raise ValueError(f"it has a character that the character set of the column lacks, {column.encoding}")
 
 
 def _array(value: list[Any] | str, element: Column) -> Any:
@@ -160,18 +160,18 @@ def _binary(value: Any) -> bytes:
         letters = "".join(map(str.strip, value.splitlines())) if isinstance(value, str) else value
         return b64decode(letters, validate=True)
     except (TypeError, ValueError):
-        raise ValueError("a binary column takes a text in Base64") from None
+        raise ValueError("a binary column takes a Base64 string") from None
 
 
 def _bits(value: Any, column: Column) -> str:
     if not isinstance(value, str) and value not in (0, 1):
-        raise ValueError('the column takes its bits as a text such as "101"')
+        raise ValueError('the column takes its bits as a string such as "101"')
     return value if isinstance(value, str) else str(int(value))
 
 
 def _flags(value: Any, column: Column) -> int:
     if isinstance(value, str) and value not in ("0", "1"):  # "10" may be two or ten
-        raise ValueError("the column takes its bits as a whole number, not as a text")
+        raise ValueError("the column takes its bits as an integer, not as a string")
     return int(numbers.exact(value, 0))
 
 
@@ -189,7 +189,7 @@ def _double(value: Any, column: Column) -> Any:
 def _loose(value: Any, column: Column) -> Any:
     fitted = _double(value, column)
     if isinstance(value, str) and str(fitted) != value:
-        raise ValueError("SQLite would make a number of this text; declare the column as TEXT")
+        raise ValueError("SQLite would make a number of this string; declare the column as TEXT")
     return fitted
 
 
@@ -211,7 +211,7 @@ def _range(value: Any, column: Column) -> str:
     if text.lower() == "empty":
         return text
     if not text.startswith(("[", "(")) or not text.endswith(("]", ")")) or len(ends := split_fields(text[1:-1])) != 2:
-        raise ValueError('the column takes a range as a text such as "[1,5)"')
+        raise ValueError('the column takes a range as a string such as "[1,5)"')
     return text[0] + join_fields(_fit_literal(end, column.parts[0]) for end in ends) + text[-1]
 
 

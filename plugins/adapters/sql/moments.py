@@ -69,7 +69,7 @@ def time_of_day(value: Any, scale: int | None, zones: DatabaseZones, *, has_offs
     try:
         moment = time.fromisoformat("" if _MISREAD_TIME.match(value) else value)
     except (TypeError, ValueError):
-        raise UnknownForm("the column takes a text such as 19:30:00") from None
+        raise UnknownForm("the column takes a string such as 19:30:00") from None
     _check_fraction(_FRACTION.search(value), scale)
     if moment.tzinfo is not None and not has_offset:
         raise ValueError("the column keeps no offset")
@@ -92,7 +92,7 @@ def _parse(value: Any, example: str) -> datetime:
     try:
         return read_moment(value)
     except (TypeError, ValueError, OverflowError):
-        raise UnknownForm(f"the column takes a text such as {example}") from None
+        raise UnknownForm(f"the column takes a string such as {example}") from None
 
 
 def _check_fraction(fraction: re.Match[str] | None, scale: int | None) -> None:

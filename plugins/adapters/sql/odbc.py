@@ -211,7 +211,7 @@ class OdbcDriver:
 
     def bind(self, values: Values) -> Values:
         if self.product in (SQLITE, POSTGRESQL) and any(type(value) is str and "\0" in value for value in values):
-            raise Rejected("a text has a NUL character, at which the driver would cut it")
+            raise Rejected("a string has a NUL character, at which the driver would cut it")
         if self.product == ORACLE:  # its driver lacks the type by which pyodbc binds more than 32 bits
             values = [Decimal(value) if type(value) is int and abs(value) >= 2**31 else value for value in values]
         return sqlite_values(values) if self.product == SQLITE else list(map(_whole, values))

@@ -100,7 +100,7 @@ class Pages:
             else:
                 raise Unavailable(
                     f"the database sorts {', '.join(self.order)} otherwise than it compares them, and rows would be "
-                    "left out: use columns with whole numbers, or cast them in a view"
+                    "left out: use integer columns, or cast them in a view"
                 )
         yield page
 

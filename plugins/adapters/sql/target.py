@@ -117,7 +117,7 @@ def _text(data: bytes) -> str:
     try:
         return data.decode()
     except UnicodeDecodeError:
-        raise Rejected("the statement returns a text that is not UTF-8; cast it to BLOB") from None
+        raise Rejected("the statement returns a string that is not UTF-8; cast it to BLOB") from None
 
 
 def _reply(text: str) -> Reply:

@@ -73,7 +73,7 @@ class Delimiters:
 def _text(value: Any, place: str) -> str:
     if isinstance(value, (Mapping, list, bool)):
         raise EncodeError(
-            "this value does not fit: a field has repetitions of components, which are texts", place=place
+            "this value does not fit: a field has repetitions of components, which are strings", place=place
         )
     if isinstance(value, datetime):
         message = 'a time of ASTM has no zone; write it with formatDate(t, "%Y%m%d%H%M%S")'

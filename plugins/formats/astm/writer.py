@@ -111,7 +111,7 @@ class Writer:
 
 def _checked(record: Any, place: str) -> Mapping[str, Any]:
     if not isinstance(record, Mapping) or type(record.get(POSITION, 0)) is not int:
-        raise EncodeError(f"a record is a map of fields by number, and {POSITION} is a whole number", place=place)
+        raise EncodeError(f"a record is a map of fields by number, and {POSITION} is an integer", place=place)
     return record
 
 

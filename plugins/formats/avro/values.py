@@ -139,7 +139,7 @@ class ValueConverter:
 
     def _map(self, value: Any, schema: Any, place: str) -> Any:
         if not isinstance(value, Mapping) or not all(isinstance(key, str) for key in value):
-            _refuse("a map with texts for names", value, place)
+            _refuse("a map with string keys", value, place)
         return {key: self._value(item, schema["values"], f"{place}.{key}") for key, item in value.items()}
 
     def _enum(self, value: Any, schema: Any, place: str) -> Any:
@@ -156,7 +156,7 @@ class ValueConverter:
             value = _to_ticks(value, logical, place)
         bits = 31 if type_name(schema) == "int" else 63
         if isinstance(value, bool) or not isinstance(value, int) or not -(2**bits) <= value < 2**bits:
-            _refuse(f"a whole number of {bits + 1} bit", value, place)
+            _refuse(f"an integer of {bits + 1} bit", value, place)
         return int(value)
 
     def _float(self, value: Any, schema: Any, place: str) -> float:
@@ -295,7 +295,7 @@ def _to_ticks(value: Any, logical: str, place: str) -> int:
         else:
             at = day if isinstance(day, datetime) else read_moment(value)
             if (at.tzinfo is None) != kind.startswith("local"):
-                _refuse("a moment with its offset" if at.tzinfo is None else "a moment without an offset", value, place)
+                _refuse("a time with its offset" if at.tzinfo is None else "a time without an offset", value, place)
             since = at.replace(tzinfo=at.tzinfo or UTC) - EPOCH
         nanoseconds = since // timedelta(microseconds=1) * 1000 + _nanoseconds_of(value)
         ticks, rest = divmod(nanoseconds, _NANOSECONDS_PER_TICK[unit])
@@ -318,5 +318,5 @@ def _nanoseconds_of(value: Any) -> int:
 
 
 def _refuse(wanted: str, value: Any, place: str) -> NoReturn:
-    message = "null" if value is None else "this text" if isinstance(value, str) else type(value).__name__
+    message = "null" if value is None else "this string" if isinstance(value, str) else type(value).__name__
     raise EncodeError(f"{wanted} belongs here, not {message}", code="M389", place=place)

@@ -133,7 +133,7 @@ class CopybookCodec:
             tree, length = self._records.read(content.ljust(length * pad, " ".encode(self.encoding)), offset)
             if len(content) <= length:
                 return tree
-        hint = '; if blanks at its end can be missing, write short = "pad"' if len(content) < length and has_end else ""
+        hint = '; if spaces at its end can be missing, write short = "pad"' if len(content) < length and has_end else ""
         message = f"line {line} has {len(content)} bytes, the record {length}{hint}"
         raise DecodeError(message, code="M387", line=line, offset=offset)
 

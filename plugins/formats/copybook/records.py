@@ -133,7 +133,7 @@ class RecordFormat:
                 raise place.error(f"not {self._encoding}", at, "M213")
             if self._is_iso and _CONTROL_CHARACTER.search(text):
                 message = (
-                    f'letters of Windows, which {self._encoding} lacks; write for example encoding = "windows-1252"'
+                    f'characters of Windows, which {self._encoding} lacks; write for example encoding = "windows-1252"'
                 )
                 raise place.error(message, at, "M213")
             return (text.lstrip(" ") if item.right_aligned else text.rstrip(" ")), end
@@ -239,7 +239,7 @@ class RecordFormat:
 
     def _encode_text(self, item: Item, value: Any, place: str) -> bytes:
         if not isinstance(value, str):
-            _refuse(f"a text belongs here, not {value!r:.40}", place)
+            _refuse(f"a string belongs here, not {value!r:.40}", place)
         try:
             data = value.encode(self._encoding)
         except UnicodeEncodeError as error:

@@ -112,7 +112,9 @@ class Writer:
             if type(value) is str and _ISO_DAY.match(value):
                 remedy = 'give it the type "date" with types or shape at the read'
                 note_guess(
-                    "a day without a type stays a text, in spite of dates", remedy, f"column {place.partition('].')[2]}"
+                    "a date without a type stays a string, in spite of dates",
+                    remedy,
+                    f"column {place.partition('].')[2]}",
                 )
         if not isinstance(value, str):
             return self._format_value(value, place)
@@ -202,7 +204,7 @@ class Writer:
         if _NUMBER.fullmatch(text):
             return text
         if self._options.formula == "refuse":
-            message = f"a text that begins with {text[0]!r} is a formula to a spreadsheet (option formula)"
+            message = f"a string that begins with {text[0]!r} is a formula to a spreadsheet (option formula)"
             raise EncodeError(message, code="M229", place=place)
         return f"'{text}"
 

@@ -46,7 +46,7 @@ def spell_value(value: Any, place: str, decimal_mark: str = ".") -> str:
         except ValueError as error:
             raise EncodeError(f"{place}: {error}", code="M226", place=place) from None
     hint = '; use formatDate(t, "%Y%m%d")' if isinstance(value, (date, timedelta)) else ""
-    raise EncodeError(f"{place} must be a text or a number{hint}", place=place)
+    raise EncodeError(f"{place} must be a string or a number{hint}", place=place)
 
 
 def interchange_head(standard: Standard, given: Any, group: Any, place: str, zone: tzinfo) -> Head:

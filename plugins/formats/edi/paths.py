@@ -141,6 +141,6 @@ def _before(index: SegmentIndex, ends: tuple[_Selectors, ...]) -> list[Segment]:
 def make_reference(text: Any, digits: Any = 14) -> str:
     """`ediReference`: a number with this many digits. The same text gives the same number."""
     if not isinstance(text, str) or not isinstance(digits, int) or not 1 <= digits <= 35:
-        raise ExpressionError("ediReference takes a text, and a number of digits from 1 to 35")
+        raise ExpressionError("ediReference takes a string, and a number of digits from 1 to 35")
     lowest = 10 ** (digits - 1)
     return str(lowest + int.from_bytes(sha256(text.encode()).digest()) % (9 * lowest))

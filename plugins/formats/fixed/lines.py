@@ -61,7 +61,7 @@ def _decode_field(units: str, form: TextForm, field: Field, line: int) -> str:
     try:
         return form.from_units(units)
     except UnicodeDecodeError:
-        message = f'line {line}: {field.name} ends within a letter; is count = "bytes" right?'
+        message = f'line {line}: {field.name} ends within a character; is count = "bytes" right?'
         raise DecodeError(message, code="M388", line=line, place=f"body.{field.name}") from None
 
 
@@ -76,7 +76,7 @@ def _parse_field(text: str, field: Field, line: int) -> Any:
         raise DecodeError(message, code="M388", line=line, place=f"body.{field.name}")
     match = _NUMBER.fullmatch(text.strip() if field.fill_character in "0 " else value.strip())
     if match is None or (match[1] and match[4]) or (match[3] and (field.type == "int" or field.places is not None)):
-        message = f"line {line}: {field.name} must be a {'whole number' if field.type == 'int' else 'number'}"
+        message = f"line {line}: {field.name} must be {'an integer' if field.type == 'int' else 'a number'}"
         raise DecodeError(f"{message}: {shown(text, field.name)}", code="M388", line=line, place=f"body.{field.name}")
     digits, places = match[2] + (match[3] or ""), len(match[3] or "") if field.places is None else field.places
     sign = "-" if "-" in (match[1], match[4]) else ""

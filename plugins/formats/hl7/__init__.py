@@ -88,7 +88,7 @@ def hl7_field(text: Any) -> Any:
         fields = [hl7_field(item) for item in text]
         return [item for field in fields for item in (field if isinstance(field, list) else [field])]
     if not isinstance(text, str):
-        raise ExpressionError('hl7Field takes a text, or a list of texts: hl7Field("DOE^JANE")', code="M254")
+        raise ExpressionError('hl7Field takes a string, or a list of strings: hl7Field("DOE^JANE")', code="M254")
     return separators_of().read(text)
 
 
@@ -105,7 +105,7 @@ def advise_on_text(keys: tuple[str, ...], function: str, text: str) -> str:
         return f'compare one component, or hl7(body, "{field.replace(".", "-")}")' if "^" in text else ""
     if function or field == "MSH.9" or not {"^", "~"} & set(text):
         return ""
-    return f"write hl7Field(...) around the text, or set {field}.1 if the separators belong to the text"
+    return f"write hl7Field(...) around the string, or set {field}.1 if the separators are part of the value"
 
 
 @lru_cache(1024)

@@ -214,7 +214,7 @@ def _names_in(tree: Any, depth: int) -> Iterator[str]:
 
 def _checked(fields: Any, place: str) -> dict[str, Any]:
     if type(fields.get(POSITION, 0)) is not int:
-        raise EncodeError(f'{POSITION} is a whole number; to name a segment write "{AFTER}": "PID"', place=place)
+        raise EncodeError(f'{POSITION} is an integer; to name a segment write "{AFTER}": "PID"', place=place)
     return {key: value for key, value in fields.items() if key != AFTER} if AFTER in fields else fields
 
 

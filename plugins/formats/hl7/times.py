@@ -44,7 +44,7 @@ def _parse(value: Any, function: str, pattern: re.Pattern[str] = _HL7_TIME) -> T
     if text in (None, "", '""'):
         raise MissingField(f"{function}: the time is empty; default({function}(...), ...) gives another value")
     if not isinstance(text, str):
-        raise ExpressionError(f"{function} takes the text of a time", code="M254")
+        raise ExpressionError(f"{function} takes a time as a string", code="M254")
     if found := pattern.fullmatch(text.strip()):
         time = Time(re.sub("[^0-9]", "", found[1]), found[2] or "", _offset(found[3]) if found[3] else None)
         with suppress(ValueError):

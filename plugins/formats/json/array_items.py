@@ -61,7 +61,7 @@ class TokenReader:
                 break
         if match is None:
             if self._buffer[self._position :].strip(WHITESPACE):
-                raise self.error("not JSON: a text that does not end, or a character that means nothing here")
+                raise self.error("not JSON: a string that does not end, or a character that means nothing here")
             return b""
         self._position = match.end()
         return match[match.lastindex or 0]

@@ -64,7 +64,7 @@ class Writer:
         except RecursionError:
             raise _depth_error("body") from None
         except UnicodeEncodeError as error:
-            message = f"half of a surrogate pair in a text: {error.object[error.start] if error.object else ''!r}"
+            message = f"half of a surrogate pair in a string: {error.object[error.start] if error.object else ''!r}"
             raise EncodeError(message, code="M225") from None
         if _E in encoded and _EXPONENT.search(encoded):
             encoded = _TEXT_OR_NUMBER.sub(_without_exponent, encoded)
@@ -102,7 +102,7 @@ class Writer:
         for key, item in value.items():
             if not isinstance(key, str):
                 raise EncodeError(
-                    f"JSON names are texts, this one is {_type_name(key)}: {key!r}", code="M224", place=place
+                    f"JSON names must be strings, this one is {_type_name(key)}: {key!r}", code="M224", place=place
                 )
             if item is not None or not self._omit_nulls:
                 formed[key] = self._to_json_types(item, f"{place}.{key}", depth)

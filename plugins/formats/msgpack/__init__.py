@@ -160,7 +160,7 @@ class MsgpackCodec:
         try:
             return _encode_msgpack(spell_tree(tree, self._format_leaf, self._options.depth, place))
         except UnicodeEncodeError:
-            raise EncodeError("half of a surrogate pair in a text", code="M225", place=place) from None
+            raise EncodeError("half of a surrogate pair in a string", code="M225", place=place) from None
 
     def _format_leaf(self, value: Any, place: str) -> Any:
         if value is None or isinstance(value, (str, bool, bytes)):

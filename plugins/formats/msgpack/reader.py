@@ -190,7 +190,7 @@ def read_key(stream: ValueStream) -> str:
     kind, value = stream.read_head()
     if kind != "text":
         shown = f"{value!r:.40}" if kind == "value" else kind
-        raise Fault("M224", f"a key that is no text: {shown}")
+        raise Fault("M224", f"a key that is not a string: {shown}")
     return _decode_text(stream.read_bytes(value))
 
 
@@ -198,7 +198,7 @@ def _decode_text(data: bytes) -> str:
     try:
         return data.decode()
     except UnicodeDecodeError:
-        raise Fault("M213", "a text that is not UTF-8") from None
+        raise Fault("M213", "a string that is not UTF-8") from None
 
 
 def _exact_number(value: int | float) -> int | Decimal:

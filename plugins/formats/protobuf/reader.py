@@ -197,7 +197,7 @@ def _read_double(number: float) -> Decimal:
 
 def _read_text(text: Any) -> str:
     if not isinstance(text, str):  # proto2 does not check it
-        raise _BadValue("the text is not UTF-8")
+        raise _BadValue("the string is not UTF-8")
     return text
 
 

@@ -133,7 +133,7 @@ def _fill_time(message: Any, value: Any, place: str) -> None:
     try:
         message.seconds, message.nanos = (scalars.read_timestamp if is_moment else scalars.read_duration)(value)
     except (ValueError, OverflowError):
-        _refuse("a moment with its offset" if is_moment else 'a duration such as "1.5s"', value, place)
+        _refuse("a time with its offset" if is_moment else 'a duration such as "1.5s"', value, place)
 
 
 def _fill_any_value(message: Any, value: Any, place: str, depth: int, writing: Writing) -> None:
@@ -160,8 +160,12 @@ def _to_scalar(field: Any, value: Any, place: str, writing: Writing) -> Any:
         return value if isinstance(value, bytes) else _refuse("bytes", value, place)
     text = spell_moment(value) if isinstance(value, (date, timedelta)) else value
     if not isinstance(text, str):
-        _refuse("a text", value, place)
-    return text if text.isascii() or not _SURROGATE.search(text) else _refuse("a text of whole characters", text, place)
+        _refuse("a string", value, place)
+    return (
+        text
+        if text.isascii() or not _SURROGATE.search(text)
+        else _refuse("a string of complete characters", text, place)
+    )
 
 
 def _is_number(value: Any) -> bool:
@@ -170,7 +174,7 @@ def _is_number(value: Any) -> bool:
 
 def _to_whole(value: Any, lowest: int, limit: int, place: str) -> int:
     if not (type(value) is int or _is_number(value)) or not lowest <= value < limit or value != int(value):
-        _refuse(f"a whole number from {lowest} to {limit - 1}", value, place)
+        _refuse(f"an integer from {lowest} to {limit - 1}", value, place)
     return int(value)
 
 
@@ -195,5 +199,5 @@ def _to_enum(enum: Any, value: Any, place: str) -> int:
 
 
 def _refuse(wanted: str, value: Any, place: str) -> NoReturn:
-    given = "this text" if isinstance(value, str) else "this number" if _is_number(value) else type(value).__name__
+    given = "this string" if isinstance(value, str) else "this number" if _is_number(value) else type(value).__name__
     raise EncodeError(f"{wanted} belongs here, not {'null' if value is None else given}", code="M389", place=place)

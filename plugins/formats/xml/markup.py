@@ -25,7 +25,7 @@ def respell_markup(document: str, cdata: Sequence[str], *, has_long_form: bool) 
     for found in _PIECE.finditer(document):
         piece, name = found[0], found["name"]
         if name and is_cdata:
-            message = f'"{names[-1]}" has elements, but cdata needs a text; make one of them with toXml()'
+            message = f'"{names[-1]}" has elements, but cdata needs a string; convert them with toXml()'
             raise EncodeError(message, code="M227", place=f"body.{'.'.join(names)}")
         if name and piece.endswith("/>"):
             piece = f"{piece[:-2]}></{name}>" if has_long_form else piece

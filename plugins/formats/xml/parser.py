@@ -188,7 +188,7 @@ def _detect_encoding(body: bytes, encoding: str | None) -> str:
         raise DecodeError(f'{found} without a byte order mark; write encoding = "{found}"', code="M213", line=1)
     declared = _declared_encoding(body) or "utf-8"
     if declared.startswith(("utf-16", "utf-32")):
-        raise _encoding_conflict("a letter has one byte", "utf-8", declared)
+        raise _encoding_conflict("each character has one byte", "utf-8", declared)
     return declared
 
 
@@ -223,7 +223,7 @@ def check_letters(body: bytes) -> None:
         line = body.count(b"\n", 0, error.start) + 1
         hint = 'write encoding = "windows-1252"'
         if not body[: error.start].isascii():
-            hint = "other letters are: the document has letters of two encodings"
+            hint = "other characters are: the document mixes two encodings"
         message = f"line {line} is not utf-8; {hint}"
         raise DecodeError(message, code="M213", line=line, offset=error.start) from None
 

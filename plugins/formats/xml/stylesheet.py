@@ -129,7 +129,7 @@ class Xslt:
 
 def _parameter_text(name: str, value: Any) -> str:
     if isinstance(value, (list, dict)):
-        fault = f"xslt: params.{name} is a list or a map, and a parameter needs a text; use one item, or join"
+        fault = f"xslt: params.{name} is a list or a map, and a parameter needs a string; use one item, or join"
         raise MessageError(fault, code="M261", place=f"params.{name}")
     return "true" if value is True else "false" if value is False else str(value)
 

@@ -288,7 +288,7 @@ class Writer:
         children = []
         for key, value in tree.items():
             if not isinstance(key, str):
-                raise EncodeError(f"names are texts, not {key!r}", code="M224", place=place)
+                raise EncodeError(f"names must be strings, not {key!r}", code="M224", place=place)
             if key[:1] == "@":
                 if isinstance(value, str) and key[1:] in below.plain_keys and not SPECIAL_IN_ATTRIBUTE.search(value):
                     out.append(f' {key[1:]}="{value}"')

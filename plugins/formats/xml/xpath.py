@@ -26,7 +26,7 @@ class XPath:
     def __call__(self, scope: Mapping[str, Any], path: Any) -> Any:
         """Raises MissingField when nothing matches, and DecodeError when `raw` is not XML."""
         if not isinstance(path, str):
-            raise ExpressionError("xpath takes a text: the path", text=str(path))
+            raise ExpressionError("xpath takes a string: the path", text=str(path))
         prefixes: Mapping[str, str] = scope.get("namespaces", {}) or {}
         try:
             result = _compile(path, tuple(sorted(prefixes.items())))(self._parse_root(scope["raw"]))

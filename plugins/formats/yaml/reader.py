@@ -53,9 +53,9 @@ def resolve_scalar(text: str) -> Any:
 def _advise(error: Any) -> str:
     """The usual cause of an error for which the parser names neither the character nor the cure."""
     if "cannot start any token" in str(error.problem):
-        return "; indent with spaces, not with a tab, and put quotes around a text that begins with @, ` or %"
+        return "; indent with spaces, not with a tab, and put quotes around a string that begins with @, ` or %"
     if "mapping values are not allowed" in str(error.problem):
-        return '; put quotes around a text that contains ": ", or correct the indentation'
+        return '; put quotes around a string that contains ": ", or correct the indentation'
     return ""
 
 
@@ -179,7 +179,7 @@ class Reader:
         if isinstance(event, yaml.MappingEndEvent):
             return None
         if not isinstance(event, yaml.ScalarEvent) or event.tag is not None or event.anchor is not None:
-            self.refuse("a name that is no plain text", "M224", place)
+            self.refuse("a name that is not a plain string", "M224", place)
         if event.value == "<<" and event.implicit[0]:
             self.refuse("<< merges maps for some readers and is a name for others", "M386", place)
         name: str = event.value

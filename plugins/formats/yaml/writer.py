@@ -38,7 +38,7 @@ def format_leaf(value: Any, place: str) -> str:
     if not isinstance(value, str):
         raise EncodeError(f"YAML has no form for {type(value).__name__}", place=place)
     if any("\ud800" <= letter <= "\udfff" for letter in value):
-        raise EncodeError("half of a surrogate pair in a text", code="M225", place=place)
+        raise EncodeError("half of a surrogate pair in a string", code="M225", place=place)
     return value
 
 

@@ -379,7 +379,7 @@ to = ["docs"]
         await bus.settled()
         found = {problem.line: problem.message for _, problem in bus.bus.notices.list_open()}
     assert found.keys() == {5}
-    assert found[5].startswith("{body.id} {body.version}: a whole number")
+    assert found[5].startswith("{body.id} {body.version}: an integer")
 
 
 @pytest.mark.parametrize(

@@ -43,9 +43,9 @@ JSON: dict[str, tuple[Any, Any, list[str], list[str]]] = {
     "a field that must be there": (of(a={}), {**of(a={}), "required": ["a"]}, ["body.a must be there"], []),
     "another type": (
         of(a={"type": "string"}), of(a={"type": "integer"}),
-        ["body.a is a whole number, not a text"], ["body.a is a text, not a whole number"],
+        ["body.a is an integer, not a string"], ["body.a is a string, not an integer"],
     ),
-    "a wider type": (of(a={"type": "integer"}), of(a={"type": ["number", "null"]}), [], ["body.a is a whole number, not a number or null"]),
+    "a wider type": (of(a={"type": "integer"}), of(a={"type": ["number", "null"]}), [], ["body.a is an integer, not a number or null"]),
     "a value that is gone": (of(a={"enum": ["x", "y"]}), of(a={"enum": ["x", "z"]}), ["body.a is no longer y"], ["body.a is no longer z"]),
     "a limit": (of(a={"maxLength": 9}), of(a={"maxLength": 5}), ["body.a has 5 characters at most"], []),
     "no others any more": (
@@ -77,7 +77,7 @@ def test_breaking_changes_of_a_json_schema_are_reported_by_field(name: str, tmp_
 def test_a_reference_to_another_file_is_followed(tmp_path: Path) -> None:
     (tmp_path / "x@1.json").write_text(text({"type": "string"}))
     assert broken(tmp_path, of(a={"$ref": "x@1.json"}), of(a={"type": "null"}))["backward"] == [
-        "body.a is null, not a text"
+        "body.a is null, not a string"
     ]
 
 
@@ -92,7 +92,7 @@ holds = 'size(body.lines) > 0'
 """
     assert broken(tmp_path, old, new, "toml") == {
         "backward": ["body has the rule: some", "body.id must be there", "body.id has 5 characters at most"],
-        "forward": ["body.lines.qty is a whole number, not anything"],
+        "forward": ["body.lines.qty is an integer, not anything"],
     }
 
 
@@ -106,7 +106,7 @@ XSD = """<xs:schema xmlns:xs="http://www.w3.org/2001/XMLSchema"><xs:element name
     ("before", "after", "backward"),
     [
         ('name="Qty" type="xs:int" minOccurs="0"', 'name="Qty" type="xs:int"', "body.Order.Qty must be there"),
-        ('name="Id" type="xs:string"', 'name="Id" type="xs:date"', "body.Order.Id is a date, not a text"),
+        ('name="Id" type="xs:string"', 'name="Id" type="xs:date"', "body.Order.Id is a date, not a string"),
         ('type="xs:int"', 'type="xs:short"', "body.Order.Qty is -32768 or more"),
         ('maxOccurs="9"', 'maxOccurs="2"', "body.Order.Line occurs 2 times at most"),
         ('maxOccurs="9"', 'maxOccurs="1"', "body.Order.Line occurs once at most"),

@@ -87,7 +87,7 @@ def test_every_finding_of_a_message_is_reported_at_once_with_its_field_path(fold
         "body.customer.name": "has 6 characters, which is more than 5; it is ***",
         "body.lines[1].sku": "is missing",
         "body.lines[1].qty": "is less than 1; it is 0",
-        "body.lines[2].qty": 'is not a whole number; it is "2"',
+        "body.lines[2].qty": 'is not an integer; it is "2"',
     }
 
 

@@ -47,7 +47,7 @@ def test_a_valid_field_is_valid_in_every_shape(tmp_path: Path, patient: str) -> 
         (["PID|||7^^^N~8~9"], ["body.PID.3 has 3 items, which is more than 2"]),
         (["PID|||7^^^N||^JANE"], ["body.PID.5.1 is missing"]),
         (["PID|||7^^^N||MILLER"], ["body.PID.5.1 has 6 characters, which is more than 4; it is ***"]),
-        (["PID|||7^^^N", "OBX|1", "OBX|B"], ['body.OBX[1].1 is not a whole number; it is "B"']),
+        (["PID|||7^^^N", "OBX|1", "OBX|B"], ['body.OBX[1].1 is not an integer; it is "B"']),
     ],
 )
 def test_a_finding_names_its_repetition(tmp_path: Path, segments: list[str], expected: list[str]) -> None:

@@ -43,8 +43,8 @@ def test_a_change_behind_a_million_million_paths_is_one_row(tmp_path: Path) -> N
     )
     place = "body.R.r" + ".a" * 40 + ".x"
     assert diff(tmp_path, old, new) == [
-        f"backward {place} is a date, not a whole number (also elsewhere)",
-        f"forward {place} is a whole number, not a date (also elsewhere)",
+        f"backward {place} is a date, not an integer (also elsewhere)",
+        f"forward {place} is an integer, not a date (also elsewhere)",
     ]
 
 
@@ -77,7 +77,7 @@ CHOICE = "<xs:choice>" + elements("cd", "xs:token", 'maxOccurs="3"') + "</xs:cho
     [
         ('nillable="true"', "", "body.R.a cannot be nil"),
         ('name="Sub"', 'name="Other"', "body.R.a cannot have the xsi:type Sub"),
-        ("xs:string", "xs:date", "body.R.a.y is a date, not a text"),
+        ("xs:string", "xs:date", "body.R.a.y is a date, not a string"),
         ("xs:long", "xs:short", "body.R.u list or union has changed, which cannot be compared"),
         ('name="d"', 'name="e"', "body.R choice has changed, which cannot be compared"),
         ('name="d"', 'name="d" minOccurs="2"', "body.R.d has 2 items or more"),
@@ -134,7 +134,7 @@ def test_two_versions_of_camt_053_are_compared(tmp_path: Path) -> None:
     shutil.copytree(SCHEMAS / "camt", tmp_path / "camt")
     rows = diff(tmp_path, pointer("camt/camt.053.001.04.xsd"), pointer("camt/camt.053.001.08.xsd"))
     assert rows[0] == "backward body is in the namespace urn:iso:std:iso:20022:tech:xsd:camt.053.001.08"
-    assert "backward body.Document.BkToCstmrStmt.Stmt.Ntry.Sts is a map, not a text" in rows
+    assert "backward body.Document.BkToCstmrStmt.Stmt.Ntry.Sts is a map, not a string" in rows
     assert any(".Nm is not allowed (also in Dbtr, " in row for row in rows)
     assert len(rows) < 150
 
@@ -156,8 +156,8 @@ def test_a_map_that_may_be_null_is_compared_with_the_map(tmp_path: Path) -> None
         return {"properties": {"party": {"anyOf": [party, {"type": "null"}]}}}
 
     assert diff(tmp_path, schema("number"), schema("integer")) == [
-        "backward body.party.id is a whole number, not a number",
-        "backward body.party.zip is a whole number, not a number",
+        "backward body.party.id is an integer, not a number",
+        "backward body.party.zip is an integer, not a number",
     ]
 
 
@@ -166,7 +166,7 @@ def test_a_change_is_found_behind_an_escaped_pointer_and_an_anchor(tmp_path: Pat
     def schema(kind: str) -> Any:
         return {"properties": {"id": {"$ref": reference}}, "$defs": {"the id": {"$anchor": "id", "type": kind}}}
 
-    assert diff(tmp_path, schema("number"), schema("integer")) == ["backward body.id is a whole number, not a number"]
+    assert diff(tmp_path, schema("number"), schema("integer")) == ["backward body.id is an integer, not a number"]
 
 
 def test_a_value_with_attributes_is_named_as_such(tmp_path: Path) -> None:

@@ -61,7 +61,7 @@ def test_a_number_is_read_with_the_mark_of_its_file(
 
 def test_a_whole_number_may_have_separators_of_thousands_but_no_fraction(tmp_path: Path) -> None:
     assert findings(tmp_path, 'a = { type = "int", range = "1500" }', {"a": "1.500"}, ",") == []
-    assert findings(tmp_path, 'a = { type = "int" }', {"a": "1,5"}, ",") == ["body.a is not a whole number"]
+    assert findings(tmp_path, 'a = { type = "int" }', {"a": "1,5"}, ",") == ["body.a is not an integer"]
 
 
 @pytest.mark.parametrize(
@@ -123,7 +123,7 @@ def test_a_column_with_dots_is_hidden_by_its_class(tmp_path: Path) -> None:
     [
         ('[field]\na = { type = "text", format = "%d" }', "format applies only to dates"),
         ('[field]\na = { type = "date", format = "dd.MM.yyyy" }', "no date has the form"),
-        ('[field]\na = { enum = ["x"], lookup = "c" }\n[codes]\nc = ["y"]', "enum does not apply"),
+        ('[field]\na = { enum = ["x"], lookup = "c" }\n[codes]\nc = ["y"]', "enum cannot be combined"),
         ('[field]\n"a.b" = { length = 1 }\n[field.a]\nb = { required = true }', "has two lines"),
         ('others = false\n[field]\ntotal = {}\n[[rule]]\nname = "n"\nholds = "body.totl > 0"', "can never apply"),
     ],
@@ -206,7 +206,7 @@ def test_a_limit_of_a_json_schema_holds_for_the_text_of_a_cell(
 @pytest.mark.parametrize(
     ("settings", "cell", "finding"),
     [
-        ('type = "text"', 80331, 'is not a text; a number cell of a workbook needs "text" in types of the read'),
+        ('type = "text"', 80331, 'is not a string; a number cell of a workbook needs "text" in types of the read'),
         ('type = "date", format = "%d.%m.%Y"', "2026-03-01", '; a date cell of a workbook needs "%Y-%m-%d" in format'),
         ('type = "date", format = "%d.%m.%Y"', "31.02.2026", "is not a date of the form %d.%m.%Y"),
         ('type = "date", format = "%Y-%m-%d"', "2026-02-31", "is not a date of the form %Y-%m-%d"),

@@ -192,7 +192,7 @@ def test_a_number_held_against_a_format_that_knows_texts_only_is_reported(do: st
     cases = 'cases = [{ when = "body.total > 100", to = "erp" }, { otherwise = true, to = "erp" }]'
     hint = "never true; write decimal(body.total)"
     output = [
-        f'warning 12:20 W366 route "a": according to read {format} this compares a text with a whole number, which is {hint}'
+        f'warning 12:20 W366 route "a": according to read {format} this compares a string with an integer, which is {hint}'
     ]
     assert [line for line in flow(do, cases, warnings=True) if "W366" in line] == (output if format else [])
     for right in ("decimal(body.total) > 100", "body.total == '7'", "body.total != null", "size(body) > 1"):
@@ -276,7 +276,7 @@ TESTS = {
     'given = { text = "{}" }\nexpect = {}': ["expect is empty"],
     'given = { text = "{}" }\nexpect = { state = "dun" }': ['"dun" is not a state of a message'],
     'given = { text = "{}" }\nexpect = { parts = 1 }\nanswers = { erp = ["foo"] }': ['"foo" is not a response'],
-    'given = { text = "{}" }\nexpect = { parts = 1 }\nanswers = { erp = "200" }': ["answers must be a list of texts"],
+    'given = { text = "{}" }\nexpect = { parts = 1 }\nanswers = { erp = "200" }': ["answers must be a list of strings"],
 }  # fmt: skip
 
 

@@ -141,7 +141,7 @@ def test_a_code_is_not_calculated_silently(project: Make, text: str, version: in
     for maps, step in ((f'a = "{text}"', MAP), ("", f'{{ set = {{ "body.a" = "{text}" }} }}')):
         found = project(maps, step, version).check()
         assert found.startswith(code)
-        assert f'write {{ text = "{text}" }} for the text, or ' in found
+        assert f'write {{ text = "{text}" }} for the string, or ' in found
 
 
 @pytest.mark.slow

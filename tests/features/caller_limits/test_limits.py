@@ -362,7 +362,7 @@ async def test_a_table_that_stays_locked_lets_nothing_pass(tmp_path: Path, monke
         ('http = "POST /", limt = "5/s"', 'did you mean "limit"'),
         ('http = "POST /", quota = "5/h"', 'write quota = "10000/d"'),
         ('http = "POST /", quota = "9000000000/d"', "up to 1000000000"),
-        ('http = "POST /", sunset = "soon"', "sunset must be a day"),
+        ('http = "POST /", sunset = "soon"', "sunset must be a date"),
         ('http = "POST /", sunset = 2030-01-01, deprecated = 2030-02-01', "sunset is before deprecated"),
         ('file = "in", sunset = 2030-01-01', "cannot tell its senders"),
     ],

@@ -14,8 +14,8 @@ ROUTE = '[route.r]\nfrom = { memory = "in" }\nto = ["g"]\n'
     [
         ('any_of = ["a", "a"]', "any_of needs several different targets"),
         ('any_of = ["a", "b"]\nby = "sticky:id"', 'by cannot be "sticky:id"'),
-        ('any_of = ["a", "b"]\nby = "weight"', 'weights must be whole numbers from 1, and need by = "weight"'),
-        ('any_of = ["a", "b"]\nby = "weight"\nweights = { a = 0 }', "weights must be whole numbers from 1"),
+        ('any_of = ["a", "b"]\nby = "weight"', 'weights must be integers of at least 1, and need by = "weight"'),
+        ('any_of = ["a", "b"]\nby = "weight"\nweights = { a = 0 }', "weights must be integers of at least 1"),
         ('any_of = ["a", "b"]\nby = "weight"\nweights = { c = 1 }', "c is not in any_of"),
         ('any_of = ["a", "b"]\nshares = { a = "5%" }', "shares must name targets of any_of"),
         ('any_of = ["a", "b"]\nby = "share:{raw}"\nshares = { a = "5%", b = "95%" }', "one target must have no share"),

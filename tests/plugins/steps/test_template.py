@@ -101,15 +101,15 @@ async def test_a_field_of_hl7_keeps_its_components_under_the_separators_of_the_t
     ("step", "value", "reason"),
     [
         (inline("text", "{body.x}"), None, "is null"),
-        (inline("text", "{body.x}"), [1], "cannot be used in a text"),
+        (inline("text", "{body.x}"), [1], "cannot be used in a string"),
         (inline("text", "{if body.x}a{end}"), "yes", "true or false"),
         (inline("text", "{body.x}", ', encoding = "iso-8859-1"'), "€", "U+20AC is not in"),
         (inline("xml", "<a>{body.x}</a>"), "\x01", "U+0001, which XML does not allow"),
         (inline("xml", "<a>{body.x}</b>"), "x", "makes no valid xml"),
         (inline("html", '<a href="{body.x}">'), " java\nscript:x", "is a script"),
-        (inline("hl7", "MSH|^~\\&|A^{body.x}"), {"1": "a", "2": "b"}, "cannot be used in a text"),
-        (inline("hl7", "MSH|^~\\&|{body.x}^B"), {"1": "a", "2": "b"}, "cannot be used in a text"),
-        (inline("hl7", "MSH|^~\\&|{body.x}&B"), {"1": "a", "2": "b"}, "cannot be used in a text"),
+        (inline("hl7", "MSH|^~\\&|A^{body.x}"), {"1": "a", "2": "b"}, "cannot be used in a string"),
+        (inline("hl7", "MSH|^~\\&|{body.x}^B"), {"1": "a", "2": "b"}, "cannot be used in a string"),
+        (inline("hl7", "MSH|^~\\&|{body.x}&B"), {"1": "a", "2": "b"}, "cannot be used in a string"),
     ],
 )
 async def test_a_value_that_does_not_fit_quarantines_the_message(step: str, value: Any, reason: str) -> None:

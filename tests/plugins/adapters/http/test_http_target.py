@@ -76,7 +76,7 @@ EXPRESSIONS = {
 
 def _reply(scope: Mapping[str, Any]) -> Mapping[str, Any]:
     if not isinstance(scope["reply"], dict):
-        raise ExpressionError("reply is a text")
+        raise ExpressionError("reply is a string")
     return scope["reply"]
 
 

@@ -12,11 +12,11 @@ MIXED = "id,name\n1,Müller\n".encode() + "2,René\n3,Smith\n".encode("cp1252")
 
 @pytest.mark.parametrize("size", [1, 7, 1000])
 def test_windows_1252_is_not_advised_for_a_file_with_utf8_letters(size: int) -> None:
-    with pytest.raises(DecodeError, match="line 3 .*letters of two encodings") as caught:
+    with pytest.raises(DecodeError, match="line 3 .*mixes two encodings") as caught:
         csv_codec().decode(MIXED)
     [bad] = [part for part in csv_codec().parts(cut(MIXED, size), "rows") if isinstance(part, BadPart)]
     assert bad.line == 3
-    assert "letters of two encodings" in str(bad.error)
+    assert "mixes two encodings" in str(bad.error)
     assert "windows-1252" not in f"{caught.value} {bad.error}"
 
 

@@ -226,7 +226,7 @@ UNWRITABLE = [
     ({**SHIPMENT, "group": {}}, "group.version"),
     ({**DESADV, "segments": [["FTX", "€"]]}, "U.20AC is not in"),
     ({**DESADV, "segments": [["FTX", "a\nb"]]}, "squeeze"),
-    ({**DESADV, "segments": [["FTX", True]]}, "a text or a number"),
+    ({**DESADV, "segments": [["FTX", True]]}, "a string or a number"),
     ({**DESADV, "segments": [["FTX", {"repeats": ["a", "b"]}]]}, "is repeated"),
     ({**DESADV, "segments": [["UNT", 1]]}, "leave out UNT"),
     ({**DESADV, "segments": ["BGM+1"]}, "begins with a tag"),

@@ -62,7 +62,7 @@ def test_widths_in_characters_are_read_as_before(layout: Path) -> None:
 
 def test_a_letter_is_never_cut_in_two(layout: Path) -> None:
     towns = codec(layout, count="bytes")
-    with pytest.raises(DecodeError, match="town ends within a letter"):
+    with pytest.raises(DecodeError, match="town ends within a character"):
         towns.decode("Malmö Ö01 ".encode()[:11].ljust(11))
     with pytest.raises(EncodeError, match="9 bytes in a field of 8"):
         towns.encode([{"town": "Göteborg", "no": 1}])
