@@ -16,7 +16,8 @@ _CLASS_OF_CODE = {
     "M23": "invalid",
     "M24": "unroutable",
     "M25": "expression",
-    "M26": "timeout",
+    "M26": "expression",
+    "M260": "timeout",
     "M290": "fault",
     "M295": "poison",
 }

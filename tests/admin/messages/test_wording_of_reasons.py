@@ -49,3 +49,11 @@ async def test_a_rejected_delivery_has_the_class_of_its_attempt() -> None:
         for uid in await send(bus, *ROWS):
             record = await held_items.show(bus.bus.store, f"{uid}.erp")
             assert (record.letter.state, error_class_of(record)) == ("dead", "permanent"), record.letter.reason
+
+
+async def test_a_value_that_a_placeholder_refuses_is_no_timeout() -> None:
+    async with open_harness(config('to = ["erp"]\nonce = "order {body.id}"')) as bus:
+        (uid,) = await send(bus, {"id": [1, 2]})
+        record = await held_items.show(bus.bus.store, uid)
+    assert (record.code, error_class_of(record)) == ("M261", "expression")
+    assert "plugin" not in dead_letter_next_step(record)
