@@ -182,7 +182,8 @@ class TypeChecker:
         if is_plural(operand):
             return replace(node, operand=operand, optional=False, type="list")
         if operand.type not in ("map", "dyn", "optional_type"):
-            self.add_finding(node, "E224", f"{self._describe(node.operand, operand.type)}: it has no fields")
+            message = f"{self._describe(node.operand, operand.type)}: it has no fields"
+            self.add_finding(node, "E224", message, _date_hint(operand))
         if isinstance(operand, Name) and operand.name == "message" and not operand.local:
             self._check_message_field(node)
         optional = node.optional or operand.type == "optional_type"
@@ -299,7 +300,8 @@ class TypeChecker:
             if not functions.is_accepted(argument.type, accepted) and not _is_converted(argument, accepted):
                 wanted = functions.describe_types(accepted)
                 message = f"{function.name}() takes {wanted}, and {self._describe(argument, argument.type)}"
-                self.add_finding(argument, "E224", message)
+                hint = _date_hint(node.arguments[0]) if function.name == "format" else ""
+                self.add_finding(argument, "E224", message, hint)
                 return node
         constants = [argument.value for argument in node.arguments if isinstance(argument, Constant)]
         try:
@@ -456,6 +458,10 @@ def _is_left_out(node: Any) -> bool:
     if isinstance(node, Name):
         return node.named and node.type == "optional_type"
     return isinstance(node, Macro) and node.name == "optional"
+
+
+def _date_hint(node: Any) -> str:
+    return 'to write a date or a part of it, use formatDate(x, "%d.%m.%Y")' if node.type in ("day", "timestamp") else ""
 
 
 def _is_converted(argument: Any, accepted: str) -> bool:

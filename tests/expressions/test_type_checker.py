@@ -12,6 +12,8 @@ from esb.errors import ExpressionError
 from esb.expressions import Environment, ExpressionProblems
 from esb.expressions.program import compile_source
 
+DATE_HINT = 'to write a date or a part of it, use formatDate(x, "%d.%m.%Y")'
+
 
 @pytest.mark.parametrize(
     ("text", "code", "offset", "message", "hint"),
@@ -78,6 +80,8 @@ from esb.expressions.program import compile_source
         ("!size(body.x)", "E224", 0, "! of an integer", ""),
         ("-'a'", "E224", 0, "- of a string", ""),
         ("'abc'.field", "E224", 0, "'abc' is a string: it has no fields", ""),
+        ("now.year", "E224", 0, "now is a timestamp: it has no fields", DATE_HINT),
+        ("format(now, '%Y')", "E224", 7, "format() takes a string, and now is a timestamp", DATE_HINT),
         ("size(1)", "E224", 5, "size() takes a string, bytes, a list or a map, and 1 is an integer", ""),
         ("header.x.map(c, c)", "E224", 0, "map goes over a list or a map, and header.x is a string", ""),
         ("[1].filter(x, 'a')", "E224", 14, "filter asks for true or false, and 'a' is not", ""),

@@ -143,7 +143,8 @@ def check_source(options: SqlSource) -> None:
         return
     _need_one(options, "table", "query")
     _need_one(options, "growing", "mark", "delete")
-    _need_beside(options, "query", "growing")
+    if options.query is not None and options.growing is None:
+        raise OptionError("query", "query needs growing or export", "to mark or delete rows, write table and where")
     _need_beside(options, "start", "growing")
     _need_beside(options, "mark", "where")
     if options.overlap != DEFAULT_OVERLAP and options.growing is None:
@@ -152,7 +153,8 @@ def check_source(options: SqlSource) -> None:
         raise OptionError("key", "key names no column", 'write for example key = "id"')
     for option in ("query", "where", "mark"):
         if names := bind_names(getattr(options, option) or "", kind)[1]:
-            raise OptionError(option, f"{option} takes no parameters, but has :{names[0]}", "write the value itself")
+            hint = 'write the value itself, as in where = "sent = 0" and mark = "sent = 1"'
+            raise OptionError(option, f"{option} takes no parameters, but has :{names[0]}", hint)
 
 
 def check_target(options: SqlTarget) -> None:

@@ -737,6 +737,7 @@ def test_check_names_the_extra_of_the_scheme(
         (TARGET, {"id_table": "ids"}, "needs id_column"),
         (SOURCE, {}, "one of growing, mark, delete"),
         (SOURCE, {"mark": "sent = 1"}, "mark needs where"),
+        (SOURCE, {"table": None, "query": "SELECT 1", "mark": "sent = 1"}, "query needs growing or export"),
         (SOURCE, {"growing": "id", "where": "id > :last"}, "takes no parameters"),
         (SOURCE, {"delete": True, "listen": "rows"}, "only PostgreSQL"),
     ],
