@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import re
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -17,15 +18,15 @@ from support.ports import free_port
 from support.servers.databases import sqlite_file
 from support.servers.rabbit import Rabbit
 from support.small_configs import registry
+from support.smtp_server import smtp_server
 from support.waiting import block_until
 
 from esb.cli.docs import find_text
 from esb.config.loader import load_with_problems
 
 PAGE = ROOT / "docs" / "getting-started" / "routes.md"
-TOP, SECRETS, ROUTE, CASES, MAPS, CODES, TABLE, LOGINS, ALERT, PRICES, ORDERS, LOOKUP = (
-    block.text for block in blocks(PAGE) if block.kind == "toml"
-)
+*PIECES, PRICES, ORDERS, REPORT, LOOKUP = (block.text for block in blocks(PAGE) if block.kind == "toml")
+TOP, SECRETS, ROUTE, CASES, SLIP, MAPS, GROUPS, CODES, TABLE, LOGINS, RETRY, ALERT = PIECES
 (COUNTRIES,) = (block for block in blocks(PAGE) if block.file)
 README = next(block.text for block in blocks(ROOT / "README.md") if block.kind == "toml")
 FRAME = TOP + SECRETS + "".join(f'{name} = "env:{name.upper()}_PASSWORD"\n' for name in ("mq", "sftp", "api"))
@@ -44,42 +45,55 @@ def folders(*names: str) -> str:
     return "".join(f'[target.{name}]\nfile = "{name}"\n' for name in names)
 
 
+TARGETS = ["\n".join(row) + "\n" for row in list_rows("Targets")]
+GROUPING = f'{FOLDER}to = ["out"]\n{GROUPS}{folders("out")}'
+
+
 def with_steps(*steps: str) -> str:
     return f'{FOLDER}do = [{", ".join(steps)}]\nto = ["out"]\n{folders("out")}'
 
 
 def list_fragments() -> Iterator[str]:
     """Each block and each row of a table, with what the page leaves out around it."""
-    (json, plain_csv, csv, appended, excel, xml), (rows, lines, keep, change, check, mapped, enrich) = (
-        list_rows("Formats"),
-        list_rows("Steps"),
-    )
-    insert, upsert, with_lines, query, *others = ("\n".join(row) + "\n" for row in list_rows("Targets"))
+    as_json, *tables, csv_writer, excel, xml = list_rows("Formats")
+    rows, valid_rows, lines, *plain, mapped, each, enrich, ask, reply = list_rows("Steps")
+    query, api = (next(target for target in TARGETS if word in target) for word in ("SELECT", "POST"))
     yield ROUTE + ALERT
     yield f'{FOLDER}do = [{{ read = "json" }}]\n{CASES}{folders("review", "erp")}'
     yield f"{FOLDER}do = [{READ_XML}]\n{TABLE}{folders('erp', 'export')}"
-    for (source,) in list_rows("Sources"):
-        yield f'[route.a]\nfrom = {source}\nto = ["out"]\n{folders("out")}'
-    yield with_steps(*json)
-    yield with_steps(*plain_csv)
-    yield with_steps(*csv, *rows, *appended) + 'name = "all.csv"\nappend = true\n'
-    yield with_steps(*excel, *rows, WRITE)
+    for (line,) in list_rows("Sources"):
+        if line.startswith("{"):
+            yield f'[route.a]\nfrom = {line}\nto = ["out"]\n{folders("out")}'
+        else:
+            steps = f"do = [{as_json[0]}, {reply[0]}]\n" * ("route:" in line)
+            yield f'[route.price]\nfrom = {{ http = "POST /a", {line} }}\n{steps}to = ["erp"]\n[target.erp]\n{api}'
+    yield with_steps(*as_json)
+    for read, *_ in (*tables, excel):
+        yield with_steps(read, *rows, *csv_writer) + 'name = "all.csv"\nappend = true\n'
     yield f'{LOGINS}[route.a]\nfrom = {{ http = "POST /a", auth = "partners" }}\nto = ["crm", "shop"]\n' + "".join(
-        f'[target.{name}]\n{others[0]}auth = "{name}"\n' for name in ("crm", "shop")
+        f'[target.{name}]\n{api}auth = "{name}"\n' for name in ("crm", "shop")
     )
-    yield with_steps(json[0], *check, *keep, *change, WRITE)
+    for (step,) in plain:
+        yield with_steps(as_json[0], step, WRITE)
     (lookup,) = re.findall(r"`(lookup\(.*?)`", PAGE.read_text())
-    yield with_steps(json[0], *mapped, WRITE) + f"{CODES}[map.order]\nname = '{lookup}'\n"
-    yield with_steps(*xml, *lines, WRITE)
-    yield with_steps(*xml, *mapped, WRITE) + MAPS
-    yield with_steps(json[0], *enrich, WRITE) + f"[target.stock]\n{query}"
-    for target in (insert, upsert, with_lines, *others):
-        yield f'{FOLDER}do = [{", ".join(json)}]\nto = ["out"]\n[target.out]\n{target}'
+    names = f"[map.order]\nname = '{lookup}'\nbuyer = 'default(lookup(\"customers\", body.no).name, \"\")'\n"
+    yield with_steps(as_json[0], *mapped, WRITE) + CODES + names
+    yield with_steps(xml[0], *lines, WRITE)
+    yield with_steps(tables[0][0], *each, WRITE) + "[map.line]\nsku = 'item.sku'\n"
+    yield with_steps(xml[0], *mapped, xml[1]) + MAPS
+    yield GROUPING
+    yield with_steps(tables[0][0], *valid_rows, WRITE)
+    yield f'{FOLDER}{SLIP}{folders("upload", "mark")}retry = "short"\n{RETRY}'
+    yield with_steps(as_json[0], *enrich, WRITE) + f"[target.stock]\n{query}"
+    yield with_steps(as_json[0], *ask, WRITE) + f"[target.carrier]\n{api}[map.order]\nid = 'body.id'\n"
+    for target in TARGETS:
+        if target is not query:
+            yield f'{FOLDER}do = [{", ".join(as_json)}]\nto = ["out"]\n[target.out]\n{target}'
     for outcome in re.findall(r'`("(?:park|reply \d+)"|\{ (?:drop|quarantine) = .*?\})`', PAGE.read_text()):
         yield LOOKUP.partition('.org"\n')[2].replace('"reply 404"', outcome)
 
 
-@pytest.mark.parametrize("text", [README, PRICES, ORDERS, LOOKUP, *(FRAME + text for text in list_fragments())])
+@pytest.mark.parametrize("text", [README, PRICES, ORDERS, REPORT, LOOKUP, *(FRAME + text for text in list_fragments())])
 def test_an_example_has_no_error_and_no_warning(text: str, tmp_path: Path) -> None:
     (tmp_path / "routes.toml").write_text(text)
     (tmp_path / "lookups").mkdir()
@@ -88,8 +102,20 @@ def test_an_example_has_no_error_and_no_warning(text: str, tmp_path: Path) -> No
         (tmp_path / "contracts" / "order@1.json").write_text('{"type": "object"}')
     (tmp_path / COUNTRIES.file).write_text(COUNTRIES.text)
     (tmp_path / "lookups" / "products.csv").write_text("sku,name\nA1,Door\n")
+    (tmp_path / "lookups" / "customers.sql.csv").write_text("no,name\n7,Doe\n")
     _, problems = load_with_problems(tmp_path / "routes.toml", registry(), {})
     assert [str(problem) for problem in problems] == []
+
+
+@pytest.mark.slow
+def test_each_target_can_fill_its_placeholders(tmp_path: Path) -> None:
+    names = [f"t{number}" for number in range(len(TARGETS))]
+    targets = "".join(f"[target.{name}]\n{target}" for name, target in zip(names, TARGETS, strict=True))
+    route = f'{FOLDER}do = [{{ read = "json" }}]\nto = {json.dumps(names)}\n'
+    (tmp_path / "routes.toml").write_text(FRAME + route + targets)
+    (tmp_path / "order.json").write_text('{"id": 7, "country": "DE", "total": 5, "number": 7, "shop": 1, "sku": "A"}')
+    with reading(tmp_path) as reader:
+        see(reader, "esb explain a order.json", "=> goes to t0, ...")
 
 
 def test_the_page_is_the_topic_routes() -> None:
@@ -98,6 +124,25 @@ def test_the_page_is_the_topic_routes() -> None:
 
 def see(reader: Reader, line: str, *shown: str) -> None:
     reader.does(Command(line, 0, shown, PAGE.name))
+
+
+@pytest.mark.slow
+def test_the_functions_and_maps_give_the_results_that_the_page_states(tmp_path: Path) -> None:
+    examples = re.findall(r"^\| `([^`]+)` \| `([^`]+)` \|$", PAGE.read_text(), re.MULTILINE)
+    assert len(examples) > 10
+    steps = (READ_XML, '{ map = "order" }', '{ write = "xml", root = "Order" }')
+    line = "<Line><Qty>2</Qty><Price>1.125</Price></Line>"
+    (tmp_path / "order.xml").write_text(f'<Order id="7" xmlns="urn:shop"><Name>Doe</Name>{line}</Order>')
+    (tmp_path / "routes.toml").write_text(TOP + with_steps(*steps) + MAPS)
+    with reading(tmp_path) as reader:
+        printed = reader.terminal.type(f"esb eval '[{', '.join(example for example, _ in examples)}]'").text
+        assert json.loads(printed) == [json.loads(result) for _, result in examples]
+        see(
+            reader,
+            "esb explain a order.xml --output out | sed 's/^ *//' | tr -d '\\n'",
+            '...<Order version="2"><id>7</id><customer><name>Doe</name></customer><note>none</note><total>2.25</total>'
+            "<Line><position>1</position><order>7</order><quantity>2</quantity></Line></Order>",
+        )
 
 
 @contextmanager
@@ -169,3 +214,48 @@ def test_a_get_request_is_answered_from_the_database(tmp_path: Path) -> None:
             "...<Price><sku>A1</sku><name>Door</name><price>12.5</price></Price>",
         )
         see(reader, f"curl -s -o /dev/null -w '%{{http_code}}' {address}/prices/B2", "404")
+
+
+@pytest.mark.slow
+def test_the_rows_of_an_order_become_one_message(tmp_path: Path) -> None:
+    (tmp_path / "in").mkdir()
+    (tmp_path / "in" / "rows.csv").write_text("order,sku,amount\n7,A1,1.50\n8,A1,5\n7,B2,2\n")
+    text = f'esb = 2\n{GROUPING}name = "{{body.order}}.json"\n[defaults]\nowner = "it"\n'
+    with running(tmp_path, text) as reader:
+        see(reader, "cat out/7.json", '{"order":"7","total":3.50,"lines":[{"sku":"A1"},{"sku":"B2"}]}')
+        see(reader, "cat out/8.json", '{"order":"8","total":5,"lines":[{"sku":"A1"}]}')
+
+
+@pytest.mark.slow
+async def test_the_report_is_mailed_only_if_it_has_rows(tmp_path: Path) -> None:
+    database = sqlite_file(tmp_path / "shop.db")
+    await asyncio.to_thread(database.run, "CREATE TABLE invoices (no, amount, due)")
+
+    def export_twice(text: str) -> None:
+        with running(tmp_path, text) as reader:
+            see(reader, "esb sources reset overdue")
+            see(reader, "esb messages", "...dropped...nothing is overdue")
+            database.run("INSERT INTO invoices VALUES ('R1', 100.5, '2020-01-01'), ('R2', 20, '2020-01-01')")
+            see(reader, "esb sources reset overdue")
+            block_until(lambda: box.envelopes)
+
+    async with smtp_server() as box:
+        await asyncio.to_thread(export_twice, REPORT.replace("mail.example.org:587", f"127.0.0.1:{box.port}"))
+    assert [box.mail(0)["Subject"], len(box.envelopes)] == ["2 overdue invoices", 1]
+    assert box.mail().get_body().get_content().strip() == "They add up to 120.50."
+    assert next(box.mail().iter_attachments()).get_content().split() == ["no,amount", "R1,100.5", "R2,20"]
+
+
+@pytest.mark.slow
+async def test_the_alert_tells_of_a_source_that_is_down(tmp_path: Path) -> None:
+    route = '[route.orders]\nfrom = { sql = "sqlite:///gone.db", table = "orders", growing = "id" }\nto = ["out"]\n'
+    alert = ALERT.replace('for = "5m"', 'every = "1s"\nfor = "1s"').replace(', "chat"]', "]")
+    alert = re.sub(r"\[notify.chat]\n.*", "", alert)
+
+    def wait_for_mail(text: str) -> None:
+        with running(tmp_path, f'esb = 2\n[defaults]\nowner = "it"\n{route}{folders("out")}{text}'):
+            block_until(lambda: box.envelopes)
+
+    async with smtp_server() as box:
+        await asyncio.to_thread(wait_for_mail, alert.replace("mail.example.org:587", f"127.0.0.1:{box.port}"))
+    assert "orders" in box.mail()["Subject"]
