@@ -35,7 +35,7 @@ MAX_HEAD_BYTES: Final = 1_000_000
 
 PAGE_RECORDS = 200
 MAX_NAMED_RECORDS = 20
-_INCOMPLETE = "C872 the journal of a worker or node is missing here; run the command again when all of them respond"
+_INCOMPLETE = "C872 the audit log of a worker or node is missing here; run the command again when all of them respond"
 _filter_options = combine_options(
     click.option("--who", help="Only records of this person."),
     click.option("--what", help='Only records of this kind, such as "view payloads".'),
@@ -122,7 +122,7 @@ def read_heads(file: Path, keys: Keys) -> Mapping[str, str]:
 
 @click.group(epilog="Example: esb audit verify")
 def audit() -> None:
-    """List, verify and export the journal: actions, views of payloads and refused attempts, as a hash chain."""
+    """List, verify and export the audit log: actions, views of payloads and refused attempts, as a hash chain."""
 
 
 @audit.command("list", epilog='Example: esb audit list --what "refused login"')

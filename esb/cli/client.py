@@ -113,7 +113,7 @@ def record_command(config: Config, what: str, command: str, why: str = "") -> No
     except NotConnected:
         record_offline(config, what, command, why)
     except (ConnectionError, EsbError) as error:
-        print_line(f"! this is not recorded in the journal: {error}", err=True)
+        print_line(f"! this is not recorded in the audit log: {error}", err=True)
 
 
 def describe_absent(response: Mapping[str, object]) -> list[str]:

@@ -84,7 +84,7 @@ def record_offline(config: Config, what: str, object: str, why: str = "") -> Non
 
 
 def _warn_unrecorded(reason: str) -> None:
-    print_line(f"! this is not recorded in the journal: {reason}", err=True)
+    print_line(f"! this is not recorded in the audit log: {reason}", err=True)
 
 
 async def _seek_source(config: Config, stores: Sequence[Config], request: Mapping[str, Any]) -> Any:

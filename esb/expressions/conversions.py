@@ -40,7 +40,7 @@ def to_int(value: Any) -> int:
             return int(value)
         if _INTEGER.fullmatch(value) is None:
             raise UnreadableValue(
-                value, f"is not a whole number{'; decimal(...) reads it' if _DECIMAL.fullmatch(value) else ''}"
+                value, f"is not an integer{'; decimal(...) reads it' if _DECIMAL.fullmatch(value) else ''}"
             )
         return checked_int(int(value))
     if kind is int:
@@ -83,7 +83,7 @@ def to_uint(value: Any) -> Uint:
         return checked_uint(_truncate(value))
     if isinstance(value, str):
         if _INTEGER.fullmatch(value) is None:
-            raise UnreadableValue(value, "is not a whole number")
+            raise UnreadableValue(value, "is not an integer")
         return checked_uint(int(value))
     raise TypeMismatch("uint()", value)
 

@@ -135,7 +135,7 @@ def test_where_the_field_of_a_run_is_missing_every_case_of_it_is_false() -> None
 def test_an_error_in_the_subject_of_a_run_names_its_first_case() -> None:
     cases = ENVIRONMENT.compile_cases(["false", *(f"int(body.s) == {n}" for n in range(5)), None])
     assert cases.choose({"body": {"s": "4"}}).index == 5
-    with pytest.raises(ExpressionError, match="not a whole number") as caught:
+    with pytest.raises(ExpressionError, match="not an integer") as caught:
         cases.choose({"body": {"s": "x"}})
     assert caught.value.case == 1  # type: ignore[attr-defined]
 

@@ -36,9 +36,9 @@ from esb.errors import ExpressionError, MissingField
         ),
         ("body.Order.count.size", "M254", 17, "body.Order.count is an integer: it has no field size"),
         ("raw.Order", "M254", 4, "raw is bytes: it has no field Order; a read step makes a tree of it"),
-        ("int(body.Order.Country)", "M259", 0, '"DE" is not a whole number'),
-        ("int(body.Order.Total)", "M259", 0, '"12000.50" is not a whole number; decimal(...) reads it'),
-        ("int(body.Order.Empty)", "M259", 0, "an empty string is not a whole number"),
+        ("int(body.Order.Country)", "M259", 0, '"DE" is not an integer'),
+        ("int(body.Order.Total)", "M259", 0, '"12000.50" is not an integer; decimal(...) reads it'),
+        ("int(body.Order.Empty)", "M259", 0, "an empty string is not an integer"),
         ("body.Order.Country.startsWith(body.Order.count)", "M254", 30, "body.Order.count is an integer: startsWith() does not take it"),
         ("body.Order.count.contains('5')", "M254", 0, "body.Order.count is an integer: contains() does not take it"),
         ("string(body.Order.Lines)", "M254", 7, "body.Order.Lines is a map: string() does not take it"),
@@ -156,11 +156,9 @@ def test_values_are_cut_and_never_quoted_whole() -> None:
 
 
 def test_a_value_of_a_field_named_like_a_secret_is_not_shown() -> None:
-    assert str(error("int(body.token)", body={"token": "hunter2"})) == "*** is not a whole number"
+    assert str(error("int(body.token)", body={"token": "hunter2"})) == "*** is not an integer"
     assert str(error("decimal(body.cardNumber)", body={"cardNumber": "4111x"})) == "*** is not a number"
 
 
 def test_what_is_shown_of_a_value_stays_on_one_line() -> None:
-    assert (
-        str(error("int(body.x)", body={"x": "1\n2026 ERROR forged"})) == '"1\\n2026 ERROR forged" is not a whole number'
-    )
+    assert str(error("int(body.x)", body={"x": "1\n2026 ERROR forged"})) == '"1\\n2026 ERROR forged" is not an integer'

@@ -41,10 +41,10 @@ def test_one_of_the_first_three_hits_answers_a_question(questions: dict[str, str
 @pytest.mark.parametrize(
     ("name", "place", "line"),
     [
-        ("padLeft", "functions.md#texts", "padLeft(7"),
-        ("PADLEFT()", "functions.md#texts", "padLeft(7"),
+        ("padLeft", "functions.md#strings", "padLeft(7"),
+        ("PADLEFT()", "functions.md#strings", "padLeft(7"),
         ("regex.replace", "functions.md#patterns", "regex.replace("),
-        ("titleCase", "functions.md#texts", "titleCase()"),
+        ("titleCase", "functions.md#strings", "titleCase()"),
         ("pause_after", "#retryname-permanent", "pause_after · "),
         ("[bus.outbox]", "#busoutbox", ""),
         ("esb dead release", "commands.md#esb-dead-release", ""),

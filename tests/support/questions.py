@@ -32,7 +32,7 @@ OTHER_QUESTIONS = {
     "ssh key for sftp": r"sftp",
     "get today's date": r"dates|days-and-times|functions.md#days",
     "add 30 days to a date": r"dates|functions.md#days|days-and-times",
-    "trim whitespace": r"functions.md#texts",
+    "trim whitespace": r"functions.md#strings",
     "group rows by customer": r"rows-to-nested|functions.md#lists|map-an|maps.md",
     "comma as decimal separator": r"formats/csv|functions.md#(numbers|types)|map-an",
     "generate a UUID": r"functions",

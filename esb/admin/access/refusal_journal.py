@@ -111,7 +111,7 @@ class RefusalJournal:
         try:
             await self._write(action, object)
         except EsbError as error:
-            log.warning("a %s of %r is not in the journal: %s", action.what, action.actor, error)
+            log.warning("a %s of %r is not in the audit log: %s", action.what, action.actor, error)
 
 
 @asynccontextmanager

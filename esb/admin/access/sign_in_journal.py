@@ -39,4 +39,4 @@ class SignInJournal:
         try:
             await self._write(OperatorAction(what=SIGNED_IN, actor=actor, why="; ".join(remarks)), place)
         except EsbError as error:
-            log.warning("a sign-in of %r is not in the journal: %s", actor, error)
+            log.warning("a sign-in of %r is not in the audit log: %s", actor, error)

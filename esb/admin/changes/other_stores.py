@@ -70,7 +70,7 @@ def chain_retired_stores(data: Path) -> None:
         except StoreLocked:
             continue  # another worker does it
         except StoreError as error:
-            log.warning("the journal in %s gets no hash chain: %s", file.parent, error)
+            log.warning("the audit log in %s gets no hash chain: %s", file.parent, error)
 
 
 def _read_other_histories(

@@ -40,7 +40,7 @@ def parse_record(body: bytes) -> tuple[OperatorAction, str]:
     try:
         given = msgspec.json.decode(body, type=_Attempt)
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
-        raise BadRequest(f"this is no record of the journal: {error}") from None
+        raise BadRequest(f"this is no record of the audit log: {error}") from None
     return OperatorAction(what=given.what, actor=given.actor, why=given.why), given.object
 
 

@@ -53,7 +53,7 @@ def verify_step(db: sqlite3.Connection, progress: Progress, saved: Link | None, 
     try:
         with as_of_one_moment(db):
             if not chain.is_chained(db):
-                text = "the journal has no chain: the store is of an earlier release; start esb once"
+                text = "the audit log has no chain: the store is of an earlier release; start esb once"
                 raise _Broken(0, "unproven", text)
             _Step(db, progress, saved, now).run()
     except _Broken as broken:

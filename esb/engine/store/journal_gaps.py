@@ -57,7 +57,7 @@ def remove_records(transaction: Transaction, records: Iterable[Record]) -> list[
     db = transaction.db
     gaps, removed = read_gaps(db), list[Record]()
     if not are_recorded(db, gaps):
-        log.error("old records of the journal are not removed, because it was changed; see esb audit verify")
+        log.error("old records of the audit log are not removed, because it was changed; see esb audit verify")
         return []
     ends = {gap.last: gap.link for gap in gaps}
     for record in records:

@@ -317,7 +317,7 @@ class CanaryTrial:
         try:
             await self._store.write(write)
         except EsbError as error:
-            log.warning("%s could not be written to the journal: %s", act.what, describe(error))
+            log.warning("%s could not be written to the audit log: %s", act.what, describe(error))
 
     async def _save(self) -> None:
         """Stores the evidence. After an error the next call stores it."""

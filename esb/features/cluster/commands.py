@@ -71,7 +71,7 @@ def forget(name: str, reason: str | None, may_be_alive: bool, yes: bool, file: P
 def _print_loss(loss: LossJson) -> None:
     if loss["at"] is None:
         print_line(f"what node {loss['node']} held is not known: no mark of it can be read at the broker", err=True)
-        lost = "Its messages and its journal"
+        lost = "Its messages and its audit log"
     else:
         print_line(f"node {loss['node']} held at {with_local_times(loss)['at']}: {loss['summary']}", err=True)
         lost = "These, and what it accepted later,"

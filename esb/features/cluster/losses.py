@@ -35,7 +35,7 @@ def describe_loss(node: str, name: str, mark: Mark | None) -> LossJson:
         "at": format_time(mark.time),
         "counts": [{"kind": item.kind, "name": item.name, "count": item.count} for item in mark.counts],
         "journal_records": mark.journal_records,
-        "summary": f"{held}; {counted(mark.journal_records, 'record')} in its journal",
+        "summary": f"{held}; {counted(mark.journal_records, 'record')} in its audit log",
     }
 
 

@@ -51,7 +51,7 @@ async def set_counter(control: ControlBus, request: SetCounterRequest) -> Counte
     """Sets the next number. Raises BadRequest for a lower one without `lower`."""
     name, number, action = request["name"], request["number"], parse_action(request, "set")
     if type(number) is not int or not 1 <= number <= MAX_NUMBER:
-        raise BadRequest(f"the number must be a whole number from 1 to {MAX_NUMBER}")
+        raise BadRequest(f"the number must be an integer from 1 to {MAX_NUMBER}")
     if not 0 < len(name) <= MAX_NAME_CHARS or not name.isprintable():
         raise BadRequest(f"the name of a counter has 1 to {MAX_NAME_CHARS} printable characters")
     await _require_owner(control)

@@ -188,7 +188,7 @@ def _print_receipt(receipt: Receipt, missing: Sequence[str], state: str) -> None
     lines = _describe(receipt, "erased", "dropped")
     lines += [f"  {item['id']} of {item['route']}: {item['stays']}" for item in receipt["items"] if item["stays"]]
     if receipt["journal_records"]:
-        lines.append(f"the value is removed from {counted(receipt['journal_records'], 'record')} of the journal")
+        lines.append(f"the value is removed from {counted(receipt['journal_records'], 'record')} of the audit log")
     lines += [f"still in the files of {text}" for text in receipt["not_purged"]]
     for title, places in (("left or not searched:", receipt["remains"]), ("accepted:", receipt["accepted"])):
         lines += [title, *map(_describe_remainder, places)] if places else []

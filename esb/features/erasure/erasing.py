@@ -63,7 +63,7 @@ _RECEIPT: Final = re.compile(r"[0-9a-f]{12,32}")
 _ALWAYS: Final = {
     "backups": "backups and copies of the data folder from before the erasure; erase again after a restore",
     "logs": "log lines, traces, notifications of alerts, recordings and exports",
-    "other values": "a name or another value of the person in notes, the journal, tables, and messages without the key",
+    "other values": "a name or other value of the person in notes, the audit log, tables, and messages without the key",
     "sources": "what the sources keep, such as files, mailboxes and tables; a repeat is accepted as a new message",
 }
 

@@ -118,7 +118,7 @@ async def _parse_hold(control: ControlBus, request: HoldRequest, action: Operato
         return hold
     subject = await parse_subject(control, request["subject"])
     if subject.is_in(name):
-        raise BadRequest("the name of a hold stays in the journal, so it must not have the subject's value")
+        raise BadRequest("the name of a hold stays in the audit log, so it must not have the subject's value")
     return replace(hold, subject=subject, why=subject.removed_from(hold.why))
 
 

@@ -51,7 +51,7 @@ def _decimal_mark(table: Table) -> Mark:
 
 def _describe_type(table: Table, kind: str) -> str:
     number = f"a number such as 12{_decimal_mark(table) or '.'}50"
-    return {"int": "a whole number", "decimal": number, "bool": "true or false"}.get(kind, "")
+    return {"int": "an integer", "decimal": number, "bool": "true or false"}.get(kind, "")
 
 
 def describe_columns(table: Table) -> list[ColumnJson]:

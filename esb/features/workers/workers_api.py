@@ -241,7 +241,7 @@ class WorkersApi(AdminApi):
         try:
             await self._record(action, folder)
         except Busy as error:
-            log.warning("the backup to %s is not recorded in the journal: %s", folder, error)
+            log.warning("the backup to %s is not recorded in the audit log: %s", folder, error)
 
     async def _record(self, action: OperatorAction, object: str) -> None:
         await self._client.record(action, object)

@@ -119,7 +119,7 @@ async def test_a_refusal_that_cannot_be_written_is_logged(caplog: pytest.LogCapt
     journal = RefusalJournal(write, VirtualClock(0.0))
     journal.add("refused login", "ann", "x", "")
     await journal.flush()
-    assert "a refused login of 'ann' is not in the journal: the disk is full" in caplog.text
+    assert "a refused login of 'ann' is not in the audit log: the disk is full" in caplog.text
 
 
 async def test_a_refused_caller_of_a_route_is_recorded(tmp_path: Path) -> None:

@@ -46,7 +46,7 @@ def test_a_map_makes_the_same_at_once_and_field_by_field(fields: Mapping[str, An
     ("fields", "kind", "place", "output"),
     [
         ({"a": "body.Country", "b": "body.Gone"}, MissingField, "map.order.b", "body.Gone is missing"),
-        ({"a": "int(body.Country)"}, ExpressionError, "map.order.a", '"AT" is not a whole number'),
+        ({"a": "int(body.Country)"}, ExpressionError, "map.order.a", '"AT" is not an integer'),
         ({"a": "body.Country", "a.b": "1"}, ExpressionError, "map.order.a.b", "a is not a map"),
         ({"a": {"each": "body.Country", "map": "line"}}, ExpressionError, "map.order.a", "each needs a list"),
         ({"a": {"each": "body.Lines", "map": "line"}}, MissingField, "map.line.sku", "item.Gone is missing"),

@@ -89,7 +89,7 @@ async def test_a_mark_counts_groups_parked_deliveries_unplanned_messages_and_the
 
         assert describe_loss("id", "one", await store.write(hold_and_count))["summary"] == (
             "4 waiting for erp, 1 parked for erp, 1 not split or planned to the end in later,"
-            " 3 in open groups of lines; 1 record in its journal"
+            " 3 in open groups of lines; 1 record in its audit log"
         )
 
 

@@ -69,7 +69,7 @@ async def test_the_review_names_the_orders_that_would_go_elsewhere(tables):
 @pytest.mark.slow
 async def test_errors_stand_at_their_cell_and_hold_the_draft_back(tables):
     for table, cells, column, text in [
-        ("plants", {"code": "X", "size": "big"}, "size", "is not a whole number"),
+        ("plants", {"code": "X", "size": "big"}, "size", "is not an integer"),
         ("plants", {"code": " K"}, "code", "already in row 1"),
         ("partners", {"key": "c", "to": "wsm"}, "to", 'there is no target "wsm"'),
         ("partners", {"key": "c"}, "to", "choose a target"),

@@ -47,7 +47,7 @@ async def correct_in_grid(tab: Page) -> None:
     cell = tab.get_by_label("plant, row 2")
     await cell.fill("11OO")
     await cell.press("Enter")
-    await expect(cell).to_have_accessible_description('"11OO" is not a whole number')
+    await expect(cell).to_have_accessible_description('"11OO" is not an integer')
     await tab.keyboard.press("ArrowUp")
     await tab.keyboard.type("1100")
     await follow(tab, "Review changes")
