@@ -68,8 +68,8 @@ def list_fragments() -> Iterator[str]:
             steps = f"do = [{as_json[0]}, {reply[0]}]\n" * ("route:" in line)
             yield f'[route.price]\nfrom = {{ http = "POST /a", {line} }}\n{steps}to = ["erp"]\n[target.erp]\n{api}'
     yield with_steps(*as_json)
-    for read, *_ in (*tables, excel):
-        yield with_steps(read, *rows, *csv_writer) + 'name = "all.csv"\nappend = true\n'
+    for read, write, *_ in (row + csv_writer for row in (*tables, excel)):
+        yield with_steps(read, *rows, write) + 'name = "all.csv"\nappend = true\n'
     yield f'{LOGINS}[route.a]\nfrom = {{ http = "POST /a", auth = "partners" }}\nto = ["crm", "shop"]\n' + "".join(
         f'[target.{name}]\n{api}auth = "{name}"\n' for name in ("crm", "shop")
     )
@@ -87,7 +87,7 @@ def list_fragments() -> Iterator[str]:
     yield with_steps(as_json[0], *enrich, WRITE) + f"[target.stock]\n{query}"
     yield with_steps(as_json[0], *ask, WRITE) + f"[target.carrier]\n{api}[map.order]\nid = 'body.id'\n"
     for target in TARGETS:
-        if target is not query:
+        if "SELECT" not in target:
             yield f'{FOLDER}do = [{", ".join(as_json)}]\nto = ["out"]\n[target.out]\n{target}'
     for outcome in re.findall(r'`("(?:park|reply \d+)"|\{ (?:drop|quarantine) = .*?\})`', PAGE.read_text()):
         yield LOOKUP.partition('.org"\n')[2].replace('"reply 404"', outcome)
@@ -140,8 +140,8 @@ def test_the_functions_and_maps_give_the_results_that_the_page_states(tmp_path: 
         see(
             reader,
             "esb explain a order.xml --output out | sed 's/^ *//' | tr -d '\\n'",
-            '...<Order version="2"><id>7</id><customer><name>Doe</name></customer><note>none</note><total>2.25</total>'
-            "<Line><position>1</position><order>7</order><quantity>2</quantity></Line></Order>",
+            '...<Order version="2"><id>7</id><customer><name>Doe</name></customer><first>2</first><note>none</note>'
+            "<total>2.25</total><Line><position>1</position><order>7</order><quantity>2</quantity></Line></Order>",
         )
 
 
