@@ -17,7 +17,7 @@ _GROUP_TEXTS: Final = {
     "Monitoring": "They send a request to the admin address of the running bus, or read the store of a stopped one.",
     "The running configuration": "`esb plan` shows what a change does, `esb apply` makes the change while the bus "
     "runs.",
-    "Control": "Each action is written to the journal of actions, with its reason and the person. `actions`, `now`,"
+    "Control": "Each action is written to the audit log, with its reason and the person. `actions`, `now`,"
     " `release`, `replay`, `discard` and `edit` also work on a stopped bus. The others need a running bus.",
     "Backup": "The backup contains the store. Back up the configuration, its folders and its secrets as files.",
     "Personal data": "A subject is a person, named by a business key. The commands also work on a stopped bus.",

@@ -166,7 +166,7 @@ class ExplainWriter(PlanListener):
 
     def _leaf_line(self, leaf: Any, *, marked: bool) -> ExplainLine:
         shown = [(text, self._format(text, value).removeprefix(f"{text} is ")) for text, value in leaf.sides]
-        condition = self._mask.text(leaf.text)
+        condition = self._mask.condition(leaf.text)
         sides = tuple((text, value) for text, value in shown if text != value and text in condition)
         value = self._format(leaf.text, leaf.value) if leaf.error is None else self._mask.text(leaf.error)
         return ExplainLine("leaf", condition, value, leaf.value is True, marked, leaf.decided, sides)

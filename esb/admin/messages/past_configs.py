@@ -187,7 +187,7 @@ class _HiddenLeaf(Struct, frozen=True):
 
 
 def _hide_constants(case: CaseDecision, mask: Mask) -> CaseDecision:
-    return replace(case, leaves=tuple(_HiddenLeaf(mask.text(leaf.text), leaf.true) for leaf in case.leaves))
+    return replace(case, leaves=tuple(_HiddenLeaf(mask.condition(leaf.text), leaf.true) for leaf in case.leaves))
 
 
 def _hide_row(index: int, case: CaseDecision) -> CaseDecision:

@@ -145,7 +145,7 @@ def _format_cell(value: Any) -> str:
         case date() | time():
             return value.isoformat()
     raise LookupUnavailable(
-        f"the query returns a {type(value).__name__}, which is neither a text nor a number: cast it"
+        f"the query returns a {type(value).__name__}, which is neither a string nor a number: cast it"
     )
 
 

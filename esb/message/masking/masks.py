@@ -9,6 +9,7 @@ from copy import copy
 from typing import Any, Final
 from urllib.parse import unquote, urlsplit, urlunsplit
 
+from esb.message.masking.conditions import mask_constants
 from esb.message.masking.encodings import (
     MAX_WORD_CHARS,
     MIN_CUT_CHARS,
@@ -276,6 +277,10 @@ class Mask:
         """A masked text in any form: JSON, XML, form fields, headers or prose."""
         # A field without quotes ends at the first space, and the rest of its value would not be recognised afterwards.
         return self._outside_fields(self._fields.mask_text(self._replace_known(text)))
+
+    def condition(self, text: str) -> str:
+        """An expression without the constants that it compares with hidden fields."""
+        return mask_constants(text, self.hides)
 
     def _outside_fields(self, text: str) -> str:
         return self.values(mask_login(_SCHEME.sub(rf"\1\2{HIDDEN}", text)))

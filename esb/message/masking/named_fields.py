@@ -12,26 +12,16 @@ from itertools import islice, pairwise
 from typing import Any, Final
 from urllib.parse import unquote_plus
 
+from esb.message.masking.conditions import mask_constants
 from esb.redaction import HIDDEN
 
 _LINE: Final = re.compile(r"[^\r\n\ufeff]+")
 _MAX_TITLE_LINES: Final = 10
-_SCALAR: Final = r"""(?:"(?>[^"\\\n]|\\.)++"|'(?>[^'\\\n]|\\.)++'|-?\d[\d.]*+)"""
-_CONSTANT: Final = rf"""(?:{_SCALAR}|\[\s*+{_SCALAR}(?>[\s,]++(?:{_SCALAR}|""|''))*+[\s,]*+\])"""
-_COMPARISON: Final = (
-    rf"""\]?\s*[=!]=(?=\s*+(?:\*\*\*|\[?\s*{_SCALAR}))|\]?\s+in(?=\s*(?:\[\s*(?:["']|{_SCALAR})|{_SCALAR}(?!\s*\w)))"""
-    r"""|(?:(?<=sWith)|(?<=contains))\((?=["'])"""
-)
+_COMPARISON: Final = r"""\]?\s*[=!]=(?=\s*["'][^"'])|\]?\s+in(?=\s*\[["'])|(?:(?<=sWith)|(?<=contains))\((?=["'])"""
 """The operator between a field and a constant in a condition."""
-_CONSTANT_FIRST: Final = re.compile(
-    rf"(?<![\w.\\\])]){_CONSTANT}"
-    r"(?=(?:\s*+[=!]=\s*+|\s++in\s++(?=(?:body|header|source|local|parent|var|item|outer|reply)\b)"
-    r"""|\.(?:startsWith|endsWith|contains)\()(?P<field>(?:[\w.]|\[[^][\n]{1,64}\]){1,200}))"""
-)
-"""A constant in front of the field that it is compared with. Prose has `in` too, so a variable must follow it."""
 _FIELD: Final = re.compile(
     r"""(?:(?P<quote>["'])(?P<quoted>[^"'\\\n]{1,64})(?P=quote)|(?<![\w.-])(?P<bare>[\w.-]{1,64}))"""
-    rf"(?:{_COMPARISON}|\s*[:=])\s*"
+    rf"(?:{_COMPARISON}|\s*[:=](?!=\s))\s*"
 )
 _NAME_OF_SECRET: Final = re.compile(r'secret:\w|(?<=secret )"')
 """`secret:erp` and `secret "api-key": ...` in esb's own texts are no fields."""
@@ -67,12 +57,7 @@ class NamedFields:
 
     def mask_text(self, text: str) -> str:
         """Masks any text, also a piece of a document."""
-        return _CONSTANT_FIRST.sub(self._mask_constant, self._mask_fields(self._mask_elements(self.mask_pairs(text))))
-
-    def _mask_constant(self, found: re.Match[str]) -> str:
-        name = next(filter(self._hides, re.findall(r"[\w.-]+", found["field"])), None)
-        mark = found[0][0] if found[0][0] in "\"'" else ""
-        return found[0] if name is None else f"{mark}{self._alias(name, _parse_value(found[0]))}{mark}"
+        return mask_constants(self._mask_fields(self._mask_elements(self.mask_pairs(text))), self._hides)
 
     def csv_delimiter(self, text: str) -> str:
         """The delimiter of a CSV text whose first line names a hidden field; "" for any other text."""

@@ -176,7 +176,7 @@ def test_the_same_rows_are_the_same_file_in_whatever_order_they_come(folder: Pat
     [
         ("DELETE FROM product", "readonly database"),
         ("SELECT * FROM nowhere", "no such table"),
-        ("SELECT x'00' AS a", "neither a text nor a number"),
+        ("SELECT x'00' AS a", "neither a string nor a number"),
     ],
 )
 def test_a_query_only_reads_and_says_what_is_wrong(folder: Path, sql: str, output: str) -> None:

@@ -142,3 +142,24 @@ def test_a_constant_is_hidden_on_either_side_of_a_secret_field(constant: str, fi
 )
 def test_a_condition_without_a_secret_is_shown(condition: str) -> None:
     assert Mask().text(condition) == condition
+
+
+@pytest.mark.parametrize(
+    "condition",
+    [
+        "body.password == body.repeat",
+        'body.token == ""',
+        "body.token == true",
+        '(body.token != "" ? body.token : body.other) == "x"',
+        'body.url == "https://example.org/?token=" + body.id',
+    ],
+)
+def test_a_condition_changes_only_in_its_secret_constants(condition: str) -> None:
+    assert Mask().condition(f'{condition} && body.token != "abc"') == f'{condition} && body.token != "***"'
+
+
+@pytest.mark.parametrize(
+    "text", ["Reset your password in 3-5 days", 'no field "token" in "a.csv"', "body.password == body.repeat"]
+)
+def test_a_sentence_about_a_secret_field_is_shown(text: str) -> None:
+    assert Mask().body(text) == text
