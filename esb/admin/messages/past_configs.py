@@ -31,6 +31,8 @@ from esb.engine.routing.step_runner import DecisionLog
 from esb.engine.store.config_changes import read_history
 from esb.engine.store.journeys import Journey, read_journey
 from esb.engine.store.outbox import engine_queries
+from esb.engine.store.outbox.rows import unpack_values
+from esb.engine.store.records import DECIDED_BY_KEY
 from esb.errors import ConfigError, EsbError
 from esb.message.masking import Mask
 from esb.plugin.registry import Registry
@@ -155,7 +157,7 @@ class PastConfigs(Struct, frozen=True):
         decisions = _decode_decisions(journey.trace) if journey.trace else DecisionLog()
         if not (decisions.cases or decisions.missing or decisions.step == "cases"):
             return ()
-        key = journey.config_hash, journey.message.route
+        key = unpack_values(journey.trace).get(DECIDED_BY_KEY, journey.config_hash), journey.message.route
         if key not in self.routers:
             if len(self.routers) >= MAX_ROUTERS:
                 self.routers.clear()

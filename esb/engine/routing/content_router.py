@@ -108,7 +108,10 @@ class Router:
         return routed
 
     def restore(self, names: Sequence[str], missing: Mapping[str, str], leaves: bytes) -> tuple[CaseDecision, ...]:
-        """Restores an earlier decision from its stored form: every case that was evaluated."""
+        """Restores an earlier decision from its stored form: every case that was evaluated. Empty if other
+        cases have made the decision."""
+        if any(name not in self._names for name in names):
+            return ()
         bits = int.from_bytes(leaves, "little")
         last = len(self._names) if self._all or not names else self._names.index(names[0]) + 1
         return tuple(self._restore_case(index, names, missing, bits) for index in range(last))

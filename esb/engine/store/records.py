@@ -24,6 +24,9 @@ MessageState = Literal[
 ]
 DeliveryState = Literal["due", "forwarded", "parked", "delivered", "dead", "expired", "dropped", "superseded"]
 
+DECIDED_BY_KEY = "decided_by"
+"""In the decision log of a released message: the configuration that planned it again. The message goes on naming the
+configuration that accepted it, because that one has made its earlier deliveries."""
 NO_CASE = "no case is true"
 """The reason of a message for which its route has no case, unless the configuration gives one."""
 WAITS_TO_ASK, MAY_REPEAT = QUESTION_NOTES = "waits for its question", "may be sent again"

@@ -36,7 +36,7 @@ from esb.engine.store.outbox.rows import (
     unpack_values,
 )
 from esb.engine.store.outbox.transaction import Transaction, delete_keyed
-from esb.engine.store.records import NewBody, NewDelivery, NewMessage, StoredDelivery
+from esb.engine.store.records import DECIDED_BY_KEY, NewBody, NewDelivery, NewMessage, StoredDelivery
 from esb.engine.store.sqlite import body_table
 from esb.engine.store.sqlite.uid_index import ROWS_OF_UIDS
 from esb.engine.store.staged import faulty_files, final_answers, inherited, part_keys
@@ -210,6 +210,8 @@ def _next_trace(progress: Progress, parent: Parent) -> bytes | None:
     """The decision log of a message. It counts the rows that are not stored, also across a release: later nothing
     else tells them from pruned ones."""
     trace = parent.trace if progress.trace is None else progress.trace or None
+    if progress.trace and not progress.stage and progress.config_hash not in ("", progress.message.config_hash):
+        trace = pack({**unpack_values(progress.trace), DECIDED_BY_KEY: progress.config_hash})
     if not (parent.parts or progress.next_index):
         return trace
     stored = [new.made for new in progress.made].count("part") + progress.joined_rows
