@@ -25,7 +25,7 @@ from esb.cli.docs import find_text
 from esb.config.loader import load_with_problems
 
 PAGE = ROOT / "docs" / "getting-started" / "routes.md"
-*PIECES, PRICES, ORDERS, REPORT, LOOKUP = (block.text for block in blocks(PAGE) if block.kind == "toml")
+*PIECES, PRICES, ORDERS, SHIPMENTS, REPORT, LOOKUP = (block.text for block in blocks(PAGE) if block.kind == "toml")
 TOP, SECRETS, ROUTE, CASES, SLIP, MAPS, GROUPS, CODES, TABLE, LOGINS, RETRY, ALERT = PIECES
 (COUNTRIES,) = (block for block in blocks(PAGE) if block.file)
 README = next(block.text for block in blocks(ROOT / "README.md") if block.kind == "toml")
@@ -83,7 +83,7 @@ def list_fragments() -> Iterator[str]:
     yield with_steps(xml[0], *mapped, xml[1]) + MAPS
     yield GROUPING
     yield with_steps(tables[0][0], *valid_rows, WRITE)
-    yield f'{FOLDER}{SLIP}{folders("upload", "mark")}retry = "short"\n{RETRY}'
+    yield f'{FOLDER}{SLIP}{folders("upload", "mail")}retry = "short"\n{RETRY}'
     yield with_steps(as_json[0], *enrich, WRITE) + f"[target.stock]\n{query}"
     yield with_steps(as_json[0], *ask, WRITE) + f"[target.carrier]\n{api}[map.order]\nid = 'body.id'\n"
     for target in TARGETS:
@@ -93,7 +93,9 @@ def list_fragments() -> Iterator[str]:
         yield LOOKUP.partition('.org"\n')[2].replace('"reply 404"', outcome)
 
 
-@pytest.mark.parametrize("text", [README, PRICES, ORDERS, REPORT, LOOKUP, *(FRAME + text for text in list_fragments())])
+@pytest.mark.parametrize(
+    "text", [README, PRICES, ORDERS, SHIPMENTS, REPORT, LOOKUP, *(FRAME + text for text in list_fragments())]
+)
 def test_an_example_has_no_error_and_no_warning(text: str, tmp_path: Path) -> None:
     (tmp_path / "routes.toml").write_text(text)
     (tmp_path / "lookups").mkdir()
@@ -259,3 +261,16 @@ async def test_the_alert_tells_of_a_source_that_is_down(tmp_path: Path) -> None:
     async with smtp_server() as box:
         await asyncio.to_thread(wait_for_mail, alert.replace("mail.example.org:587", f"127.0.0.1:{box.port}"))
     assert "orders" in box.mail()["Subject"]
+
+
+@pytest.mark.slow
+def test_a_row_is_updated_with_the_response_of_the_api(tmp_path: Path) -> None:
+    database = sqlite_file(tmp_path / "shop.db")
+    database.run("CREATE TABLE orders (id INTEGER PRIMARY KEY, zip TEXT, status TEXT, tracking TEXT)")
+    database.run("INSERT INTO orders VALUES (1, '01067', 'new', NULL), (2, '10115', 'draft', NULL)")
+    with Neighbour().there() as carrier:
+        carrier.answer = lambda path, body: (200, b'{"number": "T1"}')
+        text = SHIPMENTS.replace("https://carrier.example.org", f"http://127.0.0.1:{carrier.port}")
+        with running(tmp_path, text):
+            block_until(lambda: database.run("SELECT status, tracking FROM orders")[0] == "sent|T1")
+    assert carrier.bodies == [("/shipments", b'{"zip":"01067"}')]
