@@ -56,7 +56,7 @@ def with_steps(*steps: str) -> str:
 def list_fragments() -> Iterator[str]:
     """Each block and each row of a table, with what the page leaves out around it."""
     as_json, *tables, csv_writer, excel, xml = list_rows("Formats")
-    rows, valid_rows, lines, *plain, mapped, each, enrich, ask, reply = list_rows("Steps")
+    rows, valid_rows, lines, *plain, mapped, each, enrich, pages, ask, reply = list_rows("Steps")
     query, api = (next(target for target in TARGETS if word in target) for word in ("SELECT", "POST"))
     yield ROUTE + ALERT
     yield f'{FOLDER}do = [{{ read = "json" }}]\n{CASES}{folders("review", "erp")}'
@@ -81,6 +81,9 @@ def list_fragments() -> Iterator[str]:
     yield with_steps(xml[0], *lines, WRITE)
     yield with_steps(tables[0][0], *each, WRITE) + "[map.line]\nsku = 'item.sku'\n"
     yield with_steps(xml[0], *mapped, xml[1]) + MAPS
+    yield with_steps(as_json[0], *pages, WRITE) + '[target.shop]\nhttp = "GET https://shop.example.org/articles"\n'
+    to_route, from_route = re.findall(r"`((?:to|from) = .{2}\W?route.*?)`", PAGE.read_text())
+    yield f"{FOLDER}{to_route}\n" + with_steps(*as_json).replace(FOLDER, f"[route.lines]\n{from_route}\n")
     yield GROUPING
     yield with_steps(tables[0][0], *valid_rows, WRITE)
     yield f'{FOLDER}{SLIP}{folders("upload", "mail")}retry = "short"\n{RETRY}'
@@ -274,3 +277,17 @@ def test_a_row_is_updated_with_the_response_of_the_api(tmp_path: Path) -> None:
         with running(tmp_path, text):
             block_until(lambda: database.run("SELECT status, tracking FROM orders")[0] == "sent|T1")
     assert carrier.bodies == [("/shipments", b'{"zip":"01067"}')]
+
+
+@pytest.mark.slow
+def test_all_pages_of_an_api_become_one_list(tmp_path: Path) -> None:
+    (step,) = (row[0] for row in list_rows("Steps") if "next" in row[0])
+    pages = {"/a": b'{"data": [1], "next": "/b"}', "/b": b'{"data": [2]}'}
+    (tmp_path / "in").mkdir()
+    (tmp_path / "in" / "start.json").write_text("{}")
+    with Neighbour().there() as shop:
+        shop.answer = lambda path, body: (200, pages[path])
+        target = f'[target.shop]\nhttp = "GET http://127.0.0.1:{shop.port}/a"\n'
+        route = with_steps('{ read = "json" }', step, WRITE)
+        with running(tmp_path, f'esb = 2\n[defaults]\nowner = "it"\n{route}{target}') as reader:
+            see(reader, "cat out/*", '{"all":[1,2]}')
