@@ -86,7 +86,7 @@ def list_fragments() -> Iterator[str]:
     yield f"{FOLDER}{to_route}\n" + with_steps(*as_json).replace(FOLDER, f"[route.lines]\n{from_route}\n")
     yield GROUPING
     yield with_steps(tables[0][0], *valid_rows, WRITE)
-    yield f'{FOLDER}{SLIP}{folders("upload", "mail")}retry = "short"\n{RETRY}'
+    yield f'{FOLDER}do = [{as_json[0]}]\n{SLIP}{folders("upload")}retry = "short"\n{RETRY}'
     yield with_steps(as_json[0], *enrich, WRITE) + f"[target.stock]\n{query}"
     yield with_steps(as_json[0], *ask, WRITE) + f"[target.carrier]\n{api}[map.order]\nid = 'body.id'\n"
     for target in TARGETS:
@@ -118,7 +118,8 @@ def test_each_target_can_fill_its_placeholders(tmp_path: Path) -> None:
     targets = "".join(f"[target.{name}]\n{target}" for name, target in zip(names, TARGETS, strict=True))
     route = f'{FOLDER}do = [{{ read = "json" }}]\nto = {json.dumps(names)}\n'
     (tmp_path / "routes.toml").write_text(FRAME + route + targets)
-    (tmp_path / "order.json").write_text('{"id": 7, "country": "DE", "total": 5, "number": 7, "shop": 1, "sku": "A"}')
+    order = {"id": 7, "country": "DE", "total": 5, "number": 7, "shop": 1, "sku": "A", "email": "doe@example.org"}
+    (tmp_path / "order.json").write_text(json.dumps(order))
     with reading(tmp_path) as reader:
         see(reader, "esb explain a order.json", "=> goes to t0, ...")
 
