@@ -69,6 +69,8 @@ def list_fragments() -> Iterator[str]:
             yield f'[route.price]\nfrom = {{ http = "POST /a", {line} }}\n{steps}to = ["erp"]\n[target.erp]\n{api}'
     yield with_steps(*as_json)
     for read, write, *_ in (row + csv_writer for row in (*tables, excel)):
+        if "header" in write:
+            yield with_steps(as_json[0], write)
         yield with_steps(read, *rows, write) + 'name = "all.csv"\nappend = true\n'
     yield f'{LOGINS}[route.a]\nfrom = {{ http = "POST /a", auth = "partners" }}\nto = ["crm", "shop"]\n' + "".join(
         f'[target.{name}]\n{api}auth = "{name}"\n' for name in ("crm", "shop")
