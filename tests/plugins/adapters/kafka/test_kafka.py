@@ -37,7 +37,19 @@ from support.servers.kafka import PASSWORD, USER, Kafka
 from support.servers.rabbit import Rabbit
 from support.waiting import TIMEOUT_S, delay_fault, prolong_fault, until, until_called
 
-from esb import Busy, Context, Delivery, Incoming, Lag, OptionError, Rejected, Seek, Unauthorized, Unavailable
+from esb import (
+    Busy,
+    Context,
+    Delivery,
+    Incoming,
+    Lag,
+    MaybeSent,
+    OptionError,
+    Rejected,
+    Seek,
+    Unauthorized,
+    Unavailable,
+)
 from esb.engine.bus import Bus
 from esb.testing.harness import Double
 
@@ -581,6 +593,9 @@ async def test_an_unknown_topic_is_named_and_holds_back_no_other(kafka: Kafka, t
         assert isinstance(results[2], Rejected)
         assert "takes connections" in await TARGET.probe(*target_of(bus))
         await thread(kafka.delete_topic, topic)
+        # If the library drops the partition while the record waits in it, its report does not name the cause.
+        with pytest.raises((Unavailable, MaybeSent), match=f'has no topic "{topic}"|handle destroyed'):
+            await opened.deliver(delivery(topic))
         with pytest.raises(Unavailable, match=f'has no topic "{topic}"'):
             await opened.deliver(delivery(topic))
         await thread(kafka.make_topic, topic)
