@@ -24,7 +24,7 @@ def mask_constants(text: str, hides: Callable[[str], bool]) -> str:
     """`hides` tells whether the name of a field is hidden. The rest of the text stays as it is."""
 
     def replace(found: re.Match[str]) -> str:
-        if not any(map(hides, re.findall(r"[\w-]+", found["field"]))):
+        if not any(map(hides, re.findall(r"[\w.-]+", found["field"]))):
             return found[0]
         quote = found["constant"][0] if found["constant"][0] in "\"'" else ""
         return f"{found[0].removesuffix(found['constant'])}{quote}{HIDDEN}{quote}"
