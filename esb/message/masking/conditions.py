@@ -14,6 +14,8 @@ _FIELD: Final = r"(?P<field>[a-z]\w{0,63}(?=[.\[])(?:[\w.]|\[[^][\n]{1,64}\]){1,
 _OPERATOR: Final = r"(?:\s*+[=!]=\s*+|\.(?:startsWith|endsWith|contains)\()"
 _IN_VARIABLE: Final = r"\s++in\s++(?=(?:body|header|source|local|parent|var|item|outer|reply)\b)"
 """Prose has `in` too, as in `no row "abc" in cards.csv`."""
+_ANY_OPERATOR: Final = re.compile(r"[=!]=|With\(|contains\(|in\s")
+"""Each comparison contains one of these. Most bodies have none, and are spared the two slower searches."""
 _COMPARISONS: Final = (
     re.compile(rf"(?<![\w.]){_FIELD}(?:{_OPERATOR}|\s++in\s++){_CONSTANT}"),
     re.compile(rf"(?<![\w.\\\])]){_CONSTANT}(?=(?:{_OPERATOR}|{_IN_VARIABLE}){_FIELD})"),
@@ -29,6 +31,8 @@ def mask_constants(text: str, hides: Callable[[str], bool]) -> str:
         quote = found["constant"][0] if found["constant"][0] in "\"'" else ""
         return f"{found[0].removesuffix(found['constant'])}{quote}{HIDDEN}{quote}"
 
+    if not _ANY_OPERATOR.search(text):
+        return text
     for pattern in _COMPARISONS:
         text = pattern.sub(replace, text)
     return text
