@@ -34,6 +34,7 @@ from esb.engine.store.outbox import engine_queries
 from esb.engine.store.outbox.rows import unpack_values
 from esb.engine.store.records import DECIDED_BY_KEY
 from esb.errors import ConfigError, EsbError
+from esb.expressions.evaluation_trace import LeafResult
 from esb.message.masking import Mask
 from esb.plugin.registry import Registry
 
@@ -183,18 +184,13 @@ class PastConfigs(Struct, frozen=True):
             return None, False
 
 
-class _HiddenLeaf(Struct, frozen=True):
-    text: str
-    true: bool
-
-
 def _hide_constants(case: CaseDecision, mask: Mask) -> CaseDecision:
-    return replace(case, leaves=tuple(_HiddenLeaf(mask.condition(leaf.text), leaf.true) for leaf in case.leaves))
+    return replace(case, leaves=tuple(LeafResult(mask.condition(leaf.text), leaf.true) for leaf in case.leaves))
 
 
 def _hide_row(index: int, case: CaseDecision) -> CaseDecision:
     """The decision on a row, without its key. The case `otherwise` has no condition, and stays."""
     if not (case.leaves or case.missing):
         return case
-    leaves = () if case.missing else (_HiddenLeaf(f"the key of {name_row(index)}", case.true),)
+    leaves = () if case.missing else (LeafResult(f"the key of {name_row(index)}", case.true),)
     return CaseDecision(name_row(index), case.true, leaves, case.missing)

@@ -255,9 +255,9 @@ class CompiledRoute(Struct, frozen=True, kw_only=True, dict=True):
     """Stands for the first step, a read, and builds only the fields that the route uses."""
     secrets: Secrets | None = None
     held_row_keys: Mapping[str, HeldRowKey] = {}
+    """By target: computes the key of a held row."""
     key_reads: Mapping[str, CompiledStep] = {}
-    """The `read` of each of them that has one."""
-    """By target: computes the key of a row that a step has refused."""
+    """By target: the compiled `read` of its entry in `held_row_keys`, if that has one."""
 
     @cached_property
     def mask(self) -> Mask:

@@ -12,7 +12,7 @@ from esb_plugins.adapters.sql.database import Database, UnclearError, Values
 from esb_plugins.adapters.sql.list_bodies import Piece, read_pieces
 from esb_plugins.adapters.sql.options import SqlTarget, names_of, scope_of
 from esb_plugins.adapters.sql.row_writers import BoundRow, TableWriter, open_table_writer
-from esb_plugins.adapters.sql.target import Result, TableTarget
+from esb_plugins.adapters.sql.target import Result, TableTarget, counted_rows
 from esb_plugins.adapters.sql.zones import zones_of
 
 from esb import Context, Delivery, DeliveryError, Receipt, Rejected, Unavailable
@@ -100,7 +100,7 @@ class ListWrite:
         writer = await open_table_writer(self._options, database, zones_of(self._options, self._context.time_zone))
         deleted = await (self._keep_equal(writer) if self._options.upsert else self._replace(writer))
         self._renew_timeout()
-        return f"the list has {_rows(self._count)}; {_rows(deleted)} deleted"
+        return f"the list has {counted_rows(self._count)}; {counted_rows(deleted)} deleted"
 
     async def _replace(self, writer: TableWriter) -> int:
         for other, *_ in await self._ask(self._database.dialect.cascades):
@@ -223,16 +223,13 @@ class ListWrite:
         is_cut = self._may_be_cut and left < replaced
         is_short = is_cut or not self._count or 2 * min(left, self._count) < replaced
         if is_short and self._delivery.values["list"] != "agreed":
-            counts = f"the list has {_rows(self._count)}, and would replace {_rows(replaced)} of {self._options.table}"
+            listed, old = counted_rows(self._count), counted_rows(replaced)
+            counts = f"the list has {listed}, and would replace {old} of {self._options.table}"
             rest = f", leaving {left}" if left < self._count else ""
             raise ShortList(f"{counts}{rest}; nothing is deleted until you release it{_MAY_BE_CUT if is_cut else ''}")
 
     def _renew_timeout(self) -> None:
         self._timer.reschedule(asyncio.get_running_loop().time() + self._context.timeout)
-
-
-def _rows(count: int) -> str:
-    return f"{count} row{'' if count == 1 else 's'}"
 
 
 def _bind(writer: TableWriter, piece: Piece) -> list[BoundRow]:

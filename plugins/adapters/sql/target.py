@@ -88,7 +88,7 @@ class Responder:
             table, has_id = self._id_row(database)
             sql = f"UPDATE {table} SET {database.dialect.equal([column])} WHERE {has_id}"
             await database.execute(sql, [text, delivery_id])
-        return Receipt(note=f"{len(bodies)} row{'' if len(bodies) == 1 else 's'} returned", reply=_reply(text))
+        return Receipt(note=f"{counted_rows(len(bodies))} returned", reply=_reply(text))
 
     async def saved(self, database: Database, delivery_id: str) -> Reply | None:
         """The response of a delivery that the database has already; None when it was written without one."""
@@ -422,9 +422,13 @@ def _settle_unclear(items: Sequence[Item]) -> None:
             item.result = Rejected(f"the database takes other rows, but not this one; {item.unclear}")
 
 
+def counted_rows(count: int) -> str:
+    return f"{count} row{'' if count == 1 else 's'}"
+
+
 def _receipts(items: Sequence[Item], known: set[str], remark: str) -> list[Receipt]:
     counts = {len(item.rows) for item in items}
-    receipts = {count: Receipt(note=f"{count} row{'' if count == 1 else 's'}{remark}") for count in counts}
+    receipts = {count: Receipt(note=f"{counted_rows(count)}{remark}") for count in counts}
     return [_REPEAT if item.delivery.id in known else receipts[len(item.rows)] for item in items]
 
 
