@@ -101,14 +101,16 @@ async def test_a_target_that_is_down_gives_503_at_once_and_the_result_when_it_is
 
 @pytest.mark.parametrize("name", [name for name in ROUTES if name != "ask"])
 async def test_a_target_that_hangs_gives_504(tmp_path, name):
-    async with open_shop(tmp_path, ROUTES[name]) as harness:
+    """The timeout differs from the interval of the maintenance, whose timer would pass for that of the caller."""
+    async with open_shop(tmp_path, ROUTES[name].replace("5s", "4s")) as harness:
         released = asyncio.Event()
         harness.targets["price"].answer(lambda _: released.wait())
         sender = asyncio.ensure_future(harness.send("price", b"", about={"method": "GET"}))
-        await until(lambda: harness.bus.outbound.lanes["price"].outcomes.under_way)
-        await until(lambda: harness.clock.now() + 5 in harness.clock.due_times())
-        harness.clock.advance(5)
-        assert (await sender).reply.status == 504
+        await until(lambda: harness.bus.outbound.lanes["price"].outcomes.under_way, pause=0)
+        await until(lambda: harness.clock.now() + 4 in harness.clock.due_times(), pause=0)
+        harness.clock.advance(4)
+        await until(sender.done)
+        assert sender.result().reply.status == 504
         released.set()
         await harness.settled()
         assert await count_left(harness) == 0
