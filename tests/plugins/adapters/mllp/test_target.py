@@ -13,7 +13,7 @@ from esb_plugins.formats.hl7.sender import MIN_RESULT_WAIT_S, ResultWait, Sender
 from support.mllp_peers import NAK, TARGET, ack, bus_at, deliver, frame, line_to, message, raw_receiver
 from support.plugin_context import FakeServices, make_context, options_of
 from support.ports import free_port
-from support.waiting import until
+from support.waiting import until, until_tasks_wait
 
 from esb import Delivery, MaybeSent, Rejected, Unavailable, quoted
 from esb.admin.access.quoted_values import hide_quoted
@@ -87,6 +87,7 @@ async def test_the_error_of_a_timeout_says_what_came(answer: bytes, words: str) 
         await until(lambda: lab.writers)
         [connection] = await until(lambda: list(lab.target._histories))
         await until(lambda: delivery.exchange.skipped or connection.outside or connection.unfinished)
+        await until_tasks_wait()  # all bytes are `unfinished` until the target has read them
         sending.cancel()
         await asyncio.wait([sending])
     assert words in delivery.exchange.skipped
