@@ -61,8 +61,9 @@ test-rest: $(DEV)
 # Without the crash runs, which `make soak-rabbitmq-4` has.
 # These tests mostly wait, and one process needs the fewest brokers.
 test-rabbitmq-4: OF := tests/plugins tests/admin tests/features/cluster/rabbitmq tests/features/cluster/nodes
+test-rabbitmq-4: PROCESSES := 1
 test-rabbitmq-4: $(DEV)
-	.ci/rabbitmq-4 $(PYTEST) -q -m rabbitmq $(OF) --ignore-glob '*_crash.py'
+	.ci/rabbitmq-4 $(PYTEST) $(SPREAD) -m rabbitmq $(OF) --ignore-glob '*_crash.py'
 
 # Not $(MAKE), with which `make --dry-run` would install that Python.
 test-newest-python: GOALS := test

@@ -83,7 +83,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 def pytest_collection_finish(session: pytest.Session) -> None:
     """A garbage collection through all modules and tests would hold the event loop of some test for a second. With
     Python's own thresholds, the collector takes a tenth of the time of the tests."""
-    if session.config.getoption("--processes") > 1:
+    if session.config.getoption("--processes"):
         forked.bin_folder()  # one fork server for all of them
     gc.freeze()
     gc.set_threshold(30_000, 5, 10)

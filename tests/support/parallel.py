@@ -44,14 +44,15 @@ class Worker:
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.addoption("--processes", type=int, default=1, help="run the test files in this many processes")
+    parser.addoption("--processes", type=int, default=0, help="run the test files in this many forks")
 
 
 def pytest_runtestloop(session: pytest.Session) -> bool | None:
-    """Leaves errors of the collection to the loop of pytest, which reports them."""
+    """Leaves errors of the collection to the loop of pytest, which reports them. A single process is a fork too,
+    because a timeout ends its process without naming the test."""
     options = session.config.option
     is_stopped = session.testsfailed and not options.continue_on_collection_errors
-    if options.processes == 1 or options.collectonly or is_stopped:
+    if not options.processes or options.collectonly or is_stopped:
         return None
     session.config._tmp_path_factory.getbasetemp()  # else each fork would make the folder anew
     Dispatcher(session).run(options.processes)

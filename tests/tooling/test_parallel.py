@@ -35,17 +35,18 @@ def test_after_the_death():
 """
 
 
-def run_in_two_processes(folder: Path, **files: str) -> subprocess.CompletedProcess[str]:
+def run_in_processes(folder: Path, count: int, **files: str) -> subprocess.CompletedProcess[str]:
     for name, text in files.items():
         (folder / f"{name}.py").write_text(text)
     environment = {"PATH": os.environ["PATH"], "PYTHONPATH": str(ROOT / "tests"), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
-    command = [sys.executable, "-m", "pytest", "-p", "support.parallel", "--processes=2", "--basetemp=tmp"]
+    command = [sys.executable, "-m", "pytest", "-p", "support.parallel", f"--processes={count}", "--basetemp=tmp"]
     return subprocess.run(command, cwd=folder, env=environment, capture_output=True, text=True)
 
 
 @pytest.mark.slow
-def test_a_failure_and_a_death_fail_the_run_and_the_other_tests_go_on(tmp_path: Path) -> None:
-    run = run_in_two_processes(tmp_path, test_a=FAILING, test_b="def test_passes(): print('other output')")
+@pytest.mark.parametrize("count", [1, 2])
+def test_a_failure_and_a_death_fail_the_run_and_the_other_tests_go_on(tmp_path: Path, count: int) -> None:
+    run = run_in_processes(tmp_path, count, test_a=FAILING, test_b="def test_passes(): print('other output')")
     assert run.returncode == 1
     assert "2 failed, 2 passed" in run.stdout
     assert "test_a.py::test_dies - the process of this test ended with 0" in run.stdout
@@ -55,7 +56,7 @@ def test_a_failure_and_a_death_fail_the_run_and_the_other_tests_go_on(tmp_path: 
 @pytest.mark.slow
 def test_a_fixture_of_the_session_outlives_a_file_and_its_error_fails_the_run(tmp_path: Path) -> None:
     files = {f"test_{number}": "def test_passes(server): pass" for number in range(5)}
-    run = run_in_two_processes(tmp_path, conftest=CONFTEST, **files)
+    run = run_in_processes(tmp_path, 2, conftest=CONFTEST, **files)
     assert run.returncode == 1
     assert "5 passed, 2 errors" in run.stdout and "the server does not stop" in run.stdout
     assert (tmp_path / "events").read_text() == "started\n" * 2
