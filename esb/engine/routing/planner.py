@@ -66,7 +66,7 @@ from esb.errors import Invalid, MessageError, describe
 from esb.expressions.key_template import KeyTemplate
 from esb.message.causes import Cause
 from esb.message.delivery_marks import REPEATABLE_KEY, REQUEST_ID_KEY, without_variables
-from esb.message.guesses import WORK, Work, call_with
+from esb.message.guesses import WORK, Work, call_with, note_guess
 from esb.message.ids import derived_uid
 from esb.message.message import HOPS_HEADER, PROBE_HEADER, Headers, Message, MessageScope
 from esb.plugin.loop_affinity import LoopAffinity
@@ -561,20 +561,22 @@ class Planner:
         else:
             state = _worst_state([call_with(WORK, work, self._route_message, item, context) for item in messages])
         if context.failed_recipients:
-            state = _worst_state([state, self._partial_failure(whole, context)])
+            state = _worst_state([state, self._partial_failure(whole, state, context)])
         if state is None:
             return ("open", "", "") if context.deliveries else ("done", "", "")
         if state[0] not in HELD_STATES and (context.deliveries or context.handed_over):
             return "open" if context.deliveries else "done", state[1], ""
         return state
 
-    def _partial_failure(self, message: Message, context: PlanContext) -> Fate:
+    def _partial_failure(self, message: Message, by_cases: Fate | None, context: PlanContext) -> Fate:
         """The state of a message that some recipients cannot get: it needs attention, and can be released to them.
-        Raises PlanEnded when no recipient gets it."""
+        Raises PlanEnded when no recipient gets it. The filter of a recipient drops no message that the cases hold."""
         failures = {
             name: found for name, found in context.failed_recipients.items() if found.ending.state in HELD_STATES
         } or context.failed_recipients
         first = next(iter(failures.values()))
+        if by_cases is not None and by_cases[0] in HELD_STATES and first.ending.state not in HELD_STATES:
+            return by_cases
         context.decisions.step = first.step
         if not (context.deliveries or context.handed_over):
             raise first.ending
@@ -625,9 +627,20 @@ class Planner:
     def _run_case(self, case: CompiledCase, message: Message, context: PlanContext) -> Fate | None:
         if case.spec.outcome is not None:
             return self._case_outcome(case.spec.outcome, f"case {case.spec.name}")
-        for after in self._steps.run(case.steps, [message], context) if case.steps else (message,):
+        for after in self._run_case_steps(case, message, context) if case.steps else (message,):
             self._recipients.add(case.to, after, context, self._hand_over)
         return None
+
+    def _run_case_steps(self, case: CompiledCase, message: Message, context: PlanContext) -> Sequence[Message]:
+        """Raises PlanEnded, which ends the message for all recipients."""
+        try:
+            return self._steps.run(case.steps, [message], context)
+        except PlanEnded as ending:
+            if ending.state == "dropped" and (self.route.always or len(context.decisions.cases) > 1):
+                meaning = f"a step of case {case.spec.name} drops the message for all targets and cases of the route"
+                remedy = "move it into `to = [{ target = ..., do = [...] }]`, or for all targets into the route's `do`"
+                note_guess(meaning, remedy, f"route.{self.spec.name}", is_notice=True)
+            raise
 
     def _case_outcome(self, outcome: OutcomeSpec, why: str, cause: Cause = "") -> Fate:
         """`why` and `cause` apply unless the configuration gives a reason."""

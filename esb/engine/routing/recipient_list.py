@@ -33,6 +33,7 @@ from esb.errors import Invalid, MessageError, NotReady, describe
 from esb.expressions.key_template import FilledKey
 from esb.message.delivery_marks import JOINING_KEY, RESPONSE_ROUTE_KEY, VARIABLES_KEY, with_pair, without_variables
 from esb.message.element_text import element_text
+from esb.message.guesses import note_guess
 from esb.message.ids import derived_uid
 from esb.message.masking import searchable_text
 from esb.message.message import PROBE_HEADER, Copy, Headers, Message, MessageScope
@@ -84,7 +85,7 @@ class RecipientList:
         """Adds the deliveries for all of these recipients, or for none after a failure. Later messages for a failed
         recipient are held back too, so that each delivery gets the same number when the message is planned again.
         Raises Invalid when the sender gets the error."""
-        if context.failed_recipients and _holds_back(recipients, context):
+        if context.failed_recipients and _holds_back(recipients, context, self._spec.name):
             return
         before = len(context.deliveries), len(context.handed_over), len(context.copies)
         try:
@@ -107,9 +108,12 @@ class RecipientList:
             raise error
         else:
             end = PlanEnded("quarantined", str(error), error.errors)
-        context.failed_recipients.update(
-            dict.fromkeys([to.name for to in recipients], RecipientFailure(end, context.decisions.step))
-        )
+        if end.state == "dropped" and len(recipients) > 1:
+            meaning = "a step for one target of a slip drops the message for all its targets"
+            remedy = "choose the targets in `slip`, or put the step into the route's `do` if it is meant for all"
+            note_guess(meaning, remedy, f"route.{self._spec.name}", is_notice=True)
+        failure = RecipientFailure(end, context.decisions.step, _is_plain(recipients))
+        context.failed_recipients.update(dict.fromkeys([to.name for to in recipients], failure))
 
     def _add_recipient(
         self, to: CompiledRecipients, message: Message, context: PlanContext, hand_over: HandOver
@@ -333,12 +337,20 @@ def _joining(message: Message) -> str:
     return getattr(message.codec, "joining", "") if is_as_read and not message.raw_is_json else message.joining
 
 
-def _holds_back(recipients: Sequence[CompiledRecipients], context: PlanContext) -> bool:
+def _is_plain(recipients: Sequence[CompiledRecipients]) -> bool:
+    return len(recipients) == 1 and not recipients[0].steps
+
+
+def _holds_back(recipients: Sequence[CompiledRecipients], context: PlanContext, route: str) -> bool:
     """Whether one of the recipients has failed before. Then all of them fail with it."""
     names, failed = [to.name for to in recipients], context.failed_recipients
     earlier = next((failed[name] for name in names if name in failed), None)
     if earlier is not None:
         context.failed_recipients = {**dict.fromkeys(names, earlier), **failed}
+        if earlier.ending.state == "dropped" and not (earlier.is_plain and _is_plain(recipients)):
+            meaning = "a step that drops one delivery also drops the later ones to the same recipient"
+            remedy = "name each recipient once; `like` makes a second target with the same settings"
+            note_guess(meaning, remedy, f"route.{route}", is_notice=True)
     return earlier is not None
 
 

@@ -212,6 +212,8 @@ class RecipientFailure(Struct, frozen=True):
 
     ending: PlanEnded
     step: str
+    is_plain: bool
+    """Whether the item of `to` is a single name without steps."""
 
 
 class PlanContext(Struct):

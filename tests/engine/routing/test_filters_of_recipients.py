@@ -1,0 +1,87 @@
+"""A filter for one recipient drops no held message, and gives a notice where it also applies to others."""
+
+import pytest
+from support import held_items
+from support.message_outcomes import balanced, fate
+
+from esb.admin.store.dead_letter_queries import Selection
+from esb.engine.store.journal_chain import OperatorAction
+from esb.testing.harness import open_harness
+
+FILTER = 'do = [{ keep = "body.total > 100", reason = "small" }]'
+HEAD = f"""esb = 2
+[defaults]
+owner = "tests@example.org"
+[target.erp]
+memory = "erp"
+[target.log]
+memory = "log"
+[target.big]
+memory = "big"
+{FILTER}
+[route.r]
+from = {{ memory = "r" }}
+do = [{{ read = "json" }}]
+"""
+ORDER = '{"country": "FR", "total": 1}'
+GERMAN = """{ when = 'body.country == "DE"', to = ["erp"] }"""
+FILTERED_CASE = f'{{ when = "body.total > 0", {FILTER}, to = ["erp"] }}'
+FILTERED_LOG = f'{{ target = "log", {FILTER} }}'
+
+
+async def outcome(route):
+    """The state and reason of the order, the targets that have it, and the notices."""
+    async with open_harness(HEAD + route) as bus:
+        sent = await bus.send("r", ORDER)
+        await bus.settled()
+        notices = [problem.message for _, problem in bus.bus.notices.list_open()]
+        return await fate(bus, sent.id), [name for name, double in bus.targets.items() if double.taken], notices
+
+
+@pytest.mark.parametrize("to", ['"big"', FILTERED_LOG], ids=["target", "recipient"])
+@pytest.mark.parametrize(
+    ("cases", "state"),
+    [
+        (f"cases = [{GERMAN}]", "unmatched"),
+        (f'cases = [{GERMAN}]\nunmatched = "quarantine"', "quarantined"),
+        (f'cases = [{GERMAN}, {{ otherwise = true, park = "unknown" }}]', "unmatched"),
+        (f'cases = [{GERMAN}, {{ otherwise = true, dead = "unknown" }}]', "dead"),
+    ],
+    ids=["no case", "quarantine", "park", "dead"],
+)
+async def test_a_message_is_held_as_it_is_without_the_recipient_that_drops_it(to, cases, state):
+    found = await outcome(f"{cases}\nto = [{to}]")
+    assert found[0][0] == state
+    assert found == await outcome(cases)
+
+
+async def test_such_a_message_is_delivered_when_it_has_a_case():
+    text = f'{HEAD}cases = [{GERMAN}]\nto = ["big"]'
+    async with open_harness(text) as bus:
+        await bus.send("r", ORDER)
+        await bus.apply_config(text.replace("DE", "FR"))
+        await held_items.release(bus.bus.store, "parked", Selection(), OperatorAction(what="release"))
+        bus.bus.outbound.wake()
+        await bus.settled()
+        assert (bus.targets["erp"].bodies, bus.targets["big"].bodies) == ([ORDER.encode()], [])
+        assert await balanced(bus)
+
+
+@pytest.mark.parametrize(
+    ("route", "has_notice"),
+    [
+        (f'cases = [{FILTERED_CASE}]\nto = ["log"]', True),
+        (f'match = "all"\ncases = [{FILTERED_CASE}, {{ when = "body.total < 5", to = ["log"] }}]', True),
+        (f'match = "all"\ncases = [{{ when = "body.total < 5", park = "look" }}, {FILTERED_CASE}]', True),
+        (f'match = "all"\ncases = [{FILTERED_CASE}, {GERMAN}]', False),
+        (f'to = [{FILTERED_LOG}, "log"]', True),
+        (f'to = [{FILTERED_LOG}]\ncases = [{{ otherwise = true, to = ["log"] }}]', True),
+        ('to = ["big"]\ncases = [{ otherwise = true, to = ["big"] }]', False),
+        ('to = ["big", { target = "big", do = [{ set = { "body.total" = "500" } }] }]', True),
+        ("""to = { slip = "{'log, big'}", allow = ["log", "big"] }""", True),
+    ],
+    ids=["own to", "later case", "parking case", "only case", "twice", "in a case", "same filter", "changed", "slip"],
+)
+async def test_a_filter_that_also_applies_to_other_recipients_gives_a_notice(route, has_notice):
+    ending, targets, notices = await outcome(route)
+    assert (ending, targets, len(notices)) == (("dropped", "small"), [], has_notice)
