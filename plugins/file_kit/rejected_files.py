@@ -13,6 +13,9 @@ from esb_plugins.file_kit.new_names import fit_name
 
 from esb import CsvDialect, MessageError
 
+REFUSAL_LOG_TEXT: Final = "%s is set aside; the reason is in the file beside it"
+"""For a file in `bad`, which may have left no held message. The reason is not logged, because it can quote the file."""
+
 DELIMITERS = "\t;|,^~\x01\x1f"
 _QUOTED = r'(?<!\w)"(?>[^"]|"")*+"'
 _FIRST_RECORD = re.compile(rf"((?>{_QUOTED}|[^\r\n])*+)(?:\r\n?|\n)")

@@ -22,7 +22,7 @@ from esb_plugins.file_kit import archives
 from esb_plugins.file_kit.archives import Member, Unpack
 from esb_plugins.file_kit.file_names import display_name
 from esb_plugins.file_kit.new_names import fit_name, numbered_names
-from esb_plugins.file_kit.rejected_files import has_rows_of, rejected_files
+from esb_plugins.file_kit.rejected_files import REFUSAL_LOG_TEXT, has_rows_of, rejected_files
 from esb_plugins.file_kit.source_rules import MAX_BATCH_FILES, TODAY_PLACEHOLDER
 from esb_plugins.file_kit.unpacking import member_file_name, member_message
 from msgspec import Struct
@@ -318,6 +318,7 @@ class Handover:
         except OSError as error:
             self._report_stuck(path, error, name)
             return None
+        self._context.logger("file").warning(REFUSAL_LOG_TEXT, display_name(str(moved)))
         return moved
 
     async def _move_to_done(self, path: Path, name: str, folder: Path) -> Path | None:

@@ -17,7 +17,7 @@ from esb_plugins.adapters.remote_files.remote_file import RemoteFile
 from esb_plugins.adapters.remote_files.session import CHUNK_BYTES, Refused, Session, chunks_of
 from esb_plugins.file_kit.file_names import display_name
 from esb_plugins.file_kit.new_names import fit_name, numbered_names
-from esb_plugins.file_kit.rejected_files import has_rows_of, rejected_files
+from esb_plugins.file_kit.rejected_files import REFUSAL_LOG_TEXT, has_rows_of, rejected_files
 from esb_plugins.file_kit.source_rules import RECHECK_FACTOR, TODAY_PLACEHOLDER
 from msgspec import Struct
 
@@ -106,6 +106,7 @@ class Disposal:
         """Moves a file, which is at `path` if that is given, to `bad` with its reason. Returns its new path."""
         new_path = await self._write_reason(session, file, file.name, reason)
         await session.rename(path or file.path, new_path)
+        self._log.warning(REFUSAL_LOG_TEXT, display_name(new_path))
         return new_path
 
     async def return_member(
@@ -115,6 +116,7 @@ class Disposal:
         assert isinstance(member.body, Path)
         path = await self._write_reason(session, archive, fit_name(name, ""), reason)
         await session.upload(path, self._chunks(member.body))
+        self._log.warning(REFUSAL_LOG_TEXT, display_name(path))
 
     async def return_rows(
         self,

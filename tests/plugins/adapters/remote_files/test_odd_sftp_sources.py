@@ -292,7 +292,7 @@ async def test_an_archive_stays_until_each_of_its_files_is_stored_once(tmp_path:
     assert not got.taken[0].incoming.body.exists()
 
 
-async def test_refused_files_and_rows_of_an_archive_go_back_under_its_name(tmp_path: Path) -> None:
+async def test_refused_files_and_rows_of_an_archive_go_back_under_its_name(tmp_path: Path, caplog) -> None:
     async def planned() -> PlanResult:
         return PlanResult(state="open", rejected=[(2, b"3,4,5", "too many cells")])
 
@@ -303,10 +303,11 @@ async def test_refused_files_and_rows_of_an_archive_go_back_under_its_name(tmp_p
     files = tree(tmp_path)
     assert sorted(files) == ["bad/day.zip-1-a", "bad/day.zip-1-a.reason.txt", "bad/day.zip-2-b.bad.csv", "done/day.zip"]
     assert (files["bad/day.zip-1-a"], files["bad/day.zip-1-a.reason.txt"]) == (b"1", b"M230 no order\n")
+    assert "bad/day.zip-1-a is set aside" in caplog.text
 
 
 @pytest.mark.slow
-async def test_a_damaged_archive_goes_to_bad_or_into_the_quarantine(tmp_path: Path) -> None:
+async def test_a_damaged_archive_goes_to_bad_or_into_the_quarantine(tmp_path: Path, caplog) -> None:
     cut = zipped(a=b"1", b=b"2")[:-30]
     for name in ("moved", "deleted"):
         (tmp_path / "server" / name).mkdir(parents=True)
@@ -329,6 +330,7 @@ async def test_a_damaged_archive_goes_to_bad_or_into_the_quarantine(tmp_path: Pa
                     == expected
                 )
             )
+            await until(lambda: "bad/day.zip is set aside" in caplog.text)
             states = await bus.store.query(lambda db: db.execute("SELECT state FROM message").fetchall())
     assert [state for (state,) in states] == ["quarantined"]
     assert tree(tmp_path / "server")["moved/bad/day.zip.reason.txt"].startswith(b"M296 the archive is refused")
