@@ -5,7 +5,7 @@ from collections.abc import Iterator
 
 from support.source_rules import Source, apply_rule, list_sources, walk_statements
 
-MAX_STATEMENTS = 99_000
+MAX_STATEMENTS = 105_500
 """Only an issue raises this limit: see CONTRIBUTING.md."""
 
 
@@ -18,7 +18,15 @@ def find_statements(source: Source) -> Iterator[int]:
     for node in inside:
         is_docstring = isinstance(node, ast.Expr) and isinstance(node.value, ast.Constant)
         if isinstance(node, ast.stmt) and not is_docstring:
-            yield node.lineno
+            yield from [node.lineno] * count_joined(node)
+
+
+def count_joined(node: ast.stmt) -> int:
+    """`a, b = x, y` counts as two statements, so that joining assignments gains nothing."""
+    match node:
+        case ast.Assign(targets=[ast.Tuple(), *_], value=ast.Tuple(elts=values)):
+            return len(values)
+    return 1
 
 
 def test_the_source_stays_within_its_limit():
@@ -41,3 +49,8 @@ class Outer:
             pass
 """
     assert sorted(find_statements(Source(code))) == [6, 7, 10, 11, 13]
+
+
+def test_joined_assignments_count_one_by_one():
+    code = "def swap(pair):\n    a, b = pair\n    a, b = b, a\n"
+    assert sorted(find_statements(Source(code))) == [2, 3, 3]
