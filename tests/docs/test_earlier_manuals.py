@@ -19,7 +19,7 @@ from support.releases import unpack_source
 
 pytestmark = pytest.mark.slow
 
-RELEASES = ("c33cee51", "fb63c12d", "8ab15b27")
+RELEASES = ("c33cee51", "fb63c12d", "8ab15b27", "fc5df87e")
 MANUAL = ("README.md", "docs", "examples", "routes.toml")
 SAMPLE = {
     "c33cee51": (
@@ -31,6 +31,7 @@ SAMPLE = {
     ),
     "fb63c12d": ("docs/tasks/jobs/xml-order-to-json.md", "docs/tasks/patterns/multicast.md"),
     "8ab15b27": ("docs/tasks/patterns/batching.md",),
+    "fc5df87e": ("docs/tasks/patterns/splitter.md",),
 }
 """The programs that CI runs. The others have the mark `soak`."""
 COMMAND = r"^\$ esb (check|test( #|$)|plugin check|explain [a-z]|eval|convert|send [a-z])"

@@ -14,11 +14,10 @@ import pytest
 from support import answer_trials, value_trials
 from support.old_programs import Release, running_release
 from support.release_trials import Difference, Series, compare
-from support.releases import unpack_source
+from support.releases import LAST_RELEASE, unpack_source
 
 pytestmark = pytest.mark.slow
 
-LAST_RELEASE = "8ab15b27"
 FORMATS = (1, 2)
 SAMPLE_SEED, SAMPLE_SERIES, SAMPLE_TRIALS = 0, 6, 12
 """CI runs so many series of each generator, and so many trials of each series."""
@@ -44,66 +43,7 @@ class Change:
         )
 
 
-ORDER = r"( [<>]=? |\.min\(|\.sort\()"
-EQUALITY = "( [=!]= | in )"
-POINT_ZERO = r"^-?\d+\.0 "
-CHANGES = [
-    Change(
-        "one forbidden record made dead letters of its whole batch",
-        route="batch (whole|lines|each); answer 403 error",
-        given="record [134]|all requests",
-        now="^(done|POST)",
-    ),
-    Change(
-        "a revision 2.0 lost its digits; an ID from a workbook was right without them",
-        route=r'^esb = 2.*("No " \+ A|sha256|size|a URL)',
-        given=f"{POINT_ZERO}|^-99 ",  # the sender of MessagePack writes each number with a fraction
-        now="^done",
-        told="W481 .*keeps its .0",
-    ),
-    Change(
-        "4711.0 can be the ID 4711 or not, and a wrong ID cannot be taken back; the refusal names both remedies",
-        route="^esb = 2.*padLeft",
-        now=r"^quarantined .*integer with \.0",
-    ),
-    Change(
-        "an order was refused although the values have one reading, or all their readings agree",
-        route=f"^esb = 2.*{ORDER}",
-        was="^quarantined",
-        now="^done",
-    ),
-    Change(
-        "a word such as FALSCH was refused beside true, which it equals in no reading",
-        route=f"^esb = 2.*{EQUALITY}",
-        given="(?i)[a-z]",
-        was="^quarantined",
-        now="^done",
-    ),
-    Change(
-        "the strings of a schema were ordered by their letters, so 10.00 came before 9.00; the refusal names the remedy",
-        route=f"^esb = 2; csv, shape of text.*{ORDER}",
-        now="^quarantined .* got (strings of a schema|dates or times|strings that sort differently|a date, and)",
-    ),
-    Change(
-        "one day in two spellings was unequal to itself if a schema declared it as a string",
-        route=f"^esb = 2; csv, shape of text.*{EQUALITY}",
-        given=r'"\d{4}-\d\d-\d\d"$',
-        now="^done",
-    ),
-    Change(
-        "a key such as 0111 missed its own row when a type had made a number or a boolean of it",
-        route="(int|decimal|bool); (lookup|translate)",
-        was='"none"',
-        now='^done {"x":"[abc]"}',
-    ),
-    Change(
-        "a text such as 260910 or 28102025 became a day of 1970 to 1973; the refusal names the way to ask for seconds",
-        route=r"^esb = 2.*timestamp\(A\)",
-        given=r'^"(\d{6}|\d{8})" ',
-        was='^done {"x":"197[0-3]-',
-        now="^quarantined .*digits of a date.*fromMillis",
-    ),
-]
+CHANGES: list[Change] = []
 
 BROKEN_BY_0_5 = [
     Change("a code is taken for thousands", '; comma.*write "json"', r'^"\d{3}\.\d{3}"', "^done", "^quarantined"),

@@ -14,6 +14,7 @@ from support.paths import ROOT
 
 from esb.engine.store.sqlite.locations import find_stores
 
+LAST_RELEASE = "fc5df87e"
 RELEASE_ARCHIVES = sorted(
     Path(os.environ.get("ESB_COMPAT", ROOT.parent / "shared" / "compat")).glob("baseline_*.tar.gz")
 )
