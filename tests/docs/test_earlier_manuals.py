@@ -31,7 +31,7 @@ SAMPLE = {
     ),
     "fb63c12d": ("docs/tasks/jobs/xml-order-to-json.md", "docs/tasks/patterns/multicast.md"),
     "8ab15b27": ("docs/tasks/patterns/batching.md",),
-    "fc5df87e": ("docs/tasks/patterns/splitter.md",),
+    "fc5df87e": ("docs/tasks/jobs/lines-to-one-order.md",),
 }
 """The programs that CI runs. The others have the mark `soak`."""
 COMMAND = r"^\$ esb (check|test( #|$)|plugin check|explain [a-z]|eval|convert|send [a-z])"
