@@ -114,6 +114,15 @@ class ProblemJson(TypedDict):
     """The workers and nodes that have the problem."""
 
 
+class InformationJson(TypedDict):
+    """A fact in the status that needs nobody. It reaches no exit code, metric of problems or alert."""
+
+    component: Identity[str]
+    title: str
+    reason: Identity[str]
+    command: str
+
+
 class Contacts(TypedDict):
     owner: NotRequired[str]
     contact: NotRequired[str]

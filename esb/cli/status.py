@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from datetime import datetime
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -18,7 +19,14 @@ from esb.cli.local_time import format_age, format_span, with_local_times
 from esb.cli.options import config_option, table_options
 from esb.cli.output import CommandError, is_interactive, print_next, print_response, print_table
 from esb.cli.sources import describe_lag
-from esb.cli.status_problems import format_contacts, list_problems, list_troubled_routes, needs_attention, next_command
+from esb.cli.status_problems import (
+    format_contacts,
+    list_information,
+    list_problems,
+    list_troubled_routes,
+    needs_attention,
+    next_command,
+)
 from esb.cli.terminal import print_line, print_lines, print_text
 from esb.errors import counted
 from esb.hooks import call_hook, esb_cli
@@ -35,19 +43,20 @@ HEALTH_CHECK_WAIT_S: Final = 1.0
 @click.command(epilog="Example: esb status --json")
 @config_option
 @table_options
+@click.option("--all", "is_unfolded", is_flag=True, help="Also list the information, which needs no action.")
 @click.option("--html", is_flag=True, help="Print the status page as one HTML file.")
 @click.option("--running", is_flag=True, help="Exit with 3 when the bus is not running, for a health check.")
 @click.option(
     "--fail-if-any", is_flag=True, help="Exit with 1 when there is a problem (a line with !) or the bus is stopped."
 )
-def status(file: Path | None, as_json: bool, html: bool, running: bool, fail_if_any: bool) -> None:
+def status(file: Path | None, as_json: bool, is_unfolded: bool, html: bool, running: bool, fail_if_any: bool) -> None:
     """Show routes, targets, waiting deliveries and problems."""
     config = find_bus(file, wait_s=HEALTH_CHECK_WAIT_S)[0] if running else file
     response: BusStatus = call_api(config, "GET", "/status", local=not running)
     if html:
         print_text(_render_html(file, response))
     else:
-        print_response(response, as_json, _print_status)
+        print_response(response, as_json, partial(_print_status, is_unfolded=is_unfolded))
         if not response["running"]:
             print_line("the bus is stopped; these figures are from its store", err=True)
     if fail_if_any and needs_attention(response):
@@ -61,12 +70,13 @@ def _render_html(file: Path | None, response: BusStatus) -> str:
     raise CommandError("--html needs the web page, which this installation lacks", 2)
 
 
-def _print_status(response: BusStatus) -> None:
+def _print_status(response: BusStatus, is_unfolded: bool) -> None:
     state = "running" if response["running"] else "stopped"
     print_line(f"{response['bus']}: {state}, {Path(response['table']).name} {response['hash'][:12]}")
     print_lines((*list_problems(response), *format_contacts(list_troubled_routes(response))))
     for draft in response.get("drafts", ()):
         print_line(f"{draft['title']}: {draft['command']}")
+    print_lines(list_information(response, is_unfolded))
     restored = restore_reasons(response)
     routes = [
         [

@@ -6,6 +6,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING
 
 from esb.admin.monitoring.incidents import find_incidents
+from esb.errors import counted
 
 if TYPE_CHECKING:
     from esb.admin.monitoring.part_status import RouteStatus, TargetStatus
@@ -26,6 +27,14 @@ def list_problems(response: BusStatus) -> list[str]:
         if cause := next(same, None):
             lines[alert] = alert.line.replace(alert.title, lines.pop(cause))
     return list(dict.fromkeys(f"! {line}" for line in lines.values()))
+
+
+def list_information(response: BusStatus, is_unfolded: bool) -> list[str]:
+    """One line that counts the information, or a line for each entry."""
+    entries = response.get("information", [])  # an older bus has no such field
+    if entries and not is_unfolded:
+        return [f"{counted(len(entries), 'note')} for your information: esb status --all"]
+    return [f"note: {item['title']}: {item['reason']} ({item['command']})" for item in entries]
 
 
 def needs_attention(response: BusStatus) -> bool:

@@ -96,7 +96,7 @@ async def in_status(limit: Limit, request: Fields, response: Fields) -> Fields:
         **{name: of_routes(limit, response[name]) for name in ("routes", "held")},
         **{name: of_routes(limit, response[name], "route") for name in ("rounds", "subscriptions", "lags")},
         "targets": _of_targets(limit, response["targets"]),
-        "problems": _of_components(limit, response["problems"], "component"),
+        **{name: _of_components(limit, response[name], "component") for name in ("problems", "information")},
         "alerts": [{**item, "also": []} for item in response["alerts"] if shows_incident(limit, item)],
         "canary": None,
     }

@@ -10,7 +10,7 @@ from esb.admin.changes.unapplied_files import describe_unapplied
 from esb.admin.control_bus import ControlBus
 from esb.admin.monitoring.subscription_lag import overdue_problems
 from esb.admin.request_types import NoParameters
-from esb.admin.serializers import ProblemJson
+from esb.admin.serializers import InformationJson, ProblemJson
 from esb.config.locations import rejection_reason
 from esb.engine.ingress.reading_requests import FAILURE_SHOWN_S
 from esb.engine.notices import notice_reason, notice_title
@@ -73,6 +73,11 @@ async def list_problems(control: ControlBus) -> list[ProblemJson]:
         *_reading_problems(control),
         *[problem for part in call_hook(esb_status) for problem in await part.problems(control)],
     ]
+
+
+async def list_information(control: ControlBus) -> list[InformationJson]:
+    """The information of the status."""
+    return [item for part in call_hook(esb_status) for item in await part.information(control)]
 
 
 def _notice_problems(control: ControlBus) -> list[ProblemJson]:

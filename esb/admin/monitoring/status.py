@@ -9,13 +9,13 @@ from typing import Annotated, NotRequired, TypedDict, cast
 from esb.admin.api.merge_rules import Earliest, Identity, Latest
 from esb.admin.control_bus import ControlBus
 from esb.admin.messages.backlog import OpenGroups
-from esb.admin.monitoring.health import list_problems
+from esb.admin.monitoring.health import list_information, list_problems
 from esb.admin.monitoring.part_status import RouteStatus, TargetStatus, list_routes, list_targets, read_stored_figures
 from esb.admin.monitoring.scheduled_probes import ProbeResults
 from esb.admin.monitoring.source_lag import SourceLag, list_source_lags, merge_lags
 from esb.admin.monitoring.subscription_lag import SubscriptionLag, list_lag
 from esb.admin.request_types import NoParameters
-from esb.admin.serializers import LossJson, ProblemJson, format_time
+from esb.admin.serializers import InformationJson, LossJson, ProblemJson, format_time
 from esb.admin.store import dead_letter_queries, route_figures
 from esb.config.sections.table_uses import find_table_uses
 from esb.engine.store.outbox import accounting
@@ -154,6 +154,7 @@ class BusStatus(TypedDict):
     table: str
     hash: str
     problems: list[ProblemJson]
+    information: list[InformationJson]
     alerts: list[IncidentJson]
     drafts: list[WaitingDraft]
     totals_balance: bool
@@ -185,6 +186,7 @@ async def read_status(control: ControlBus, request: NoParameters) -> BusStatus:
         "table": str(control.config.file),
         "hash": control.config.hash,
         "problems": await list_problems(control),
+        "information": await list_information(control),
         "alerts": [],
         "drafts": [],
         "totals_balance": await control.query(accounting.totals_balance),

@@ -9,7 +9,7 @@ from msgspec import Struct
 
 from esb.admin.control_bus import ControlBus
 from esb.admin.monitoring.status import BusStatus, WaitingDraft
-from esb.admin.serializers import LossJson, ProblemJson
+from esb.admin.serializers import InformationJson, LossJson, ProblemJson
 from esb.engine.bus import Bus
 
 if TYPE_CHECKING:
@@ -35,6 +35,8 @@ class StatusPart(Struct, frozen=True, kw_only=True):
     """Problems of other members. `/ready` lists them, and the bus stays ready."""
     problems: Callable[[ControlBus], Awaitable[Sequence[ProblemJson]]] = _no_items
     """Problems with which the bus stays ready."""
+    information: Callable[[ControlBus], Awaitable[Sequence[InformationJson]]] = _no_items
+    """Facts that need nobody. The status folds them into one line."""
     drafts: Callable[[ControlBus], Awaitable[Sequence[WaitingDraft]]] = _no_items
     """Drafts that wait for an approval. They are no problems."""
     names: Callable[[ControlBus], Awaitable[Mapping[str, list[str]]]] = _no_fields

@@ -18,7 +18,7 @@ from esb.admin.messages.waiting_reasons import Halt, halt_json
 from esb.admin.monitoring.incidents import list_incidents
 from esb.admin.monitoring.status import read_status
 from esb.cli import esb
-from esb.cli.status_problems import list_problems, needs_attention, next_command
+from esb.cli.status_problems import list_information, list_problems, needs_attention, next_command
 from esb.testing.harness import open_harness
 
 pytestmark = pytest.mark.slow
@@ -77,6 +77,15 @@ def test_a_count_that_two_workers_have_is_not_shown_as_their_total(status: Any) 
         "! restore is down at each of worker 1, worker 2: 15 deliveries wait",
         "! restore is down at worker 3: 9 deliveries wait",
     ]
+
+
+def test_information_of_all_workers_is_one_folded_line_and_no_problem(status: Any) -> None:
+    entry = {"component": "guess.orders", "title": "A time has no zone", "reason": "UTC", "command": "esb docs W481"}
+    responses = [MemberResponse(name, 200, {"problems": [], "information": [entry]}) for name in ("a", "b")]
+    status |= merge_responses(find_endpoint("GET", "/status"), responses)[1]
+    assert list_information(status, False) == ["1 note for your information: esb status --all"]
+    assert list_information(status, True) == ["note: A time has no zone: UTC (esb docs W481)"]
+    assert (needs_attention(status), list_incidents(status)) == (False, [])
 
 
 def test_a_cause_that_halts_all_targets_has_one_line(status: Any) -> None:
