@@ -55,8 +55,7 @@ def take_choice(options: dict[str, Any]) -> str | None:
 
 
 def run_release(file: Path | None, as_json: bool, request: Mapping[str, Any], overwrite: bool = False) -> None:
-    """Releases the items. Asks at a terminal for those that need a choice; ends with 1 when they stay held, or
-    are held again at once."""
+    """Releases the items. Asks at a terminal for those that need a choice; ends with 1 when they stay held."""
     can_ask = os.isatty(0) and not as_json
     # The field is sent only where it differs from the default: an older node in the cluster does not know it.
     needs_field = overwrite or (can_ask and request["kind"] in ("dead", "parked"))
@@ -130,13 +129,16 @@ def _release_outdated(file: Path | None, request: Mapping[str, Any], ids: Sequen
 
 
 def check_setbacks(kind: str, again: Sequence[HeldAgain], outdated: Sequence[str]) -> None:
-    """Ends with 1 if items are held again, or were left alone because of a newer value."""
+    """Ends with 1 if items were left alone because of a newer value. Items that are held again end only `esb held`
+    with 1: scripts rely on the 0 of the commands for one kind."""
     states = sorted({STATE_OF_KIND[item.get("kind", kind)] for item in again})
     texts = [f"{len(again)} {' or '.join(states)} again"] if again else []
     if outdated:
         texts.append(f"{len(outdated)} left alone because of a newer value: discard them, or insist with --overwrite")
-    if texts:
+    if outdated or (again and kind == "held"):
         raise CommandError("; ".join(texts), 1)
+    if again:
+        print_line(texts[0], err=True)
 
 
 def _print_released(response: Released) -> None:

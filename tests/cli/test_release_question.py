@@ -8,7 +8,7 @@ import pytest
 from click.testing import CliRunner
 
 from esb.admin.held.failed_deliveries import DeliveryTrial
-from esb.cli import esb, release, selection
+from esb.cli import dead_letters, esb, release, selection
 from esb.features.replay import planned_commands
 
 
@@ -79,13 +79,30 @@ def test_a_replay_asks_before_it_overwrites_a_newer_value(
 
 
 def test_a_message_that_is_quarantined_again_is_not_called_released(monkeypatch: pytest.MonkeyPatch) -> None:
-    response = {"released": 0, "held_again": [{"id": "m", "reason": "it has kept an answer"}], "next": "esb status"}
-    monkeypatch.setattr(release, "call_api", lambda *given: response)
-    result = CliRunner().invoke(esb, ["quarantine", "release", "m"])
+    again = [{"id": "m", "kind": "quarantine", "reason": "it has kept an answer"}]
+    monkeypatch.setattr(release, "call_api", lambda *given: {"released": 0, "held_again": again, "next": "esb status"})
+    result = CliRunner().invoke(esb, ["held", "release", "m"])
     assert result.exit_code == 1
     assert "! m: it has kept an answer" in result.output
     assert "1 quarantined again" in result.output
     assert "released" not in result.output
+
+
+@pytest.mark.parametrize(
+    ("command", "code"),
+    [
+        *((f"{kind} release", 0) for kind in ("dead", "parked", "quarantine")),
+        ("quarantine waive --rule n --why agreed", 0),
+        ("held waive --rule n --why agreed", 1),
+    ],
+)
+def test_only_esb_held_fails_for_an_item_that_is_held_again(monkeypatch, command, code):
+    again = [{"id": "m", "kind": "dead", "reason": "refused"}]
+    response = {"released": 1, "waived": 1, "left": 0, "held_again": again, "next": "esb status"}
+    for module in (release, dead_letters):
+        monkeypatch.setattr(module, "call_api", lambda *given: response)
+    result = CliRunner().invoke(esb, [*command.split(), "m"])
+    assert (result.exit_code, "1 dead again" in result.stderr) == (code, True)
 
 
 OUTDATED = {"released": 0, "outdated": ["m"], "next": "esb status"}

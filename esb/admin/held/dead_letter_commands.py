@@ -101,10 +101,11 @@ class DeliveryList(WithNext):
 
 class Released(WithNext, Setbacks):
     """`undecided` are messages that stay held until a choice is made. `repeated` are the known writes that the
-    choice sends again, `kept` those whose old answers are used. An item is not counted if it is held again, or a
-    part of it."""
+    choice sends again, `kept` those whose old answers are used. The kind `held` does not count an item if it is
+    held again, or a part of it. The other kinds count it in `released`, and in `failed_again`."""
 
     released: int
+    failed_again: NotRequired[int]
     warnings: list[str]
     undecided: NotRequired[list[Undecided]]
     repeated: NotRequired[list[WriteJson]]
@@ -221,7 +222,11 @@ async def release_held(control: ControlBus, request: ReleaseRequest) -> Released
     if keeping:
         response["kept"] = [item for writes in keeping.values() for item in writes]
     again, count = await release.find_held_again(keeping)
-    response["released"], response["warnings"] = release.count - count, release.list_warnings()
+    response["released"], response["warnings"] = release.count, release.list_warnings()
+    if kind == "held":
+        response["released"] -= count
+    elif count:
+        response["failed_again"] = count
     release.report(response, again)
     return response
 

@@ -76,7 +76,8 @@ async def release_selection(visit: Visit, selection: HeldSelection) -> web.Respo
         text = f"{found['released']} released, {len(undecided)} not: a request that has gone out would be different."
         return visit.redirect(url("/ui/held", selection.kind, "item", undecided[0]["id"]), Notice("attention", text))
     if again := found.get("held_again"):
-        return _show_held_again(visit, again, f"{len(again)} failed again, {found['released']} went on.")
+        went_on = found["released"] - found.get("failed_again", 0)
+        return _show_held_again(visit, again, f"{len(again)} failed again, {went_on} went on.")
     return _report(
         visit, selection, found, "released", selection.command("release") + (f" --{choice}" if choice else "")
     )

@@ -87,7 +87,7 @@ async def finish_change(control: ControlBus, change: TableChange, before: Replan
             found[kind].append(letter.id)
         for kind, ids in found.items():
             done = await release_held(control, {"kind": kind, "ids": ids, "actor": actor, "reason": why})
-            count += done["released"]
+            count += done["released"] - done.get("failed_again", 0)
             warnings += [f"not released: {text}" for text in done["warnings"]]
             if again := done.get("held_again"):
                 warnings.append(f"{len(again)} held again, such as {again[0]['id']}: {again[0]['reason']}")

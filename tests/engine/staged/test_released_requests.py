@@ -153,7 +153,7 @@ async def test_writes_stay_final_through_releases_that_fail_before_and_behind_th
         uid = await refused(bus, ORDER | {"early": "x"})
         for fields in ({"early": "x"}, {}, {"early": "x", "late": "y"}):
             await correct(bus, uid, **fields)
-            assert (await release(bus, uid))["released"] == ("late" in fields)
+            assert (await release(bus, uid, "held"))["released"] == ("late" in fields)
         assert counts(bus, "create", "out") == [1, 1]
 
 
@@ -540,7 +540,7 @@ async def test_a_release_that_fails_again_by_a_kept_answer_says_so(mark: str) ->
         bus.targets["create"].answer(reply([]), reply([7]))
         uid = (await bus.send("r", json.dumps(ORDER))).id
         await bus.settled()
-        response = await release(bus, uid)
+        response = await release(bus, uid, "held")
         assert response["released"] == bool(mark)
         if not mark:
             [again] = response["held_again"]
