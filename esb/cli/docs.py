@@ -19,7 +19,7 @@ from esb.cli.terminal import print_text
 from esb.config.tools.error_pages import MANUAL, read_error_page
 from esb.manual.index import build_index
 from esb.manual.search import RANKING, Hit, search_manual
-from esb.manual.sections import INDEX, split_sections
+from esb.manual.sections import CONDITION, INDEX, split_sections
 
 MAX_HITS: Final = 6
 _REFERENCE: Final = MANUAL / "reference"
@@ -87,7 +87,7 @@ def format_page(text: str, folder: Path) -> str:
         is_page = target.suffix == ".md" and target.is_relative_to(MANUAL)
         return f"{link[1]} (esb docs {topic_name(target)})" if is_page else link[1]
 
-    return _LINK.sub(format_link, _HTML.sub("", text)).rstrip()
+    return _LINK.sub(format_link, _HTML.sub("", CONDITION.sub("", text))).rstrip()
 
 
 def topic_name(page: Path) -> str:

@@ -6,6 +6,7 @@ import asyncio
 import logging
 from collections.abc import Iterator
 from contextlib import contextmanager
+from itertools import groupby
 from pathlib import Path
 from typing import TypedDict
 
@@ -23,7 +24,7 @@ from esb.admin.changes.config_plan import (
 )
 from esb.admin.changes.impact_view import ImpactJson
 from esb.admin.changes.plan_basis import NothingToCompare
-from esb.admin.changes.upgrade_plan import compare_with_stored, find_last_hash
+from esb.admin.changes.upgrade_plan import compare_with_stored, find_last_hash, read_upgrade_notes
 from esb.admin.store.data_folder import check_bus_keys
 from esb.cli.check import check_config
 from esb.cli.client import record_view
@@ -43,6 +44,7 @@ from esb.cli.running_config import open_running_config
 from esb.cli.terminal import print_line, print_lines
 from esb.config.durable_write import LEAVES_NO_FILES
 from esb.errors import ConfigError, StoreError
+from esb.manual.upgrade_notes import UpgradeNote
 
 
 class ShownPlan(PlanJson):
@@ -56,6 +58,7 @@ class UpgradePlan(TypedDict):
     wanted: str
     warnings: list[str]
     notices: list[str]
+    notes: list[UpgradeNote]
     impact: ImpactJson
     others: list[str]
 
@@ -125,6 +128,7 @@ def make_upgrade_plan(file: Path | None, last: int) -> UpgradePlan:
             "wanted": config.hash,
             "warnings": [str(problem) for problem in problems],
             "notices": notices,
+            "notes": read_upgrade_notes(config),
             "impact": impact_json(impact),
             "others": read_other_nodes(config.data_folder),
         }
@@ -137,7 +141,11 @@ def make_upgrade_plan(file: Path | None, last: int) -> UpgradePlan:
 
 
 def print_upgrade_plan(response: UpgradePlan) -> None:
-    """Prints the warnings and notices of this version, and its effect on messages."""
+    """Prints the upgrade notes, warnings and notices of this version, and its effect on messages."""
+    for section, notes in groupby(response["notes"], lambda note: note["section"]):
+        print_line(f"{section}, these notes may apply (esb docs upgrade):")
+        for note in notes:
+            print_line(f"  - {note['text']}" + (f" ({', '.join(note['keys'])})" if note["keys"] else ""))
     for line in response["warnings"]:
         print_line(f"{line} (warning)")
     print_lines(response["notices"], prefix="! ")

@@ -9,6 +9,8 @@ from typing import Final
 from msgspec import Struct
 
 INDEX: Final = "README.md"
+CONDITION: Final = re.compile(r" <!-- if: (.*?) -->")
+"""The condition in a row of the upgrade page, which readers do not see."""
 _FENCE_OR_HEADING: Final = re.compile(r"\n(?:(`{3,}).*?\n\1|(#{1,6}) ([^\n]+))", re.DOTALL)
 _LINK: Final = re.compile(r"\[([^\[\]]*(?:\[[^\[\]]*\][^\[\]]*)?)\]\([^)\s]*\)")
 _NO_TEXT: Final = re.compile(r'<a id="[^"]*"></a>|<!--.*-->|!\[[^\]]*\]\([^)]*\)|\n\|.*\n\| -{3,}.*|```\w*|\*\*')

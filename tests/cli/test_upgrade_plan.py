@@ -274,6 +274,13 @@ def test_a_notice_that_a_message_would_raise_is_shown_until_it_is_waived(jobs: S
     assert jobs.json("plan", "--upgrade")["notices"] == []
 
 
+def test_the_notes_for_this_configuration_are_printed_with_their_keys(jobs: Shop) -> None:
+    text = jobs.text("--last", "0")
+    assert "From 0.5 to 0.6, these notes may apply" in text
+    assert "takes one line. (target.rows.append)\n" in text
+    assert "RabbitMQ stream" not in text
+
+
 def test_a_hidden_value_is_not_shown(jobs: Shop) -> None:
     jobs.edit(('{ encrypt = ["body.iban"] },', ""))
     text = jobs.text() + json.dumps(jobs.impact())
@@ -473,4 +480,5 @@ async def test_the_store_of_a_release_is_compared_while_it_runs_and_after_its_st
     assert effects(impact) == RELEASES[commit]
     assert (impact["looked"], impact["same"]) == (COMPARED + 3, COMPARED + 3 - len(RELEASES[commit]))
     assert impact["left_out"][2:] == ["any message of route unmatched"]
+    assert ("From 0.4 to 0.5" in {note["section"] for note in while_running["notes"]}) == (commit == "fb63c12d")
     assert any(" W321 " in line for line in while_running["warnings"])

@@ -20,6 +20,7 @@ from esb.config.locations import read_companion_files
 from esb.config.model import Config
 from esb.config.sections.waivers import is_waived
 from esb.config.tools.affected_routes import affected_routes
+from esb.config.tools.error_pages import MANUAL
 from esb.dry_run.impact import READ_TIMEOUT_S, Impact, ImpactComparison, newest_messages, plan_to_compare
 from esb.dry_run.replan import Replanner, ReplanResult, open_watched_replanner
 from esb.dry_run.seen_messages import SeenMessages
@@ -33,10 +34,12 @@ from esb.engine.store.config_changes import read_history
 from esb.engine.store.reader import open_reader, query_store
 from esb.engine.store.sqlite.body_file import body_file_of
 from esb.engine.store.sqlite.locations import find_stores
+from esb.engine.store.sqlite.migrations import read_version
 from esb.engine.store.sqlite.open_checks import DATABASE_NAME, is_closed
 from esb.engine.store.staged.open_messages import messages_with_answers
 from esb.engine.store.staged.stages import OpenMessage
 from esb.errors import BodyDamaged, NotReady, StoreError, counted
+from esb.manual.upgrade_notes import UPGRADE_PAGE, UpgradeNote, list_upgrade_notes
 from esb.plugin.registry import Registry
 
 NEVER_COMPARED: Final = (
@@ -153,6 +156,12 @@ def find_last_hash(config: Config) -> str:
             f"no configuration has run with the store in {config.data_folder}; there is nothing to compare"
         )
     return max(changes, key=lambda change: change.at).plan.after
+
+
+def read_upgrade_notes(config: Config) -> list[UpgradeNote]:
+    """The rows of the upgrade page for this configuration and its oldest store. Raises StoreError."""
+    oldest = min(query_store(store, read_version) for store in find_stores(config.data_folder).values())
+    return list(list_upgrade_notes((MANUAL / UPGRADE_PAGE).read_text("utf-8"), config, oldest))
 
 
 async def compare_with_stored(

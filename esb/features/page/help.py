@@ -20,7 +20,7 @@ from esb.config.tools.error_pages import MANUAL
 from esb.features.page.visit import Visit
 from esb.manual.index import build_index
 from esb.manual.search import RANKING, search_manual
-from esb.manual.sections import INDEX, Section, next_anchor, split_sections
+from esb.manual.sections import CONDITION, INDEX, Section, next_anchor, split_sections
 
 if TYPE_CHECKING:
     from markdown_it.token import Token
@@ -56,7 +56,7 @@ def render_page(name: str) -> str:
     from markdown_it import MarkdownIt
 
     parser = MarkdownIt("commonmark", {"html": False}).enable("table")
-    tokens = parser.parse(_COMMENT.sub("", list_files()[name].read_text("utf-8")))
+    tokens = parser.parse(_COMMENT.sub("", CONDITION.sub("", list_files()[name].read_text("utf-8"))))
     seen, numbers = Counter[str](), count(1)
     for token, following in pairwise(tokens):
         token.attrs.pop("style", None)  # the Content-Security-Policy allows none

@@ -185,12 +185,17 @@ def create_schema(db: sqlite3.Connection, node: str) -> None:
     db.execute("COMMIT")
 
 
+def read_version(db: sqlite3.Connection) -> int:
+    """The format of the store."""
+    return int(db.execute("PRAGMA user_version").fetchone()[0])
+
+
 def check_version(db: sqlite3.Connection, file: Path) -> None:
     """Raises StoreCorrupt for the file of another program, StoreError for one that a newer esb wrote."""
     mark = db.execute("PRAGMA application_id").fetchone()[0]
     if mark != APPLICATION_ID:
         raise StoreCorrupt(f"{file} is a database of another program: move it away")
-    found = db.execute("PRAGMA user_version").fetchone()[0]
+    found = read_version(db)
     if found > schema_version():
         raise StoreError(
             f"{file} was written by a newer esb (schema {found}; this one knows {schema_version()}):"
@@ -201,7 +206,7 @@ def check_version(db: sqlite3.Connection, file: Path) -> None:
 
 def needs_migration(db: sqlite3.Connection) -> bool:
     """Whether an older esb wrote the store."""
-    return bool(db.execute("PRAGMA user_version").fetchone()[0] < schema_version())
+    return read_version(db) < schema_version()
 
 
 def add_stand_ins(db: sqlite3.Connection) -> None:
@@ -218,7 +223,7 @@ def migrate(db: sqlite3.Connection, cipher: Cipher = NO_CIPHER) -> int:
     """Runs every missing migration in a transaction of its own; returns how many there were. `cipher` opens the
     texts of an encrypted store."""
     _add_functions(db, cipher)
-    before: int = db.execute("PRAGMA user_version").fetchone()[0]
+    before = read_version(db)
     for number in range(before, schema_version()):
         db.execute("BEGIN IMMEDIATE")
         try:
@@ -235,7 +240,7 @@ def migrate_uncommitted(db: sqlite3.Connection) -> None:
     """Migrates in a transaction that stays open and writes nothing more. Closing the connection undoes it."""
     _add_functions(db, cipher_of(db))
     db.execute("BEGIN IMMEDIATE")
-    for number in range(db.execute("PRAGMA user_version").fetchone()[0], schema_version()):
+    for number in range(read_version(db), schema_version()):
         if MIGRATIONS[number - 1] is not _dirty_fewer_pages:  # it would copy all messages
             _apply(db, number)
     uid_index.add_stand_ins(db)

@@ -1,0 +1,60 @@
+"""The rows of the upgrade page are chosen by the settings of a configuration."""
+
+import json
+import re
+
+import pytest
+from support.small_configs import loaded, registry
+
+from esb.cli.docs import find_text
+from esb.config.tools.error_pages import MANUAL
+from esb.config.tools.json_schema import build_schema
+from esb.features.page.help import render_page
+from esb.manual.sections import CONDITION
+from esb.manual.upgrade_notes import STORE_FORMATS, UPGRADE_PAGE, list_upgrade_notes
+
+PAGE = (MANUAL / UPGRADE_PAGE).read_text()
+CONFIG = """esb = 2
+[route.r]
+owner = "it@example.org"
+from = [{ file = "in", order = "mtime" }]
+do = [{ read = "csv" }, { split = "rows" }, { keep = "timestamp(body.at) < now", reason = "late" }, { write = "json" }]
+to = ["out"]
+[target.out]
+http = "PUT http://127.0.0.1:9/{body.id}"
+"""
+
+
+@pytest.mark.parametrize(
+    ("condition", "keys"),
+    [
+        ("split", [["route.r.do.split"]]),
+        ("from.sftp,from.file order=mtime", [["route.r.from.file", "route.r.from.order"]]),
+        ("=timestamp(", [["route.r.do.keep"]]),
+        ("target.http=put", [["target.out.http"]]),
+        ("", [[]]),
+        ("target.file", []),
+        ("file.from", []),
+        ("split order=name", []),
+    ],
+)
+def test_a_row_applies_if_each_word_of_its_condition_holds(condition, keys):
+    page = f"## From 0.6 to 0.7\n\n| if you | then |\n| --- | --- |\n| do `it` <!-- if: {condition} --> | So. |\n"
+    notes = list(list_upgrade_notes(page, loaded(CONFIG), 22))
+    assert notes == [{"section": "From 0.6 to 0.7", "text": "If you do it: So.", "keys": found} for found in keys]
+
+
+def test_the_notes_begin_with_the_first_version_that_writes_the_format_of_the_store():
+    sections = {note["section"] for note in list_upgrade_notes(PAGE, loaded(CONFIG), STORE_FORMATS["0.4"])}
+    assert (min(sections), len(sections)) == ("From 0.4 to 0.5", len(STORE_FORMATS) - 3)
+
+
+def test_each_key_of_a_condition_exists():
+    alternatives = re.split("[ ,]", " ".join(CONDITION.findall(PAGE)))
+    keys = {key for alternative in alternatives for key in alternative.partition("=")[0].split(".") if key}
+    assert len(keys) > 50
+    assert keys - set(re.findall(r'"([\w-]+)": ', json.dumps(build_schema(registry())))) == set()
+
+
+def test_readers_do_not_see_the_conditions():
+    assert "-- if:" not in find_text("upgrade") + render_page(UPGRADE_PAGE)
