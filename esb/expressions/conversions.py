@@ -64,7 +64,7 @@ def _truncate(value: Decimal | float) -> int:
         raise ExpressionError("the decimal is over 64 bit", code="M255")
     if (whole := int(value)) != value:
         remedy = "write decimal(x) to keep it, round(x) to round it, or int(math.trunc(x)) to cut it"
-        note_guess("int() cuts the fraction off a number", remedy, is_notice=True)
+        note_guess("int() cuts the fraction off a number", remedy, is_information=True)
     return whole
 
 

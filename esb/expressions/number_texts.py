@@ -46,7 +46,7 @@ def check_lost_letters(scope: Any, names: Names, place: str = "") -> None:
     """Reports a field whose text is not the sender's, because a shape has made a number of it."""
     if (field := declared_field(scope, names)) is not None and field.has_lost_letters:
         meaning = "a string is made from a field whose shape has removed a zero or a plus, such as 3 from 03"
-        note_guess(meaning, 'give the field the type "text" or "int" in types of the read', place, is_notice=True)
+        note_guess(meaning, 'give the field the type "text" or "int" in types of the read', place, is_information=True)
 
 
 def check_digits(scope: Any, node: Any, names: Names, value: Any, maker_of_ids: str = "", place: str = "") -> None:
@@ -68,7 +68,7 @@ def check_digits(scope: Any, node: Any, names: Names, value: Any, maker_of_ids: 
     elif maker_of_ids:
         raise ExpressionError(f"{maker_of_ids}() got an integer with .0; {remedy}", code="M258")
     else:
-        note_guess("an integer keeps its .0 in a string", remedy, place, is_notice=True)
+        note_guess("an integer keeps its .0 in a string", remedy, place, is_information=True)
 
 
 def check_seconds(scope: Any, value: Any) -> None:

@@ -108,7 +108,7 @@ def _on_one_line(body: bytes, encoding: str, *, is_indented: bool) -> bytes:
             line = msgspec.json.format(text, indent=-1)
             if not is_indented:
                 return line.encode(encoding)
-            note_guess("an indented message takes several lines", "remove indent from its write", is_notice=True)
+            note_guess("an indented message takes several lines", "remove indent from its write", is_information=True)
     return body
 
 

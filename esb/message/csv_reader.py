@@ -409,7 +409,7 @@ def _note_lone_escapes(text: str, dialect: CsvDialect) -> None:
     cells = (cell for cell in dialect.split_raw(text) if not dialect.is_null(cell))
     if any(_double_lone_escapes(cell, dialect) != cell for cell in cells):
         remedy = 'write lone_escape = "keep" or "drop"'
-        note_guess("an escape before an ordinary character stays in the value", remedy, is_notice=True)
+        note_guess("an escape before an ordinary character stays in the value", remedy, is_information=True)
 
 
 def _has_unclear_escapes(text: str, dialect: CsvDialect) -> bool:

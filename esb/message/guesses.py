@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
-from typing import Any, Final, TypeVar
+from typing import Any, Final, Literal, TypeVar
 
 from msgspec import Struct
 
@@ -16,13 +16,15 @@ class Guess(Struct, frozen=True):
     """One guess: the `meaning` that was taken, and the `remedy` that ends it. `place` is a text or a path of the
     configuration; "" stands for the running expression, step, target or source. No part has a value of the message.
 
-    A running bus reports a guess with `is_notice`. A result of format 1 has the name of its `difference`."""
+    A running bus reports a guess with `is_notice`: as a problem, unless it `is_information`. A result of format 1 has
+    the name of its `difference`."""
 
     meaning: str
     remedy: str
     place: str = ""
     is_notice: bool = False
     difference: str = ""
+    is_information: bool | Literal["if filtered"] = False
 
 
 Listener = Callable[[Guess], None]
@@ -48,11 +50,21 @@ LISTENER: Final[ContextVar[Listener | None]] = ContextVar("guess_listener", defa
 """Takes all guesses in place of the running bus."""
 
 
-def note_guess(meaning: str, remedy: str, place: str = "", *, is_notice: bool = False) -> None:
-    """Tells `esb explain` what esb has assumed, and how to say what is meant. With `is_notice` a running bus reports it
-    too, once for each line. In an expression, `FIELD` in `remedy` stands for each operand that is a field."""
+def note_guess(
+    meaning: str,
+    remedy: str,
+    place: str = "",
+    *,
+    is_notice: bool = False,
+    is_information: bool | Literal["if filtered"] = False,
+) -> None:
+    """Tells `esb explain` what esb has assumed, and how to say what is meant. A running bus reports it too, once for
+    each line: with `is_notice` as a problem, for a result that is probably wrong, and with `is_information` as
+    information. `"if filtered"` is for a doubtful row, which is a problem only in a route that uses all rows. In an
+    expression, `FIELD` in `remedy` stands for each operand that is a field."""
+    is_notice = is_notice or bool(is_information)
     if (listener := LISTENER.get()) is not None or is_notice:
-        (listener or WORK.get().report)(Guess(meaning, remedy, place, is_notice))
+        (listener or WORK.get().report)(Guess(meaning, remedy, place, is_notice, "", is_information))
 
 
 def is_noting_guesses() -> bool:

@@ -69,4 +69,4 @@ def sent_key(value: Any, rows: Mapping[Any, Any], typed_from: TypedFrom) -> Any:
 def note_missed_key(remedy: str = "write decimal(x) or string(x)", place: str = "") -> None:
     """Reports a declared text that would have found a key without its declaration."""
     meaning = "a declared string does not find the key of the same number, such as 1.1 for 1.10"
-    note_guess(meaning, remedy, place, is_notice=True)
+    note_guess(meaning, remedy, place, is_information=True)

@@ -52,11 +52,17 @@ def has_no_value(value: Any) -> bool:
     return value is None or (type(value) is list and not value)
 
 
-def note_empty_key(value: Any, place: str = "", remedy: str = _GIVE_KEY) -> None:
+def note_empty_key(value: Any, place: str = "", remedy: str = _GIVE_KEY, *, overwrites: bool = False) -> None:
     """Makes a notice if a key, or one of a list of keys, has no value: unrelated items would share it. Call it where
-    such a key is not refused."""
+    such a key is not refused. It is a problem if one such item `overwrites` the other."""
     if _lacks_value(value):
-        note_guess("a key without a value is the same key for all that have none", remedy, place, is_notice=True)
+        note_guess(
+            "a key without a value is the same key for all that have none",
+            remedy,
+            place,
+            is_notice=True,
+            is_information=not overwrites,
+        )
 
 
 def _lacks_value(value: Any) -> bool:

@@ -115,7 +115,7 @@ class Renamer:
         if parent.wanted and content is not None and ANY in content.particle.names and self._is_unplaced(at, given):
             remedy = "give it a prefix of [namespaces], or read the document with prefixes = true"
             note_guess(
-                "an element that the schema does not declare gets no namespace of its own", remedy, is_notice=True
+                "an element that the schema does not declare gets no namespace of its own", remedy, is_information=True
             )
         return given
 

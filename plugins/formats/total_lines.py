@@ -26,7 +26,9 @@ def note_totals(rows: Sequence[Sequence[str]], count: int) -> None:
     """Checks the last of these last rows of a table that has `count` rows."""
     if len(rows) > 1 and _is_totals(rows[-1], rows[:-1], count - 1):
         remedy = "write foot = 1 in the read to leave it out, or foot = 0 if it is a row"
-        note_guess("the last line of a table looks like totals, and is read as a row", remedy, is_notice=True)
+        note_guess(
+            "the last line of a table looks like totals, and is read as a row", remedy, is_information="if filtered"
+        )
 
 
 def _is_totals(last: Sequence[str], above: Sequence[Sequence[str]], count: int) -> bool:

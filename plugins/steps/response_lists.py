@@ -19,7 +19,7 @@ def response_tree(
     lists = _lists_in(tree, ()) if is_copied and (paths is None or paths) else ()
     if path := next((".".join(keys) for keys in lists if not arrays.has(keys)), ""):
         remedy = f'name "{path:.120}" in arrays of this step, or write arrays = [] to keep the result'
-        note_guess("an element of the response is a list only when it repeats", remedy, is_notice=True)
+        note_guess("an element of the response is a list only when it repeats", remedy, is_information=True)
     return arrays.apply(tree)
 
 

@@ -124,7 +124,7 @@ class Write:
             written = self._with_numbers(self._numbers, written, message)
         if self._spells_days and _may_have_untyped_days(message, self.format) and _has_day(written):
             note_guess(
-                "a date without a declared type is written as the format spells dates", _DAY_REMEDY, is_notice=True
+                "a date without a declared type is written as the format spells dates", _DAY_REMEDY, is_information=True
             )
         if self._has_point:
             refuse_misread_numbers(written, texts=self._options.text_columns)
@@ -193,7 +193,7 @@ def _note_absent_list(arrays: Arrays | None, tree: Any) -> None:
         remedy = (
             f"end {path} in arrays with [*] for an empty list or object, or write omit_empty = true to leave it out"
         )
-        note_guess("a list of arrays is left out, because it has no elements", remedy, is_notice=True)
+        note_guess("a list of arrays is left out, because it has no elements", remedy, is_information=True)
 
 
 def _joining(options: WriteOptions) -> str:

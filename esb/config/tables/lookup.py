@@ -121,7 +121,7 @@ class Lookup(Struct, frozen=True, dict=True):
         if any(map(is_other_text, parts, equal[0])):
             remedy = 'look up decimal(x) to keep the match, or string(x) with types = { COLUMN = "text" } for two codes'
             meaning = "a string finds the row of the same number, such as 1.1 for 1.10"
-            note_guess(meaning, remedy, f"lookup.{self.name}", is_notice=True)
+            note_guess(meaning, remedy, f"lookup.{self.name}", is_information=True)
         return equal[0]
 
     def key_of(self, value: Any) -> Key:

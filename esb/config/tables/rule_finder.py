@@ -94,7 +94,9 @@ class Column:
             return self._cells[places[0]] if places else listed
         if isinstance(value, str):
             remedy = "write decimal(x) or string(x) in when"
-            note_guess("a string matches the cell of the same number, such as 1.1 for 1.10", remedy, is_notice=True)
+            note_guess(
+                "a string matches the cell of the same number, such as 1.1 for 1.10", remedy, is_information=True
+            )
         return listed
 
 

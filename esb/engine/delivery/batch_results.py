@@ -87,7 +87,7 @@ class BatchResults:
         except ExpressionError:
             length = None  # `each` decides what an absent list means
         if length != count and scope.get("status", 0) >= 300 and not self._each.reads("status"):
-            note_guess("each applies only to 2xx", "let it read status", self._each.text, is_notice=True)
+            note_guess("each applies only to 2xx", "let it read status", self._each.text, is_information=True)
             raise _Unreadable(f"answered {scope['status']}, and `each` does not read the status")
         if length not in (None, count):
             if self._format.applies("number of results"):

@@ -231,7 +231,9 @@ class OutcomeWriter:
         if route and isinstance(result, Receipt) and _answer_of(result).is_absent and not context.reads_status(route):
             result = Rejected(f"not found, so there is no response for route {route}", code="D448")
             remedy = f"read source.status in route {route} to get it there"
-            note_guess('"not found" is a dead letter, and no response', remedy, f"target.{row.target}", is_notice=True)
+            note_guess(
+                '"not found" is a dead letter, and no response', remedy, f"target.{row.target}", is_information=True
+            )
         if isinstance(result, Exception):
             self.failed(row, result, started, REJECTED_APART)
             return

@@ -48,7 +48,7 @@ class AnswerRules:
             for program in self._conditions.values():
                 if is_refusal and not _fault(program, variables, is_refusal=False):
                     meaning = "a condition of ask_first is true for a refusal, but applies only to 2xx"
-                    note_guess(meaning, "let it read status", program.text, is_notice=True)
+                    note_guess(meaning, "let it read status", program.text, is_information=True)
             reasons = ", and ".join(f"`{name}` {fault}" for name, fault in faults.items())
             return Verdict("unknown", f"{answered}: {reasons}")
         if not any(faults.values()):

@@ -32,7 +32,9 @@ def _stripe(headers: Mapping[str, str], body: bytes) -> Any:
     if (found := _field(body, "id")) is None or str(found).startswith("evt_"):
         return found
     remedy = 'write id = "body.id" in verify if it identifies the event'
-    note_guess("an id without evt_ is not that of the event, so a retry is delivered again", remedy, is_notice=True)
+    note_guess(
+        "an id without evt_ is not that of the event, so a retry is delivered again", remedy, is_information=True
+    )
     return None
 
 

@@ -279,7 +279,7 @@ class OutcomeClassifier:
         may_be_meant = self.recognises_result() or (response.status in _DONE_ALREADY and not self._only_reads)
         if may_be_meant and self._classify_by_expression(response, ok, "permanent") == "delivered":
             remedy = f"name the statuses that it is for, such as status in [200, {response.status}] && (...)"
-            note_guess("ok is true for a refusal, but applies only to 2xx", remedy, ok.text, is_notice=True)
+            note_guess("ok is true for a refusal, but applies only to 2xx", remedy, ok.text, is_information=True)
 
     def _check_later(self, response: Response, later: Program, outcome: OutcomeClass) -> None:
         """Raises Unavailable when `later` is true. It is false for a response that lacks a field that it reads."""

@@ -55,7 +55,9 @@ def state_after_empty_page(
         if not (has_no_value(value) or is_counter or (rank and _is_lower(rank, _rank(state.get(name))))):
             if kind_of(value) == "number" and rank != _rank(state.get(name)) and not program.reads("state"):
                 remedy = f"write default(..., state.{name}) to accept that, or keep state.{name} for an empty page"
-                note_guess("a page without items moves a number of the state", remedy, program.text, is_notice=True)
+                note_guess(
+                    "a page without items moves a number of the state", remedy, program.text, is_information=True
+                )
             state[name] = value
     return state
 

@@ -501,7 +501,7 @@ class HttpPoller:
             return
         if format.applies("further pages") or options.is_post or options.cursor or options.period:
             advice = "write next, cursor or page so that they find it, or partial = true"
-            note_guess("the response seems to have a further page, so it is not used", advice, is_notice=True)
+            note_guess("the response seems to have a further page, so it is not used", advice, is_information=True)
             raise Rejected(f"the answer has a further page ({further}); {advice}", code="D541")
         format.note("further pages", options.poll)
 

@@ -86,7 +86,7 @@ def _has_moved(call: Call, url: str) -> bool:
         return True
     if call.method != "POST" or (old[-1:] == new[-1:] and not call.only_reads):
         remedy = 'write the new address, or classes = { 302 = "delivered" } if the server has done the work'
-        note_guess("a 302 does not count as the result of a write", remedy, is_notice=True)
+        note_guess("a 302 does not count as the result of a write", remedy, is_information=True)
     if call.method == "POST":
         if old[-1:] == new[-1:] and not call.only_reads:
             raise ValueError("the address seems to have moved, and a GET would lose the POST")
@@ -117,7 +117,7 @@ def check_no_web_page(response: Response) -> None:
     elif is_page and any(step.startswith("302") for step in response.redirects):
         cause = "a web page; write an `ok` that recognises the result"
         note_guess(
-            "a web page behind a 302 does not count as a result", "write an ok that recognises it", is_notice=True
+            "a web page behind a 302 does not count as a result", "write an ok that recognises it", is_information=True
         )
     else:
         return

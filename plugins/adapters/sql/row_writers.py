@@ -207,7 +207,7 @@ class TableWriter:
             for name in self._key:
                 if name not in columns or None in columns[name]:
                     raise Rejected(f"the row has no value for its key {name}")
-                note_empty_key(columns[name], remedy=_GIVE_KEY.format(name))
+                note_empty_key(columns[name], remedy=_GIVE_KEY.format(name), overwrites=len(self._key) == 1)
             for name in self._scope:
                 if name not in columns or None in columns[name] or "" in columns[name]:
                     raise Rejected(f"the row has no value for {name}, which chooses the rows that are replaced")
@@ -347,7 +347,7 @@ class StatementWriter:
         if missing := [name for name in self._names if name not in given]:
             raise Rejected(f"the row has no field {missing[0]}; set it to null if it has no value")
         for name in self._key:
-            note_empty_key(given[name], remedy=_GIVE_KEY.format(name))
+            note_empty_key(given[name], remedy=_GIVE_KEY.format(name), overwrites=len(self._key) == 1)
         for name in self._compared:
             if isinstance(given[name], dict | list):  # as a text of JSON it would be equal to nothing
                 raise Rejected(f"the field {name} is a list or a map, and the query compares it with one value")

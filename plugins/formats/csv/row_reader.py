@@ -379,7 +379,7 @@ def _late_quote_error(
     if is_header or not (is_space and index):
         if keeps_spaces:
             return None
-        note_guess("white space before a quote is taken for a mistake, and refused", remedy, is_notice=True)
+        note_guess("white space before a quote is taken for a mistake, and refused", remedy, is_information=True)
     found = "a space" if is_space else "a tab or a no-break space"
     return DecodeError(
         f"there is {found} before a quote on line {record.line}; {remedy}", code="M210", line=record.line

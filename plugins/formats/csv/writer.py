@@ -172,7 +172,7 @@ class Writer:
                 text = text.replace(escape, escape * 2)
             if escape and quote in text and not self._options.dialect.lone_escape:
                 remedy = 'remove escape if the receiver wants two quotes, else write lone_escape = "keep" or "drop"'
-                note_guess("a quote within a cell is written behind the escape", remedy, is_notice=True)
+                note_guess("a quote within a cell is written behind the escape", remedy, is_information=True)
             return f"{quote}{text.replace(quote, (escape or quote) + quote)}{quote}"
         padded = place == HEADER_PLACE and text != text.strip()
         is_skipped = self._is_like_comment(text) or (self._options.dialect.skip_spaces and text.startswith(" "))

@@ -54,7 +54,7 @@ def _check_short_end(text: str, line: int, record: Record) -> None:
             message = f"line {line} ends within {field.name} and has no line end; the file seems to be cut off"
             raise DecodeError(message, code="M388", line=line, place=f"body.{field.name}")
     meaning = "a short last line without a line end is taken as complete"
-    note_guess(meaning, "let the sender end or fill up its last line", is_notice=True)
+    note_guess(meaning, "let the sender end or fill up its last line", is_information=True)
 
 
 def _decode_field(units: str, form: TextForm, field: Field, line: int) -> str:

@@ -166,7 +166,7 @@ class BatchReader:
                     f"line {block.line}: the batch ends within a segment of this message, so it seems to be cut off"
                 )
                 raise DecodeError(f"{message}; {remedy}", line=block.line)
-            note_guess("a batch of HL7 without BTS or FTS is taken as complete", remedy, is_notice=True)
+            note_guess("a batch of HL7 without BTS or FTS is taken as complete", remedy, is_information=True)
 
     def count_message(self, line: int) -> None:
         """Counts a message. Raises DecodeError when it cannot stand here."""

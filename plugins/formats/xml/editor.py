@@ -202,7 +202,7 @@ class ParsedDocument(Struct, frozen=True):
             names = {frozenset(self.reader.elements[child.tag] for child in element) for element in spaced}
             if names and _has_children(written, names):
                 remedy = 'at the read write mode = "jsonml" to keep it, or lossy = ["mixed"] if it does not matter'
-                note_guess("a space between two elements is left out", remedy, is_notice=True)
+                note_guess("a space between two elements is left out", remedy, is_information=True)
 
     def _read(self) -> Any:
         is_small = len(self.raw) <= SHARED_PARSER_MAX_BYTES
