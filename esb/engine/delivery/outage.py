@@ -1,7 +1,8 @@
 """The default circuit breaker of a target, and the release of its retries when it works again.
 
-This circuit breaker puts off retries. A new delivery gets its first attempt, so that bad messages cannot stop a target
-that works. Only when many failures show that the target is unreachable are deliveries deferred without an attempt.
+This circuit breaker puts off retries. A new delivery gets its first attempt, so that neither bad messages nor the
+outage of one tenant stop a target that works. The retries of a large backlog are paced. Only when the one server of a
+target takes no connections are deliveries deferred without an attempt.
 `open_after` replaces it by the one in `flow_control`, which pauses the target.
 """
 
@@ -10,11 +11,13 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
+import re
 from collections.abc import Sequence
 from functools import partial
 from typing import Final
 
 from esb.clock import sleep_or_event
+from esb.config.model import TargetSpec
 from esb.config.policies.retry import Failure
 from esb.engine.delivery.failure_policy import LaneSettings
 from esb.engine.delivery.flow_control import FAILURES_BEFORE_WARNING
@@ -37,15 +40,29 @@ MIN_OUTAGE_S: Final = 10.0
 RELEASE_INTERVAL_S: Final = 0.25
 FIRST_RELEASE_ROWS, MAX_RELEASE_ROWS = 10, 2000
 """Rows that become due in one interval after an outage. The number doubles each time."""
+FAILING_RELEASE_ROWS: Final = 200
 NOT_CONNECTED: Final = ("D411", "D412", "D413", "D414", "D415")
 """Codes of failures that no message can cause."""
-UNREACHABLE: Final = (*NOT_CONNECTED, Throttled.code)
+UNAVAILABLE: Final = (*NOT_CONNECTED, Throttled.code)
+"""Codes of an outage, which may be that of one tenant. Only the target knows what makes a tenant."""
+UNREACHABLE: Final = ("D411", "D412", "D413", "D415")
+"""Codes that hold for all tenants of a server. A timeout does not: a database may have locked the rows of one."""
 UNREACHABLE_AFTER_FAILURES: Final = 100
-"""Failures in a row with these codes, after which deliveries are deferred without an attempt. Fewer cost little."""
+"""Failures in a row with such codes, after which retries are paced, or deliveries are deferred without an attempt.
+Fewer cost little."""
+PACED_RETRY_INTERVAL_S: Final = 0.5
 UNREACHABLE_ATTEMPT_INTERVAL_S: Final = 1.0
 """A due delivery is still tried after this time, so that new messages notice a recovery before the next probe does."""
 MAX_UNTRIED_S: Final = 3600.0
 """The longest deferral without an attempt. Each costs a write, and a changed retry policy applies only after it."""
+
+_SERVER_FROM_MESSAGE: Final = re.compile(r"([A-Z]+ +)?([\w+]*://[^/?]*|\w*)\{")
+
+
+def has_one_server(spec: TargetSpec) -> bool:
+    """Whether all deliveries are known to need the same connection. Another author's plugin may choose it freely."""
+    address = str(getattr(spec.options, spec.component.main or "", ""))
+    return spec.component.trusted and not spec.members and not _SERVER_FROM_MESSAGE.match(address)
 
 
 class OutageMonitor:
@@ -65,8 +82,9 @@ class OutageMonitor:
         self._began_at = self._answered_at = 0.0
         self._recovered_at: float | None = None
         self._changed = asyncio.Event()
-        self._unreachable_failures = 0
-        self._tried_at = 0.0
+        self._has_one_server = has_one_server(settings.spec)
+        self._unavailable_failures = self._unreachable_failures = self._probes = 0
+        self._tried_at = self._paced_until = 0.0
         self._release_due = asyncio.Event()
 
     @property
@@ -79,14 +97,18 @@ class OutageMonitor:
         """Whether an attempt would fail, whatever its message is."""
         return self.is_open and self._unreachable_failures >= UNREACHABLE_AFTER_FAILURES
 
-    def record_answer(self, now: float) -> None:
-        """The target has accepted or rejected a delivery. This ends an outage."""
+    def record_answer(self, now: float, *, is_retry: bool = False) -> None:
+        """The target has accepted or rejected a delivery. This ends an outage. Retries that were paced while other
+        tenants worked are released only by a retry."""
         self._answered_at = now
-        if not (self._failures or self._unreachable_failures):
+        if not (self._failures or self._unavailable_failures or is_retry):
             return
-        if self.is_open or (self._failures >= FAILURES_BEFORE_WARNING and now - self._began_at >= MIN_OUTAGE_S):
+        was_down = self._failures >= FAILURES_BEFORE_WARNING and now - self._began_at >= MIN_OUTAGE_S
+        if self.is_open or was_down or (is_retry and self._paced_until > now):
             self._recovered_at = now
+            self._paced_until = 0.0
             self._changed.set()
+        self._unavailable_failures = 0
         self._end_unreachable()
         self.is_open, self._failures = False, 0
         self._failed.clear()
@@ -95,9 +117,11 @@ class OutageMonitor:
         """Counts a failure of the delivery or batch `id`. A retry of a message that is older than the last answer does
         not count, because the message may be the cause."""
         if failure.kind == "permanent":
-            self.record_answer(now)
+            self.record_answer(now, is_retry=row.attempts > 0)
             return
-        if failure.code in UNREACHABLE and failure.after is None:
+        is_unavailable = failure.code in UNAVAILABLE and failure.after is None
+        self._unavailable_failures = self._unavailable_failures + 1 if is_unavailable else 0
+        if is_unavailable and self._has_one_server and failure.code in UNREACHABLE:
             self._unreachable_failures, self._tried_at = self._unreachable_failures + 1, now
         else:
             self._end_unreachable()
@@ -136,21 +160,29 @@ class OutageMonitor:
 
     def _latest_attempt(self, row: StoredDelivery, age: float, now: float) -> float:
         """When the lane must see a delivery again, to let it expire or make it a dead letter, or for its first
-        attempt: a 503 may be meant for one tenant only, and the probes would need days to get past its messages."""
+        attempt."""
         policy = self._settings.policy_of(row)
         if policy.transient.attempts != "forever":
             return now
         max_age = min(policy.transient.max_age, policy.throttled.max_age, math.inf if row.attempts else MAX_UNTRIED_S)
         return min(now + max_age - age, row.expires or math.inf)
 
-    def deferred_until(self, row: StoredDelivery, failure: Failure, age: float, now: float) -> float | None:
-        """The time to which the open circuit puts off a retry. None near the end of a delivery's life."""
-        if not self.is_open or not self._applies_to(row, failure):
+    def defer_retry(self, row: StoredDelivery, failure: Failure, age: float, now: float) -> float | None:
+        """The time to which the open circuit or the pace puts off a retry. None near the end of a delivery's life."""
+        is_paced = self._unavailable_failures >= UNREACHABLE_AFTER_FAILURES and not self.is_unreachable
+        is_backlog = row.attempts > 0 and row.accepted_at <= self._answered_at
+        if not (self.is_open or (is_paced and is_backlog)) or not self._applies_to(row, failure):
             return None
         policy = self._settings.policy_of(row)
-        wait = min(float(policy.transient.cap), MAX_DEFERRAL_S)
+        until = now + min(float(policy.transient.cap), MAX_DEFERRAL_S) if self.is_open else now
         max_age = (policy.throttled if failure.kind == "throttled" else policy.transient).max_age
-        return None if age + wait > max_age or (row.expires is not None and now + wait > row.expires) else now + wait
+        end = min(now + max_age - age, row.expires or math.inf)
+        if until > end:
+            return None
+        if not is_paced:
+            return until
+        self._paced_until = max(self._paced_until + PACED_RETRY_INTERVAL_S, until)
+        return min(self._paced_until, now + max(MAX_UNTRIED_S, age), end)
 
     def _applies_to(self, row: StoredDelivery, failure: Failure) -> bool:
         """Whether a retry may be deferred. Not with a limited number of attempts: probes would use them up."""
@@ -183,7 +215,8 @@ class OutageMonitor:
             if not self._store.backlog.has_waiting(self._target):
                 self.record_answer(self._answered_at)  # an operator has removed the deliveries, or they have ended
             elif not self._changed.is_set():
-                await self._store.write(partial(early_retries.release_probe, target=self._target))
+                await self._store.write(partial(early_retries.release_probe, target=self._target, turn=self._probes))
+                self._probes += 1
                 self._queue.refresh()
         elif (until := self._recovered_at) is not None:
             self._recovered_at = None
@@ -206,8 +239,15 @@ class OutageMonitor:
             if not rows:
                 return
             self._queue.refresh()
-            after, limit = rows[-1], min(2 * limit, MAX_RELEASE_ROWS)
+            after, limit = rows[-1], await self._wait_for_next_step(limit)
+
+    async def _wait_for_next_step(self, limit: int) -> int:
+        """Returns the size of the next step of a release. While released rows fail, it is small and waits for them:
+        the new messages of other tenants would queue behind them."""
+        await self._clock.sleep(RELEASE_INTERVAL_S)
+        while self._unavailable_failures and self._queue.in_memory > FIRST_RELEASE_ROWS:
             await self._clock.sleep(RELEASE_INTERVAL_S)
+        return min(2 * limit, FAILING_RELEASE_ROWS if self._unavailable_failures else MAX_RELEASE_ROWS)
 
     async def release_untried(self) -> None:
         """Makes the deliveries that were deferred without an attempt due in growing steps, whenever the target may be

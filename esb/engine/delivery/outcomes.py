@@ -38,7 +38,7 @@ from esb.engine.store.outbox.early_retries import CIRCUIT_OPEN, RETRY_AFTER
 from esb.engine.store.records import AttemptRecord, Settlement, SettlementResult, StoredDelivery
 from esb.errors import BodyDamaged, DeliveryError, Rejected, StoreError, describe
 from esb.message.causes import Cause
-from esb.message.delivery_marks import LISTED_KEY, RESPONSE_ROUTE_KEY
+from esb.message.delivery_marks import LISTED_KEY, RESPONSE_ROUTE_KEY, why_unreadable
 from esb.message.exchange import Exchange
 from esb.message.guesses import note_guess
 from esb.message.masking import Mask, searchable_text
@@ -148,9 +148,12 @@ class OutcomeWriter:
 
     def may_send(self, row: StoredDelivery, now: float, *, may_expire: bool = True) -> bool:
         """Whether a delivery may be sent. One that has expired ends here. One that was under way when a process ended
-        is parked, where an operator has to decide."""
+        is parked, where an operator has to decide. So is one that cannot be read."""
         if row.row in self._context.store.erased_deliveries:
             self.settle(Settlement(delivery=row, state="dropped", reason="erased", counts=False))
+            return False
+        if damage := why_unreadable(row.values, row.headers):
+            self._park(row, damage, maybe_sent=False)
             return False
         if may_expire and row.expires is not None and now >= row.expires and not self._settings.expiry_suspended:
             self.settle(Settlement(delivery=row, state="expired", reason="expired", counts=False))
@@ -238,7 +241,7 @@ class OutcomeWriter:
             self.failed(row, result, started, REJECTED_APART)
             return
         self._flow.record_success()
-        self.outage.record_answer(ended)
+        self.outage.record_answer(ended, is_retry=row.attempts > 0)
         if not is_marked(row.headers):
             context.counters.delivered(row.route, row.target, ended - started, ended - row.accepted_at)
         is_request = row.is_request
@@ -269,7 +272,7 @@ class OutcomeWriter:
         """`_answered_one` for successful deliveries with equal outcomes for which no sender waits."""
         context, first = self._context, rows[0]
         self._flow.record_success()
-        self.outage.record_answer(ended)
+        self.outage.record_answer(ended, is_retry=first.attempts > 0)
         if waited := [ended - row.accepted_at for row in rows if not is_marked(row.headers)]:
             context.counters.delivered_all(first.route, first.target, ended - started, waited)
         exchange, recorder = self._take_exchange(first)
@@ -343,7 +346,7 @@ class OutcomeWriter:
             assert isinstance(error, DeliveryError)  # a rejected batch has one member; others fail together
             disposition = Dead(disposition.reason + masked_words(error, fields, recorder.without_secrets))
         self.outage.record_failure(row, history.id, failure, now)
-        later = self.outage.deferred_until(row, failure, age, now)
+        later = self.outage.defer_retry(row, failure, age, now)
         if later is not None and isinstance(disposition, RetryAt) and disposition.at > now:
             disposition = RetryAt(max(disposition.at, later))
             attempt = replace(attempt, params={**attempt.params, CIRCUIT_OPEN: True})

@@ -13,7 +13,7 @@ from esb.engine.store.journeys import read_journey
 from esb.engine.store.outbox import lifecycle
 from esb.plugin.registry import load_plugins
 from esb.plugin.sources import Accepted, Incoming
-from esb.testing.harness import Harness, open_config_harness, open_harness, write_config
+from esb.testing.harness import Double, Harness, open_config_harness, open_harness, write_config
 
 BACKLOG = 120
 FEW = 40
@@ -52,20 +52,24 @@ async def fill(bus: Harness, count: int = BACKLOG, body: bytes = b"{}") -> Accep
     return last
 
 
+def refuse_tenants(bus: Harness, down: set[bytes], answer: str = "503") -> Double:
+    bus.targets["erp"].answer(*[lambda delivery: answer if delivery.content in down else "ok"] * 2000)
+    return bus.targets["erp"]
+
+
 async def count_states(bus: Harness) -> dict[str, int]:
     return await bus.bus.store.query(lambda db: dict(db.execute("SELECT state, count(*) FROM delivery GROUP BY 1")))
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("answer", ["down", "503"])
 async def test_the_work_for_a_backlog_is_one_write_each_and_all_arrive_after_the_outage(
-    answer: str, monkeypatch: pytest.MonkeyPatch
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     writes, settle = [], lifecycle.settle
     monkeypatch.setattr(lifecycle, "settle", lambda *given: writes.append(1) or settle(*given))
     async with open_harness(config_text(retry='cap = "20s",')) as bus:
         erp = bus.targets["erp"]
-        erp.answer(f"{answer} for 60s")
+        erp.answer("down for 60s")
         await fill(bus)
         attempts = len(erp.received)
         assert attempts < FEW
@@ -149,15 +153,59 @@ async def test_a_deferred_delivery_says_why_it_waits_and_arrives_after_a_restart
 
 
 @pytest.mark.slow
-async def test_a_message_behind_many_that_get_503_has_its_attempt_in_time(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("esb.engine.delivery.outage.MAX_UNTRIED_S", 20.0)
+@pytest.mark.parametrize(
+    ("target", "answer"),
+    [
+        ('memory = "erp"', "503"),
+        ('http = "POST https://erp.example.org/{string(raw)}"', "429"),
+        ('http = "POST https://shop-{string(raw)}.example.org/"\nhosts = ["*.example.org"]', "down"),
+    ],
+    ids=["body", "path", "host"],
+)
+async def test_the_outage_of_one_tenant_does_not_delay_another(target: str, answer: str, tmp_path: Path) -> None:
+    registry = load_plugins()
+    config = load(write_config(tmp_path, config_text().replace('memory = "erp"', target), {}), registry)
+    async with open_config_harness(config, registry, tmp_path) as bus:
+        erp = refuse_tenants(bus, {b"north"}, answer)
+        await fill(bus, FEW, b"north")
+        await fill(bus, 3, b"south")
+        assert len(erp.taken) == 3
+        await fill(bus, FEW, b"north")
+    async with open_config_harness(config, registry, tmp_path, clock=bus.clock, doubles=bus.targets) as bus:
+        await fill(bus, FEW, b"north")
+        await fill(bus, 3, b"south")
+        assert len(erp.taken) == 6
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("others", [0, 1])
+async def test_the_backlog_of_one_tenant_has_few_retries_and_arrives_after_its_outage(others: int) -> None:
+    async with open_harness(config_text(retry='cap = "2s",')) as bus:
+        erp = refuse_tenants(bus, down := {b"north"})
+        await fill(bus, body=b"north")
+        if others:
+            await fill(bus, others, b"south")
+        await bus.advance(5)
+        attempts = len(erp.received)
+        await bus.advance(10)
+        assert len(erp.received) - attempts < FEW
+        down.clear()
+        await bus.advance(4)
+        assert len(erp.taken) == BACKLOG + others
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("behind", [0, 30])
+async def test_the_probes_find_a_tenant_that_works_again_in_the_backlog_of_another(behind: int) -> None:
     async with open_harness(config_text()) as bus:
-        erp = bus.targets["erp"]
-        erp.answer(*[lambda delivery: "503" if delivery.content == b"busy" else "ok"] * 1000)
-        await fill(bus, body=b"busy")
-        await fill(bus, 1, b"other")
-        await bus.advance(21)
-        assert len(erp.taken) == 1
+        erp = refuse_tenants(bus, down := {b"north", b"south"})
+        await fill(bus, FEW, b"north")
+        await fill(bus, 30, b"south")
+        if behind:
+            await fill(bus, behind, b"north")
+        down.remove(b"south")
+        await bus.advance(10)
+        assert len(erp.taken) == 30
 
 
 @pytest.mark.slow

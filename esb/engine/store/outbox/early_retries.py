@@ -24,6 +24,12 @@ _DEFERRED = f"SELECT d.id FROM delivery d {_LAST_ATTEMPT} AND instr({_PARAMS}, ?
 _FAILED = f"""SELECT d.id FROM delivery d INDEXED BY delivery_tried {_LAST_ATTEMPT} AND d.id > ? AND a.at <= ?
 AND a.class IN ('transient', 'unknown', 'throttled', 'auth') AND NOT coalesce(instr({_PARAMS}, ?), 0)
 ORDER BY d.id LIMIT ?"""
+_DEFERRED_BEFORE = f"""SELECT id FROM (SELECT d.id, d.attempts FROM delivery d INDEXED BY delivery_tried {_LAST_ATTEMPT}
+AND instr({_PARAMS}, ?) AND d.id <= ? ORDER BY d.id DESC LIMIT 100) ORDER BY attempts, id DESC LIMIT 1"""
+_TRIED = "FROM delivery INDEXED BY delivery_tried WHERE target = ?1 AND state = 'due' AND attempts > 0"
+_TRIED_RANGE = f"SELECT coalesce((SELECT min(id) {_TRIED}), 0), coalesce((SELECT max(id) {_TRIED}), 0)"
+_GOLDEN_RATIO: Final = 0.618034
+"""Its multiples spread evenly over a range, however many there are."""
 _MAKE_DUE = "UPDATE delivery SET due = ? WHERE id = ?"
 _IS_UNTRIED = "state = 'due' AND due IS NOT NULL AND cause = 'circuit-open'"
 _UNTRIED = f"SELECT id FROM delivery WHERE target = ? AND {_IS_UNTRIED} AND due > ? ORDER BY due, id LIMIT ?"
@@ -38,9 +44,17 @@ def next_deferred(db: sqlite3.Connection, target: str, now: float) -> int | None
     return None if found is None else int(found)
 
 
-def release_probe(transaction: Transaction, target: str) -> None:
-    """Makes one row due that the circuit breaker has put off."""
-    transaction.db.execute(_MAKE_DUE, (transaction.now, next_deferred(transaction.db, target, transaction.now)))
+def release_probe(transaction: Transaction, target: str, turn: int) -> None:
+    """Makes one row due that the circuit breaker has put off: in turn the next one, one of the newest, and one from
+    anywhere between. So the probes find a tenant that works again behind the backlog of another."""
+    db, now = transaction.db, transaction.now
+    rounds, kind = divmod(turn, 3)
+    row = None
+    if kind:
+        first, last = db.execute(_TRIED_RANGE, (target,)).fetchone()
+        before = last if kind == 1 else first + int((last - first) * ((rounds + 1) * _GOLDEN_RATIO % 1))
+        row = select_value(db, _DEFERRED_BEFORE, (target, now, _packed(CIRCUIT_OPEN), before))
+    db.execute(_MAKE_DUE, (now, row or next_deferred(db, target, now)))
 
 
 def release_failed(transaction: Transaction, target: str, until: float, after: int, limit: int) -> list[int]:
