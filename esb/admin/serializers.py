@@ -7,8 +7,6 @@ import base64
 from collections.abc import Mapping
 from typing import Annotated, Any, NotRequired, Protocol, TypedDict
 
-import msgspec
-
 from esb.admin.api.merge_rules import Earliest, Identity, Latest, Listed
 from esb.admin.plain_values import BodyJson as BodyJson
 from esb.admin.plain_values import body_bytes as body_bytes
@@ -16,6 +14,7 @@ from esb.admin.plain_values import format_time as format_time
 from esb.admin.plain_values import to_plain as to_plain
 from esb.admin.store import dead_letter_queries
 from esb.engine.store.journeys import AttemptRow, DeliveryRow, MessageRow
+from esb.engine.store.outbox.rows import unpack_values
 from esb.engine.store.records import QUESTION_CLASS
 from esb.message.joined_rows import UNSTORED_KEY, read_part_rows
 
@@ -297,7 +296,7 @@ def attempt_json(item: AttemptRow, redactor: TextRedactor) -> AttemptJson:
 
 def decode_decision(trace: bytes) -> dict[str, object]:
     """The stored routing decisions, without the bits of the conditions, which are shown elsewhere."""
-    fields = msgspec.msgpack.decode(trace) if trace else {}
+    fields = unpack_values(trace or None)
     if rows := read_part_rows(trace):
         fields["rows"] = len(rows.index_steps)
     return {name: to_plain(value) for name, value in fields.items() if name not in ("leaves", UNSTORED_KEY)}

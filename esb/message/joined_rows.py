@@ -138,13 +138,21 @@ class _Decisions(Struct):
     part: tuple[int, int | None, bool, int | None] | None = None
 
 
+def _read_decisions(trace: bytes | None) -> _Decisions:
+    """A damaged log reads as an empty one, so that its message can be listed."""
+    try:
+        return msgspec.msgpack.decode(trace, type=_Decisions) if trace else _Decisions()
+    except (msgspec.DecodeError, TypeError, ValueError):
+        return _Decisions()
+
+
 def read_part_rows(trace: bytes | None) -> PartRows | None:
     """The rows in the decision log of a message."""
-    return msgspec.msgpack.decode(trace, type=_Decisions).rows if trace else None
+    return _read_decisions(trace).rows
 
 
 def name_part(index: int | None, trace: bytes | None) -> str:
     """The place of a part by its decision log, for a person: `line 5`, or `50 rows from line 2`."""
-    decisions = msgspec.msgpack.decode(trace, type=_Decisions) if trace else _Decisions()
+    decisions = _read_decisions(trace)
     place = name_row(index or 0, decisions.part[3] if decisions.part else None)
     return place if decisions.rows is None else f"{len(decisions.rows.index_steps)} rows from {place}"

@@ -15,6 +15,7 @@ from esb.errors import MessageError
 from esb.message.config_format import ConfigFormat
 from esb.message.delivery_marks import source_fields
 from esb.message.exchange import Exchange
+from esb.message.header_texts import are_texts, header_text, header_texts
 from esb.message.item_scope import BodyScope
 from esb.message.tree import levels_of
 from esb.message.tree_path import TreePath
@@ -295,11 +296,10 @@ class Message(Struct, frozen=True, kw_only=True):
         data: bytes = self.codec.encode(tree_for(self.codec, self.untyped_body()), self.memory)
         return data
 
-    def with_header(self, name: str, value: str) -> Message:
-        """The same message with one header set."""
-        headers = Headers(self.headers)
-        headers[name.lower()] = value
-        return replace(self, headers=headers)
+    def with_header(self, name: str, value: object) -> Message:
+        """The same message with one header set. A value that is no text becomes one; None removes the header."""
+        headers: dict[str, Any] = {**self.headers, name.lower(): value}
+        return replace(self, headers=Headers(headers if isinstance(value, str) else header_texts(headers)))
 
     def with_local(self, name: str, value: Any) -> Message:
         """The same message with one variable set."""
@@ -310,6 +310,16 @@ class Message(Struct, frozen=True, kw_only=True):
         if "body" in fields:
             fields = {"head": 0, "joining": "", "plain": False, **fields}
         return replace(self, **fields)
+
+
+def with_text_headers(after: Message, before: Message) -> Message:
+    """The result of a plugin's step, which may have made its headers and its media type itself."""
+    is_text = are_texts(after.headers, after.media_type)
+    if is_text and after.headers is before.headers:
+        return after
+    texts = after.headers if is_text else header_texts(after.headers)
+    headers = Headers({name.lower(): value for name, value in texts.items()})
+    return replace(after, headers=headers, media_type=header_text(after.media_type))
 
 
 def _constant(value: Any, item: Any) -> Any:

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from esb.errors import DecodeError, MessageError
 from esb.message.content_type import ContentType
+from esb.message.header_texts import set_texts
 from esb.message.message import Message
 from esb.message.typed_values import DEFAULT_POINT, with_decimal_mark
 from esb.plugin.old_names import EitherName, renamed
@@ -102,6 +103,9 @@ class Answer(Struct, frozen=True, kw_only=True):
     unsure: bool = False
     former_to: str | None = None
     further: str = ""
+
+    def __post_init__(self) -> None:
+        set_texts(self)
 
     @property
     def done(self) -> bool:

@@ -11,6 +11,7 @@ from uuid import uuid4
 from msgspec import UNSET, Struct, UnsetType
 
 from esb.errors import Problem
+from esb.message.header_texts import set_texts
 from esb.message.passed_headers import HeaderType
 from esb.plugin.old_names import move_old_fields, renamed
 from esb.plugin.targets import Reply
@@ -128,6 +129,7 @@ class Incoming(Struct, frozen=True, kw_only=True):
     def __post_init__(self) -> None:
         if self._claim is not UNSET:
             move_old_fields(self, Incoming)
+        set_texts(self)
 
 
 class PlanResult(Struct, frozen=True, kw_only=True):

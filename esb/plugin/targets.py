@@ -7,6 +7,7 @@ from typing import Protocol, runtime_checkable
 
 from msgspec import Struct
 
+from esb.message.header_texts import set_texts
 from esb.message.message import Delivery
 
 
@@ -20,6 +21,9 @@ class Reply(Struct, frozen=True, kw_only=True):
     media_type: str = "application/json"
     further: str = ""
     cookies: tuple[str, ...] = ()
+
+    def __post_init__(self) -> None:
+        set_texts(self)
 
 
 class Receipt(Struct, frozen=True, kw_only=True):

@@ -31,7 +31,7 @@ from esb.engine.routing.step_runner import DecisionLog
 from esb.engine.store.config_changes import read_history
 from esb.engine.store.journeys import Journey, read_journey
 from esb.engine.store.outbox import engine_queries
-from esb.engine.store.outbox.rows import unpack_values
+from esb.engine.store.outbox.rows import DECODE_ERRORS, unpack_values
 from esb.engine.store.records import DECIDED_BY_KEY
 from esb.errors import ConfigError, EsbError
 from esb.expressions.evaluation_trace import LeafResult
@@ -155,7 +155,10 @@ class PastConfigs(Struct, frozen=True):
     async def recall_cases(self, journey: Journey) -> Sequence[CaseDecision]:
         """The evaluated cases of a message with the results of their conditions, from the stored decisions. Empty when
         the configuration of that time is not available."""
-        decisions = _decode_decisions(journey.trace) if journey.trace else DecisionLog()
+        try:
+            decisions = _decode_decisions(journey.trace) if journey.trace else DecisionLog()
+        except DECODE_ERRORS:
+            return ()
         if not (decisions.cases or decisions.missing or decisions.step == "cases"):
             return ()
         key = unpack_values(journey.trace).get(DECIDED_BY_KEY, journey.config_hash), journey.message.route

@@ -26,7 +26,7 @@ from esb.engine.store.journeys import (
     read_attempts,
     read_journey,
 )
-from esb.engine.store.outbox.rows import ENDED_IN_PLANNING, IS_HELD, Row, read_params, unpack_values
+from esb.engine.store.outbox.rows import ENDED_IN_PLANNING, IS_HELD, Row, marking_damage, read_params, unpack_values
 from esb.engine.store.reader import as_of_one_moment
 from esb.engine.store.sqlite import body_table
 from esb.engine.store.sqlite.selects import Columns, select_value
@@ -415,7 +415,7 @@ def read_details(db: sqlite3.Connection, name: str) -> DeadLetterRecord | None:
         query = "SELECT d.body, d.edited, d.params FROM delivery d WHERE d.id = ?"
     else:
         query = "SELECT m.body, m.edited, NULL FROM message m WHERE m.id = ?"
-    sent, edited, packed = db.execute(query, (item.row,)).fetchone()
+    sent, edited, packed = marking_damage(db.execute(query, (item.row,))).fetchone()
     params = read_params(packed)
     trace = unpack_values(whole.trace or None)
     tries = read_attempts(db, item.row) if item.kind == "delivery" else ()
@@ -442,7 +442,8 @@ def read_details(db: sqlite3.Connection, name: str) -> DeadLetterRecord | None:
 
 def _body(db: sqlite3.Connection, number: int | None, media: str | None = None) -> DeadLetterBody | None:
     """A stored body. `media` is the delivery's own media type, where it shares the bytes with its message."""
-    row = db.execute(f"SELECT id, {body_table.content()}, size, media FROM body b WHERE id = ?", (number,)).fetchone()
+    found = db.execute(f"SELECT id, {body_table.content()}, size, media FROM body b WHERE id = ?", (number,))
+    row = marking_damage(found).fetchone()
     if row is None:
         return None
     body_id, data, file, size, own_media = row

@@ -9,7 +9,7 @@ from esb.admin.store.message_queries import find_delivery
 from esb.config.contracts.waivers import broken_rules
 from esb.engine.store.journeys import read_attempts
 from esb.engine.store.outbox.file_names import received_name
-from esb.engine.store.outbox.rows import unpack_values
+from esb.engine.store.outbox.rows import marking_damage, unpack_values
 from esb.engine.store.sqlite import body_table
 from esb.engine.store.sqlite.selects import Columns
 from esb.engine.store.sqlite.uid_index import ROW_OF_UID
@@ -39,7 +39,7 @@ class CauseNames(TypedDict):
 
 def name_cause(db: sqlite3.Connection, item: str, mask: Mask) -> CauseNames:
     """The names for the held message or delivery with this id."""
-    messages = [*map(_MESSAGE.read, db.execute(_WITH_ROOT, (item[:UID_LENGTH],)).fetchall())]
+    messages = [*map(_MESSAGE.read, marking_damage(db.execute(_WITH_ROOT, (item[:UID_LENGTH],))).fetchall())]
     if not messages:
         return {"file": "", "field": "", "code": "", "rule": ""}
     log = unpack_values(messages[0].trace)

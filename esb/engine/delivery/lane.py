@@ -27,6 +27,7 @@ from esb.engine.delivery.target_limits import UnlimitedSlots
 from esb.engine.store.records import StoredDelivery
 from esb.engine.store.sqlite.inflight_journal import MAX_CRASHES
 from esb.errors import DeliveryError, MaybeSent, StoreError, Unavailable, describe
+from esb.message.delivery_marks import UNREADABLE_KEY
 from esb.message.guesses import WORK
 from esb.plugin.targets import Receipt
 from esb.plugin.thread_shares import threads_of
@@ -221,7 +222,8 @@ class Lane:
         outcomes, started = self.outcomes, self._context.clock.now()
         erased, send = self._context.store.erased_deliveries, self._grouping.send
         for row in batch.rows:
-            if row.expires is not None or row.crashes or row.maybe_received or (erased and row.row in erased):
+            is_lost = UNREADABLE_KEY in row.values or UNREADABLE_KEY in row.headers or (erased and row.row in erased)
+            if is_lost or row.expires is not None or row.crashes or row.maybe_received:
                 batch = self._without_ended(batch, started)
                 if not batch.rows:
                     return

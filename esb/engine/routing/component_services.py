@@ -448,6 +448,9 @@ class BusServices(Services):
         spec = ComponentSpec(component=component, options=decoded, place=())
         opened = component.open(decoded, self.context(spec, f"codec.{name}"))
         codec = _enter_codec(opened)
+        if not isinstance(getattr(codec, "media_type", ""), str):
+            text = f"codec {name}: its media_type is {codec.media_type!r}, which is no text"
+            raise OptionError("", text, 'write for example media_type = "text/plain" in the plugin')
         CodecMembers.of(codec)  # a wrong member is logged here, not at a message
         return codec
 

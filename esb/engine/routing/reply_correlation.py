@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from esb.clock import Clock
 from esb.config.model import ReplySpec
-from esb.engine.store.outbox.rows import HELD_STATES
+from esb.engine.store.outbox.rows import HELD_STATES, unpack_response
 from esb.engine.store.records import AWAITED_ORIGINS, MessageOrigin, NewDelivery, NewMessage
 from esb.engine.store.staged.stages import Progress
 from esb.errors import Invalid
@@ -24,7 +24,6 @@ from esb.plugin.targets import Receipt, Reply
 
 _json = msgspec.json.Encoder().encode
 _encode_reply = msgspec.msgpack.Encoder().encode
-_decode_reply = msgspec.msgpack.Decoder(Reply).decode
 
 
 def encode_reply(reply: Reply) -> bytes:
@@ -34,7 +33,7 @@ def encode_reply(reply: Reply) -> bytes:
 
 def decode_reply(answer: bytes) -> Reply:
     """Decodes a stored reply."""
-    return _decode_reply(answer)
+    return unpack_response(answer, Reply)
 
 
 def delivered_reply(spec: ReplySpec, uid: str, receipt: Receipt | None) -> Reply:

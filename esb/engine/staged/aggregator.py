@@ -320,6 +320,7 @@ class Aggregator:
         name = group_name(planner, stop, group_key(row.uid, row.headers))
         groups = await self._store.read(aggregates.read_groups, [name])
         input_error, cause, lost_parts = await self._store.read(aggregates.read_lost_parts, row.row)
+        input_error = row.damage or input_error
         batch = self._new_batch(groups)
         if input_error:
             # The message lacks parts until an operator has corrected and released it. Its group waits for them.
@@ -406,6 +407,8 @@ class Aggregator:
         planner = await self._context.find_planner(row.route, row.config_hash)
         if planner is None:
             return config_lost(row)
+        if damage := row.damage:
+            return Progress(message=row, state="quarantined", reason=damage)
         try:
             return await self._context.watchdog.run_in_thread(
                 f"route {row.route}", row.size, self._plan_released, planner, row, step

@@ -185,6 +185,8 @@ class Splitter:
             if is_poison(crashes):
                 reason = await self._context.forget_crashes(row, crashes, row.parts_done)
                 return await self._quarantine(row, reason, "poison")
+            if damage := row.damage:
+                return await self._quarantine(row, damage)
             if row.body_file is not None:
                 await asyncio.to_thread(row.body_file.check, row.body_sha256)
             await self._continue(row)

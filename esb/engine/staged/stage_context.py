@@ -87,13 +87,15 @@ class StageContext(Struct, frozen=True, kw_only=True):
     async def find_planners(
         self, rows: Sequence[OpenMessage]
     ) -> tuple[list[tuple[Planner, OpenMessage]], list[Progress]]:
-        """The messages with their planners, and the progress of messages whose configuration can no longer be built.
-        Messages of a stopped route are left out: they wait."""
+        """The messages with their planners, and the progress of messages that are damaged or whose configuration can
+        no longer be built. Messages of a stopped route are left out: they wait."""
         planned: list[tuple[Planner, OpenMessage]] = []
         lost: list[Progress] = []
         for row in rows:
             planner = await self.find_planner(row.route, row.config_hash)
-            if planner is not None:
+            if damage := row.damage:
+                lost.append(Progress(message=row, state="quarantined", reason=damage))
+            elif planner is not None:
                 planned.append((planner, row))
             elif not self.is_stopped(row.route, row.config_hash):
                 lost.append(config_lost(row))

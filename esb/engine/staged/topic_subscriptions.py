@@ -20,7 +20,8 @@ from esb.engine.store.staged import topic_events
 from esb.engine.store.staged.topic_events import Event, SubscriptionSpec, SubscriptionState
 from esb.engine.store.store import Store
 from esb.engine.tasks import Tasks
-from esb.errors import EsbError, StoreError, describe
+from esb.errors import BodyDamaged, EsbError, Problem, StoreError, describe
+from esb.message.delivery_marks import UNREADABLE_KEY, why_unreadable
 from esb.plugin.sources import Events, Incoming
 
 log = logging.getLogger("esb.sources")
@@ -90,17 +91,19 @@ def event_source_id(subscription: str, rewinds: int, event: str) -> str:
 def incoming_event(event: Event, state: SubscriptionState) -> Incoming:
     """The event as the subscriber's message. Its source message id makes it one message, however often it is read; a
     subscription that was set back gets a new id."""
+    damage = why_unreadable(event.headers, event.source)
     return Incoming(
         body=StoredBody(event.body) if isinstance(event.body, BodyFile) else event.body,
         headers=event.headers,
         about={
-            **event.source,
+            **({UNREADABLE_KEY: damage} if damage else event.source),
             "topic": event.topic,
             "event": event.uid,
             "published": datetime.fromtimestamp(event.published, UTC),
         },
         source_id=event_source_id(state.name, state.round, event.uid),
         media_type=event.media,
+        problem=Problem(BodyDamaged.code, damage, "") if damage else None,
     )
 
 

@@ -10,7 +10,7 @@ from typing import Any
 from msgspec import Struct
 
 from esb.engine.store.outbox.handed_over import is_queue_name
-from esb.engine.store.outbox.rows import Row, unpack_keys, unpack_texts, unpack_values
+from esb.engine.store.outbox.rows import Row, marking_damage, unpack_keys, unpack_texts, unpack_values
 from esb.engine.store.sqlite import body_table
 from esb.engine.store.sqlite.selects import Columns
 from esb.engine.store.sqlite.uid_index import ROW_OF_UID
@@ -157,7 +157,7 @@ def read_journey(db: sqlite3.Connection, uid: str) -> Journey | None:
     if row is None:
         return None
     message = message_row(row)
-    more = _OF_JOURNEY.read(db.execute(_MORE, (message.row,)).fetchone())
+    more = _OF_JOURNEY.read(marking_damage(db.execute(_MORE, (message.row,)), _OF_JOURNEY).fetchone())
     parts = db.execute(
         "SELECT state, count(*) FROM message WHERE parent = ? AND made = 'part' GROUP BY 1", (message.row,)
     )

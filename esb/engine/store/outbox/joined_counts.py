@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from esb.engine.store.outbox.accounting import hour_of
-from esb.engine.store.outbox.rows import read_params
+from esb.engine.store.outbox.rows import marking_damage, read_params
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import StoredDelivery
 from esb.message.joined_rows import (
@@ -32,7 +32,8 @@ def count_delivered(transaction: Transaction, row: StoredDelivery) -> None:
 
 def count_ended(transaction: Transaction, message: int, route: str, created: float, state: str, sign: int = 1) -> None:
     """Counts the rows of a message that has reached this state; with the `sign` -1, that has left it."""
-    found = (DeliveryRows.of(read_params(item).values) for (item,) in transaction.db.execute(_PARAMS, (message,)))
+    stored = marking_damage(transaction.db.execute(_PARAMS, (message,)))
+    found = (DeliveryRows.of(read_params(item).values) for (item,) in stored)
     if sent := [item for item in found if item is not None]:
         rows = len(sent[0].index_steps) - 1 - sum(len(item.left) for item in sent)
         transaction.entries.add((JOINED_MESSAGES, route, hour_of(created), state), sign * rows)

@@ -26,6 +26,7 @@ from esb.engine.store.outbox.rows import (
     Draft,
     add_body,
     add_deliveries,
+    marking_damage,
     pack,
     read_params,
     unpack_values,
@@ -192,7 +193,7 @@ def _moves(outputs: Sequence[Output]) -> bool:
 
 
 def read_delivery(db: sqlite3.Connection, row: int) -> FoundDelivery | None:
-    found = db.execute(_DELIVERY, (row,)).fetchone()
+    found = marking_damage(db.execute(_DELIVERY, (row,)), instead=b"").fetchone()  # such `params` are unreadable
     return None if found is None else FoundDelivery(*found)
 
 

@@ -5,7 +5,9 @@ from __future__ import annotations
 import asyncio
 import hashlib
 import re
-from collections.abc import Mapping, Sequence
+import sqlite3
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from itertools import count
 from typing import Any, NamedTuple, TypeVar
 
@@ -27,11 +29,18 @@ from esb.engine.store.records import (
     Turn,
 )
 from esb.engine.store.sqlite.selects import Columns
+from esb.errors import StoreCorrupt
+from esb.message.delivery_marks import UNREADABLE_KEY
+from esb.message.header_texts import header_text, header_texts
 from esb.message.refusal_words import cause_mark, without_words
 from esb.plugin.remote_steps import ROUTE_PREFIX, Answer
+from esb.plugin.targets import Reply
 
 Row = tuple[Any, ...]
 T = TypeVar("T")
+Response = TypeVar("Response", bound=Answer | Reply)
+
+DECODE_ERRORS = (msgspec.DecodeError, TypeError, ValueError)
 
 pack = msgspec.msgpack.Encoder(enc_hook=str).encode
 _unpack = msgspec.msgpack.Decoder(dict[str, Any]).decode
@@ -341,17 +350,92 @@ _params = msgspec.msgpack.Decoder(DeliveryParams).decode
 
 def read_params(params: bytes | None) -> DeliveryParams:
     """Decodes the `params` of a delivery, also in an older esb."""
-    return DeliveryParams() if params is None else _params(params)
+    try:
+        return DeliveryParams() if params is None else _decode(params, _params, _converted_params)
+    except DECODE_ERRORS as error:
+        return DeliveryParams(unreadable("values", error))
+
+
+def _converted_params(found: Any) -> DeliveryParams:
+    values, headers, media, head = found
+    texts = None if headers is None else header_texts(headers)
+    return msgspec.convert((values, texts, header_text(media) or None, head), DeliveryParams)
+
+
+def unpack_response(packed: bytes, kind: type[Response]) -> Response:
+    """Decodes the response of a target or a route. Raises one of DECODE_ERRORS."""
+    try:
+        return msgspec.msgpack.decode(packed, type=kind)
+    except msgspec.ValidationError:
+        found = _unpack(packed)
+        texts = {"headers": header_texts(found.get("headers")), "media_type": header_text(found.get("media_type"))}
+        return msgspec.msgpack.decode(pack(found | texts), type=kind)
+
+
+def _decode(packed: bytes, decode: Callable[[bytes], T], convert: Callable[[Any], T]) -> T:
+    """Releases up to 0.6 stored the values of plugins as they came: `convert` makes texts of them."""
+    try:
+        return decode(packed)
+    except msgspec.ValidationError:
+        return convert(msgspec.msgpack.decode(packed))
+
+
+def _unpack_map(
+    packed: bytes, name: str, decode: Callable[[bytes], dict[str, Any]], convert: Callable[[Any], dict[str, Any]]
+) -> dict[str, Any]:
+    try:
+        return _decode(packed, decode, convert)
+    except DECODE_ERRORS as error:
+        return unreadable(name, error)
+
+
+def _with_text_names(found: Any) -> dict[str, Any]:
+    return {header_text(name): value for name, value in {**found}.items()}
+
+
+def _with_texts(found: Any) -> dict[str, str]:
+    return header_texts({**found})
+
+
+def unreadable(name: str, error: Exception) -> dict[str, str]:
+    """Stands in for a damaged cell. An error would stop all rows that are read together with its row."""
+    return {UNREADABLE_KEY: f"damaged row: its {name} cannot be read ({error}); discard it, and send the message again"}
+
+
+def marking_damage(
+    cursor: sqlite3.Cursor, columns: Columns | None = None, instead: bytes | None = None
+) -> sqlite3.Cursor:
+    """Lets the cursor of an encrypted store give a row without its damaged cells. The `headers` among its
+    `columns` then say so. `instead` replaces damaged bytes."""
+    if cursor.row_factory is not None:
+        cursor.row_factory = partial(_open_or_mark, cursor.row_factory, columns, instead)
+    return cursor
+
+
+def _open_or_mark(
+    open_row: Callable[..., Any], columns: Columns | None, instead: bytes | None, cursor: sqlite3.Cursor, cells: Any
+) -> Any:
+    try:
+        return open_row(cursor, cells)
+    except StoreCorrupt as error:
+        mark = pack(unreadable("content", error))
+    opened = []
+    for cell in cells:
+        try:
+            opened += open_row(cursor, (cell,))
+        except StoreCorrupt:
+            opened.append("" if isinstance(cell, str) else instead)
+    return opened if columns is None else columns.replace(opened, headers=mark)
 
 
 def unpack_texts(packed: bytes | None) -> dict[str, str]:
     """Decodes the headers of a message."""
-    return {} if packed is None else _texts(packed)
+    return {} if packed is None else _unpack_map(packed, "headers", _texts, _with_texts)
 
 
 def unpack_keys(packed: bytes | None) -> BusinessKeys:
     """Decodes the business keys of a message."""
-    return {} if packed is None else _keys(packed)
+    return {} if packed is None else _unpack_map(packed, "keys", _keys, _with_texts)
 
 
 def keyed_rows(keys: BusinessKeys, message: int) -> list[tuple[str, str, int]]:
@@ -363,7 +447,7 @@ def keyed_rows(keys: BusinessKeys, message: int) -> list[tuple[str, str, int]]:
 
 def unpack_values(packed: bytes | None) -> dict[str, Any]:
     """Decodes the source fields of a message, or the parameters of an attempt."""
-    return {} if packed is None else _unpack(packed)
+    return {} if packed is None else _unpack_map(packed, "fields", _unpack, _with_text_names)
 
 
 def part_line(trace: bytes | None) -> int | None:

@@ -24,6 +24,7 @@ from esb.engine.store.outbox.rows import (
     ReplyNotice,
     Row,
     RowNumbers,
+    marking_damage,
     read_params,
     unpack_texts,
 )
@@ -33,6 +34,7 @@ from esb.engine.store.sqlite.bulk_insert import BulkInsert
 from esb.engine.store.sqlite.selects import Columns
 from esb.engine.store.sqlite.uid_filter import UidFilter
 from esb.engine.store.staged import inherited
+from esb.message.delivery_marks import UNREADABLE_KEY
 from esb.message.topic_names import TOPIC_PREFIX
 
 _MESSAGE = BulkInsert(f"message ({MESSAGE_CELLS})")
@@ -254,12 +256,13 @@ def read_deliveries(db: sqlite3.Connection, numbers: Iterable[int]) -> list[Stor
 def iter_deliveries(db: sqlite3.Connection, numbers: Iterable[int]) -> Generator[StoredDelivery, None, None]:
     """Yields the deliveries row by row. Close it when it is not read to its end: it holds a read transaction."""
     with closing(db.execute(_READ, (msgspec.json.encode(list(numbers)),))) as cursor:
-        yield from map(_delivery, cursor)
+        yield from map(_delivery, marking_damage(cursor, _STORED))
 
 
 def _delivery(cells: Row) -> StoredDelivery:
     row = _STORED.read(cells)
     own = read_params(row.params)
+    headers = unpack_texts(row.headers)
     return StoredDelivery(
         row=row.id,
         message=row.message,
@@ -277,7 +280,7 @@ def _delivery(cells: Row) -> StoredDelivery:
         crashes=row.crashes,
         maybe_sent=bool(row.maybe_sent),
         expires=row.expires,
-        headers=unpack_texts(row.headers) if own.headers is None else own.headers,
+        headers=headers if own.headers is None or UNREADABLE_KEY in headers else own.headers,
         values=own.values,
         media=own.media or row.media or "",
         size=row.size,

@@ -31,6 +31,7 @@ from esb.engine.store.outbox.rows import (
     add_messages,
     fingerprint,
     keyed_rows,
+    marking_damage,
     pack,
     unpack_keys,
     unpack_values,
@@ -106,7 +107,7 @@ def commit_progress(
     Raises StoreError when a message is at another position, so that no part is made twice.
     """
     found = transaction.db.execute(_PARENTS, (_ids([progress.message.row for progress in changes]),))
-    parents = {row: Parent(*cells) for row, *cells in found}
+    parents = {row: Parent(*cells) for row, *cells in marking_damage(found)}
     request_states: dict[int, list[str]] = {}
     remote = [progress.message.row for progress in changes if Stage.parse(progress.message.stage).kind == "remote"]
     for row, state in transaction.db.execute(_ASKED, (_ids(remote),)) if remote else ():

@@ -10,13 +10,12 @@ import sqlite3
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
-import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.engine.store.journeys import delivery_id
 from esb.engine.store.outbox.facts import IS_REQUEST, step_of_request
-from esb.engine.store.outbox.rows import HAS_RECIPIENTS, pack, read_params
+from esb.engine.store.outbox.rows import DECODE_ERRORS, HAS_RECIPIENTS, pack, read_params, unpack_response
 from esb.engine.store.sqlite.selects import select_value
 from esb.engine.store.staged.sequential_requests import REQUEST_COLUMNS, AnswerRow, RequestRow, may_have_acted
 from esb.message.delivery_marks import REQUEST_ID_KEY, RepeatChoice
@@ -71,9 +70,6 @@ class EarlierRequest(Answer, frozen=True, kw_only=True):
         return replace(self, choice=choice)
 
 
-_decode = msgspec.msgpack.Decoder(EarlierRequest).decode
-
-
 def has_earlier_requests(rows: Sequence[AnswerRow]) -> bool:
     """Whether these rows of one message, which are sorted by step, have a request from before a release."""
     return bool(rows) and rows[0].step < SENDER_STEP
@@ -95,7 +91,10 @@ def reused_ids(rows: Iterable[AnswerRow], step: int) -> dict[str, str]:
 
 
 def _stored(row: AnswerRow) -> EarlierRequest:
-    return EarlierRequest() if row.data is None else _decode(row.data)
+    try:
+        return EarlierRequest() if row.data is None else unpack_response(row.data, EarlierRequest)
+    except DECODE_ERRORS:  # as if the response were lost
+        return EarlierRequest(unsure=True)
 
 
 def read_earlier_requests(db: sqlite3.Connection, message: int) -> list[EarlierRequest]:
@@ -152,7 +151,7 @@ def _with_called(db: sqlite3.Connection, message: int, item: EarlierRequest) -> 
     row, state, late = db.execute(_CALLED, (message, route, item.nr)).fetchone() or (None, "", None)
     if late is not None and not item.done:
         names = {name: getattr(item, name) for name in ("about", "target", "label", "id", "nr", "sent_by")}
-        item = replace(_decode(late), **names)
+        item = replace(unpack_response(late, EarlierRequest), **names)
     return replace(item, called=row, unsure=state == "open" and not item.done)
 
 

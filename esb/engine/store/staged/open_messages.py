@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from esb.engine.store.outbox.accounting import IS_PROBE
 from esb.engine.store.outbox.facts import IS_NOT_IN_TURN, PLAN_AGAIN, Stage, StageKind, is_at_step
-from esb.engine.store.outbox.rows import HAS_RECIPIENTS, Row, part_line, unpack_texts, unpack_values
+from esb.engine.store.outbox.rows import HAS_RECIPIENTS, Row, marking_damage, part_line, unpack_texts, unpack_values
 from esb.engine.store.sqlite import body_table
 from esb.engine.store.sqlite.body_file import BodyFile
 from esb.engine.store.sqlite.selects import Columns
@@ -49,14 +49,14 @@ MAX_REJECTED_PARTS = 200_000
 
 def open_messages(db: sqlite3.Connection, limit: int, after: int, file: Callable[[str], BodyFile]) -> list[OpenMessage]:
     """Messages whose planning is not finished, in order. A released one is planned with the current configuration."""
-    return _open_messages(db, db.execute(_OPEN, (after, limit)).fetchall(), file)
+    return _open_messages(db, _select_to_plan(db, _OPEN, after, limit), file)
 
 
 def read_staged(
     db: sqlite3.Connection, kind: StageKind, limit: int, after: int, file: Callable[[str], BodyFile]
 ) -> list[OpenMessage]:
     """Messages that wait before a step of this kind, in order."""
-    return _open_messages(db, db.execute(_STAGED, (str(Stage(kind, "*")), after, limit)).fetchall(), file)
+    return _open_messages(db, _select_to_plan(db, _STAGED, str(Stage(kind, "*")), after, limit), file)
 
 
 def read_newest(db: sqlite3.Connection, limit: int, after: int = 0) -> list[tuple[int, str, float]]:
@@ -71,7 +71,7 @@ def stored_messages(db: sqlite3.Connection, rows: Sequence[int], file: Callable[
 
 def asking_messages(db: sqlite3.Connection, rows: Sequence[int], file: Callable[[str], BodyFile]) -> list[OpenMessage]:
     """The messages among these that wait at a step with requests, with the answers of earlier steps, in order."""
-    found = map(_TO_PLAN.read, reversed(db.execute(_BY_ROWS, (msgspec.json.encode(rows).decode(),)).fetchall()))
+    found = map(_TO_PLAN.read, reversed(_select_to_plan(db, _BY_ROWS, msgspec.json.encode(rows).decode())))
     asking = [row for row in found if Stage.parse(row.stage).kind == "remote"]
     answers = read_answers(db, [row.id for row in asking], only_earlier=True)
     return [_open_message(row, answers.get(row.id, {}), file) for row in asking]
@@ -90,6 +90,10 @@ def message_with_answers(db: sqlite3.Connection, uid: str, file: Callable[[str],
     """One such message by its uid; None when it is not known (any more)."""
     found = find_row(db, uid)
     return None if found is None else messages_with_answers(db, [found], file)[0]
+
+
+def _select_to_plan(db: sqlite3.Connection, query: str, *parameters: object) -> list[Row]:
+    return marking_damage(db.execute(query, parameters), _TO_PLAN).fetchall()
 
 
 def _open_messages(db: sqlite3.Connection, found: Sequence[Row], file: Callable[[str], BodyFile]) -> list[OpenMessage]:

@@ -14,7 +14,7 @@ from esb.engine.store.encryption.statements import any_form, opened
 from esb.engine.store.outbox import idempotency, transitions
 from esb.engine.store.outbox.accounting import WAITING_STATES
 from esb.engine.store.outbox.facts import IS_TO_RECIPIENT
-from esb.engine.store.outbox.rows import HELD_STATES, NO_REPLY
+from esb.engine.store.outbox.rows import HELD_STATES, NO_REPLY, unpack_response
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import SUCCESSOR_ORIGINS
 from esb.engine.store.sqlite.uid_index import ROW_OF_UID, find_row
@@ -57,7 +57,6 @@ _ENDS = """UPDATE delivery SET expires = min(coalesce(expires, ?), ?) WHERE mess
 AND ended_at IS NULL"""
 """A delivery that a sender waits for expires when the sender gives up."""
 _OPEN = f"SELECT 1 FROM waiting WHERE target GLOB '{ROUTE_PREFIX}*' AND rows > 0 LIMIT 1"
-_reply = msgspec.msgpack.Decoder(Reply).decode
 
 
 class Senders(Protocol):
@@ -115,13 +114,13 @@ class RouteCall(Struct, frozen=True):
 
 def without_cookies(reply: bytes) -> bytes:
     """An encoded reply as it may be stored: a cookie is a login."""
-    decoded = _reply(reply)
+    decoded = unpack_response(reply, Reply)
     return msgspec.msgpack.encode(msgspec.structs.replace(decoded, cookies=())) if decoded.cookies else reply
 
 
 def answer_from_reply(reply: bytes) -> Answer:
     """Turns a target's stored reply into an Answer."""
-    decoded = _reply(reply)
+    decoded = unpack_response(reply, Reply)
     return Answer(
         status=decoded.status,
         body=decoded.body,

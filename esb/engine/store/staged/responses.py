@@ -8,7 +8,7 @@ from typing import Any
 import msgspec
 
 from esb.engine.store.outbox.facts import PLAN_AGAIN
-from esb.engine.store.outbox.rows import Draft, add_messages
+from esb.engine.store.outbox.rows import Draft, add_messages, unpack_response
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import NewBody, NewMessage, Settlement, StoredDelivery
 from esb.engine.store.staged import inherited
@@ -19,7 +19,6 @@ from esb.plugin.remote_steps import ROUTE_PREFIX, Answer
 from esb.plugin.targets import Reply
 
 _REQUESTER = f"SELECT coalesce(root, id), caller, {inherited.CONFIG_HASH} FROM message m WHERE id = ?"
-_reply = msgspec.msgpack.Decoder(Reply).decode
 
 
 def pass_on(transaction: Transaction, item: Settlement, state: str) -> None:
@@ -29,7 +28,7 @@ def pass_on(transaction: Transaction, item: Settlement, state: str) -> None:
         route = f"{ROUTE_PREFIX}{row.values[RESPONSE_ROUTE_KEY]}"
         transaction.reply_notices.append((row.message, Answer(reason=f"{state}: {item.reason}"), route))
     elif state == "delivered":
-        reply = None if item.response is None else _reply(item.response)
+        reply = None if item.response is None else unpack_response(item.response, Reply)
         add_successor(transaction, row, _message_of(row, reply, transaction.now))
 
 

@@ -6,15 +6,14 @@ import sqlite3
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
-import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.engine.store.outbox.accounting import WAITING_STATES
+from esb.engine.store.outbox.rows import unpack_response
 from esb.engine.store.outbox.transaction import Transaction
 from esb.plugin.remote_steps import Answer, requested_route
 
-_answer = msgspec.msgpack.Decoder(Answer).decode
 _TRIED = """SELECT 1 FROM attempt WHERE delivery = ? AND class NOT IN ('permanent', 'throttled', 'auth')
 AND code NOT IN ('D411', 'D412', 'D413', 'D414', 'D415', 'D481', 'D487') LIMIT 1"""
 _NUMBER = "UPDATE answer SET nr = ? WHERE message = ? AND step = ? AND data IS NULL AND nr IS NULL"
@@ -36,7 +35,7 @@ class AnswerRow(NamedTuple):
     def answer(self) -> Answer:
         """The answer of a row that has one."""
         assert self.data is not None
-        return replace(_answer(self.data), about=self.about)
+        return replace(unpack_response(self.data, Answer), about=self.about)
 
 
 class RequestRow(NamedTuple):

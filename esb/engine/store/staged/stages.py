@@ -10,6 +10,7 @@ from msgspec import Struct
 from esb.engine.store.records import BusinessKeys, MessageOrigin, MessageState, NewDelivery, NewMessage, PartKey, Turn
 from esb.engine.store.sqlite.body_file import BodyFile
 from esb.message.causes import Cause
+from esb.message.delivery_marks import UNREADABLE_KEY, why_unreadable
 from esb.plugin.remote_steps import Answer
 
 
@@ -66,6 +67,12 @@ class OpenMessage(Struct, frozen=True, kw_only=True):
     answers: Mapping[int, Mapping[str, Answer]] = {}
     recorded: Mapping[bytes, Answer] = {}
     body_sha256: bytes | None = None
+
+    @property
+    def damage(self) -> str:
+        """The reason to hold a message whose row cannot be read; else ""."""
+        lost = [one.headers for step in self.answers.values() for one in step.values() if one.reason == UNREADABLE_KEY]
+        return why_unreadable(self.headers, self.source, *lost)
 
 
 class Progress(Struct, frozen=True, kw_only=True):

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from esb.engine.store.outbox import transitions
 from esb.engine.store.outbox.accounting import WAITING_STATES
 from esb.engine.store.outbox.facts import ASKING_STEP, IS_ASKING, IS_REQUEST, Stage, step_of_request
-from esb.engine.store.outbox.rows import pack
+from esb.engine.store.outbox.rows import DECODE_ERRORS, pack, unpack_response, unreadable
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import StoredDelivery
 from esb.engine.store.sqlite.selects import select_value
@@ -30,9 +30,9 @@ from esb.engine.store.staged.sequential_requests import (
     SequenceState,
 )
 from esb.engine.store.staged.stages import Progress
+from esb.message.delivery_marks import UNREADABLE_KEY
 from esb.plugin.remote_steps import UNDO_PREFIX, Answer
 
-_answer = msgspec.msgpack.Decoder(Answer).decode
 _ids = msgspec.json.Encoder().encode
 _ASK = """INSERT INTO answer (message, step, target, about, data, kept) VALUES (?, ?, ?, ?, ?, ?)
 ON CONFLICT (message, step, target) DO UPDATE SET about = excluded.about, data = excluded.data"""
@@ -193,8 +193,16 @@ def read_answers(
     query = _EARLIER_ANSWERS if only_earlier else _READ_ANSWERS
     for item in map(AnswerRow._make, db.execute(query, (_ids(messages),))):
         if item.data is not None:
-            found.setdefault(item.message, {}).setdefault(item.step, {})[item.target] = item.answer
+            answer = replace(_answer_or_mark(item.data), about=item.about)
+            found.setdefault(item.message, {}).setdefault(item.step, {})[item.target] = answer
     return found
+
+
+def _answer_or_mark(packed: bytes) -> Answer:
+    try:
+        return unpack_response(packed, Answer)
+    except DECODE_ERRORS as error:
+        return Answer(reason=UNREADABLE_KEY, headers=unreadable("response", error))
 
 
 def save_sender_answer(transaction: Transaction, message: int, answer: Answer) -> bool:
@@ -205,12 +213,13 @@ def save_sender_answer(transaction: Transaction, message: int, answer: Answer) -
 def read_sender_answer(db: sqlite3.Connection, message: int) -> Answer | None:
     """The answer that a message's sender has had, or would get."""
     found = select_value(db, "SELECT data FROM answer WHERE message = ? AND step = ?", (message, SENDER_STEP))
-    return None if found is None else _answer(found)
+    return None if found is None else unpack_response(found, Answer)
 
 
 def read_recorded_answers(db: sqlite3.Connection, message: int, parts: int) -> dict[bytes, Answer]:
     """The answers to a message, its first parts and all that was made of them, by the marks of the requests."""
-    return {about: replace(_answer(data), about=about) for about, data in db.execute(_RECORDED, (message, parts))}
+    found = db.execute(_RECORDED, (message, parts))
+    return {about: replace(_answer_or_mark(data), about=about) for about, data in found}
 
 
 def save_answer(transaction: Transaction, row: RequestDelivery, answer: Answer) -> None:

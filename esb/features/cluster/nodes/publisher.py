@@ -40,6 +40,7 @@ from esb.features.cluster.rabbitmq.wire_format import (
     to_wire,
 )
 from esb.features.cluster.store import broker_sent
+from esb.message.delivery_marks import why_unreadable
 
 log = logging.getLogger("esb.cluster")
 
@@ -257,9 +258,9 @@ class Publisher:
             frame.add(row, body)
 
     async def _read_body(self, row: StoredDelivery) -> bytes | None:
-        """The body of a row. None when the row stays at this node: it is too large, or a message here waits for the
-        reply."""
-        if row.is_request or metadata_bytes(row) > MAX_METADATA_BYTES:
+        """The body of a row. None when the row stays at this node: it is too large or damaged, or a message here waits
+        for the reply."""
+        if row.is_request or metadata_bytes(row) > MAX_METADATA_BYTES or why_unreadable(row.values, row.headers):
             return None
         if row.content is not None:
             return row.content if len(row.content) <= self._max_bytes else None

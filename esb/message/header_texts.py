@@ -1,0 +1,53 @@
+"""Makes texts of the headers and media types that a plugin or a step hands over: the store and all protocols need
+texts."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from contextlib import suppress
+from datetime import date, timedelta
+from decimal import Decimal
+from typing import Any
+
+import msgspec
+from msgspec.structs import force_setattr
+
+from esb.message.scalar_format import spell_moment, spell_number
+
+
+def header_text(value: object) -> str:
+    """A value as expressions write it: `2`, `true`, a time by RFC 3339, and JSON for a list or a map. None is "". Bytes
+    are read as UTF-8, with `\\xNN` for other bytes."""
+    if value is None:
+        return ""
+    if isinstance(value, (bytes, bytearray, memoryview)):
+        return str(value, "utf-8", "backslashreplace")
+    if isinstance(value, (date, timedelta)):
+        return spell_moment(value)
+    with suppress(TypeError, ValueError):  # for example NaN, which gets Python's own text
+        if isinstance(value, (bool, list, tuple, dict)):
+            return msgspec.json.encode(value, enc_hook=str).decode()
+        if isinstance(value, (int, float, Decimal)):
+            return spell_number(value)
+    return (value if isinstance(value, str) else str(value)).encode("utf-8", "backslashreplace").decode()
+
+
+def header_texts(headers: Any) -> dict[str, str]:
+    """A map or a list of pairs, with texts as names and values. A header whose value is None is left out."""
+    return {header_text(name): header_text(value) for name, value in dict(headers or ()).items() if value is not None}
+
+
+def are_texts(headers: Mapping[str, str], media_type: str) -> bool:
+    """Whether all names, all values and the media type are texts that UTF-8 can hold."""
+    try:
+        "".join((media_type, *headers, *headers.values())).encode()
+    except (AttributeError, TypeError, UnicodeEncodeError):
+        return False
+    return True
+
+
+def set_texts(new: Any) -> None:
+    """Converts the `headers` and the `media_type` of a Struct while it is being made."""
+    if not are_texts(new.headers, new.media_type):
+        force_setattr(new, "headers", header_texts(new.headers))
+        force_setattr(new, "media_type", header_text(new.media_type))
