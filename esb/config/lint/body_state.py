@@ -521,7 +521,8 @@ class BodyFlow:
             self._diagnostics.add(to.place, "E175", message, 'add { write = "json" } after the map')
         elif body.kind == "tree" and body.changed:
             message = f"{self._prefix}the changed body for {name} is written as {body.format}, as it was read"
-            self._diagnostics.warn(to.place, "W301", message, f'write it explicitly: {{ write = "{body.format}" }}')
+            hint = f'the receiver may need another format, so name it: {{ write = "{body.format}" }}'
+            self._diagnostics.warn(to.place, "W301", message, hint)
 
 
 def _arrays_of(step: StepSpec) -> object:

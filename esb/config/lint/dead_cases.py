@@ -90,6 +90,8 @@ class CaseReachability(Struct, frozen=True):
         places = [(*route.place, "unmatched"), ("defaults", "unmatched")]
         open_ended = bool(route.cases) and all(case.when is not None for case in route.cases)
         if open_ended and not any(map(self.diagnostics.source_map.has, places)):
-            message = f'route "{route.name}": a message that matches no case is parked by default'
-            hint = 'add { name = "rest", otherwise = true, ... }, or write unmatched = "park"'
+            message = (
+                f'route "{route.name}": a message that matches no case is parked by default, and waits for a person'
+            )
+            hint = 'add { name = "rest", otherwise = true, ... }, or write unmatched = "park" if that is meant'
             self.diagnostics.warn((*route.place, "cases"), "W321", message, hint, key=True)

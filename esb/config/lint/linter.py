@@ -427,6 +427,8 @@ class Linter:
         self._exclusive.add(spec, names)
         own = () if component.warnings is None else component.warnings(spec.options)
         for warning in (*own, *zone_warnings(self._config, spec, self._expressions)):
+            if warning.problems[0].code == "W850" and isinstance(spec, TargetSpec) and spec.is_safe_to_repeat:
+                continue
             located = locate_option_error(spec, warning, self._config)
             self._diagnostics.problems += [replace(problem, severity="warning") for problem in located]
 

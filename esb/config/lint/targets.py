@@ -201,7 +201,9 @@ def _check_steps(
     if shaping[-1].effect.body == "parts":
         if not any(step.effect.edits for step in steps):  # a changed body has this warning already
             message = f"{prefix}the rows of {last.main_value} for {target.name} are sent as JSON"
-            diagnostics.warn(to.place, "W301", message, 'write it explicitly: { write = "json" }')
+            diagnostics.warn(
+                to.place, "W301", message, 'the receiver may need another format, so name it: { write = "json" }'
+            )
     elif target.batch is not None or target.joins_lines:
         message = f"{prefix}{target.name} joins its bodies, and those of {last.main_value} cannot be joined"
         hint = "remove append or batch, and collect the rows with a gather"

@@ -26,6 +26,8 @@ def zone_warnings(config: Config, spec: ComponentSpec, expressions: ExpressionCh
         return
     zone, named = bus_time_zone(config), getattr(spec.options, "time_zone", None)
     is_timer = "scheduled" in (spec.source_fields or ())
+    if is_timer and is_utc(zone) and hasattr(spec.options, "time_zone"):
+        return  # a scheduled query would ask whether its database is in UTC or in UTC
     if is_timer or not is_utc(zone):
         found = list(spec.component.zone_warnings(spec.options, zone))
         yield from found if found and (not is_timer or _reads_day(config, spec, expressions)) else ()

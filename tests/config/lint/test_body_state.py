@@ -125,7 +125,7 @@ def test_a_changed_body_without_a_write_gets_a_note_that_it_is_written_as_it_was
     for change in ("{ set = { \"body.x\" = '1' } }", '{ remove = ["body.x"] }', '{ map = "erp", into = "body.erp" }'):
         assert flow(f'{{ read = "xml" }}, {change}', warnings=True) == [
             'warning 12:6 W301 route "a": the changed body for erp is written as xml, as it was read; '
-            'write it explicitly: { write = "xml" }'
+            'the receiver may need another format, so name it: { write = "xml" }'
         ]
     assert flow('{ read = "xml" }, { set = { "header.x" = \'1\' } }', warnings=True) == []
 

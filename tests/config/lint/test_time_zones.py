@@ -66,3 +66,9 @@ def test_check_asks_for_the_zone_of_the_bus_beside_that_of_a_database() -> None:
 )
 def test_check_asks_for_the_day_of_a_timer_in_another_zone(bus: str, timer: str, name: str, count: int) -> None:
     assert len(questions(bus, timer, f'file = "out"\nname = "{name}.txt"')) == count
+
+
+def test_an_export_is_asked_for_its_zone_only_outside_utc() -> None:
+    source = 'sql = "postgresql://a@b/c", query = "SELECT a FROM t", export = { cron = "0 2 * * *" }'
+    target = 'file = "out"\nname = "{today}-{message.id}"'
+    assert [len(questions(bus, source, target)) for bus in ("", 'time_zone = "UTC"', BERLIN)] == [0, 0, 1]

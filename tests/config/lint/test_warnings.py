@@ -60,7 +60,7 @@ def test_a_case_that_can_never_be_true_is_reported_whichever_cases_are_taken() -
 def test_a_case_list_without_an_end_says_what_becomes_of_the_rest() -> None:
     route = f'[route.a]\n{READ}cases = [{{ name = "x", when = \'body.x == 1\', to = "erp" }}]\n'
     assert output(BEGIN + route) == [
-        'W321 route "a": a message that matches no case is parked by default',
+        'W321 route "a": a message that matches no case is parked by default, and waits for a person',
     ]
     assert output(f'{BEGIN}{route}unmatched = "park"\n') == []
     assert output((BEGIN + route).replace("[defaults]", '[defaults]\nunmatched = "park"')) == []
@@ -270,3 +270,10 @@ def test_a_waiver_has_a_reason_and_a_day_and_is_of_a_warning() -> None:
 def test_a_problem_names_its_place_as_a_waiver_does(tmp_path: Path) -> None:
     found: list[Problem] = load_with_problems(written(tmp_path, SHOP), registry(), {})[1]
     assert [problem.place for problem in found] == ["target.shop"]
+
+
+@pytest.mark.parametrize(("line", "count"), [("", 1), ("safe_to_repeat = true", 0)])
+def test_a_second_upload_is_no_risk_for_a_target_that_is_safe_to_repeat(line: str, count: int) -> None:
+    target = f'sftp = "sftp://a@example.org/in"\nhost_key = "SHA256:{"A" * 43}"\nkey = "secret:k"\n{line}'
+    lines = lint_messages(f'esb = 2\n[secrets]\nk = "env:K"\n[target.bank]\n{target}\n')
+    assert sum("W850" in line for line in lines) == count
