@@ -39,7 +39,7 @@ async def esb_open(bus: Bus) -> AsyncIterator[None]:
 
     counters = bus.parts[QualityCounters]
     digests = bus.parts.add(SenderDigests(bus.store, bus.clock, bus.inbound.acceptor_for_bus))
-    drift = bus.parts.add(DriftDetector(bus.staged.context, bus.planners.current))
+    drift = bus.parts.add(DriftDetector(bus.staged.context, bus.planners.current, lambda: bus.config))
 
     bus.maintenance.add("data quality figures", counters.save)
     bus.maintenance.add("sender digests", lambda: digests.send_due(bus.config))
@@ -60,8 +60,8 @@ def esb_endpoints() -> Sequence[Endpoint]:
 
 @hook
 def esb_status() -> StatusPart:
-    """Shows a route whose messages have changed as a problem."""
+    """Shows a route whose messages have changed."""
     from esb.admin.monitoring.status_part import StatusPart
-    from esb.features.quality.endpoints import drift_problems
+    from esb.features.quality.endpoints import drift_information, drift_problems
 
-    return StatusPart(problems=drift_problems)
+    return StatusPart(problems=drift_problems, information=drift_information)

@@ -9,6 +9,7 @@ from collections.abc import Callable, Mapping, Sequence
 from itertools import zip_longest
 from typing import Any, Final
 
+from esb.config.model import Config
 from esb.config.pseudonyms import load_key
 from esb.engine.routing.planner import Planner
 from esb.engine.staged.part_reader import PartReader
@@ -19,6 +20,7 @@ from esb.engine.store.staged import step_requests
 from esb.engine.store.staged.open_messages import read_newest, stored_messages
 from esb.engine.store.staged.stages import OpenMessage
 from esb.features.quality import field_profile
+from esb.features.quality.used_fields import UsedFields
 from esb.message.message import Headers, Message
 from esb.message.tree_rules import TreeRules
 
@@ -46,7 +48,11 @@ class DriftDetector:
     """`planner` returns the planner of a route, which reads its messages. Values are stored as hashes made with
     the key of the pseudonyms."""
 
-    def __init__(self, context: StageContext, planner: Callable[[str], Planner | None]) -> None:
+    def __init__(
+        self, context: StageContext, planner: Callable[[str], Planner | None], config: Callable[[], Config]
+    ) -> None:
+        self._config = config
+        self._sorted_for: Config | None = None
         self._context = context
         self._store = context.store
         self._clock = context.clock
@@ -61,12 +67,18 @@ class DriftDetector:
         before = {route: set(item.news) for route, item in known.items()}
         now, hour = self._clock.now(), hour_of(self._clock.now()) - 1
         changed = await self._learn(known, now)
+        config = self._config()
         for route, baseline in known.items():
             if baseline.hour < hour:
                 baseline.compare_volume(await self._store.query(field_profile.read_volumes, route, hour), hour, now)
                 changed[route] = baseline
+            is_sorted = config is self._sorted_for and baseline.news.keys() == before.get(route)
+            if baseline.news and not is_sorted and route in config.routes:
+                baseline.sort_news(UsedFields(config, self._planner, route).has)
+                changed[route] = baseline
         if changed:
             await self._store.write(lambda transaction: field_profile.save_baselines(transaction, changed, before))
+        self._sorted_for = config
 
     async def _learn(self, known: dict[str, field_profile.Baseline], now: float) -> dict[str, field_profile.Baseline]:
         """Adds new messages to the baselines, and returns the changed baselines."""

@@ -12,7 +12,7 @@ from esb.admin.control_bus import ControlBus
 from esb.admin.endpoints import Endpoint, scopes
 from esb.admin.request_parsing import BadRequest, parse_action
 from esb.admin.request_types import Action, Count
-from esb.admin.serializers import NamedCount, NamedTime, ProblemJson, WithNext, format_time
+from esb.admin.serializers import InformationJson, NamedCount, NamedTime, ProblemJson, WithNext, format_time
 from esb.config.model import RouteSpec
 from esb.engine.store.journal_chain import log_action
 from esb.engine.store.outbox.transaction import Transaction
@@ -111,11 +111,26 @@ async def list_drift(control: ControlBus) -> list[RouteDrift]:
 
 
 async def drift_problems(control: ControlBus) -> list[ProblemJson]:
-    """Routes whose messages differ from the usual ones. The bus stays ready."""
+    """Routes whose messages differ from the usual ones in their volume or a used field. The bus stays ready."""
     drift = await control.query(field_profile.read_news)
     return [
         {"component": f"drift.{route}", "state": "degraded", "reason": f"{'; '.join(news)}: esb quality"}
-        for route, news in drift.items()
+        for route, baseline in drift.items()
+        if (news := [text for text in baseline.news if text not in baseline.unused])
+    ]
+
+
+async def drift_information(control: ControlBus) -> list[InformationJson]:
+    """Routes whose messages have changed in fields that nothing uses."""
+    return [
+        {
+            "component": f"drift.{route}",
+            "title": f"Fields that route {route} does not use have changed",
+            "reason": "; ".join(news),
+            "command": "esb quality",
+        }
+        for route, baseline in (await control.query(field_profile.read_news)).items()
+        if (news := [text for text in baseline.news if text in baseline.unused])
     ]
 
 

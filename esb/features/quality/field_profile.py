@@ -7,9 +7,10 @@ import hmac
 import re
 import sqlite3
 from calendar import SATURDAY
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from datetime import UTC, datetime
 from decimal import Decimal
+from itertools import chain
 from typing import Any, Final, NamedTuple
 
 import msgspec
@@ -23,6 +24,7 @@ _CELL_FORMS: Final = re.compile(
     r"(?P<number>[+-]?\d+(?:\.\d+)?-?)|(?P<comma>[+-]?[\d.]+,\d+-?)|(?P<hyphens>\d{4}-\d\d-\d\d(?:[T ].*)?)"
     r"|(?P<dots>\d\d?\.\d\d?\.\d{2,4}(?: .*)?)|(?P<slashes>\d\d?/\d\d?/\d{2,4}(?: .*)?)"
 )
+_STAMP: Final = re.compile(r"\d{6}")
 _CELL_KINDS: Final[Mapping[str | None, str]] = {
     "number": "a number",
     "comma": "a number with a comma",
@@ -41,6 +43,10 @@ MAX_FIELDS: Final = 500
 """With more fields than this the names count as data, and new ones are not reported."""
 MAX_VALUES: Final = 12
 """A field with more values is no enumeration."""
+FILES_PER_VALUE: Final = 3
+"""A column with one value in each file is an enumeration only after so many files for each of its values."""
+MAX_NEWS: Final = 12
+"""Deviations that are kept, of used fields and again of the others."""
 BASELINE_HOURS: Final = 24
 """Full hours whose volume the last hour is compared with."""
 WEEK_HOURS: Final = 7 * 24
@@ -70,18 +76,35 @@ def as_cell(value: Any) -> Any:
 class Field(Struct, omit_defaults=True):
     """One field: in how many messages it had a value, in all (`full`) and in this block (`late`); its types, and the
     hashes of its values while there are few (None: there are many). `reported` is the share of messages without it
-    that was reported last, until the share is usual again."""
+    that was reported last, until the share is usual again. `files` counts the messages whose parts all had one
+    value (None: the parts of a message have differed)."""
 
     full: int = 0
     late: int = 0
     types: set[str] = set()
     values: set[bytes] | None = set()
     reported: float | None = None
+    files: int | None = 0
+
+    def learn_file(self, texts: set[str], key: bytes) -> None:
+        """Takes the values of all parts of a message. A single one may describe the file, as its day or its number
+        does, so it is not new until the files have shown that they repeat it."""
+        self.files = None if self.files is None or len(texts) > 1 else self.files + 1
+        if self.files is not None and self.values is not None:
+            [text] = texts
+            if _STAMP.search(text) or len(self.values) >= MAX_VALUES:
+                self.values = None
+            elif self.files <= FILES_PER_VALUE * len(self.values):
+                self.values.add(_hash(text, key))
+
+
+def _hash(text: str, key: bytes) -> bytes:
+    return hmac.digest(key, text.encode(), "sha256")[:8]
 
 
 class Baseline(Struct, omit_defaults=True):
     """The baseline of one route: the fields, the number of messages, the row of the last one, and the deviations, each
-    with its time."""
+    with its time. `unused` are the deviations in fields that nothing uses."""
 
     contract: str = ""
     count: int = 0
@@ -89,6 +112,7 @@ class Baseline(Struct, omit_defaults=True):
     hour: int = 0
     fields: dict[str, Field] = {}
     news: dict[str, float] = {}
+    unused: set[str] = set()
 
     def use_contract(self, contract: str) -> None:
         """Starts anew with another contract, which describes other messages."""
@@ -103,9 +127,29 @@ class Baseline(Struct, omit_defaults=True):
         """Adds the parts of one message, which are not compared with each other. Without types an empty text is
         missing, and a text has the kind that it looks like."""
         is_complete = self.count >= LEARNING_MESSAGES
-        for tree in trees:
-            places = _places(tree) if is_typed else ((place, as_cell(value)) for place, value in _places(tree))
+        parts = [[(place, value if is_typed else as_cell(value)) for place, value in _places(tree)] for tree in trees]
+        columns: dict[str, set[str]] = {}
+        for place, value in chain.from_iterable(parts):
+            if value is not None and type(value) not in (dict, list):
+                columns.setdefault(place, set()).add(str(value))
+        for place in columns.keys() & self.fields.keys():
+            self.fields[place].learn_file(columns.pop(place), key)
+        for places in parts:
             self._learn(places, key, now, is_complete=is_complete)
+        for place in columns.keys() & self.fields.keys():  # the fields that this message has added
+            self.fields[place].learn_file(columns[place], key)
+
+    def sort_news(self, is_used: Callable[[str], bool]) -> None:
+        """Marks the deviations in unused fields, and keeps the first ones of both kinds. A stored deviation has only
+        its text, which begins with its field."""
+        used: list[str] = []
+        unused: list[str] = []
+        for text in self.news:
+            place = max((place for place in self.fields if text.startswith(f"{place} ")), key=len, default="")
+            is_unused = not is_used(place) if place else text in self.unused
+            (unused if is_unused else used).append(text)
+        self.unused = set(unused[:MAX_NEWS])
+        self.news = {text: self.news[text] for text in (*used[:MAX_NEWS], *unused[:MAX_NEWS])}
 
     def _learn(self, places: Iterable[tuple[str, Any]], key: bytes, now: float, *, is_complete: bool) -> None:
         found: dict[str, list[Any]] = {}
@@ -141,7 +185,7 @@ class Baseline(Struct, omit_defaults=True):
             if field.values is None or type(value) in (dict, list) or (text := str(value)) in seen:
                 continue
             seen.add(text)
-            mark = hmac.digest(key, text.encode(), "sha256")[:8]
+            mark = _hash(text, key)
             if mark not in field.values:
                 few = known and field.full > LEARNING_MESSAGES // 2
                 self._add_news(few, f"{place} has a value that is new", now)
@@ -170,7 +214,7 @@ class Baseline(Struct, omit_defaults=True):
         self.hour = hour
 
     def _add_news(self, is_new: bool, text: str, now: float) -> None:
-        if is_new and len(self.news) < MAX_VALUES:
+        if is_new:
             self.news.setdefault(text, now)
 
 
@@ -221,10 +265,10 @@ def read_baselines(db: sqlite3.Connection) -> dict[str, Baseline]:
     return {source.removeprefix(_SOURCE): _decode(value) for source, value in rows}
 
 
-def read_news(db: sqlite3.Connection) -> dict[str, dict[str, float]]:
-    """The deviations of each route that has any. Baselines without that field are not decoded."""
+def read_news(db: sqlite3.Connection) -> dict[str, Baseline]:
+    """The baselines that have deviations. Those without that field are not decoded."""
     rows = cursor_table.read_unnamed(db, _SOURCE, containing=b"news").items()
-    return {source.removeprefix(_SOURCE): news for source, value in rows if (news := _decode(value).news)}
+    return {source.removeprefix(_SOURCE): found for source, value in rows if (found := _decode(value)).news}
 
 
 def read_volumes(db: sqlite3.Connection, route: str, hour: int) -> dict[int, int]:

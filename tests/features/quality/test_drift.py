@@ -170,3 +170,85 @@ async def test_a_check_leaves_further_files_to_the_next_one_when_it_has_enough_p
         {"orders": 1, "stock": 10, "prices": 10},
         {"orders": 1, "stock": 13, "prices": 10},
     ]
+
+
+MAPPED = '{ map = "m" }, { write = "json" }'
+
+
+def mapping(steps: str, rule: str) -> str:
+    maps = f"[map.m]\nout = {rule}\n[map.line]\nn = 'item.qty'\n"
+    return CONFIG.replace("esb = 1", "esb = 2").replace("}]", f"}}, {steps}]") + maps
+
+
+async def drift_counts(bus: Harness) -> list[int]:
+    """The problems and the information of the status."""
+    status = await read_status(control_of(bus), {})
+    lists = (status["problems"], status["information"])
+    return [sum(item["component"] == "drift.orders" for item in items) for items in lists]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("steps", "rule", "is_used"),
+    [
+        (MAPPED, "'body.id'", False),
+        (MAPPED, "{ each = 'body.lines', map = 'line' }", False),
+        (MAPPED, "'body.lines[0].unit'", True),
+        (MAPPED, "'body.lines'", True),
+        (MAPPED, "'body'", True),
+        ('{ write = "json" }', "'body.id'", True),
+        ('{ remove = ["body.lines"] }, { write = "json" }', "'body.id'", False),
+        ('{ split = "body.lines" }, ' + MAPPED, "'body.qty'", False),
+        ('{ split = "body.lines" }, ' + MAPPED, "'body.unit'", True),
+        ("{ keep = 'has(body.lines[0].unit)', reason = 'r' }, " + MAPPED, "'body.id'", True),
+        ('{ check = "ids@1" }, ' + MAPPED, "'body.id'", False),
+        ('{ check = "units@1" }, ' + MAPPED, "'body.id'", True),
+    ],
+)
+async def test_drift_is_a_problem_only_in_a_used_field(
+    steps: str, rule: str, is_used: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(field_profile, "LEARNING_MESSAGES", 2)
+    units = '{"properties": {"lines": {"items": {"required": ["unit"]}}}}'
+    files = {"contracts/ids@1.json": '{"required": ["id"]}', "contracts/units@1.json": units}
+    async with open_harness(mapping(steps, rule), files=files) as bus:
+        for unit in ("kg", "kg", 5):
+            await send(bus, {"id": "a", "lines": [{"qty": 1, "unit": unit}]})
+        assert await drift_counts(bus) == [is_used, not is_used]
+
+
+@pytest.mark.slow
+async def test_drift_becomes_a_problem_when_its_field_comes_into_use(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(field_profile, "LEARNING_MESSAGES", 2)
+    async with open_harness(mapping(MAPPED, "'body.id'")) as bus:
+        for unit in ("kg", "kg", 5):
+            await send(bus, {"id": "a", "unit": unit})
+        assert await drift_counts(bus) == [0, 1]
+        await bus.apply_config(mapping(MAPPED, "'body.unit'"))
+        await send(bus)
+        assert await drift_counts(bus) == [1, 0]
+
+
+def test_unused_fields_do_not_crowd_out_a_used_one() -> None:
+    baseline = learnt()
+    baseline.learn({**{f"new{n}": n for n in range(30)}, **order(1, state="lost")}, b"key", 2.0)
+    baseline.sort_news(lambda place: place == "body.state")
+    assert baseline.news.keys() - baseline.unused == {"body.state has a value that is new"}
+    assert len(baseline.unused) == field_profile.MAX_NEWS
+
+
+@pytest.mark.parametrize(
+    ("files", "is_new"),
+    [
+        ("20260301 20260301 20260301 20260301 20260302", False),
+        ("B1 B2 B3 B4 B5", False),
+        ("Mon Tue Wed", False),
+        ("EUR EUR EUR USD", True),
+        ("new,paid lost", True),
+    ],
+)
+def test_one_value_for_each_file_is_a_code_only_when_the_files_repeat_it(files: str, is_new: bool) -> None:
+    baseline = Baseline()
+    for file in files.split():
+        baseline.learn_parts([{"a": cell} for cell in file.split(",")] * LEARNING_MESSAGES, b"key", 1.0, is_typed=False)
+    assert list(baseline.news) == ["body.a has a value that is new"] * is_new
