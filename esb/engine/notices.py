@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from collections import Counter
 from contextlib import suppress
 from datetime import datetime
 
@@ -12,8 +13,9 @@ from msgspec.structs import replace
 
 from esb.clock import Clock
 from esb.config.model import Config
+from esb.config.sections.unavailable import steps_before_delivery
 from esb.config.sections.waivers import is_waived
-from esb.config.tools.affected_routes import affected_routes, changed_targets, routes_reaching
+from esb.config.tools.affected_routes import affected_routes, changed_targets, places_of_route, routes_reaching
 from esb.engine.routing.guess_places import GuessLines, MadeGuess, add_origin, format_line, list_lines, locate_guess
 from esb.engine.running_config import RunningConfig
 from esb.errors import Problem
@@ -24,7 +26,8 @@ log = logging.getLogger("esb.config")
 
 
 class Notices:
-    """Collects the notices in memory, and logs each once. After a start the next such message makes it again."""
+    """Collects the notices in memory, and logs each once. After a start the next such message makes it again.
+    Problems and information each have their own limit."""
 
     def __init__(self, running: RunningConfig, clock: Clock) -> None:
         self._running = running
@@ -32,18 +35,21 @@ class Notices:
         self._loop = asyncio.get_running_loop()
         self._seen: set[object] = set()
         self._notices: dict[MadeGuess, GuessLines] = {}
+        self._counts: Counter[object] = Counter()
 
     def add(self, guess: Guess) -> None:
         """Takes a guess while it is made. Any thread may call it."""
         made = add_origin(guess)
-        if made.key not in self._seen and len(self._notices) < MAX_NOTES:
+        if made.key not in self._seen and self._counts[guess.is_information] < MAX_NOTES:
             self._seen.add(made.key)
             with suppress(RuntimeError):  # the bus has stopped
                 self._loop.call_soon_threadsafe(self._keep, made)
 
     def _keep(self, made: MadeGuess) -> None:
         config = self._running.config
-        if (made.guess.difference and config.format > 1) or len(self._notices) >= MAX_NOTES:
+        if made.guess.is_information == "if filtered":
+            made = replace(made, guess=replace(made.guess, is_information=not _uses_all_rows(config, made.route)))
+        if (made.guess.difference and config.format > 1) or self._counts[made.guess.is_information] >= MAX_NOTES:
             return
         route = config.routes.get(made.route)
         if route is not None and route.once is not None and made.text and made.text in route.once:
@@ -52,10 +58,17 @@ class Notices:
         if any(_is_same_notice(made, found, *known) for known in self._notices.items()):
             return
         self._notices[made] = found
+        self._counts[made.guess.is_information] += 1
         if (problem := self._first_not_waived(made)) is not None:
             event = "format.differs" if made.guess.difference else "guess.made"
             extra = {"route": made.route, "message_id": made.uid, "event": event, "code": problem.code}
-            log.warning("%s: %s", notice_title(made), notice_reason(config, problem), extra=extra)
+            log.log(
+                logging.INFO if made.guess.is_information else logging.WARNING,
+                "%s: %s",
+                notice_title(made),
+                notice_reason(config, problem),
+                extra=extra,
+            )
 
     def _first_not_waived(self, made: MadeGuess) -> Problem | None:
         running = self._running
@@ -84,18 +97,33 @@ class Notices:
                 if stays:
                     self._notices[made] = new
         self._seen = {made.key for made in self._notices}
+        self._counts = Counter(made.guess.is_information for made in self._notices)
 
     def clear(self) -> None:
         """Forgets all notices, so that the next message makes them again."""
         self._notices.clear()
         self._seen.clear()
+        self._counts.clear()
         self._running.services.format.forget()
+
+
+def _uses_all_rows(config: Config, name: str) -> bool:
+    """Whether a route has no condition that could leave out a row. A table that is only written as a table again
+    keeps each row in its place."""
+    if (route := config.routes.get(name)) is None:
+        return True
+    steps, places = list(steps_before_delivery(route, config.targets)), places_of_route(config, name)
+    is_copy = all(step.effect.body in ("read", "written") and step.main_value in ("csv", "xlsx") for step in steps)
+    lines = (line for line in list_lines(config) if line[0][:2] in places)
+    is_filtered = any(place[-1] in ("keep", "when") or ".filter(" in text for place, text in lines)
+    return not (is_filtered or (is_copy and steps[-1:] and steps[-1].effect.body == "written"))
 
 
 def _is_same_notice(made: MadeGuess, found: GuessLines, other: MadeGuess, known: GuessLines) -> bool:
     """Several routes can share a line, as that of a map."""
     is_same_line = found.problems[0].place == known.problems[0].place
-    return made.key == other.key or (is_same_line and "" != made.guess.meaning == other.guess.meaning)
+    is_same_kind = made.guess.is_information == other.guess.is_information
+    return made.key == other.key or (is_same_line and is_same_kind and "" != made.guess.meaning == other.guess.meaning)
 
 
 def _routes_of(made: MadeGuess, config: Config) -> set[str]:

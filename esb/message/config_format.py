@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Mapping
 from typing import Final
 
@@ -12,7 +13,15 @@ from esb.message.guesses import LISTENER, Guess, Listener, ignore_guess
 FORMATS: Final = (1, 2)
 LATEST_FORMAT: Final = FORMATS[-1]
 MAX_NOTES: Final = 200
-"""Notices that a bus remembers. Further ones are not reported."""
+"""Notices that a bus remembers, of problems and again of information. Further ones are not reported."""
+HARMLESS_DIFFERENCES: Final = frozenset(
+    {
+        "has", "optional", "no value in tables", "day", "time_in_zone", "xml_type_prefix", "avro_branches",
+        "connect_types", "binary_values", "strict_times", "passed_names", "jms_names", "counted_control_numbers",
+        "text around armor", "encoding of an object",
+    }
+)  # fmt: skip
+"""Differences whose result in format 1 is probably right, so that their notices are information."""
 
 
 class Difference(Struct, frozen=True):
@@ -364,10 +373,11 @@ class ConfigFormat:
 
     In format 1 it collects the differences that messages have shown."""
 
-    __slots__ = ("_places", "noted", "on_note", "version")
+    __slots__ = ("_counts", "_places", "noted", "on_note", "version")
 
     def __init__(self, version: int = 1) -> None:
         self.version: Final = version
+        self._counts: Counter[bool] = Counter()
         self.noted: dict[tuple[str, str], None] = {}
         """Each difference that a message has shown, with its place, in the order of their first occurrence."""
         self._places: set[str] = set()
@@ -387,6 +397,7 @@ class ConfigFormat:
     def forget(self) -> None:
         """Lets the next message note every difference again."""
         self.noted.clear()
+        self._counts.clear()
         self._places.clear()
 
     def note(self, difference: str, place: str) -> None:
@@ -394,12 +405,14 @@ class ConfigFormat:
         such as the expression. It never has a value of the message."""
         if self.applies(difference):
             return
+        is_harmless = difference in HARMLESS_DIFFERENCES
         if LISTENER.get() is None:
-            if (difference, place) in self.noted or len(self.noted) >= MAX_NOTES:
+            if (difference, place) in self.noted or self._counts[is_harmless] >= MAX_NOTES:
                 return
+            self._counts[is_harmless] += 1
             self.noted[difference, place] = None
             self._places.add(place)
-        self.report(Guess("", "write esb = 2 and see esb plan", place, True, difference))
+        self.report(Guess("", "write esb = 2 and see esb plan", place, True, difference, is_harmless))
 
     def report(self, guess: Guess) -> None:
         """Gives a notice to the bus that runs this configuration. In a preview only the preview gets it."""

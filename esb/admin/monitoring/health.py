@@ -3,21 +3,19 @@
 from __future__ import annotations
 
 import asyncio
-from typing import Final, Literal, TypedDict
+from typing import Literal, TypedDict
 
 from esb.admin.changes.approvals import ChangeState
 from esb.admin.changes.unapplied_files import describe_unapplied
 from esb.admin.control_bus import ControlBus
+from esb.admin.monitoring.notice_entries import list_notices, notice_problems
 from esb.admin.monitoring.subscription_lag import overdue_problems
 from esb.admin.request_types import NoParameters
 from esb.admin.serializers import InformationJson, ProblemJson
 from esb.config.locations import rejection_reason
 from esb.engine.ingress.reading_requests import FAILURE_SHOWN_S
-from esb.engine.notices import notice_reason, notice_title
 from esb.errors import counted
 from esb.hooks import call_hook, esb_status
-
-MAX_NOTICE_PROBLEMS: Final = 10
 
 
 class Health(TypedDict):
@@ -69,7 +67,7 @@ async def list_problems(control: ControlBus) -> list[ProblemJson]:
         *_maintenance_problems(control),
         *await overdue_problems(control.config, control.query, control.current_time),
         *await _disk_config_problems(control),
-        *_notice_problems(control),
+        *notice_problems(control),
         *_reading_problems(control),
         *[problem for part in call_hook(esb_status) for problem in await part.problems(control)],
     ]
@@ -77,22 +75,9 @@ async def list_problems(control: ControlBus) -> list[ProblemJson]:
 
 async def list_information(control: ControlBus) -> list[InformationJson]:
     """The information of the status."""
-    return [item for part in call_hook(esb_status) for item in await part.information(control)]
-
-
-def _notice_problems(control: ControlBus) -> list[ProblemJson]:
-    """The first notices. The bus stays ready. Only title and command name the message, so that equal problems of
-    several workers become one."""
-    notices = [] if control.bus is None else control.bus.notices.list_open()
     return [
-        {
-            "component": f"{'format' if made.guess.difference else 'guess'}.{made.route}".rstrip("."),
-            "state": "degraded",
-            "title": notice_title(made),
-            "reason": notice_reason(control.config, problem),
-            "command": f"esb explain {made.uid}" if made.uid else f"esb docs {problem.code}",
-        }
-        for made, problem in notices[:MAX_NOTICE_PROBLEMS]
+        *list_notices(control, is_information=True),
+        *[item for part in call_hook(esb_status) for item in await part.information(control)],
     ]
 
 

@@ -43,7 +43,11 @@ class MadeGuess(Struct, frozen=True):
     def key(self) -> tuple[object, ...]:
         """Equal for a guess that repeats in its expression or step."""
         guess = self.guess
-        return (guess.difference, self.text) if guess.difference else (guess.meaning, self.text, self.within)
+        return (
+            (guess.difference, self.text)
+            if guess.difference
+            else (guess.meaning, self.text, self.within, guess.is_information)
+        )
 
 
 class GuessLines(Struct, frozen=True):

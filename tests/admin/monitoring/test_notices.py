@@ -18,7 +18,8 @@ from esb.admin.api.merge_responses import merge_responses
 from esb.admin.api.merge_rules import MemberResponse
 from esb.admin.control_bus import create_control_bus
 from esb.admin.endpoints import find_endpoint
-from esb.admin.monitoring.health import MAX_NOTICE_PROBLEMS, read_readiness
+from esb.admin.monitoring.health import read_readiness
+from esb.admin.monitoring.notice_entries import MAX_SHOWN_NOTICES
 from esb.admin.monitoring.status import read_status
 from esb.cli.check import check_config
 from esb.cli.status_problems import list_problems
@@ -153,9 +154,9 @@ async def test_the_number_of_problems_is_bounded() -> None:
         for number in range(MAX_NOTES + 5):
             bus.bus.services.format.note("division", f"text {number}")
         status = await status_of(bus)
-        assert len(status["problems"]) == MAX_NOTICE_PROBLEMS
+        assert len(status["problems"]) == MAX_SHOWN_NOTICES
         assert len(bus.bus.notices.list_open()) == len(bus.bus.services.format.noted) == MAX_NOTES
-        assert len({item.id for item in list_page_problems(status, [], {})}) == MAX_NOTICE_PROBLEMS
+        assert len({item.id for item in list_page_problems(status, [], {})}) == MAX_SHOWN_NOTICES
 
 
 async def test_explain_names_the_difference_and_makes_no_problem() -> None:
@@ -271,12 +272,26 @@ async def test_a_guess_that_joins_two_values_is_one_notice_and_a_harmless_one_is
         first = await bus.send("orders", TWINS)
         await asyncio.gather(bus.send("orders", TWINS), bus.send("returns", TWINS))
         status = await status_of(bus)
-        [line] = list_problems(status)
-        assert line.startswith(f"! Message {first.id} of route orders needed a guess: routes.toml:8 W481 body.a == ")
-        assert "write decimal(body.a) or string(body.a)" in line and "71.1" not in line
-        assert [item.getMessage() for item in caplog.records if item.levelno >= logging.WARNING] == [line[2:]]
-        [shown] = list_page_problems(status, [], {})
-        assert (shown.severity, [route["name"] for route in shown.routes]) == ("attention", ["orders"])
+        [note] = status["information"]
+        assert (note["component"], note["title"]) == (
+            "guess.orders",
+            f"Message {first.id} of route orders needed a guess",
+        )
+        assert note["reason"].startswith("routes.toml:8 W481 body.a == ")
+        assert "write decimal(body.a) or string(body.a)" in note["reason"] and "71.1" not in note["reason"]
+        assert [item for item in caplog.records if item.levelno >= logging.WARNING] == []
+        assert list_page_problems(status, [], {}) == []
+
+
+@pytest.mark.slow
+async def test_information_does_not_crowd_out_a_problem() -> None:
+    async with running() as bus:
+        for number in range(MAX_NOTES + 5):
+            bus.bus.services.format.note("has", f"text {number}")
+        assert await reasons(bus) == []
+        await bus.send("orders", ODD)
+        status = await status_of(bus)
+        assert (len(status["problems"]), len(status["information"])) == (1, MAX_SHOWN_NOTICES)
 
 
 @pytest.mark.parametrize(
@@ -339,6 +354,7 @@ async def test_a_codec_a_step_and_a_target_make_a_notice_at_their_own_line(
         await asyncio.gather(bus.send("orders", USUAL), bus.send("orders", USUAL))
         await bus.settled()
         assert [(problem.code, problem.place) for _, problem in bus.bus.notices.list_open()] == [("W481", place)]
+        assert len((await status_of(bus))["problems"]) == 1
 
 
 @pytest.mark.parametrize(
