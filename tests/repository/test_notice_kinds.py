@@ -1,0 +1,99 @@
+"""Each cause on the page of W481 is a problem or information in the source as on the page."""
+
+from __future__ import annotations
+
+import ast
+from collections.abc import Iterator
+
+from support.paths import ROOT
+from support.source_rules import Source, apply_rule, list_sources
+
+from esb.message.config_format import DIFFERENCES, HARMLESS_DIFFERENCES
+
+CAUSES = {
+    "the `if` of a split": ["a message continues whole"],
+    "a step of a case": ["a step of case"],
+    "a step drops a delivery": ["a step that drops one delivery"],
+    "a step drops the delivery": ["one target of a slip"],
+    "`<` meets `9.00`": ["a declared string is compared"],
+    "`order` writes": ["the root is written without"],
+    "`==` meets the strings": ["two strings of a schema"],
+    "such a string is written": ["a string of a schema that looks"],
+    "the number 100": ["such as 0100 for 100"],
+    "the last line of CSV": ["looks like totals"],
+    "`timestamp()`": ["timestamp() takes digits"],
+    "`1.250`": ["such as 1.250"],
+    "CSV with other columns": ["repeat their header", "the first line of a CSV file"],
+    "some rows of CSV": ["a row that is too long"],
+    '`["#text"]`': ["the #text of an element"],
+    "`==` compares such": ["an element with children"],
+    "`set` copies": ["an attribute has no namespace"],
+    "the only key": ["a key without a value"],
+    "`==` or `in`": ["two different strings are equal"],
+    "a lookup has no row": ["a string finds the row"],
+    "a decision table": ["a string matches the cell"],
+    "CSV with `decimal`": ["such as +1.25"],
+    "a date of the source": ["a date without a declared type"],
+    "CSV with `escape`": ["an escape before", "a quote within a cell"],
+    "CSV has a tab": ["white space before a quote"],
+    "an `ok`": ["applies only to 2xx"],
+    "a write gets": ["a 302 does not count"],
+    "an [empty page]": ["a page without items"],
+    "a response has a sign": ["a further page"],
+    "a [webhook]": ["an id without evt_"],
+    "a target finds nothing": ["is a dead letter"],
+    "the number `2.0`": ["keeps its .0"],
+    "`<`, `min`": ["digits are compared with a word"],
+    "XML that is written": ["a list of arrays"],
+    "an element for": ["the schema does not declare"],
+    "a string is made": ["has removed a zero"],
+    "a schema's string": ["a declared string does not find"],
+    "`int()`": ["int() cuts"],
+    "a text cell": ["its sender calls a string"],
+    "SQLite": ["a time of the database"],
+    "a column of a database": ["the clocks change"],
+    "JSON with `indent`": ["an indented message"],
+    "a key of `by`": ["a key without a value"],
+    "`<p><b>": ["a space between two elements"],
+    "`enrich` or `ask`": ["a list only when it repeats"],
+    "a batch of HL7": ["without BTS"],
+    'with `short = "pad"`': ["a short last line"],
+    "a line of totals": ["looks like totals"],
+}
+"""The beginning of each row of the page, with words from the meanings of its notices."""
+
+
+def find_notices(source: Source) -> Iterator[tuple[str, str]]:
+    """The meaning of each notice, with each heading under which it belongs."""
+    if "is_notice=" not in source.text and "is_information=" not in source.text:
+        return
+    meaning = ""
+    nodes = (node for node in ast.walk(ast.parse(source.text)) if isinstance(node, (ast.Assign, ast.Call)))
+    for node in sorted(nodes, key=lambda node: node.lineno):
+        if isinstance(node, ast.Assign):
+            meaning = ast.unparse(node.value) if ast.unparse(node.targets[0]) == "meaning" else meaning
+        elif ast.unparse(node.func).endswith(("note_guess", "_note", "Guess")):
+            given = {keyword.arg: ast.unparse(keyword.value) for keyword in node.keywords}
+            if given.keys() & {"is_notice", "is_information"}:
+                text = meaning if isinstance(node.args[0], ast.Name) else ast.unparse(node.args[0])
+                if given.get("is_information") != "True":
+                    yield text, "Problems"
+                if "is_information" in given:
+                    yield text, "Information"
+
+
+def test_each_notice_is_of_the_kind_that_its_page_says() -> None:
+    notices = {tuple(notice) for found in apply_rule(find_notices, list_sources()).values() for notice in found}
+    listed = set()
+    for section in (ROOT / "docs/reference/errors/W481.md").read_text().split("\n## ")[1:]:
+        heading, *lines = section.splitlines()
+        for row in [line[2:] for line in lines if line.startswith("| ")][2:]:
+            phrases = [phrase for begin, known in CAUSES.items() if row.startswith(begin) for phrase in known]
+            found = {(meaning, heading) for meaning, _ in notices if any(phrase in meaning for phrase in phrases)}
+            assert found, f"CAUSES names no notice for: {row}"
+            listed |= found
+    assert listed == notices
+
+
+def test_each_harmless_difference_exists() -> None:
+    assert DIFFERENCES.keys() >= HARMLESS_DIFFERENCES
