@@ -89,6 +89,7 @@ async def find_correction(store: Store, row: OpenMessage, reader: PartReader, th
         for uid in await store.read(faulty_files.find_by_name, origin, name, now):
             if uid not in uids and await _examine(store, uid, partial(_may_match, sample=sample, name=name)):
                 uids.append(uid)
+        uids = [uid for uid in uids if not await store.read(faulty_files.is_settled, uid)]
     if not (uids := [uid for uid in uids if uid != row.uid]):
         return Correction()
     found = await _choose(store, uids, await thread.run(reader.read_rows), is_returned=bool(returned))

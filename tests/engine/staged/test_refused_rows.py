@@ -93,13 +93,38 @@ async def test_the_correction_of_a_refused_row_repeats_no_other_row(tmp_path, si
         assert await shop.reasons("dead") == []
 
 
+@pytest.mark.slow
 @with_and_without_size
-async def test_a_correction_is_recognised_after_a_discard_and_after_a_second_refusal(tmp_path, size):
+@pytest.mark.parametrize("next_list", [(1, 2, 3, 4), (1, 2, 3, 44)], ids=["same rows", "similar rows"])
+@pytest.mark.parametrize("verb", ["discard", "release"])
+async def test_the_next_list_is_new_once_no_refused_row_waits(tmp_path, size, verb, next_list):
+    async with open_shop(tmp_path, *size) as shop:
+        await shop.load(1, 2, 3, 4, -5)
+        with closing(sqlite3.connect(tmp_path / "shop.db")) as db:
+            db.executescript("DROP TABLE stock; CREATE TABLE stock (sku TEXT, n INTEGER)")
+        await act_on_dead(shop, verb, all=True)
+        await shop.load(*next_list)
+        assert ([n for n in shop.numbers() if n > 0], await shop.reasons("held")) == ([*next_list], [])
+
+
+async def act_on_dead(shop, verb, **selection):
+    request = {"kind": "dead", "actor": "ada", "reason": "discontinued", **selection}
+    await find_endpoint("POST", "/held/{kind}/" + verb).handler(create_control_bus(shop.harness.bus), request)
+    await shop.harness.settled()
+
+
+async def test_a_correction_is_recognised_while_one_of_the_refused_rows_waits(tmp_path):
+    async with open_shop(tmp_path) as shop:
+        await shop.load(1, -2, -3, 4)
+        await act_on_dead(shop, "discard", ids=[(await held_items.found(shop.harness.bus.store, "dead"))[0].id])
+        await shop.load(1, 2, 3, 4)
+        assert shop.numbers() == [1, 2, 3, 4]
+
+
+@with_and_without_size
+async def test_a_correction_is_recognised_after_a_second_refusal(tmp_path, size):
     async with open_shop(tmp_path, *size) as shop:
         await shop.load(1, -2, 3)
-        request = {"kind": "dead", "all": True, "actor": "ada", "reason": "the sender corrects it"}
-        await find_endpoint("POST", "/held/{kind}/discard").handler(create_control_bus(shop.harness.bus), request)
-        assert await shop.reasons("dead") == []
         await shop.load(1, -22, 3)
         await shop.load(1, 2, 3)
         assert shop.numbers() == [1, 2, 3]

@@ -26,6 +26,7 @@ from esb.engine.store.records import StoredDelivery, file_name
 from esb.engine.store.sqlite.selects import select_value
 from esb.engine.store.sqlite.uid_index import ROW_OF_UID
 from esb.engine.store.staged import inherited, unreturned_rows
+from esb.engine.store.staged.corrections import has_pruned_writes, has_written
 from esb.engine.store.staged.part_keys import change_held, supersede_refused
 from esb.engine.store.staged.stages import Progress, SplitFile
 from esb.message.joined_rows import DeliveryRows, name_part
@@ -89,6 +90,8 @@ _ADD_PIECE = """INSERT OR IGNORE INTO ledger (scope, key, message, state, answer
 VALUES (?, ?, ?, 'piece', ?, ?)"""
 _HANDLED = """SELECT id FROM message WHERE id IN (SELECT value FROM json_each(?))
 AND state NOT IN ('quarantined', 'unmatched', 'dropped', 'dead', 'superseded')"""
+_WAITING = """SELECT 1 FROM message WHERE id IN (SELECT value FROM json_each(?))
+AND state IN ('open', 'quarantined', 'unmatched', 'dead') LIMIT 1"""
 _FILE_OF_PART = f"""SELECT part.part, m.id, m.uid, m.route, {inherited.SOURCE} FROM message part
 JOIN message m ON m.id = part.parent WHERE part.id = ? AND m.made = 'source'"""
 _IS_SHARED = f"""SELECT 1 FROM delivery WHERE message = ?1 AND id <> ?2 AND {IS_TO_RECIPIENT} AND state <> 'superseded'
@@ -315,6 +318,18 @@ def _join_pieces(db: sqlite3.Connection, uid: str) -> FaultyFile | None:
     bad = file.bad | dict(sorted((late[_LATE] | late[_SHARED]).items()))
     shared = file.shared.union(late[_SHARED].values())
     return msgspec.structs.replace(file, bad=bad, late=file.late + len(bad) - len(file.bad), shared=shared)
+
+
+def is_settled(db: sqlite3.Connection, uid: str) -> bool:
+    """Whether the only faults of a file were refusals after its split, and none of these rows waits any more. The next
+    file is a new list then, however alike. A row that has made writes waits for the correction that inherits them."""
+    file = _join_pieces(db, uid)
+    if file is None or file.is_cut_off or file.late < len(file.bad):
+        return False
+    rows = [row for row in file.bad.values() if row not in file.handled]
+    if db.execute(_WAITING, (msgspec.json.encode(rows).decode(),)).fetchone():
+        return False
+    return not any(has_written(db, row) or has_pruned_writes(db, row) for row in rows)
 
 
 def has_bad_parts(db: sqlite3.Connection, row: int) -> bool:
