@@ -12,6 +12,7 @@ from esb.admin.changes.approvals import ChangeState
 from esb.admin.changes.file_watcher import watch_files
 from esb.admin.changes.outdated_warning import watch_outdated
 from esb.admin.control_bus import create_control_bus
+from esb.admin.held.outdated_watch import watch_held
 from esb.admin.monitoring.backlog_trend import BacklogTrend
 from esb.admin.monitoring.lag_meter import SourceLags
 from esb.admin.monitoring.scheduled_probes import ProbeResults, run_probes
@@ -34,6 +35,7 @@ async def open_parts(bus: Bus) -> AsyncIterator[None]:
         bus.on_start.append(partial(begin, bus))
         bus.background["probes"] = partial(run_probes, bus)
         bus.background["outdated deliveries"] = partial(watch_outdated, create_control_bus(bus))
+        bus.background["outdated held items"] = partial(watch_held, bus)
         if workers.own_folder is None and bus.config.bus.reload == "watch":
             bus.background["configuration file watcher"] = partial(
                 watch_files, lambda: bus.config, partial(reload, bus)

@@ -140,6 +140,7 @@ class GroupJson(Contacts):
     rule: str
     answer: NotRequired[str]
     kind: NotRequired[Identity[str]]
+    outdated: NotRequired[int]  # an older node gives none
 
 
 class HeldItemJson(Contacts):
@@ -156,6 +157,7 @@ class HeldItemJson(Contacts):
     group: str
     answer: NotRequired[str]
     rows: NotRequired[str]  # an older node gives none
+    outdated: NotRequired[bool]
 
 
 class DeadLetterJson(HeldItemJson):
@@ -212,6 +214,7 @@ def group_json(item: dead_letter_queries.DeadLetterGroup, redactor: TextRedactor
         "last": format_time(item.last),
         "example": item.example,
         "rule": item.rule,
+        "outdated": item.outdated,
     }
 
 
@@ -230,6 +233,7 @@ def dead_letter_json(item: dead_letter_queries.DeadLetter, redactor: TextRedacto
         "edited": item.edited,
         "group": item.fingerprint,
         "rows": item.part,
+        "outdated": item.is_outdated,
     }
 
 

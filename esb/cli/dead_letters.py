@@ -224,7 +224,13 @@ def _with_answer(item: GroupJson | HeldItemJson) -> Mapping[str, object]:
     """The item with its place in a split message and the response of the target as parts of its reason."""
     is_missing = item.get("answer") and not has_words(item["reason"])
     reason = f"{item['reason']}: {item['answer']}" if is_missing else item["reason"]
-    return {**item, "reason": with_place(reason, str(item.get("rows", "")))}
+    return {**item, "reason": _note_outdated(item) + with_place(reason, str(item.get("rows", "")))}
+
+
+def _note_outdated(item: GroupJson | HeldItemJson) -> str:
+    """The words before the reason of an outdated item, or of a group with some."""
+    count = item.get("outdated", 0)
+    return "" if not count else "(outdated) " if count == item.get("count", 1) else f"({count} outdated) "
 
 
 def _quote_group(item: Mapping[str, object]) -> str:
@@ -269,7 +275,8 @@ def _print_dead_letters(letters: Sequence[HeldDetails]) -> None:
 
 def _print_dead_letter(item: HeldDetails) -> None:
     """All details of one item."""
-    print_line(f"{item['id']}  {item['route']}  {item['state']}  {with_place(item['reason'], item.get('rows', ''))}")
+    reason = _note_outdated(item) + with_place(item["reason"], item.get("rows", ""))
+    print_line(f"{item['id']}  {item['route']}  {item['state']}  {reason}")
     config_hash, group = item["table"][:12], printable(_quote_group(item))
     print_line(f"accepted {item['accepted']}, {item['size']} bytes, configuration {config_hash}, group {group}")
     place = f" at {item['place']}" if item["place"] else ""

@@ -71,7 +71,7 @@ def next_command(response: BusStatus) -> str:
     ]
     failing = ["esb waiting"] if any(item["failing"] for item in targets) else []
     unbalanced = [] if response.get("totals_balance", True) else ["esb account"]
-    held = [f"esb {kind} list" for kind in QUEUES if any(item.get(kind) for item in [*targets, *response["held"]])]
+    held = [f"esb {kind} list" for kind in QUEUES if any(item.held == kind for item in find_incidents(response))]
     own = [item["command"] for item in response["problems"] if "command" in item]
     alerts = [item["command"] for item in response.get("alerts", ())]
     commands = [*halted, *failing, *unbalanced, *held, *own, *alerts, "esb messages"]

@@ -12,7 +12,7 @@ from esb.admin.api.merge_rules import gaps_of
 if TYPE_CHECKING:
     from esb.admin.messages.waiting_reasons import HaltJson
     from esb.admin.monitoring.part_status import RouteStatus, TargetStatus
-    from esb.admin.monitoring.status import BusStatus
+    from esb.admin.monitoring.status import BusStatus, HeldCounts
     from esb.admin.serializers import ProblemJson
 
 
@@ -98,6 +98,11 @@ def describe_members(problem: ProblemJson) -> str:
     """The workers or nodes that have a problem; "" for a single bus. A count in its reason is not their total."""
     members = problem.get("at", "")
     return f"at {'each of ' if ', ' in members else ''}{members}" if members else ""
+
+
+def count_needing_person(counts: HeldCounts | TargetStatus, queue: str) -> int:
+    """The held items of a route or a target in this queue, without the outdated ones."""
+    return max(cast(int, counts.get(queue, 0)) - counts.get("outdated", {}).get(queue, 0), 0)
 
 
 def halt_kind(target: TargetStatus) -> str:
@@ -212,7 +217,7 @@ def _of_target(target: TargetStatus, problems: Sequence[ProblemJson]) -> Iterato
         line = f"{component} {what}: {error}{retrying}"
         yield Incident(severity, component, f"Target {name} {what}", error, f"esb waiting --target {name}", line=line)
     for kind, words in (("dead", "dead letters"), ("parked", "parked deliveries")):
-        if count := target.get(kind):
+        if count := count_needing_person(target, kind):
             what, command = f"has {words}: {count}", f"esb {kind} list --target {name}"
             yield Incident(
                 "attention", component, f"Target {name} {what}", command=command, line=f"{component} {what}", held=kind
@@ -235,7 +240,7 @@ def _of_routes(status: BusStatus) -> Iterator[Incident]:
     for held in status.get("held", ()):
         name = held["name"]
         for kind, (on_page, in_terminal) in _HELD_WORDS.items():
-            if count := held.get(kind):
+            if count := count_needing_person(held, kind):
                 yield Incident(
                     "attention",
                     f"route.{name}",

@@ -117,6 +117,7 @@ class TargetStatus(TargetCounts, TargetFailures, WaitingRows):
     halt: HaltJson | None
     pace: PaceJson | None
     in_turn: NotRequired[int]
+    outdated: NotRequired[dict[str, int]]
 
 
 class StoredFigures(Struct, frozen=True):

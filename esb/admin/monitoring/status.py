@@ -109,6 +109,7 @@ class HeldCounts(TypedDict):
     dead: NotRequired[int]
     parked: NotRequired[int]
     quarantine: NotRequired[int]
+    outdated: NotRequired[dict[str, int]]
 
 
 class IncidentJson(TypedDict):
@@ -205,10 +206,28 @@ async def read_status(control: ControlBus, request: NoParameters) -> BusStatus:
         "compared": [],
         "held": await _count_held(control),
     }
+    _add_outdated(status, await control.query(dead_letter_queries.count_outdated))
     for part in call_hook(esb_status):
         status.update(cast(BusStatus, await part.fields(control)))
         status["drafts"] += await part.drafts(control)
     return status
+
+
+def _add_outdated(status: BusStatus, outdated: dict[str, dict[str, int]]) -> None:
+    """Says how many of the held items of each route and target need no person."""
+    entries: dict[str, HeldCounts | TargetStatus] = {f"route.{item['name']}": item for item in status["held"]}
+    entries.update({f"target.{item['name']}": item for item in status["targets"]})
+    for component in sorted(entries.keys() & outdated.keys()):
+        entries[component]["outdated"] = outdated[component]
+        scope, _, name = component.partition(".")
+        status["information"].append(
+            {
+                "component": component,
+                "title": f"{scope.capitalize()} {name} has outdated held items",
+                "reason": "newer values have been delivered, so you can discard them",
+                "command": f"esb held list --{scope} {name}",
+            }
+        )
 
 
 async def _count_held(control: ControlBus) -> list[HeldCounts]:

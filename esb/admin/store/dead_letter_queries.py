@@ -8,10 +8,19 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Literal
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from esb.admin.store.failed_calls import FailedCall, read_failed_calls
 from esb.admin.store.message_keys import read_messages
-from esb.admin.store.message_queries import IN_ROUTES, QUEUE_STATES, HeldKind, HeldQueue, find_delivery, nest_counts
+from esb.admin.store.message_queries import (
+    IN_ROUTES,
+    QUEUE_OF_STATE,
+    QUEUE_STATES,
+    HeldKind,
+    HeldQueue,
+    find_delivery,
+    nest_counts,
+)
 from esb.config.contracts.waivers import broken_rules
 from esb.engine.store.encryption.sealing import index_of
 from esb.engine.store.encryption.statements import opened
@@ -26,6 +35,7 @@ from esb.engine.store.journeys import (
     read_attempts,
     read_journey,
 )
+from esb.engine.store.outbox.outdated_marks import OUTDATED, is_marked, without_mark
 from esb.engine.store.outbox.rows import ENDED_IN_PLANNING, IS_HELD, Row, marking_damage, read_params, unpack_values
 from esb.engine.store.reader import as_of_one_moment
 from esb.engine.store.sqlite import body_table
@@ -65,7 +75,7 @@ class Selection(Struct, frozen=True, kw_only=True):
 
 class DeadLetterGroup(Struct, frozen=True, kw_only=True):
     """Dead letters with one reason: how many, since when, and the newest as an example. `rule` is the contract rule
-    that they broke."""
+    that they broke. `outdated` of them need no person, and are the example only if all are."""
 
     fingerprint: str
     kind: Kind
@@ -78,6 +88,7 @@ class DeadLetterGroup(Struct, frozen=True, kw_only=True):
     last: float
     example: str
     rule: str = ""
+    outdated: int = 0
 
 
 class DeadLetter(Struct, frozen=True, kw_only=True):
@@ -102,6 +113,7 @@ class DeadLetter(Struct, frozen=True, kw_only=True):
     cause: Cause = ""
     part: str = ""
     """The place of a part in the split message, such as `line 5`."""
+    is_outdated: bool = False
 
 
 class DeadLetterBody(Struct, frozen=True):
@@ -136,8 +148,8 @@ class DeadLetterRecord(Struct, frozen=True, kw_only=True):
 
 
 _NAMES = {
-    "d": f"m.route || '/' || d.target || '/' || coalesce({opened('d.fingerprint')}, '')",
-    "m": f"m.route || '/' || coalesce({opened('m.fingerprint')}, '')",
+    "d": f"m.route || '/' || d.target || '/' || {without_mark('d.fingerprint')}",
+    "m": f"m.route || '/' || {without_mark('m.fingerprint')}",
 }
 """The names of groups: similar errors within a route, and for deliveries at one target."""
 # The first terms repeat the condition of the index: SQLite does not see by itself that it covers one state.
@@ -146,11 +158,13 @@ WHERE d.state IN ('dead', 'parked') AND d.state = :state"""
 _HELD_MESSAGES = f"WHERE {IS_HELD} AND m.state = :state AND m.{ENDED_IN_PLANNING}"
 _OF_DELIVERY = Columns(f"""d.id, m.uid, d.target, d.nr, d.round, m.route, d.state, d.error,
 {_NAMES["d"]} AS group_name, m.accepted_at, d.ended_at, d.attempts, d.crashes, d.size,
-d.edited IS NOT NULL AS is_edited, {DELIVERY_CAUSE} AS cause, m.made, m.part, m.trace""")
+d.edited IS NOT NULL AS is_edited, {DELIVERY_CAUSE} AS cause, m.made, m.part, m.trace,
+{is_marked("d.fingerprint")} AS is_outdated""")
 _DELIVERY = f"SELECT {_OF_DELIVERY}"
 _OF_MESSAGE = Columns(f"""m.id, m.uid, m.route, m.state, m.reason, {_NAMES["m"]} AS group_name, m.accepted_at,
 m.closed_at, coalesce(b.size, 0) AS size, m.edited IS NOT NULL AS is_edited,
-m.state = 'dead' AND NOT m.{ENDED_IN_PLANNING} AS by_delivery, {MESSAGE_CAUSE} AS cause, m.made, m.part, m.trace""")
+m.state = 'dead' AND NOT m.{ENDED_IN_PLANNING} AS by_delivery, {MESSAGE_CAUSE} AS cause, m.made, m.part, m.trace,
+{is_marked("m.fingerprint")} AS is_outdated""")
 _MESSAGE = f"SELECT {_OF_MESSAGE}"
 _DELIVERIES = f"{_DELIVERY} {_HELD_DELIVERIES}"
 _MESSAGES = f"""{_MESSAGE} FROM message m INDEXED BY message_held LEFT JOIN body b ON b.id = m.body {_HELD_MESSAGES}"""
@@ -164,13 +178,17 @@ _TERMS = {
     "until": "m.accepted_at < :until",
 }
 _DELIVERY_GROUPS = f"""SELECT {_NAMES["d"]}, m.route, d.target, d.state, max({opened("d.error")}), count(*),
-min(m.accepted_at), max(m.accepted_at), max(d.id) {_HELD_DELIVERIES}"""
+min(m.accepted_at), max(m.accepted_at), max(d.id), sum({is_marked("d.fingerprint")})
+{_HELD_DELIVERIES}"""
 _MESSAGE_GROUPS = f"""SELECT {_NAMES["m"]}, m.route, '', m.state, max({opened("m.reason")}), count(*),
-min(m.accepted_at), max(m.accepted_at), max(m.id) FROM message m INDEXED BY message_held {_HELD_MESSAGES}"""
+min(m.accepted_at), max(m.accepted_at), max(m.id), sum({is_marked("m.fingerprint")})
+FROM message m INDEXED BY message_held {_HELD_MESSAGES}"""
 
 _WITHOUT_TARGET = f"""SELECT target, sum({DELIVERY_CAUSE} = 'no-target'), count(*)
 FROM delivery d INDEXED BY delivery_held WHERE state IN ('dead', 'parked') AND state = 'parked' GROUP BY target"""
 _HELD_BY_ROUTE = "SELECT route, sum(n) FROM held_group WHERE state = :state AND target = '' GROUP BY route"
+_OUTDATED = f"""SELECT iif(target = '', 'route.' || route, 'target.' || target), state, sum(n) FROM held_group
+WHERE {is_marked("fingerprint")} GROUP BY 1, 2"""
 _COUNTED_GROUPS = """SELECT state, route, target, fingerprint, n FROM held_group
 WHERE state IN (?, ?) AND route = coalesce(?, route) AND target = coalesce(?, target)"""
 _GROUP_END = """SELECT accepted_at, id FROM held WHERE state = ? AND route = ? AND target = ? AND fingerprint = ?
@@ -192,6 +210,11 @@ def count_held_messages(db: sqlite3.Connection) -> dict[str, dict[HeldQueue, int
     )
 
 
+def count_outdated(db: sqlite3.Connection) -> dict[str, dict[str, int]]:
+    """How many items in each queue are outdated: messages by `route.NAME`, and deliveries by `target.NAME`."""
+    return nest_counts((name, QUEUE_OF_STATE[state], count) for name, state, count in db.execute(_OUTDATED))
+
+
 def _list_queues(kind: HeldKind) -> list[HeldQueue]:
     return [box for box in QUEUE_STATES if kind in (box, "held")]
 
@@ -206,18 +229,31 @@ def group_dead_letters(db: sqlite3.Connection, kind: HeldKind, which: Selection 
 
 def _read_counted_groups(db: sqlite3.Connection, box: HeldQueue, which: Selection) -> list[DeadLetterGroup]:
     """The groups from their kept counts: the cost does not depend on their sizes."""
-    found: list[DeadLetterGroup] = []
+    found: dict[str, DeadLetterGroup] = {}
     groups = db.execute(_COUNTED_GROUPS, (*QUEUE_STATES[box], which.route, which.target)).fetchall()
     for state, route, target, mark, count in groups:
-        name = f"{route}/{target}/{mark}" if target else f"{route}/{mark}"
+        plain = mark.removeprefix(OUTDATED)
+        name = f"{route}/{target}/{plain}" if target else f"{route}/{plain}"
         if which.fingerprint in (None, name) and which.has_route(route):
             key = (state, route, target, index_of(db, mark))
             (first, _), (last, row) = (db.execute(_GROUP_END.format(way), key).fetchone() for way in ("ASC", "DESC"))
             query = "SELECT error FROM delivery WHERE id = ?" if target else "SELECT reason FROM message WHERE id = ?"
             (reason,) = db.execute(query, (row,)).fetchone()
-            group = (name, route, target, state, reason, count, first, last, row)
-            found.append(_group(db, "delivery" if target else "message", group))
-    return found
+            cells = (name, route, target, state, reason, count, first, last, row, 0 if plain == mark else count)
+            group = _group(db, "delivery" if target else "message", cells)
+            found[name] = _join_groups(found[name], group) if name in found else group
+    return list(found.values())
+
+
+def _join_groups(one: DeadLetterGroup, other: DeadLetterGroup) -> DeadLetterGroup:
+    """The outdated items of a group have a count of their own in the store."""
+    return replace(
+        other if one.outdated else one,
+        count=one.count + other.count,
+        outdated=one.outdated + other.outdated,
+        first=min(one.first, other.first),
+        last=max(one.last, other.last),
+    )
 
 
 def _count_groups(db: sqlite3.Connection, box: HeldQueue, which: Selection) -> list[DeadLetterGroup]:
@@ -253,7 +289,7 @@ def _terms(which: Selection, row: str, state: str) -> tuple[str, dict[str, Any]]
 
 
 def _group(db: sqlite3.Connection, kind: Kind, row: Row) -> DeadLetterGroup:
-    fingerprint, route, target, state, reason, count, first, last, newest = row
+    fingerprint, route, target, state, reason, count, first, last, newest, outdated = row
     if kind == "delivery":
         name = "SELECT m.uid, d.target, d.nr, d.round FROM delivery d JOIN message m ON m.id = d.message WHERE d.id = ?"
         example = delivery_id(*db.execute(name, (newest,)).fetchone())
@@ -273,6 +309,7 @@ def _group(db: sqlite3.Connection, kind: Kind, row: Row) -> DeadLetterGroup:
         last=last,
         example=example,
         rule=rules[0] if rules else "",
+        outdated=outdated,
     )
 
 
@@ -353,6 +390,7 @@ def _delivery_letter(cells: Row) -> DeadLetter:
         size=row.size,
         edited=bool(row.is_edited),
         cause=row.cause,
+        is_outdated=bool(row.is_outdated),
         part=name_part(row.part, row.trace) if row.made == "part" else "",
     )
 
@@ -377,6 +415,7 @@ def _message_letter(cells: Row) -> DeadLetter:
         edited=bool(row.is_edited),
         by_delivery=bool(row.by_delivery),
         cause=row.cause,
+        is_outdated=bool(row.is_outdated),
         part=name_part(row.part, row.trace) if row.made == "part" else "",
     )
 

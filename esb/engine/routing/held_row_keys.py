@@ -54,20 +54,30 @@ def _fields_read_by(entries: Sequence[MapEntry]) -> set[str] | None:
 def _read_for(route: RouteSpec, fields: Collection[str] | None) -> StepSpec | None:
     """The read before the split with the `types` of only these fields; None if it has no others."""
     before = steps_before_split(route)
-    if fields is None or not is_streamed(route) or not hasattr(options := before[-1].options, "types"):
+    if fields is None or not is_streamed(route):
         return None
     above = f"{route.do[len(before)].main_value}.".removeprefix("body.")
 
+    def is_needed(path: str) -> bool:
+        return any(f".{name.lower()}." in f".{path.removeprefix(above)}.".lower() for name in fields)
+
+    read = with_fewer_types(before[-1], is_needed)
+    return None if read.options == before[-1].options else read
+
+
+def with_fewer_types(read: StepSpec, is_needed: Callable[[str], bool]) -> StepSpec:
+    """A read with the `types` of only the needed paths."""
+    if not hasattr(options := read.options, "types"):
+        return read
+
     def needed(types: Mapping[str, str]) -> dict[str, str]:
-        paths = {path: f".{path.removeprefix(above)}.".lower() for path in types}
-        return {path: types[path] for path in types if any(f".{name.lower()}." in paths[path] for name in fields)}
+        return {path: types[path] for path in types if is_needed(path)}
 
     # In a padded row the wrong value may be the sign of a missing cell, which has shifted the key too.
     of_codec = {
         name: needed(it) if name == "types" else it for name, it in options.codec_options.items() if name != "short"
     }
-    fewer = replace(options, types=needed(options.types), codec_options=of_codec)
-    return None if fewer == options else replace(before[-1], options=fewer)
+    return replace(read, options=replace(options, types=needed(options.types), codec_options=of_codec))
 
 
 def _changing_steps(route: RouteSpec, target: TargetSpec) -> list[list[StepSpec]]:

@@ -23,11 +23,11 @@ def compile_overwrite_key(key: OverwrittenKey, environment: Environment) -> Find
     if callable(key):
         of_body = key if is_shipped_file(getattr(key, "__module__", "")) else loop_bound(key)
         return lambda values, body: None if (found := of_body(body)) is None else f"={found}"
-    names = [name for template in key for name in _names_of_values(template, environment)]
+    names = [name for template in key for name in names_of_values(template, environment)]
     return lambda values, body: "=" + "/".join([key_of(values.get(name, "")) for name in names]).casefold()
 
 
-def _names_of_values(template: Template, environment: Environment) -> Iterator[str]:
+def names_of_values(template: Template, environment: Environment) -> Iterator[str]:
     """The query of a URL counts only if its path is constant: it may have a version or a time."""
     quote, has_value = QUOTING[type(template)], False
     for segment in environment.compile_template(template).segments:

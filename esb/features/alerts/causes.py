@@ -25,8 +25,9 @@ class HeldCause(CauseNames):
 
 
 def read_causes(db: sqlite3.Connection, mask: Mask) -> list[HeldCause]:
-    """The newest causes of each route and target."""
+    """The newest causes of each route and target, without outdated items."""
     groups = [(kind, group) for kind, queue in HELD_QUEUES for group in group_dead_letters(db, queue)]
+    groups = [(kind, group) for kind, group in groups if group.count > group.outdated]
     found: list[HeldCause] = []
     counts = Counter[str]()
     for kind, group in sorted(groups, key=lambda item: -item[1].last):
@@ -39,7 +40,7 @@ def read_causes(db: sqlite3.Connection, mask: Mask) -> list[HeldCause]:
                     "id": hashlib.sha256(f"{kind} {group.fingerprint}".encode(errors="replace")).hexdigest()[:12],
                     "subject": subject,
                     "condition": kind,
-                    "count": group.count,
+                    "count": group.count - group.outdated,
                     "last": format_time(group.last),
                 }
             )

@@ -7,12 +7,12 @@ from collections.abc import Iterator, Mapping, Sequence
 from datetime import datetime, tzinfo
 from math import inf
 from statistics import median
-from typing import Any, Final, cast
+from typing import Any, Final
 
 from msgspec import Struct
 
 from esb.admin.messages.waiting_reasons import code_title
-from esb.admin.monitoring.incidents import halt_kind, is_paused_on_purpose, list_incidents
+from esb.admin.monitoring.incidents import count_needing_person, halt_kind, is_paused_on_purpose, list_incidents
 from esb.admin.monitoring.part_status import RouteStatus, TargetStatus
 from esb.admin.monitoring.status import BusStatus, HeldCounts
 from esb.config.head import bus_time_zone
@@ -205,7 +205,7 @@ def _check_age(spec: AlertSpec, target: TargetStatus, seen: Observation) -> Iter
 
 def _check_held(spec: AlertSpec, scope: str, counts: HeldCounts | TargetStatus, seen: Observation) -> Iterator[Result]:
     name, subject = counts["name"], f"{scope}.{counts['name']}"
-    held = {word: cast(int, counts.get(word, 0)) for _, word in HELD_QUEUES}
+    held = {word: count_needing_person(counts, word) for _, word in HELD_QUEUES}
     total = sum(held.values())
     for kind, word in HELD_QUEUES:
         limit, count = getattr(spec, kind), held[word]

@@ -27,7 +27,8 @@ async def read_refusals(members: Members, incident: AlertIncident) -> list[str]:
     for queue in (queue for kind, queue in HELD_QUEUES if kind in kinds):
         with suppress(EsbError):
             _, held = await members.ask_all(find_endpoint("GET", "/held/{kind}"), {"kind": queue, scope: name})
-            largest = sorted(held.get("groups", ()), key=lambda item: -item["count"])[:MAX_GROUPS]
+            current = [item for item in held.get("groups", ()) if item["count"] > item.get("outdated", 0)]
+            largest = sorted(current, key=lambda item: -item["count"])[:MAX_GROUPS]
             groups += [item for item in largest if item["target"] or await _is_refused(members, queue, item["example"])]
     groups.sort(key=lambda item: -item["count"])
     return [one_line(item["reason"], MAX_REASON_CHARS) for item in groups[:MAX_REASONS]]

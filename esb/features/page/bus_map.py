@@ -18,6 +18,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.admin.monitoring.traffic import SOURCE_SEPARATOR, Ending, GraphJson
+from esb.admin.store.message_queries import QUEUE_STATES
 from esb.config.tools.graph import RouteLinks, System
 from esb.features.page.figures import Overview, Row, State, filter_rows
 from esb.features.page.formats import format_count, format_number, format_percent
@@ -132,7 +133,7 @@ def _describe(row: Row, waiting: int) -> str:
     rates = row.rates
     parts = [f"{format_number(rates.per_minute)}/min"]
     parts += [f"{format_number(waiting)} waiting"] if waiting else []
-    parts += [f"{format_number(held)} held"] if (held := sum(row.held.values())) else []
+    parts += [f"{format_number(held)} held"] if (held := sum(row.held.get(kind, 0) for kind in QUEUE_STATES)) else []
     parts += [f"{format_percent(share)} errors"] if (share := rates.error_rate) else []
     return " · ".join(parts[:2])
 

@@ -149,12 +149,14 @@ def _find_states(problems: Sequence[Problem]) -> dict[str, State]:
 
 
 def _count_held(held: Mapping[str, Sequence[GroupJson]]) -> dict[str, Counter[str]]:
-    """The held items of each component by kind; "" stands for the whole bus."""
+    """The held items of each component by kind, and as `outdated KIND`; "" stands for the whole bus."""
     counts: dict[str, Counter[str]] = {}
     for kind, groups in held.items():
         for group in groups:
             for component in ("", f"route.{group['route']}", f"target.{group['target']}"):
                 counts.setdefault(component, Counter())[kind] += group["count"]
+                if outdated := group.get("outdated"):
+                    counts[component][f"outdated {kind}"] += outdated
     return counts
 
 

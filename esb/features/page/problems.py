@@ -119,7 +119,8 @@ def _groups_by_component(held: Mapping[str, Sequence[GroupJson]]) -> dict[tuple[
     for kind, groups in held.items():
         for group in groups:
             component = f"target.{group['target']}" if group["target"] else f"route.{group['route']}"
-            found.setdefault((kind, component), []).append(group)
+            if count := group["count"] - group.get("outdated", 0):
+                found.setdefault((kind, component), []).append({**group, "count": count})
     return found
 
 

@@ -124,7 +124,7 @@ class NewerValues:
         """The outdated ones among these deliveries. One that has kept its place in its line is before the newer
         values, unless it has only just got that place (`are_new`). `new_keys` has the keys that a replay gives them."""
         found = list(map(_CELLS.read, db.execute(_OLD, (json.dumps(rows), json.dumps(self.targets), are_new))))
-        age_of, outdated = _age_reader(db), dict[int, Outdated]()
+        age_of, outdated = age_reader(db), dict[int, Outdated]()
         values = {item.id: self._read_values(db, item, age_of, new_keys.get(item.id)) for item in found}
         # New deliveries are judged in their order: a newer value behind them in the line is no obstacle.
         self._seen.update(values if are_new else ())
@@ -141,7 +141,7 @@ class NewerValues:
     ) -> list[Outdated]:
         """The outdated ones among held messages. `plans` has, by the row of each, its id and the target, key and body
         of each delivery that it would get."""
-        age_of, values = _age_reader(db), dict[str, list[Value]]()
+        age_of, values = age_reader(db), dict[str, list[Value]]()
         for row, (uid, outputs) in plans.items():
             age = (*age_of(row), sys.maxsize)  # its own parts are not newer
             values[uid] = [
@@ -154,7 +154,7 @@ class NewerValues:
 
     def has_later(self, db: sqlite3.Connection, message: int) -> bool:
         """Whether a target that overwrites has a value that came in after this message."""
-        values = [Value(target, ANY_KEY, (*_age_reader(db)(message), sys.maxsize)) for target in self.targets]
+        values = [Value(target, ANY_KEY, (*age_reader(db)(message), sys.maxsize)) for target in self.targets]
         self._read_later(db, values)
         return self._judge(db, "", values, True) is not None
 
@@ -186,7 +186,7 @@ class NewerValues:
         """Reads the deliveries that may be newer than these values."""
         if not values:
             return
-        since, keys, age_of = min(value.age[0] for value in values), {value.key for value in values}, _age_reader(db)
+        since, keys, age_of = min(value.age[0] for value in values), {value.key for value in values}, age_reader(db)
         since = max(since, select_value(db, _LAST_MESSAGE) - self._depth)
         if not self._keys:
             self._keys = keys
@@ -248,16 +248,20 @@ class NewerValues:
         """The key of each row in a body that shares its line with all other bodies of many rows."""
         if (key_of := self._row_keys.get(target)) is None:
             return [ANY_KEY]
-        try:
-            rows = list(map(bytes, _decode_rows(body)))
-        except (ValueError, RecursionError):
-            rows = [body]
-        return [_NO_KEY if (key := key_of(row)) is None else f"={key}" for row in rows]
+        return [_NO_KEY if (key := key_of(row)) is None else f"={key}" for row in split_rows(body)]
+
+
+def split_rows(body: bytes) -> list[bytes]:
+    """The items of a JSON list. Any other body is one row."""
+    try:
+        return list(map(bytes, _decode_rows(body)))
+    except (ValueError, RecursionError):
+        return [body]
 
 
 def sort_by_age(db: sqlite3.Connection, rows: Sequence[int]) -> list[int]:
     """These deliveries, the oldest value first."""
-    age_of, found = _age_reader(db), map(_CELLS.read, db.execute(f"{_FROM} WHERE d.id {_LISTED}", (json.dumps(rows),)))
+    age_of, found = age_reader(db), map(_CELLS.read, db.execute(f"{_FROM} WHERE d.id {_LISTED}", (json.dumps(rows),)))
     return [it.id for it in sorted(found, key=lambda it: (_age(age_of, it.message, it.parent, it.part), it.id))]
 
 
@@ -269,7 +273,9 @@ def _age(age_of: Callable[[int], Age], row: int, parent: int | None, part: int |
     return (row,) if parent is None else age_of(parent) if part is None else (*age_of(parent), part)
 
 
-def _age_reader(db: sqlite3.Connection) -> Callable[[int], Age]:
+def age_reader(db: sqlite3.Connection) -> Callable[[int], Age]:
+    """A function that gives the age of a message by its row."""
+
     @cache
     def age_of(row: int) -> Age:
         found = db.execute("SELECT parent, part FROM message WHERE id = ?", (row,)).fetchone()

@@ -19,6 +19,7 @@ from esb.engine.store.journeys import delivery_id
 from esb.engine.store.outbox import ordering, transitions
 from esb.engine.store.outbox.facts import is_request
 from esb.engine.store.outbox.newer_values import NewerValues
+from esb.engine.store.outbox.outdated_marks import set_mark
 from esb.engine.store.outbox.rows import (
     ENDED_IN_PLANNING,
     HELD_STATES,
@@ -302,6 +303,7 @@ def _edit_delivery(transaction: Transaction, item: Edit, act: OperatorAction) ->
     if has_joined_rows(read_params(found.params).values):
         raise StoreError(f"{found.id} has many rows; release it, and edit those that the target refuses")
     transitions.replace_body(transaction, item.row, add_edit(transaction, item.body), item.body.size)
+    set_mark(transaction.db, item.row, is_message=False, is_outdated=False)  # it may have another key now
     delete_edit(transaction, found.edited, found.message)
     log_action(transaction, act, f"delivery {found.id}")
     return found.id
@@ -312,6 +314,7 @@ def _edit_message(transaction: Transaction, item: Edit, act: OperatorAction) -> 
     if found is None or found.state not in HELD_STATES:
         raise StoreError(f"message {item.row} is neither parked nor quarantined, so it cannot be edited")
     correct_message(transaction, item.row, item.body)
+    set_mark(transaction.db, item.row, is_message=True, is_outdated=False)
     log_action(transaction, act, f"message {found.uid}")
     return str(found.uid)
 

@@ -1,0 +1,34 @@
+"""The mark of a held item whose targets have all got a newer value.
+
+It stands before the item's fingerprint. So the kept counts know it, it outlives the newer delivery, and a release or
+another failure removes it."""
+
+from __future__ import annotations
+
+import sqlite3
+from typing import Final
+
+from esb.engine.store.encryption.statements import opened
+from esb.engine.store.sqlite.selects import select_value
+
+OUTDATED: Final = "\t"
+"""No fingerprint begins with white space, so no reason can imitate it."""
+
+
+def is_marked(column: str) -> str:
+    """SQL that is true if this fingerprint has the mark."""
+    return f"unicode({opened(column)}) IS {ord(OUTDATED)}"
+
+
+def without_mark(column: str) -> str:
+    """SQL for the plain fingerprint."""
+    return f"ltrim(coalesce({opened(column)}, ''), char({ord(OUTDATED)}))"
+
+
+def set_mark(db: sqlite3.Connection, row: int, *, is_message: bool, is_outdated: bool) -> None:
+    """Marks a held item, or removes its mark."""
+    table = "message" if is_message else "delivery"
+    before = select_value(db, f"SELECT fingerprint FROM {table} WHERE id = ?", (row,)) or ""
+    if before.startswith(OUTDATED) != is_outdated:
+        after = OUTDATED + before if is_outdated else before.removeprefix(OUTDATED)
+        db.execute(f"UPDATE {table} SET fingerprint = ? WHERE id = ?", (after, row))

@@ -1,0 +1,222 @@
+"""A held item is no problem once all its targets have got a newer value, and only then."""
+
+import sqlite3
+from contextlib import asynccontextmanager, closing
+
+import pytest
+from support import held_items
+from support.encryption import encrypting
+
+from esb.admin.control_bus import create_control_bus
+from esb.admin.endpoints import find_endpoint
+from esb.admin.held.dead_letter_commands import list_held, release_held
+from esb.admin.held.outdated_watch import OutdatedWatch
+from esb.admin.monitoring.incidents import find_incidents
+from esb.admin.monitoring.status import read_status
+from esb.engine.store.journal_chain import OperatorAction
+from esb.features.alerts.causes import read_causes
+from esb.message.masking import Mask
+from esb.testing.harness import open_harness
+
+pytestmark = pytest.mark.slow
+
+SQL = 'sql = "sqlite:///shop.db"\ntable = "prices"\nupsert = "sku"'
+STEPS = '{ read = "csv" }, { split = "rows" }, { map = "row" }, { write = "json" }'
+CONFIG = f"""esb = 2
+[bus]
+[defaults]
+owner = "tests@example.org"
+[target.db]
+{SQL}
+[target.log]
+memory = "log"
+[target.shop]
+http = "PUT http://127.0.0.1:9/p/{{body.sku}}"
+[map.row]
+sku = 'body.sku'
+n = 'int(body.n)'
+[route.r]
+from = {{ memory = "r" }}
+do = [{STEPS}]
+to = ["db"]
+"""
+TABLES = """CREATE TABLE prices (sku TEXT PRIMARY KEY, n INTEGER CHECK (n >= 0));
+CREATE TABLE tiers (sku TEXT REFERENCES prices (sku), n INTEGER CHECK (n >= 0))"""
+UPSERT = 'upsert = "sku"'
+SIZE = ('"rows"', '"rows", size = 50')
+EQUAL = (UPSERT, UPSERT + '\nreplace = "all"')
+WHOLE = (UPSERT, 'replace = "all"')
+PUT = ('["db"]', '["shop"]')
+BY_KEY = {
+    "upsert": [],
+    "size": [SIZE],
+    "own order": [(UPSERT, UPSERT + '\norder_by = "all"\nwhen_stuck = "skip"')],
+    "no order": [(UPSERT, UPSERT + '\norder_by = "none"')],
+    "scopes": [(UPSERT, 'replace = ["sku"]')],
+    "equal scopes": [(UPSERT, UPSERT + '\nreplace = ["sku"]')],
+    "types": [('"csv"', '"csv", types = { n = "int" }')],
+    "set": [('{ map = "row" }', '{ set = { "body.n" = "int(body.n)" } }')],
+    "filter": [("{ write", '{ keep = "body.n != 0", reason = "free" }, { write')],
+    "case": [('to = ["db"]', 'cases = [{ name = "priced", when = "body.n > 0", to = ["db"] }]')],
+    "other route": [('to = ["db"]', 'to = ["route:s"]\n[route.s]\nfrom = { route = true }\nto = ["db"]')],
+    "one list": [
+        ('{ split = "rows" }, { map = "row" }', '{ map = "row", each = "body.rows" }'),
+        ("'body.", "'item."),
+        ("(body.", "(item."),
+    ],
+    "lines": [
+        (UPSERT, UPSERT + '\nlines = { tiers = "tiers.sku" }'),
+        ("n = 'int(body.n)'", "tiers = '[{\"n\": int(body.n)}]'"),
+    ],
+}
+
+
+class Shop:
+    def __init__(self, harness):
+        self.harness, self.control, self.watch = harness, create_control_bus(harness.bus), OutdatedWatch(harness.bus)
+
+    async def load(self, rows, name="a.csv"):
+        """Returns whether a held item needs a person afterwards."""
+        body = rows if isinstance(rows, bytes) else "\n".join(["sku,n", *rows.split(), ""])
+        await self.harness.send("r", body, about={"name": name, "path": f"in/{name}", "size": len(body)})
+        return await self.is_red()
+
+    async def is_red(self):
+        await self.harness.settled()
+        await self.watch.check()
+        return any(item.held for item in find_incidents(await read_status(self.control, {})))
+
+    async def held(self, **selection):
+        return await list_held(self.control, {"kind": "held", **selection})
+
+    async def set_paused(self, verb, target):
+        request = {"scope": "target", "name": target, "actor": "ada", "reason": "maintenance"}
+        await find_endpoint("POST", verb).handler(self.control, request)
+
+
+@asynccontextmanager
+async def open_shop(folder, *changes, encrypt=False):
+    with closing(sqlite3.connect(folder / "shop.db")) as db:
+        db.executescript(TABLES)
+    text = encrypting(CONFIG, folder) if encrypt else CONFIG
+    for old, new in changes:
+        assert old in text
+        text = text.replace(old, new)
+    async with open_harness(text, folder=folder, real=["db"]) as harness:
+        yield Shop(harness)
+
+
+@pytest.mark.parametrize("wrong", ["x", "-1"])
+@pytest.mark.parametrize("job", BY_KEY)
+async def test_only_a_delivered_newer_value_of_its_key_ends_the_problem(tmp_path, job, wrong):
+    async with open_shop(tmp_path, *BY_KEY[job]) as shop:
+        assert not await shop.load("A,1 B,1")
+        assert await shop.load(f"A,2 B,{wrong}")
+        assert await shop.load("A,3")
+        assert not await shop.load("A,4 B,4")
+        assert [(group["count"], group["outdated"]) for group in (await shop.held())["groups"]] == [(1, 1)]
+
+
+@pytest.mark.parametrize("wrong", ["A,1 B,x C,1", "A,1 B,-1 C,1", "A,1 B,1,1 C,1", "", b"sku,sku\n\xff\x00"])
+@pytest.mark.parametrize("job", [WHOLE, EQUAL], ids=["replace", "keep equal"])
+async def test_a_newer_whole_list_outdates_also_the_rows_that_it_lacks(tmp_path, job, wrong):
+    async with open_shop(tmp_path, job) as shop:
+        assert not await shop.load("A,1 B,1 C,1")
+        assert await shop.load(wrong)
+        assert not await shop.load("A,2 C,2")
+
+
+async def test_returned_rows_outdate_only_their_own_keys(tmp_path):
+    async with open_shop(tmp_path, EQUAL) as shop:
+        await shop.load("A,1 B,x C,-1")
+        assert await shop.load("B,2", "a.bad.jsonl")
+        assert not await shop.load("C,2", "a.bad.jsonl")
+
+
+@pytest.mark.parametrize("changes", [[], [SIZE]])
+async def test_a_newer_value_that_is_refused_outdates_nothing(tmp_path, changes):
+    async with open_shop(tmp_path, *changes) as shop:
+        await shop.load("B,x")
+        await shop.load("A,1 B,-1 C,1")
+        assert [group["outdated"] for group in (await shop.held())["groups"]] == [0, 0]
+
+
+async def test_each_target_must_have_got_the_newer_value(tmp_path):
+    async with open_shop(tmp_path, ('["db"]', '["db", "shop"]')) as shop:
+        await shop.load("B,x")
+        await shop.set_paused("/pause", "shop")
+        assert await shop.load("B,2")
+        await shop.set_paused("/resume", "shop")
+        assert not await shop.is_red()
+
+
+@pytest.mark.parametrize(
+    "changes",
+    [
+        [('["db"]', '["db", "log"]')],
+        [PUT, ("PUT", "PATCH")],
+        [PUT, ("/{body.sku}", "")],
+        [('table = "prices"\n' + UPSERT, 'statement = "UPDATE prices SET n = n + :n WHERE sku = :sku"')],
+        [("'body.sku'", "'body.sku + string(int(body.n))'")],
+    ],
+    ids=["a target that appends", "PATCH", "a collection", "a sum", "an unknown key"],
+)
+async def test_a_row_stays_a_problem_if_a_later_one_may_not_replace_it(tmp_path, changes):
+    async with open_shop(tmp_path, *changes) as shop:
+        await shop.load("B,x")
+        await shop.load("B,2")
+        assert [group["outdated"] for group in (await shop.held())["groups"]] == [0]
+
+
+async def test_the_address_of_a_put_is_compared_with_its_capitals(tmp_path):
+    async with open_shop(tmp_path, PUT) as shop:
+        shop.harness.targets["shop"].answer("400")
+        await shop.load("B,1")
+        assert await shop.load("b,2")
+        assert not await shop.load("B,2")
+
+
+async def test_an_unreadable_file_is_outdated_by_the_file_that_replaces_its_result(tmp_path):
+    file = (SQL, 'file = "out"\nname = "{source.name}.json"\nexists = "replace"')
+    async with open_shop(tmp_path, file, (STEPS, '{ read = "json" }')) as shop:
+        await shop.load(b"{")
+        assert await shop.load(b"{}", "other")
+        assert not await shop.load(b"{}")
+
+
+@pytest.mark.parametrize("encrypt", [False, True])
+async def test_an_outdated_item_stays_in_its_group_but_is_no_cause_of_an_alert(tmp_path, encrypt):
+    async with open_shop(tmp_path, encrypt=encrypt) as shop:
+        await shop.load("B,x")
+        [before] = (await shop.held())["groups"]
+        assert not await shop.load("B,2")
+        assert await shop.control.query(read_causes, Mask(())) == []
+        assert await shop.load("C,x")
+        assert [cause["count"] for cause in await shop.control.query(read_causes, Mask(()))] == [1]
+        for span in ({}, {"since": "2000-01-01T00:00:00Z"}):
+            held = await shop.held(group=before["group"], **span)
+            assert [(group["count"], group["outdated"]) for group in held["groups"]] == [(2, 1)]
+            assert [item["outdated"] for item in held["messages"]] == [True, False]
+
+
+async def test_an_edit_is_judged_anew_and_a_release_must_insist(tmp_path):
+    async with open_shop(tmp_path) as shop:
+        await shop.load("B,-1")
+        await shop.load("B,2")
+        [item] = (await shop.held())["deliveries"]
+        for body, is_red in [(b'{"sku": "Z", "n": 1}', True), (b'{"sku": "B", "n": 1}', False)]:
+            await held_items.edit(shop.harness.bus.store, item["id"], body, OperatorAction(what="edit"))
+            assert await shop.is_red() == is_red
+        request = {"kind": "held", "all": True}
+        assert (await release_held(shop.control, request))["released"] == 0
+        assert (await release_held(shop.control, {**request, "keep_newer": False}))["released"] == 1
+
+
+async def test_a_new_watch_finds_earlier_corrections_and_then_reads_no_rows(tmp_path):
+    async with open_shop(tmp_path) as shop:
+        await shop.load("B,x C,x")
+        shop.watch = OutdatedWatch(shop.harness.bus)
+        await shop.load("B,2")
+        assert [item["outdated"] for item in (await shop.held())["messages"]] == [True, False]
+        await shop.watch.check()
+        assert await shop.watch.check() == 0
