@@ -98,6 +98,7 @@ class TargetCounts(TypedDict):
     in_broker: int
     parked: int
     dead: int
+    outdated: NotRequired[dict[str, int]]
     oldest: Earliest[str | None]
     paused: str
     stopped: str
@@ -117,7 +118,6 @@ class TargetStatus(TargetCounts, TargetFailures, WaitingRows):
     halt: HaltJson | None
     pace: PaceJson | None
     in_turn: NotRequired[int]
-    outdated: NotRequired[dict[str, int]]
 
 
 class StoredFigures(Struct, frozen=True):

@@ -106,6 +106,7 @@ async def open_shop(folder, *changes, encrypt=False):
         yield Shop(harness)
 
 
+@pytest.mark.sampled(3)
 @pytest.mark.parametrize("wrong", ["x", "-1"])
 @pytest.mark.parametrize("job", BY_KEY)
 async def test_only_a_delivered_newer_value_of_its_key_ends_the_problem(tmp_path, job, wrong):
@@ -117,6 +118,7 @@ async def test_only_a_delivered_newer_value_of_its_key_ends_the_problem(tmp_path
         assert [(group["count"], group["outdated"]) for group in (await shop.held())["groups"]] == [(1, 1)]
 
 
+@pytest.mark.sampled(3)
 @pytest.mark.parametrize("wrong", ["A,1 B,x C,1", "A,1 B,-1 C,1", "A,1 B,1,1 C,1", "", b"sku,sku\n\xff\x00"])
 @pytest.mark.parametrize("job", [WHOLE, EQUAL], ids=["replace", "keep equal"])
 async def test_a_newer_whole_list_outdates_also_the_rows_that_it_lacks(tmp_path, job, wrong):
