@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import hashlib
 import re
 from collections.abc import AsyncIterator
 from contextlib import aclosing, asynccontextmanager
@@ -26,6 +25,7 @@ from esb_plugins.adapters.stomp.broker import (
 )
 from esb_plugins.adapters.stomp.client import Client
 from esb_plugins.adapters.stomp.content import find_media_type
+from esb_plugins.adapters.stomp.duplicate_ids import DUPLICATE_HEADER, DuplicateIds
 from esb_plugins.adapters.stomp.frames import Frame
 from esb_plugins.adapters.stomp.peers import target_peer
 from esb_plugins.adapters.stomp.replies import receive_reply, subscribe_to_reply
@@ -45,6 +45,8 @@ from esb import (
     Reply,
     Sample,
     Template,
+    Unauthorized,
+    Unavailable,
     quoted,
 )
 
@@ -118,6 +120,7 @@ class StompSender:
         self._options = options
         self._context = context
         self._shared = shared
+        self._duplicate_ids = DuplicateIds(context)
         self._kind, self._name = choose_destination(options.queue, options.topic)
         self._passing = HeaderFilter(options.pass_headers, context.logger("stomp"), refusal=refusal)
         context.config_format.note("jms_names", context.name)
@@ -136,14 +139,22 @@ class StompSender:
                 shown = headers | passed.remark
             delivery.exchange.request(f'{self._options.url} {self._kind} "{name}"', shown)
             client = await self._shared.get()
+            if has_id := is_artemis(client) and not self._options.answer:
+                headers[DUPLICATE_HEADER] = await self._duplicate_ids.make(
+                    delivery, body, headers.get(DUPLICATE_HEADER)
+                )
         headers |= send_headers(client, self._kind, name)
         if self._options.reply_to:
             headers["reply-to"] = destination(client, "queue", self._options.reply_to)
         if self._options.answer:
             return await self._request(client, delivery, headers, body)
-        if is_artemis(client):  # with the body: a `once` key that is used again later gives the same delivery id
-            headers.setdefault("_AMQ_DUPL_ID", f"{delivery.id}/{hashlib.sha256(body).hexdigest()[:32]}")
-        await client.send(headers, body)
+        client.check()  # a connection that has ended refuses nothing
+        try:
+            await client.send(headers, body)
+        except (Rejected, Unauthorized, Unavailable):
+            if has_id:
+                await self._duplicate_ids.renew(delivery)
+            raise
         return Receipt(note=f'receipt for {self._kind} "{name}"')
 
     async def _request(self, client: Client, delivery: Delivery, headers: dict[str, str], body: bytes) -> Receipt:

@@ -52,6 +52,17 @@ async def test_messages_pass_two_fifo_queues_in_order(moto: Moto, tmp_path: Path
     assert await is_empty(moto, first)
 
 
+async def test_a_message_that_a_fifo_queue_has_refused_is_not_taken_for_a_duplicate_later(moto: Moto) -> None:
+    queue, order = await moto.new_queue(fifo=True), delivery(b"order")
+    async with moto.client("sqs") as sqs, opened(SQS_TARGET, moto.endpoint, queue=moto.url(queue), group="a") as sender:
+        await sqs.delete_queue(QueueUrl=moto.url(queue))
+        with pytest.raises(Unavailable):
+            await sender.deliver(order)
+        await sqs.create_queue(QueueName=queue, Attributes={"FifoQueue": "true"})
+        await sender.deliver(order)
+    assert [item["Body"] for item in await moto.take(queue)] == ["order"]
+
+
 async def test_a_delivery_that_was_sent_twice_is_stored_once(moto: Moto, tmp_path: Path) -> None:
     queue, repeated = await moto.new_queue(), delivery(b"same")
     async with opened(SQS_TARGET, moto.endpoint, queue=queue) as sender:

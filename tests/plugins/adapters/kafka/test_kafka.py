@@ -583,6 +583,16 @@ async def test_a_record_that_the_broker_refuses_is_rejected_alone(kafka: Kafka, 
     assert [item.value()[:1] for item in await thread(kafka.read, topic)] == [b"a", b"c", b"d", b"e"]
 
 
+async def test_a_refused_record_is_not_taken_for_a_duplicate_later(kafka: Kafka, tmp_path: Path) -> None:
+    topic = await topic_with(kafka, cleanup_policy="compact")
+    async with running(tmp_path, writer(kafka, topic)) as (bus, _), TARGET.open(*target_of(bus)) as opened:
+        await opened.deliver(delivery(topic, b"a", key="a"))
+        with pytest.raises(Rejected):
+            await opened.deliver(delivery(topic, b"b"))
+        await opened.deliver(delivery(topic, b"b", key="b"))
+    assert [item.value() for item in await thread(kafka.read, topic)] == [b"a", b"b"]
+
+
 async def test_an_unknown_topic_is_named_and_holds_back_no_other(kafka: Kafka, tmp_path: Path) -> None:
     topic = await topic_with(kafka)
     async with running(tmp_path, writer(kafka, "{header.t}")) as (bus, _), TARGET.open(*target_of(bus)) as opened:

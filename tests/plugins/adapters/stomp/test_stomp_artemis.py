@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import json
 from contextlib import asynccontextmanager, suppress
 from uuid import uuid4
 
 import pytest
+import stompman
 from esb_plugins.adapters.stomp import SOURCE, TARGET
 from support import amqp_bus
 from support.plugin_context import FakeAccept, FakeServices, make_context, options_of, running
@@ -14,7 +16,7 @@ from support.servers.artemis import PASSWORD, USER
 from support.stomp_peers import other_client
 from support.waiting import record_calls, until
 
-from esb import Busy, Delivery, Incoming, Unauthorized, Unavailable
+from esb import Busy, Delivery, DeliveryError, Incoming, Unauthorized, Unavailable
 
 pytestmark = pytest.mark.timeout(600)
 LOGIN = {"user": USER, "password": "secret:mq"}
@@ -173,6 +175,23 @@ async def test_a_jms_consumer_gets_a_text_message_or_a_bytes_message_as_chosen(a
     output = await asyncio.to_thread(artemis.jms, *words)
     assert output.count("Received Müller") == 1, output
     assert (output.count("Received text sized at 6"), output.count("Consumed: 2 messages")) == (1, 2), output
+
+
+async def test_messages_for_an_address_without_a_queue_arrive_later_also_from_another_node(artemis, other, queue):
+    async def manage(operation, *arguments):
+        headers = {"destination": "activemq.management", "_AMQ_ResourceName": "broker", "_AMQ_OperationName": operation}
+        await other.call(stompman.SendFrame, headers, body=json.dumps(arguments).encode())
+
+    name = f"missing.{queue}"
+    orders = [delivery(b"%d" % number, f"d{number}") for number in range(6)]
+    await manage("createAddress", name, "ANYCAST")
+    async with opened(TARGET, artemis.url, queue=name) as first, opened(TARGET, artemis.url, queue=name) as second:
+        errors = await asyncio.gather(*map(first.deliver, orders), return_exceptions=True)
+        assert all(isinstance(error, DeliveryError) for error in errors)
+        await manage("createQueue", json.dumps({"name": name, "address": name, "routing-type": "ANYCAST"}))
+        for node, order in zip((first, second) * 3, orders, strict=True):
+            await node.deliver(order)
+    assert await other.rest_of(name) == [order.content for order in orders]
 
 
 async def test_a_message_that_a_full_queue_has_refused_is_not_taken_for_a_duplicate_later(artemis, other, queue):

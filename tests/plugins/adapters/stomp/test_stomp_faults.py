@@ -226,6 +226,23 @@ async def test_artemis_is_not_told_to_drop_another_body_with_the_same_delivery_i
     assert first == repeat != other
 
 
+@pytest.mark.parametrize("headers", [{}, {"_AMQ_DUPL_ID": "order-1"}])
+async def test_only_a_refusal_changes_the_duplicate_id_also_over_restarts_and_releases(broker, services, headers):
+    def refuse(frame):
+        return broker.last(encode("ERROR", {"receipt-id": frame.headers["receipt"], "message": "no queue"}))
+
+    broker.connected["server"] = "ActiveMQ-Artemis/2.40.0"
+    for error in (MaybeSent, Unavailable, MaybeSent, Unavailable, MaybeSent):
+        broker.replies["SEND"] = refuse if error is Unavailable else lambda _: broker.last(b"")
+        async with sending(broker, services, headers=headers) as target:
+            with pytest.raises(error):
+                await target.deliver(delivery())
+    ids = [frame.headers["_AMQ_DUPL_ID"] for frame in broker.got("SEND")]
+    assert [ids.index(name) for name in ids] == [0, 0, 2, 2, 4]
+    assert broker.got("SEND")[0].headers.items() >= headers.items()
+    assert {frame.headers["esb-delivery-id"] for frame in broker.got("SEND")} == {"d1"}
+
+
 async def test_a_request_whose_connection_ends_before_the_reply_may_have_been_sent(broker, services):
     broker.connected["server"] = "ActiveMQ-Artemis/2.40.0"
     async with sending(broker, services, reply_to="back", answer=True) as target:
