@@ -6,6 +6,7 @@ from collections import OrderedDict
 from collections.abc import Callable, Collection, Sequence
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from esb.engine.routing.planner import Planner
 from esb.engine.routing.step_runner import PlanEnded
@@ -84,9 +85,11 @@ class ParallelRequests:
         try:
             if step.enough(replies, missing):
                 after = planner.apply_answers(stop, message, replies, decisions)
-                return RequestTurn(continue_after(planner, row, after, stop, decisions=decisions), new_replies)
+                return RequestTurn(
+                    continue_after(planner, row, after, stop, decisions=decisions, replies=replies), new_replies
+                )
         except (PlanEnded, MessageError) as error:
-            return RequestTurn(end_at_stage(planner, row, message, error), new_replies)
+            return RequestTurn(end_at_stage(planner, row, message, error, replies), new_replies)
         if not new_requests:
             return None
         progress = Progress(
@@ -114,9 +117,9 @@ class ParallelRequests:
             if reply is not None:
                 self.cache.put(name, reply, now + step.reuse_seconds(reply), now)
             elif name in state.failed:
-                replies[name] = Answer(reason=state.failed[name], about=state.marks.get(name, b""))
+                replies[name] = replace(state.failed[name], about=state.marks.get(name, b""))
             elif deadline is not None and deadline <= now and self._can_expire():
-                replies[name] = Answer(reason="no answer in time", about=state.marks.get(name, b""))
+                replies[name] = Answer(reason="no answer in time", about=state.marks.get(name, b""), unsure=True)
             elif name not in state.waiting:
                 number = state.numbers.get(name, request_numbers(stop).start)
                 planned = planner.plan_request(stop, request, number, reply_deadline(planner, stop, name, now))

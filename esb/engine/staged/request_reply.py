@@ -212,7 +212,7 @@ class RequestReply:
                 return self._sequential.plan_turn(waiting, state, now)
             return self._parallel.plan_turn(waiting, state, now)
         except (PlanEnded, MessageError) as error:
-            return RequestTurn(end_at_stage(planner, row, message, error))
+            return RequestTurn(end_at_stage(planner, row, message, error, state.answers))
 
     async def _commit(self, turns: Sequence[RequestTurn]) -> None:
         if not turns:

@@ -106,8 +106,8 @@ def _finish(waiting: WaitingMessage, new_replies: Mapping[str, Answer], replies:
     try:
         after = planner.apply_answers(stop, waiting.message, replies, decisions)
     except (PlanEnded, MessageError) as error:
-        return RequestTurn(end_at_stage(planner, row, waiting.message, error), new_replies)
-    return RequestTurn(continue_after(planner, row, after, stop, decisions=decisions), new_replies)
+        return RequestTurn(end_at_stage(planner, row, waiting.message, error, replies), new_replies)
+    return RequestTurn(continue_after(planner, row, after, stop, decisions=decisions, replies=replies), new_replies)
 
 
 def _plan_request(

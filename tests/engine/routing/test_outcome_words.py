@@ -144,6 +144,15 @@ async def test_each_word_has_the_same_effect_at_each_key(place: str, word: str, 
         assert not await states(bus) or await balanced(bus)
 
 
+@pytest.mark.parametrize("place", [place for place in PLACES if "part" not in place])
+async def test_no_key_drops_a_message_by_a_reply_after_a_write(place: str) -> None:
+    text = config_text(place, '"reply 404"').replace('{ read = "json" }, ', '{ read = "json" }, { ask = "erp" }, ')
+    async with open_harness(text, files=PLAIN_FILES) as bus:
+        bus.targets["crm"].answer(Reply(status=404))
+        status, _ = await call(bus)
+        assert (status, await states(bus), len(bus.targets["erp"].received)) == (502, ["quarantined"], 1)
+
+
 @pytest.mark.parametrize("place", ["request.miss", "request.bad", "pages.miss"])
 @pytest.mark.parametrize("word", ["drop", "reply"])
 async def test_a_target_that_fails_does_not_make_a_key_unknown(place: str, word: str) -> None:

@@ -28,6 +28,7 @@ from esb.engine.store.staged.sequential_requests import (
     KnownSequence,
     RequestRow,
     SequenceState,
+    may_have_acted,
 )
 from esb.engine.store.staged.stages import Progress
 from esb.message.delivery_marks import UNREADABLE_KEY
@@ -104,7 +105,7 @@ class RequestState(Struct, frozen=True):
 
     answers: Mapping[str, Answer]
     waiting: Mapping[str, float | None]
-    failed: Mapping[str, str]
+    failed: Mapping[str, Answer]
     numbers: Mapping[str, int]
     marks: Mapping[str, bytes]
 
@@ -152,7 +153,7 @@ def _read_whole(db: sqlite3.Connection, places: Sequence[StepPlace], now: float)
         step_answers = answer_rows.get(message, [])
         step_requests = [one for one in request_rows.get(message, ()) if step_of_request(one.nr) == step]
         state = (
-            _request_state(step_answers, step_requests, step)
+            _request_state(db, step_answers, step_requests, step)
             if name is None
             else sequential_requests.sequence_state(db, step_answers, step_requests, step, name, now)
         )
@@ -166,14 +167,16 @@ def _release_state(rows: Sequence[AnswerRow], step: int) -> ReleaseState:
     return ReleaseState(final_answers.unmatched_requests(rows), final_answers.reused_ids(rows, step))
 
 
-def _request_state(answer_rows: Sequence[AnswerRow], request_rows: Sequence[RequestRow], step: int) -> RequestState:
+def _request_state(
+    db: sqlite3.Connection, answer_rows: Sequence[AnswerRow], request_rows: Sequence[RequestRow], step: int
+) -> RequestState:
     waiting: dict[str, float | None] = {}
-    failed: dict[str, str] = {}
+    failed: dict[str, Answer] = {}
     for item in request_rows:
         if item.state in WAITING_STATES:
             waiting[item.target] = item.expires
         elif item.state not in ("superseded", "delivered"):
-            failed[item.target] = item.error or item.state
+            failed[item.target] = Answer(reason=item.error or item.state, unsure=may_have_acted(db, item))
     rows = [item for item in answer_rows if item.step == step]
     return RequestState(
         answers={item.target: item.answer for item in rows if item.data is not None},
