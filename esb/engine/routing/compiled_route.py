@@ -15,7 +15,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.config.lint.step_reads import reads_of_step
-from esb.config.lint.variables import route_readings
+from esb.config.lint.variables import Reading, route_readings
 from esb.config.maps.attributes import with_attribute_defaults
 from esb.config.maps.compiler import MapCompiler
 from esb.config.model import (
@@ -38,6 +38,7 @@ from esb.config.sections.unavailable import steps_before_delivery
 from esb.config.writes import may_change
 from esb.engine.routing.content_router import Router
 from esb.engine.routing.held_row_keys import HeldRowKey, compile_held_row_keys
+from esb.engine.routing.indexed_reads import Path, find_reads
 from esb.engine.routing.overwrite_key import FindKey, compile_overwrite_key
 from esb.engine.staged.topic_publisher import CompiledTopic
 from esb.errors import ConfigError, OptionError, Problem
@@ -258,6 +259,8 @@ class CompiledRoute(Struct, frozen=True, kw_only=True, dict=True):
     """By target: computes the key of a held row."""
     key_reads: Mapping[str, CompiledStep] = {}
     """By target: the compiled `read` of its entry in `held_row_keys`, if that has one."""
+    indexed_reads: Mapping[int, tuple[Path, ...]] = {}
+    """By the index of a step: the reads of its response, if the first page may be enough for them."""
 
     @cached_property
     def mask(self) -> Mask:
@@ -417,9 +420,30 @@ class RouteCompiler:
             taps=await self._compile_taps(spec),
             hide=tuple(self._config.hidden_fields),
             numberings=self._numberings,
+            indexed_reads=self._find_indexed_reads(spec, steps, _all_steps(steps, cases, always)),
             held_row_keys=row_keys,
             key_reads={name: await self._compile_step(it.read, place) for name, it in row_keys.items() if it.read},
         )
+
+    def _find_indexed_reads(
+        self, spec: RouteSpec, steps: Sequence[CompiledStep], reached: Iterable[CompiledStep]
+    ) -> dict[int, tuple[Path, ...]]:
+        """Code of others may read anything. A saga and a step that follows pages judge each response as it comes."""
+        asked = [target for step in steps for target in step.request_targets.values()]
+        reached = [*reached, *(step for target in asked for step in with_inner_steps(target.steps))]
+        if any(step.foreign for step in reached):
+            return {}
+        templates = [program.text for step in reached for program in step.members.programs]
+        return {
+            at: find_reads(spec, at, self._readings.get(spec.name, ()), templates)
+            for at, step in enumerate(steps)
+            if step.kind == "remote" and not (step.serial and (step.effect.responses or step.effect.undoes))
+        }
+
+    @cached_property
+    def _readings(self) -> dict[str, list[Reading]]:
+        by_route = groupby(route_readings(self._config), key=lambda item: item[0].name)
+        return {name: [reading for _, reading in items] for name, items in by_route}
 
     def _has_trigger(self, spec: RouteSpec) -> bool:
         routes = map(
