@@ -14,7 +14,16 @@ MAX_SHOWN_NOTICES: Final = 10
 
 def notice_problems(control: ControlBus) -> list[ProblemJson]:
     """The first notices of results that are probably wrong. The bus stays ready."""
-    return [{**entry, "state": "degraded"} for entry in list_notices(control, is_information=False)]
+    return [
+        {
+            "component": entry["component"],
+            "state": "degraded",
+            "title": entry["title"],
+            "reason": entry["reason"],
+            "command": entry["command"],
+        }
+        for entry in list_notices(control, is_information=False)
+    ]
 
 
 def list_notices(control: ControlBus, *, is_information: bool) -> list[InformationJson]:
