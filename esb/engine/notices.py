@@ -62,13 +62,7 @@ class Notices:
         if (problem := self._first_not_waived(made)) is not None:
             event = "format.differs" if made.guess.difference else "guess.made"
             extra = {"route": made.route, "message_id": made.uid, "event": event, "code": problem.code}
-            log.log(
-                logging.INFO if made.guess.is_information else logging.WARNING,
-                "%s: %s",
-                notice_title(made),
-                notice_reason(config, problem),
-                extra=extra,
-            )
+            log.warning("%s: %s", notice_title(made), notice_reason(config, problem), extra=extra)
 
     def _first_not_waived(self, made: MadeGuess) -> Problem | None:
         running = self._running

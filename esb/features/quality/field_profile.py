@@ -266,7 +266,7 @@ def read_baselines(db: sqlite3.Connection) -> dict[str, Baseline]:
 
 
 def read_news(db: sqlite3.Connection) -> dict[str, Baseline]:
-    """The baselines that have deviations. Those without that field are not decoded."""
+    """The baselines that have deviations. Other baselines are not decoded."""
     rows = cursor_table.read_unnamed(db, _SOURCE, containing=b"news").items()
     return {source.removeprefix(_SOURCE): found for source, value in rows if (found := _decode(value)).news}
 

@@ -279,7 +279,8 @@ async def test_a_guess_that_joins_two_values_is_one_notice_and_a_harmless_one_is
         )
         assert note["reason"].startswith("routes.toml:8 W481 body.a == ")
         assert "write decimal(body.a) or string(body.a)" in note["reason"] and "71.1" not in note["reason"]
-        assert [item for item in caplog.records if item.levelno >= logging.WARNING] == []
+        logged = [item.getMessage() for item in caplog.records if item.levelno >= logging.WARNING]
+        assert logged == [f"{note['title']}: {note['reason']}"]
         assert list_page_problems(status, [], {}) == []
 
 
