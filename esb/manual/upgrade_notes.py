@@ -15,10 +15,16 @@ from esb.config.sections.option_values import leaves
 from esb.manual.sections import CONDITION, split_sections, strip_markup
 
 UPGRADE_PAGE: Final = "tasks/upgrade.md"
-STORE_FORMATS: Final = {"0.1": 11, "0.2": 16, "0.3": 19, "0.4": 21, "0.5": 22, "0.6": 22}
-"""The format that each version writes. A store tells nothing else about its version."""
+STORE_FORMATS: Final = {
+    "From 0.1 to 0.2": 11,
+    "From 0.2 to 0.3": 16,
+    "From 0.3 to 0.4": 19,
+    "From 0.4 to 0.5": 21,
+    "From 0.5 to 0.6": 22,
+    "From 0.6 to 0.7": 22,
+}
+"""The format that the older version of each section writes. A store tells nothing else about its version."""
 
-_VERSIONS: Final = re.compile(r"From ([\d.]+) to [\d.]+")
 _ROW: Final = re.compile(r"^\| (?!if you \||---)(.*?) \| (.*) \|$", re.MULTILINE)
 
 Setting = tuple[tuple[str | int, ...], Any]
@@ -36,8 +42,7 @@ def list_upgrade_notes(page: str, config: Config, store_format: int) -> Iterator
     """The rows for this configuration, from the first version on that may have written the store."""
     settings = list(leaves({name: value for name, value in config.raw_values.items() if name != "test"}))
     for section in split_sections(page):
-        versions = _VERSIONS.fullmatch(section.title)
-        if versions is None or STORE_FORMATS[versions[1]] < store_format:
+        if section.level == 1 or STORE_FORMATS[section.title] < store_format:
             continue
         for case, effect in _ROW.findall(section.markdown):
             keys = [_find_setting(word, settings) for word in " ".join(CONDITION.findall(case)).split()]

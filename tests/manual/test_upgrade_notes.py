@@ -45,7 +45,7 @@ def test_a_row_applies_if_each_word_of_its_condition_holds(condition, keys):
 
 
 def test_the_notes_begin_with_the_first_version_that_writes_the_format_of_the_store():
-    sections = {note["section"] for note in list_upgrade_notes(PAGE, loaded(CONFIG), STORE_FORMATS["0.4"])}
+    sections = {note["section"] for note in list_upgrade_notes(PAGE, loaded(CONFIG), 21)}
     assert (min(sections), len(sections)) == ("From 0.4 to 0.5", len(STORE_FORMATS) - 3)
 
 
