@@ -1,11 +1,13 @@
 """A held item is no problem once all its targets have got a newer value, and only then."""
 
+import re
 import sqlite3
 from contextlib import asynccontextmanager, closing
 
 import pytest
 from support import held_items
 from support.encryption import encrypting
+from support.page_bus import open_page_bus
 
 from esb.admin.control_bus import create_control_bus
 from esb.admin.endpoints import find_endpoint
@@ -222,3 +224,13 @@ async def test_a_new_watch_finds_earlier_corrections_and_then_reads_no_rows(tmp_
         assert [item["outdated"] for item in (await shop.held())["messages"]] == [True, False]
         await shop.watch.check()
         assert await shop.watch.check() == 0
+
+
+async def test_the_pages_call_an_item_outdated(tmp_path):
+    async with open_page_bus(tmp_path, CONFIG.replace("[bus]\n", "").replace(*PUT)) as bus:
+        shop = Shop(bus.harness)
+        await shop.load("B,x")
+        await shop.load("B,2")
+        [item] = (await shop.held())["messages"]
+        for address in ("/", "/ui/held/quarantine", f"/ui/held/quarantine/item/{item['id']}", "/ui/routes/r"):
+            assert re.search(r"(1|is|has) outdated", await bus.text(address))
