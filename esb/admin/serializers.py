@@ -109,6 +109,10 @@ class ProblemJson(TypedDict):
     reason: Identity[str]
     title: NotRequired[str]
     command: NotRequired[str]
+    paused: NotRequired[bool]
+    """A source is down only because its route is paused."""
+    cause: NotRequired[str]
+    """An id. Alerts tell of a new one, although the component has an open incident."""
     at: NotRequired[Listed[str]]
     """The workers and nodes that have the problem."""
 

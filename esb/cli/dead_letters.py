@@ -34,7 +34,7 @@ from esb.cli.selection import (
     selection_fields,
     selection_options,
 )
-from esb.cli.status_problems import STATE_OF_KIND, format_contacts
+from esb.cli.status_problems import STATE_OF_KIND, format_contacts, list_other_problems
 from esb.cli.terminal import print_line, print_lines, print_text
 from esb.message.refusal_words import has_words
 from esb.redaction import printable
@@ -42,6 +42,7 @@ from esb.redaction import printable
 if TYPE_CHECKING:
     from esb.admin.held.dead_letter_commands import HeldList, Waived
     from esb.admin.held.dead_letter_details import HeldDetails
+    from esb.admin.monitoring.status import BusStatus
     from esb.admin.serializers import BodyJson, GroupJson, HeldItemJson
 
 
@@ -104,6 +105,9 @@ def list_command(kind: str) -> click.Command:
         total = sum(item["count"] for item in groups) or len(found)
         response["groups"] = groups[:limit]
         print_response(response, as_json, _print_rows if single and found else _print_groups)
+        if kind == "held" and not total and not as_json:
+            status: BusStatus = call_api(file, "GET", "/status")
+            print_lines(list_other_problems(with_local_times(status)), err=True)
         if single and total > len(found):
             print_line(f"{len(found)} of {total}: --limit {total} lists all", err=True)
         elif len(groups) > limit:

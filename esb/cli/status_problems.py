@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING
 
-from esb.admin.monitoring.incidents import find_incidents
+from esb.admin.monitoring.incidents import find_problems
 from esb.errors import counted
 
 if TYPE_CHECKING:
@@ -20,13 +20,19 @@ STATE_OF_KIND = {"held": "held", "dead": "dead", "parked": "parked", "quarantine
 
 def list_problems(response: BusStatus) -> list[str]:
     """A line for each problem. An alert shares the line of its cause, whose figures are newer."""
-    lines = {item: item.line for item in find_incidents(response) if item.line}
-    causes = [item for item in find_incidents({**response, "alerts": []}) if item.line]
+    lines = {item: item.line for item in find_problems(response) if item.line}
+    causes = [item for item in find_problems({**response, "alerts": []}) if item.line]
     for alert in lines.keys() - set(causes):
         same = (item for item in causes if item in lines and alert.title.startswith(item.title.partition(":")[0]))
         if cause := next(same, None):
             lines[alert] = alert.line.replace(alert.title, lines.pop(cause))
     return list(dict.fromkeys(f"! {line}" for line in lines.values()))
+
+
+def list_other_problems(response: BusStatus) -> list[str]:
+    """The lines below an empty list of held items. Some problems, such as a stopped bus, have only a title."""
+    lines = list_problems(response) or [f"! {item.title}" for item in find_problems(response)]
+    return lines and [f"but esb status shows {counted(len(lines), 'problem')}:", *lines]
 
 
 def list_information(response: BusStatus, is_unfolded: bool) -> list[str]:
@@ -39,14 +45,12 @@ def list_information(response: BusStatus, is_unfolded: bool) -> list[str]:
 
 def needs_attention(response: BusStatus) -> bool:
     """Whether the bus is stopped, a worker or node does not respond, or there is a problem."""
-    return any(item.severity != "paused" for item in find_incidents(response))
+    return bool(find_problems(response))
 
 
 def list_troubled_routes(response: BusStatus) -> list[RouteStatus]:
     """The routes that have a problem, or send to a target that has one."""
-    components = {
-        tuple(item.component.split(".")[:2]) for item in find_incidents(response) if item.severity != "paused"
-    }
+    components = {tuple(item.component.split(".")[:2]) for item in find_problems(response)}
     targets = {parts[-1] for parts in components if parts[0] == "target"}
     names = {parts[1] for parts in components if len(parts) == 2 and parts[0] != "target"}
     return [item for item in response["routes"] if item["name"] in names or targets & set(item.get("to", ()))]
@@ -71,7 +75,7 @@ def next_command(response: BusStatus) -> str:
     ]
     failing = ["esb waiting"] if any(item["failing"] for item in targets) else []
     unbalanced = [] if response.get("totals_balance", True) else ["esb account"]
-    held = [f"esb {kind} list" for kind in QUEUES if any(item.held == kind for item in find_incidents(response))]
+    held = [f"esb {kind} list" for kind in QUEUES if any(item.held == kind for item in find_problems(response))]
     own = [item["command"] for item in response["problems"] if "command" in item]
     alerts = [item["command"] for item in response.get("alerts", ())]
     commands = [*halted, *failing, *unbalanced, *held, *own, *alerts, "esb messages"]

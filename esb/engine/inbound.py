@@ -14,6 +14,7 @@ from esb.engine.ingress.acceptor import Acceptor
 from esb.engine.ingress.forwarding import NoForwarding
 from esb.engine.ingress.ingress_context import ClosableAccept, IngressContext
 from esb.engine.ingress.source_runner import SourceRunner, SourceState, run_source, sources_of
+from esb.engine.ingress.stored_problems import StoredProblems
 from esb.engine.metrics import NullCounters
 from esb.engine.pauses import PauseState
 from esb.engine.routing.plan_registry import PlanRegistry
@@ -83,6 +84,7 @@ class Inbound:
             lease=self._cluster.placement,
             ordered_deliveries_ended=lambda: self._ordered_deliveries_ended(route.name),
             lack_of_room=lambda: self._lack_of_room(route.name),
+            problems=StoredProblems(self._context.store, self._context.clock, name, source.component.name),
             worker=self._cluster.workers.number,
         )
         with threads_of(f"source {name}"):

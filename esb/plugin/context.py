@@ -24,7 +24,7 @@ from esb.plugin.codecs import Codec
 from esb.plugin.numbering import Acknowledgement
 from esb.plugin.old_names import move_old_fields, renamed, with_new_names
 from esb.plugin.option_types import RequestMap
-from esb.plugin.sources import AcceptedFormat, Events, Lag, RefusedRows, Share
+from esb.plugin.sources import AcceptedFormat, Events, Lag, RefusedRows, Share, SourceProblems
 
 
 class Program(Protocol):
@@ -302,6 +302,8 @@ class Context(Struct, frozen=True, kw_only=True):
     so that another node cannot overtake them. Without RabbitMQ it returns at once. Raises StoreError."""
     lack_of_room: Callable[[], str] = str
     """Sources: returns why the route cannot store a message now, such as a full backlog; "" when it has room."""
+    problems: SourceProblems = SourceProblems()
+    """Sources: the problems that outlast a restart."""
     lag: Callable[[], Awaitable[Lag]] | None = None
     """Sources that do not block: calls the `lag` of the component, if it has one."""
     subscription: str = ""

@@ -222,6 +222,21 @@ class Share:
         return True
 
 
+class SourceProblems:
+    """The problems of a source that outlast a restart, and leave the bus ready. Each has a key that the source chooses.
+    The methods raise StoreError. This one is for a source without a bus, and keeps nothing."""
+
+    async def list_keys(self) -> Sequence[str]:
+        """The keys of the problems that have not ended."""
+        return ()
+
+    async def report(self, key: str, state: Literal["up", "degraded", "down"], title: str, reason: str) -> None:
+        """Shows "Route NAME `title`: `reason`" in the status; with "up" only as information. Alerts send the title."""
+
+    async def end(self, key: str) -> None:
+        """Removes the problem of this key, if there is one."""
+
+
 class AcceptedFormat(Struct, frozen=True, kw_only=True):
     """The message format of a route, for its senders.
 

@@ -195,7 +195,8 @@ def typed(incident: Incident, line: str) -> str:
     output = CliRunner().invoke(esb, words[1:], prog_name="esb")
     assert output.exception is None or isinstance(output.exception, SystemExit), output.exception
     # Nobody removes the causes in this incident, so a release may find its items held again.
-    end = 1 if re.search(r"^\d+ (?:dead|parked|quarantined)[ a-z]* again$", output.output, re.M) else ENDS.get(line, 0)
+    is_held_again = re.search(r"^\d+ (?:dead|parked|quarantined)[ a-z]* again$", output.output, re.M)
+    end = 1 if is_held_again and words[1] not in ("dead", "parked", "quarantine") else ENDS.get(line, 0)
     assert output.exit_code == end, f"{shlex.join(words)} ended with {output.exit_code}\n{output.output}"
     return output.output
 
@@ -215,7 +216,7 @@ def test_the_commands_of_the_troubleshooting_page_run(incident: Incident, monkey
     assert "cannot be reached" in output["esb probe TARGET"]
     assert "resumed target" in output["esb resume target TARGET"]
     assert "paused route orders" in output["esb pause route ROUTE --reason WHY"]
-    assert "14" in output["esb dead list"].split()
+    assert "14" in output["esb held"].split()
     assert "balanced" in output["esb account"].splitlines()
     assert "done" in output["esb trace order=4711"]
     assert "by the configuration that accepted it" in output["esb explain ID"]

@@ -8,10 +8,9 @@ from typing import Any, Final
 
 from esb.admin.access.named_routes import has_other_backlog, read_routes
 from esb.admin.access.route_scope import ALL_ROUTES, Fields, Limit
+from esb.admin.monitoring.incidents import route_of
 from esb.admin.store import dead_letter_queries, part_activity
 
-_OF_ROUTE: Final = frozenset({"route", "source", "drift", "format", "guess", "review", "subscription"})
-"""Kinds of components whose name begins with a route's name."""
 _STATUS_FIELDS: Final = (
     "bus",
     "running",
@@ -60,7 +59,7 @@ _PLAN_FIELDS: Final = (
 def _shows_component(limit: Limit, component: str) -> bool:
     """The store and the bus are shown too, because they stop every route."""
     kind, name, *_ = *component.split("."), ""
-    if kind in _OF_ROUTE:
+    if route_of(component):
         return name in limit.routes
     return limit.shows_target(name) if kind == "target" else component in ("bus", "store")
 

@@ -9,6 +9,7 @@ from esb.admin.changes.approvals import ChangeState
 from esb.admin.changes.unapplied_files import describe_unapplied
 from esb.admin.control_bus import ControlBus
 from esb.admin.monitoring.notice_entries import list_notices, notice_problems
+from esb.admin.monitoring.source_problems import list_source_information, list_source_problems
 from esb.admin.monitoring.subscription_lag import overdue_problems
 from esb.admin.request_types import NoParameters
 from esb.admin.serializers import InformationJson, ProblemJson
@@ -52,6 +53,10 @@ def _component_problems(control: ControlBus) -> list[ProblemJson]:
     problems: list[ProblemJson] = [
         {"component": name, "state": item.state, "reason": item.reason} for name, item in healths if item.state != "up"
     ]
+    paused = {source.name for source in control.bus.inbound.sources if source.paused is not None}
+    for problem in problems:
+        if problem["component"] in paused:
+            problem["paused"] = True
     if control.bus.store.refusal:
         problems.append({"component": "store", "state": "down", "reason": str(control.bus.store.refusal)})
     for part in call_hook(esb_status):
@@ -69,6 +74,7 @@ async def list_problems(control: ControlBus) -> list[ProblemJson]:
         *await _disk_config_problems(control),
         *notice_problems(control),
         *_reading_problems(control),
+        *await list_source_problems(control),
         *[problem for part in call_hook(esb_status) for problem in await part.problems(control)],
     ]
 
@@ -77,6 +83,7 @@ async def list_information(control: ControlBus) -> list[InformationJson]:
     """The information of the status."""
     return [
         *list_notices(control, is_information=True),
+        *await list_source_information(control),
         *[item for part in call_hook(esb_status) for item in await part.information(control)],
     ]
 

@@ -1,4 +1,5 @@
-"""Finds the incidents in a status, for the page, the metrics and `esb status`. Pure functions."""
+"""Finds the incidents in a status, and so decides whether a person is needed. `esb status`, its exit code, the metrics,
+the page and the alerts all read `find_incidents`. Pure functions."""
 
 from __future__ import annotations
 
@@ -6,6 +7,7 @@ from collections.abc import Collection, Iterator, Sequence
 from typing import TYPE_CHECKING, Final, Literal, cast
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from esb.admin.api.merge_rules import gaps_of
 
@@ -26,6 +28,8 @@ _HELD_WORDS: Final = {
     "quarantine": ("quarantined messages", "quarantined messages"),
 }
 """For each kind: the words on the page, and in the terminal."""
+_OF_ROUTE: Final = frozenset({"route", "source", "drift", "format", "guess", "review", "subscription", "requests"})
+"""Kinds of components whose name begins with a route's name."""
 _UNTIL_RESUMED: Final = "; paused until esb resume bus"
 
 
@@ -33,7 +37,8 @@ class Incident(Struct, frozen=True):
     """One thing that is wrong with a component such as `target.erp`, and the command that helps first.
 
     `line` is its text in the terminal. It is empty where another line of `esb status` names the cause. `held` is the
-    kind of the items, for an incident about held items."""
+    kind of the items, for an incident about held items. `cause` tells apart incidents with one title. `is_repeat`
+    means that another incident stands for it."""
 
     severity: Severity
     component: str
@@ -43,6 +48,8 @@ class Incident(Struct, frozen=True):
     since: str | None = None
     line: str = ""
     held: str = ""
+    cause: str = ""
+    is_repeat: bool = False
 
     def concerns(self, route: RouteStatus) -> bool:
         """Whether it is about this route, one of its sources, or a target that it sends to."""
@@ -51,25 +58,28 @@ class Incident(Struct, frozen=True):
 
 
 def find_incidents(status: BusStatus) -> list[Incident]:
-    """All incidents of a status. One cause may have several."""
-    return [
-        *_of_bus(status),
-        *_of_group(status),
-        *_of_problems(status),
-        *_of_targets_and_routes(status),
-        *_of_alerts(status),
-    ]
+    """All incidents of a status, also the pauses. One cause may have several."""
+    of_parts = list(_mark_further_failures(_of_targets_and_routes(status)))
+    reported = [replace(item, is_repeat=_is_repeated(item, of_parts)) for item in _of_problems(status)]
+    found = [*_of_bus(status), *_of_group(status), *reported, *of_parts]
+    return [*found, *_of_alerts(status, {(item.component, item.severity) for item in found if not item.is_repeat})]
+
+
+def find_problems(status: BusStatus) -> list[Incident]:
+    """The incidents that need a person."""
+    return [item for item in find_incidents(status) if item.severity != "paused"]
 
 
 def list_incidents(status: BusStatus) -> list[Incident]:
-    """The incidents for the page: the worst first, and without repeats."""
-    found = _of_targets_and_routes(status)
-    first = {item.component: item for item in reversed(found) if item.severity == "failing"}
-    found = [item for item in found if item.severity != "failing" or item is first[item.component]]
-    reported = [item for item in _of_problems(status) if not _is_repeated(item, found)]
-    everything = [*_of_bus(status), *_of_group(status), *reported, *found]
-    everything += _of_alerts(status, shown={(item.component, item.severity) for item in everything})
-    return sorted(everything, key=lambda item: SEVERITIES.index(item.severity))
+    """The incidents for the page and the alerts: the worst first, and without repeats."""
+    found = (item for item in find_incidents(status) if not item.is_repeat)
+    return sorted(found, key=lambda item: SEVERITIES.index(item.severity))
+
+
+def route_of(component: str) -> str:
+    """The route of a component such as `route.orders.1` or `drift.orders`; "" for other components."""
+    kind, _, name = component.partition(".")
+    return name.partition(".")[0] if kind in _OF_ROUTE else ""
 
 
 def restore_reasons(status: BusStatus) -> set[str]:
@@ -110,19 +120,31 @@ def halt_kind(target: TargetStatus) -> str:
     return halt["kind"] if (halt := target.get("halt")) else ""
 
 
+def _mark_further_failures(incidents: Sequence[Incident]) -> Iterator[Incident]:
+    """Marks each failure of a component after its first one as a repeat."""
+    first = {item.component: item for item in reversed(incidents) if item.severity == "failing"}
+    for item in incidents:
+        yield replace(item, is_repeat=item.severity == "failing" and item is not first[item.component])
+
+
 def _is_repeated(problem: Incident, incidents: Sequence[Incident]) -> bool:
-    """Whether an incident has the reason of this problem already."""
+    """Whether another problem has the reason of this one already."""
     reason = problem.reason.removeprefix("paused: ").removeprefix("stopped: ")
-    return any(item.component == problem.component and reason in item.reason for item in incidents)
+    shown = (item for item in incidents if item.severity != "paused" and not item.is_repeat and not item.held)
+    return any(item.component == problem.component and reason in item.reason for item in shown)
 
 
 def _of_problems(status: BusStatus) -> Iterator[Incident]:
     paused = {f"target.{item['name']}" for item in status["targets"] if _is_paused_by_bus(item)}
     restored = {f"paused: {reason}" for reason in restore_reasons(status)}
+    by_bus = {item["name"] for item in status["routes"] if item.get("paused_by_bus")}
     for problem in status["problems"]:
+        if problem.get("paused") and route_of(problem["component"]) not in by_bus:
+            continue
         if "title" in problem:
             title, reason, severity = problem["title"], problem["reason"], _severity_of(problem["state"])
-            yield Incident(severity, problem["component"], title, reason, problem["command"], line=f"{title}: {reason}")
+            line, cause = f"{title}: {reason}", problem.get("cause", "")
+            yield Incident(severity, problem["component"], title, reason, problem["command"], line=line, cause=cause)
             continue
         component, state, reason = problem["component"], problem.get("state", "down"), problem.get("reason", "")
         name, what = component_name(component), f"is {state} {describe_members(problem)}".rstrip()
@@ -135,8 +157,8 @@ def _severity_of(state: str) -> Severity:
     return "failing" if state == "down" else "attention"
 
 
-def _of_alerts(status: BusStatus, shown: Collection[tuple[str, str]] = ()) -> Iterator[Incident]:
-    """The open incidents of `[alert.*]`, except incidents whose cause is `shown` as a component with a severity."""
+def _of_alerts(status: BusStatus, shown: Collection[tuple[str, str]]) -> Iterator[Incident]:
+    """The open incidents of `[alert.*]`. One whose cause is `shown` as a component with a severity is a repeat."""
     working = {(f"target.{item['name']}", "down") for item in status["targets"] if item.get("works")}
     for item in status.get("alerts", ()):
         severity, summary = item["severity"], item["summary"]
@@ -144,7 +166,7 @@ def _of_alerts(status: BusStatus, shown: Collection[tuple[str, str]] = ()) -> It
         if severity == "failing" and (item.get("over") or (item["subject"], item["condition"]) in working):
             severity, summary = "attention", f"Recovered, but its alert is still open: {summary}"
         component = item["subject"].replace("source.", "route.", 1) if severity == "failing" else item["subject"]
-        if (component, severity) not in shown and item["condition"] != "draft":  # the status lists drafts
+        if item["condition"] != "draft":  # the status lists drafts
             notified = f"; notified: {', '.join(item['notified'])}" if item["notified"] else ""
             reason = "; ".join([f"Alert {', '.join(item['alerts'])}{notified}", *item["also"]])
             line = f"incident {item['name']} since {item['since']}: {summary}{notified}"
@@ -156,6 +178,7 @@ def _of_alerts(status: BusStatus, shown: Collection[tuple[str, str]] = ()) -> It
                 item["command"],
                 item["since"],
                 line,
+                is_repeat=(component, severity) in shown,
             )
 
 
@@ -255,5 +278,9 @@ def _of_routes(status: BusStatus) -> Iterator[Incident]:
         if route.get("stopped"):
             line = "" if component in reported else f"{component} is down: stopped: {route['stopped']}"
             yield Incident("failing", component, f"Route {name} is stopped", route["stopped"], "esb check", line=line)
+        elif route.get("paused_by_bus"):
+            line = "" if component in reported else f"{component} is down: paused: {route['paused']}"
+            title, command = f"Route {name} was paused by esb", f"esb resume route {name}"
+            yield Incident("failing", component, title, route["paused"], command, line=line)
         elif route.get("paused"):
             yield Incident("paused", component, f"Route {name} is paused", route["paused"])

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Mapping, Sequence
 from datetime import datetime
-from typing import NotRequired, TypedDict
+from typing import Annotated, NotRequired, TypedDict
 
 from msgspec import Struct
 
@@ -84,6 +84,7 @@ class RouteStatus(RouteActivity):
     states: dict[str, int]
     paused: str
     stopped: str
+    paused_by_bus: NotRequired[Annotated[bool, any]]
     polled_by: list[str]
     to: list[str]
     repaired: dict[str, int]
@@ -179,6 +180,7 @@ async def list_routes(control: ControlBus, stored: StoredFigures) -> list[RouteS
     repaired = await control.query(read_repair_counts)
     activity = await read_activity(config, control.query, bus, control.current_time)
     sources = _sources_by_route(control)
+    by_bus = {(item.scope, item.name) for item in await control.query(read_pauses) if item.by == "bus"}
     joined = await control.query(message_queries.joined_rows, JOINED_MESSAGES)
     return [
         {
@@ -193,6 +195,7 @@ async def list_routes(control: ControlBus, stored: StoredFigures) -> list[RouteS
             "states": dict(totals[name].closed) if name in totals else {},
             "paused": _pause_reason(spec, stored.pauses.get(("route", name)), sources.get(name, ())),
             "stopped": config.stopped_routes.get(name, ""),
+            "paused_by_bus": ("route", name) in by_bus and not spec.off,
             "polled_by": _polling_nodes(bus, sources.get(name, ())),
             **activity[name],
             "to": list(recipients[name]),

@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from prometheus_client.core import GaugeMetricFamily, Metric
 
-from esb.admin.monitoring.incidents import find_incidents
+from esb.admin.monitoring.incidents import find_problems
 from esb.admin.monitoring.part_status import RouteStatus, TargetStatus
 from esb.admin.monitoring.source_lag import SourceLag
 from esb.admin.monitoring.status import BusStatus
@@ -91,7 +91,7 @@ def _of_bus(status: BusStatus) -> Iterator[Metric]:
         ("esb_queues_gone", "Queues that were deleted at the broker since the start", status["queues_gone"]),
     ):
         yield gauge(name, about, [], [((), value)])
-    yield problem_gauge(item.component for item in find_incidents(status) if item.severity != "paused")
+    yield problem_gauge(item.component for item in find_problems(status))
     subscriptions, connections = status.get("subscriptions", ()), status.get("connections", ())
     yield _by_name("esb_subscription_lag", "Unread events of a subscription", "subscription", subscriptions, "lag")
     yield _by_name("esb_open_connections", "Open connections of a source or target", "component", connections, "open")

@@ -93,7 +93,8 @@ def check_alerts(config: Config, diagnostics: Diagnostics) -> None:
 
 def _check_called_routes(alert: Alert, config: Config, diagnostics: Diagnostics) -> None:
     """Warns of an alert that waits for the failures of a called route. Only the caller is held for them."""
-    watching = [other.spec for other in config.alerts.values() if other.spec.quarantined or other.spec.held]
+    specs = (other.spec for other in config.alerts.values())
+    watching = [spec for spec in specs if spec.quarantined or spec.held or spec.problems]
     calls = RouteGraph(config.routes, ("call",))
     for caller in (name for name in config.routes if not any(spec.covers_route(name) for spec in watching)):
         for called in calls.following(caller):

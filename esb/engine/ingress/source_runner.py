@@ -24,7 +24,7 @@ from esb.message.guesses import WORK, Work
 from esb.message.source_names import source_name
 from esb.plugin import blocking_adapter as threads
 from esb.plugin.members import AdapterMembers
-from esb.plugin.sources import AcceptedFormat, Share, Source
+from esb.plugin.sources import AcceptedFormat, Share, Source, SourceProblems
 from esb.plugin.watchdog import Watchdog
 
 _TREE_MEDIA_TYPES: Final = "json"
@@ -140,6 +140,7 @@ class SourceRunner(msgspec.Struct, frozen=True, kw_only=True):
     lease: Callable[[SourceState], AbstractAsyncContextManager[Share]]
     ordered_deliveries_ended: Callable[[], Awaitable[None]]
     lack_of_room: Callable[[], str]
+    problems: SourceProblems
     worker: int
 
 
@@ -290,6 +291,7 @@ async def _open_and_run(state: SourceState, runner: SourceRunner, share: Share, 
         siblings=lambda: _sibling_options(state, runner.config()),
         ordered_deliveries_ended=runner.ordered_deliveries_ended,
         lack_of_room=runner.lack_of_room,
+        problems=runner.problems,
         is_spare_worker=runner.worker > 1 and not state.spec.runs_on_one_node and "/" not in (state.spec.node or ""),
         runs_on_other_nodes=state.spec.node is None and runner.config().bus.broker != "embedded",
     )

@@ -10,9 +10,16 @@ from statistics import median
 from typing import Any, Final
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from esb.admin.messages.waiting_reasons import code_title
-from esb.admin.monitoring.incidents import count_needing_person, halt_kind, is_paused_on_purpose, list_incidents
+from esb.admin.monitoring.incidents import (
+    count_needing_person,
+    halt_kind,
+    is_paused_on_purpose,
+    list_incidents,
+    route_of,
+)
 from esb.admin.monitoring.part_status import RouteStatus, TargetStatus
 from esb.admin.monitoring.status import BusStatus, HeldCounts
 from esb.config.head import bus_time_zone
@@ -85,7 +92,9 @@ def check_conditions(seen: Observation) -> tuple[list[Finding], set[FindingKey]]
             key = (alert.name, item.subject, item.kind)
             if isinstance(item, Undecided):
                 undecided.add(key)
-            elif key not in findings:
+            elif key in findings:
+                findings[key] = replace(findings[key], causes=findings[key].causes | item.causes)
+            else:
                 findings[key] = Finding(
                     alert=alert.name,
                     subject=printable(item.subject),
@@ -106,8 +115,8 @@ def _affected_routes(
     kind, _, name = subject.partition(".")
     if (target := _target_of(subject)) is not None:
         return tuple(item for item in senders.get(target, ()) if target in spec.targets or spec.covers_route(item))
-    route = name.partition(".")[0]
-    return (route,) if kind in ("route", "source", "login", "review", "drift") and route in config.routes else ()
+    route = name if kind == "login" else route_of(subject)
+    return (route,) if route in config.routes else ()
 
 
 def _target_of(subject: str) -> str | None:
@@ -143,7 +152,7 @@ def _check_alert(alert: Alert, seen: Observation, senders: Mapping[str, Sequence
     yield from _check_certificates(spec, seen)
     yield from _check_disk(spec, seen)
     yield from _check_drafts(spec, status)
-    for item in _list_problems(status) if spec.problems else ():
+    for item in _check_problems(spec, seen):
         target_name = _target_of(item.subject)
         routes = _affected_routes(item.subject, spec, seen.config, senders)
         if covers_target(target_name) if target_name is not None else spec.covers_route(routes[0] if routes else ""):
@@ -213,10 +222,14 @@ def _check_held(spec: AlertSpec, scope: str, counts: HeldCounts | TargetStatus, 
             noun = "dead letters" if kind == "dead" else f"{kind} {'deliveries' if scope == 'target' else 'messages'}"
             command = f"esb {word} list" + (f" --target {name}" if scope == "target" else "")
             title, page = f"{scope.capitalize()} {name} has {noun}: {count}", f"/ui/held/{word}?{scope}={name}"
-            own = (item for item in seen.figures["causes"] if (item["subject"], item["condition"]) == (subject, kind))
-            yield Symptom(subject, kind, title, command, page, causes=frozenset(item["id"] for item in own))
-        elif (limit or spec.held) and seen.is_partial:
+            yield Symptom(subject, kind, title, command, page, causes=_held_causes(subject, kind, seen))
+        elif (limit or spec.held or spec.problems) and seen.is_partial:
             yield Undecided(subject, kind)
+
+
+def _held_causes(subject: str, kind: Kind, seen: Observation) -> frozenset[str]:
+    own = (item for item in seen.figures["causes"] if (item["subject"], item["condition"]) == (subject, kind))
+    return frozenset(item["id"] for item in own)
 
 
 def _hours_of(alert: Alert, route: str, config: Config) -> OpeningHours | None:
@@ -348,18 +361,37 @@ def _check_disk(spec: AlertSpec, seen: Observation) -> Iterator[Result]:
     yield Symptom("store", "disk", title, "esb doctor", "/ui/system")
 
 
-def _list_problems(status: BusStatus) -> Iterator[Symptom]:
-    """The problems of the status, without their reasons: a reason may repeat a part of a message."""
+def _check_problems(spec: AlertSpec, seen: Observation) -> Iterator[Symptom]:
+    """All problems for `problems`, and the sources that are down for `down`."""
+    for item in _list_problems(seen) if spec.problems or spec.down else ():
+        if spec.problems:
+            yield item
+        elif item.subject.startswith("source."):
+            yield replace(item, kind="down")
+
+
+def _list_problems(seen: Observation) -> Iterator[Symptom]:
+    """The problems of the status, without their reasons: a reason may repeat a part of a message. Held items get the
+    same finding as from `held`, so that an alert with both keys tells of them once."""
+    status = seen.status
     without_broker = {f"target.{item['name']}" for item in status["targets"] if halt_kind(item) == "broker"}
     # A delivery that keeps failing is worth its alert, also while the target takes others.
     targets: list[TargetStatus] = [{**item, "works": False} for item in status["targets"]]
     for item in list_incidents({**status, "alerts": [], "targets": targets}):
         command = item.command or "esb status"
-        if item.severity == "attention":
-            yield Symptom(item.component, "notice", item.title, command)
+        page = f"/ui/routes/{route}" if (route := route_of(item.component)) else "/"
+        if item.held:
+            kind = next(kind for kind, queue in HELD_QUEUES if queue == item.held)
+            page = f"/ui/held/{item.held}?{item.component.replace('.', '=', 1)}"
+            causes = _held_causes(item.component, kind, seen)
+            yield Symptom(item.component, kind, item.title, command, page, causes=causes)
+        elif item.severity == "attention":
+            # Without a cause, the incident of a route's held items would hide the trouble of its source.
+            causes = frozenset([item.cause or "source"] if item.component.startswith("route.") else [])
+            yield Symptom(item.component, "notice", item.title, command, page, causes=causes)
         elif item.severity == "failing":
             subject = "broker" if item.component in without_broker else _subject_of_failure(item.component)
-            yield Symptom(subject, "problem", item.title, command)
+            yield Symptom(subject, "problem", item.title, command, page)
 
 
 def _subject_of_failure(component: str) -> str:

@@ -73,7 +73,7 @@ async def read_figures(control: ControlBus, request: NoParameters) -> AlertFigur
     routes = [name for name in config.routes if any(item.volume and item.covers_route(name) for item in specs)]
     volumes = await control.query(read_volumes, routes, compared_hours(now, bus_time_zone(config)))
     has_certificates = any(item.certificate for item in specs)
-    watches_held = any(item.held or item.dead or item.parked or item.quarantined for item in specs)
+    watches_held = any(item.problems or item.held or item.dead or item.parked or item.quarantined for item in specs)
     incidents = msgspec.json.encode(await read_incidents(control.query)).decode()
     return {
         "failed": [{"name": name, "count": count} for name, count in bus.parts[TrafficMeter].failed_attempts.items()],

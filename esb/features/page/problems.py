@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb.admin.monitoring.incidents import SEVERITIES, Incident, list_incidents
+from esb.admin.monitoring.incidents import SEVERITIES, Incident, list_incidents, route_of
 from esb.features.page.formats import format_count
 from esb.features.page.rendering import command, url
 
@@ -31,8 +31,6 @@ _CANARY_ADVICE: Final = (
     "Correct the new configuration, then start another trial."
 )
 _DRIFT_COMMAND: Final = "esb quality"
-_OF_ROUTE: Final = frozenset({"route", "source", "drift", "format", "guess", "review", "subscription"})
-"""Kinds of components whose name begins with a route's name."""
 _PAGES: Final = {
     "table": ("Open the configuration", "/ui/config"),
     "canary": ("Open the configuration", "/ui/config"),
@@ -130,7 +128,7 @@ def _from_incident(
     kind, _, name = incident.component.partition(".")
     route = name.partition(".")[0]
     component = f"target.{route}" if kind == "ack" else incident.component
-    hit = routes.get(f"route.{route}" if kind in _OF_ROUTE else component, ())
+    hit = routes.get(f"route.{route}" if route_of(component) else component, ())
     if kind in ("target", "ack"):
         page = ("Open the target", url("/ui/targets", component.removeprefix("target.")))
     else:

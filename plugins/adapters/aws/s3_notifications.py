@@ -140,6 +140,7 @@ class NotifiedSource:
                 async with self._connect() as leases:
                     while leases.lost is None:
                         self._report(lack := await leases.lack_of_room())
+                        await self._disposal.recheck_bad(self._session)
                         if not lack:
                             await self._read_next(leases, accept)
                     raise leases.lost

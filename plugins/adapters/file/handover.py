@@ -5,10 +5,12 @@ from __future__ import annotations
 
 import asyncio
 import errno
+import os
 import re
 import shutil
 from collections import deque
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from datetime import UTC, datetime
 from itertools import groupby, islice, takewhile
 from pathlib import Path
@@ -20,6 +22,7 @@ from esb_plugins.adapters.file.durable_files import read_state
 from esb_plugins.adapters.file.trace_context import read_context
 from esb_plugins.file_kit import archives
 from esb_plugins.file_kit.archives import Member, Unpack
+from esb_plugins.file_kit.bad_files import BadFiles
 from esb_plugins.file_kit.file_names import display_name
 from esb_plugins.file_kit.new_names import fit_name, numbered_names
 from esb_plugins.file_kit.rejected_files import REFUSAL_LOG_TEXT, has_rows_of, rejected_files
@@ -159,6 +162,7 @@ class Handover:
         self._file_mover = FileMover(context)
         self._return_lock = asyncio.Lock()
         self._recheck_delay_s = recheck_delay_s
+        self._bad_files = BadFiles(context)
         self.early_files = EarlyFiles()
         self.stuck_files: dict[str, str] = {}
         self.return_problem = ""
@@ -270,6 +274,7 @@ class Handover:
             if outcome.state == "quarantined":
                 return await self._on_refused(item, outcome.reason, accepted.id)
         if item.member:
+            await self._bad_files.note_accepted(self._short_path(item.folder, item.name))
             return True
         place = await self._move_to_done(item.path, item.name, item.folder)
         if place is not None:
@@ -302,20 +307,23 @@ class Handover:
 
     async def _on_refused(self, item: FileItem, reason: str, message: str = "") -> bool:
         text = f"{reason}\n" + (f"message {message}: esb quarantine show {message}" if message else "")
-        place = await self._move_to_bad(item.path, item.name, item.folder, text.rstrip("\n"), member=item.member)
+        place = await self._move_to_bad(
+            item.path, item.name, item.folder, text.rstrip("\n"), member=item.member, is_held=bool(message)
+        )
         return place is not None
 
     async def _move_to_bad(
-        self, path: Path, name: str, folder: Path, reason: str, *, member: bool = False
+        self, path: Path, name: str, folder: Path, reason: str, *, member: bool = False, is_held: bool = False
     ) -> Path | None:
         """Moves a file to the bad folder, with the reason beside it. Returns its new path, or None if that failed."""
         place = self._bad.path_at(folder, self._context.clock.now())
         try:
             async with self._return_lock:  # one at a time, so that a file and its reason get the same number
-                moved: Path = await self._context.thread(
-                    _write_to_bad, path, place, name, f"{reason}\n".encode(), member
-                )
-        except OSError as error:
+                moved: Path = await self._context.thread(_write_reason, path, place, name, reason, member)
+                if not is_held:
+                    await self._bad_files.add(self._short_path(folder, name), self._short_path(place, moved.name))
+                await self._context.thread(_move_beside_reason, path, moved, member)
+        except (OSError, StoreError) as error:
             self._report_stuck(path, error, name)
             return None
         self._context.logger("file").warning(REFUSAL_LOG_TEXT, display_name(str(moved)))
@@ -325,10 +333,31 @@ class Handover:
         """Moves a file to the done folder. Returns its new path, or None if that failed."""
         place = self._done.path_at(folder, self._context.clock.now())
         try:
+            await self._bad_files.note_accepted(self._short_path(folder, name))
             return await self._file_mover.move(path, place, name)
-        except OSError as error:
+        except (OSError, StoreError) as error:
             self._report_stuck(path, error, name)
             return None
+
+    def _short_path(self, folder: Path, name: str) -> str:
+        """The path from the configuration's folder, if it is below it."""
+        return f"{folder}/{name}".removeprefix(f"{self._context.folder}/")
+
+    async def recheck_bad(self) -> None:
+        """Ends the problems of the files that have left `bad`, or were corrected."""
+        base, thread = self._context.folder, self._context.thread
+        await self._bad_files.recheck(
+            lambda path: thread(os.path.lexists, base / path),
+            lambda origin, path: thread(self._has_later_in_done, base / origin, base / path),
+        )
+
+    def _has_later_in_done(self, origin: Path, rejected: Path) -> bool:
+        """Whether a file of this name has moved to `done` after the rejected one has moved to `bad`."""
+        done = self._done.path_at(origin.parent, self._context.clock.now())
+        with suppress(OSError):  # also for the first number that no file has
+            moved_at = rejected.stat().st_ctime_ns
+            return any((done / name).stat().st_ctime_ns > moved_at for name in numbered_names(origin.name))
+        return False
 
     async def recheck_accepted(self, folder: Path) -> None:
         """Moves accepted files that have grown since they were read to `bad`. Their sender had paused for longer than
@@ -422,15 +451,18 @@ def _remove_scratch(scratch: Path) -> None:
     shutil.rmtree(scratch, ignore_errors=True)
 
 
-def _write_to_bad(path: Path, place: Path, name: str, reason: bytes, member: bool) -> Path:
-    """Moves a file into a folder, writes the reason beside it, and returns its new path. An archive member is written
-    once, although its archive is extracted again after a crash."""
+def _write_reason(path: Path, place: Path, name: str, reason: str, member: bool) -> Path:
+    """Writes the reason for a file into a folder, and returns the path that the file gets there."""
     name = fit_name(name, "")
     place.mkdir(parents=True, exist_ok=True)
     existing = durable_files.find_copy(path, place, name) if member else None
     name = existing or durable_files.find_free_name(path, place, name)
-    durable_files.replace_file(place / fit_name(name, ".reason.txt"), reason)
-    if existing is None:
-        durable_files.move_file(path, place, name)
-        claimed_files.remove_claim_folder(path)
+    durable_files.replace_file(place / fit_name(name, _REASON_ENDING), f"{reason}\n".encode())
     return place / name
+
+
+def _move_beside_reason(path: Path, new_path: Path, member: bool) -> None:
+    """An archive member is written once, although its archive is extracted again after a crash."""
+    if not member or durable_files.find_copy(path, new_path.parent, new_path.name) is None:
+        durable_files.move_file(path, new_path.parent, new_path.name)
+        claimed_files.remove_claim_folder(path)

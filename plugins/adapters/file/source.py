@@ -161,6 +161,7 @@ class FileSource:
 
     async def _poll(self, folders: Sequence[Path], accept: Accept) -> None:
         """Submits the leftover files of earlier runs, then the settled ones, each in the order of the whole source."""
+        await self._handover.recheck_bad()
         await self._submit_claimed(await self._context.thread(self._for_each, folders, self._list_leftover), accept)
         present, ready = await self._context.thread(self._scan, folders)
         if self._trigger is not None:

@@ -15,6 +15,7 @@ from esb_plugins.adapters.remote_files.download import measure
 from esb_plugins.adapters.remote_files.options import SourceOptions, address_of
 from esb_plugins.adapters.remote_files.remote_file import RemoteFile
 from esb_plugins.adapters.remote_files.session import CHUNK_BYTES, Refused, Session, chunks_of
+from esb_plugins.file_kit.bad_files import BadFiles
 from esb_plugins.file_kit.file_names import display_name
 from esb_plugins.file_kit.new_names import fit_name, numbered_names
 from esb_plugins.file_kit.rejected_files import REFUSAL_LOG_TEXT, has_rows_of, rejected_files
@@ -39,7 +40,8 @@ class Moved(Struct, frozen=True):
 
 class Disposal:
     """Never replaces a file in `done` or `bad`. `grown` has the paths of files in `bad` that were read too early, with
-    the reason. `pending` counts the files that wait to be deleted. Each method raises Refused or OSError."""
+    the reason. `pending` counts the files that wait to be deleted. Each method raises Refused, OSError or
+    StoreError."""
 
     def __init__(self, options: SourceOptions, context: Context) -> None:
         self._options = options
@@ -50,6 +52,7 @@ class Disposal:
         self._zone = ZoneInfo(context.time_zone)
         self._moved: deque[Moved] = deque()
         self._existing: set[str] = set()
+        self.bad_files = BadFiles(context)
         self.grown: dict[str, str] = {}
         self.pending = 0
 
@@ -64,6 +67,7 @@ class Disposal:
 
     async def finish(self, session: Session, file: RemoteFile, message: str) -> None:
         """Moves or deletes a file that is stored as this message, with the size that was read."""
+        await self.bad_files.note_accepted(join(file.folder, file.name))
         if self._options.after == "move":
             _, path = await _last_paths(session, await self._folder(session, self._options.done, file), file.name)
             await session.rename(file.path, path)
@@ -102,19 +106,21 @@ class Disposal:
         else:
             self.pending += 1
 
-    async def refuse(self, session: Session, file: RemoteFile, reason: str, path: str = "") -> str:
+    async def refuse(
+        self, session: Session, file: RemoteFile, reason: str, path: str = "", *, is_held: bool = False
+    ) -> str:
         """Moves a file, which is at `path` if that is given, to `bad` with its reason. Returns its new path."""
-        new_path = await self._write_reason(session, file, file.name, reason)
+        new_path = await self._write_reason(session, file, file.name, reason, is_held)
         await session.rename(path or file.path, new_path)
         self._log.warning(REFUSAL_LOG_TEXT, display_name(new_path))
         return new_path
 
     async def return_member(
-        self, session: Session, archive: RemoteFile, name: str, member: Incoming, reason: str
+        self, session: Session, archive: RemoteFile, name: str, member: Incoming, reason: str, *, is_held: bool
     ) -> None:
         """Writes a member of an archive into `bad`, with its reason."""
         assert isinstance(member.body, Path)
-        path = await self._write_reason(session, archive, fit_name(name, ""), reason)
+        path = await self._write_reason(session, archive, fit_name(name, ""), reason, is_held)
         await session.upload(path, self._chunks(member.body))
         self._log.warning(REFUSAL_LOG_TEXT, display_name(path))
 
@@ -135,17 +141,30 @@ class Disposal:
                 await session.remove(path := newest)
             await session.upload(path, chunks_of(content))
 
-    async def _write_reason(self, session: Session, file: RemoteFile, name: str, reason: str) -> str:
+    async def _write_reason(self, session: Session, file: RemoteFile, name: str, reason: str, is_held: bool) -> str:
         """Returns the path in `bad` that the reason belongs to."""
         folder = await self._folder(session, self._options.bad, file)
         _, path = await _last_paths(session, folder, name)
         await session.upload(join(folder, fit_name(basename(path), ".reason.txt")), chunks_of(f"{reason}\n".encode()))
+        if not is_held:
+            await self.bad_files.add(join(file.folder, name), path)
         return path
 
     async def _chunks(self, path: Path) -> AsyncIterator[bytes]:
         with await self._thread(path.open, "rb") as file:
             while chunk := await self._thread(file.read, CHUNK_BYTES):
                 yield chunk
+
+    async def recheck_bad(self, session: Session) -> None:
+        """Ends the problems of the files that have left `bad`."""
+
+        async def exists(path: str) -> bool:
+            try:
+                return await session.size(path) is not None
+            except Refused:
+                return True
+
+        await self.bad_files.recheck(exists)
 
     async def recheck(self, session: Session) -> None:
         """Moves files that have grown in `done` to `bad`: their sender had paused for longer than `settled`."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from contextlib import AsyncExitStack
 from itertools import groupby, takewhile
+from posixpath import join
 from typing import Final
 
 from esb_plugins.adapters.remote_files.disposal import Disposal
@@ -62,6 +63,8 @@ class Returned(Struct, frozen=True):
 
     reason: str | None = None
     rows: Sequence[tuple[int | None, bytes, str]] = ()
+    is_held: bool = False
+    """The bus holds them too."""
 
 
 class Handover:
@@ -118,7 +121,7 @@ class Handover:
                 returned = await _returned(item, outcome)
                 await self._disposal.return_rows(session, item.file, item.file.name, returned.rows)
                 if returned.reason is not None:
-                    await self._disposal.refuse(session, item.file, returned.reason)
+                    await self._disposal.refuse(session, item.file, returned.reason, is_held=returned.is_held)
                 elif isinstance(outcome, Accepted):
                     await self._finish(session, item, outcome.id)
         _raise_temporary(outcomes)
@@ -163,7 +166,11 @@ class Handover:
                 name, returned = member_file_name(member, number), await _returned(archive, outcome)
                 await self._disposal.return_rows(session, archive.file, name, returned.rows)
                 if returned.reason is not None:
-                    await self._disposal.return_member(session, archive.file, name, member, returned.reason)
+                    await self._disposal.return_member(
+                        session, archive.file, name, member, returned.reason, is_held=returned.is_held
+                    )
+                else:
+                    await self._disposal.bad_files.note_accepted(join(archive.file.folder, name))
             await self._finish(session, archive, next((item.id for item in outcomes if isinstance(item, Accepted)), ""))
 
 
@@ -179,7 +186,7 @@ async def _returned(item: Fetched, outcome: Accepted | Exception) -> Returned:
         return Returned()
     planned = await outcome.planned()
     reason = f"{planned.reason}\nmessage {outcome.id}: esb quarantine show {outcome.id}"
-    return Returned(reason if planned.state == "quarantined" else None, planned.rejected)
+    return Returned(reason if planned.state == "quarantined" else None, planned.rejected, is_held=True)
 
 
 def _raise_temporary(outcomes: Sequence[Accepted | Exception]) -> None:

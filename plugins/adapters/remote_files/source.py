@@ -184,6 +184,7 @@ class RemoteSource:
         with self._problems.reporting(self._root, "cannot be checked for incomplete files"):
             await self._disposal.recheck(session)
         await self._recheck_pending(session, present, now)
+        await self._disposal.recheck_bad(session)
         await self._return_refused(session)
         folders = [[file for file in files if split_pending_delete(file.name) is None] for files in folders]
         wanted = {file for files in folders for file in files if self._is_wanted(file)}

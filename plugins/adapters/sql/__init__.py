@@ -37,6 +37,8 @@ async def open_source(options: SqlSource, context: Context) -> AsyncIterator[Sou
     from esb_plugins.adapters.sql.source import RowSource
 
     check_source(options)
+    if options.export is None:
+        await context.problems.end("export")  # of an earlier configuration
     yield (RowSource if options.export is None else Export)(options, context)
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import re
 from collections.abc import AsyncGenerator
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from datetime import date
 from functools import partial
 from typing import Any, Final, cast
@@ -82,6 +82,10 @@ class Export:
                 await timer.run(submit)
             except (DeliveryError, StoreError) as error:
                 context.health("down", f"{error.code} {error}")
+                with suppress(StoreError):  # after a restart the source is up, although no export has succeeded yet
+                    await context.problems.report(
+                        "export", "down", "has a failed export", f"{error.code}; it is repeated"
+                    )
                 await context.clock.sleep(max(self._delay_s, 60.0 if isinstance(error, Unauthorized) else 0.0))
                 self._delay_s = min(2 * self._delay_s, MAX_RETRY_DELAY_S)
 
@@ -93,6 +97,8 @@ class Export:
                 await accept(replace(tick, body=body, about=about, media_type=self._csv.media_type))
         except (MessageError, StoreError) as error:
             raise Unavailable(f"nothing was exported: {error}", code=error.code) from error
+        with suppress(StoreError):  # the timer would repeat the run
+            await self._context.problems.end("export")
         self._context.health("up", "")
         self._delay_s = 1.0
 

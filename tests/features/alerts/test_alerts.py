@@ -311,7 +311,10 @@ async def test_a_missing_member_resolves_nothing_until_a_delivery_shows_that_the
         await bus.harness.run_until_done(MINUTE)
 
         async def without_a_worker(path: str) -> Any:
-            return {**await group_reader(bus.bus)(path), "absent": [{"name": "worker 2"}]}
+            return {
+                **await group_reader(bus.bus)(path),
+                "absent": [{"name": "worker 2", "state": "silent", "since": None}],
+            }
 
         bus.watcher = AlertWatcher(bus.bus, without_a_worker)
         assert await bus.events(HOUR) == []

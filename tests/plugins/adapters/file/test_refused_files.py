@@ -3,6 +3,8 @@
 from support.file_bus import file_bus
 from support.waiting import until
 
+from esb.engine.ingress.stored_problems import read_problems
+
 CONFIG = """esb = 2
 [defaults]
 owner = "tests@example.org"
@@ -24,3 +26,16 @@ async def test_a_file_with_a_used_key_and_other_data_is_logged_without_the_key(t
         await until(lambda: "drop/bad/second.json is set aside" in caplog.text)
     assert (tmp_path / "drop/bad/second.json").exists()
     assert "Huber" not in caplog.text
+
+
+async def test_a_correction_that_another_process_has_accepted_ends_the_problem(tmp_path):
+    async with file_bus(tmp_path, CONFIG + 'bad = "reply 422"') as bus:
+        (tmp_path / "drop/a.json").write_text("{")
+        await until((tmp_path / "drop/bad/a.json").exists)
+        (tmp_path / "drop/done").mkdir(exist_ok=True)
+
+        async def is_corrected():
+            (tmp_path / "drop/done/a.json").touch()
+            return [item.state for item in await bus.store.read(read_problems)] == ["up"]
+
+        await until(is_corrected)

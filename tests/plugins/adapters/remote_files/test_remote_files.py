@@ -24,6 +24,7 @@ from support.waiting import pace, until
 
 from esb import Accepted, Busy, Incoming, Invalid, Rejected, Unavailable
 from esb.clock import SystemClock
+from esb.engine.ingress.stored_problems import read_problems
 from esb.plugin.sources import RefusedRows
 
 LARGE = random.Random(1).randbytes(3_500_000)
@@ -390,7 +391,7 @@ async def test_refused_rows_replace_only_a_file_whose_rows_they_include(server: 
     assert tree(folder) == (kept if b"other" in earlier else {"bad/a.bad.csv": both})
 
 
-async def test_a_bus_carries_files_between_servers_and_returns_bad_rows(server: Server, tmp_path: Path) -> None:
+async def test_a_bus_carries_files_between_servers_and_returns_bad_data(server: Server, tmp_path: Path) -> None:
     drop, out, word = server.folder(), server.folder(), component_for("source", server).name
     server.put(drop / "rows.csv", b"id,qty\n1,2\n3,4,5\n")
     server.put(drop / "large.bin", LARGE)
@@ -416,3 +417,19 @@ async def test_a_bus_carries_files_between_servers_and_returns_bad_rows(server: 
     assert tree(out) == {"large.bin": LARGE, "rows.csv": b'{"id":"1","qty":"2"}'}
     assert sorted(tree(drop)) == ["bad/rows.bad.csv", "done/rows.csv"]
     assert b"3,4,5" in tree(drop)["bad/rows.bad.csv"]
+
+    async def has_states(*states: str) -> bool:
+        return sorted(item.state for item in await bus.store.read(read_problems)) == list(states)
+
+    text += f'\n[route.strict]\nfrom = {{ {source}, match = "*.json" }}\nto = ["out"]'
+    text += '\ndo = [{ read = "json", bad = "reply 422" }]'
+    for name in ("a.json", "b.json"):
+        server.put(drop / name, b"{")
+    async with file_bus(tmp_path, text):
+        await until(lambda: len(list(drop.glob("bad/*.json"))) == 2)
+    async with file_bus(tmp_path, text) as bus:
+        assert await has_states("degraded", "degraded"), "rejected files are problems, also after a restart"
+        (drop / "bad/a.json").unlink()
+        server.put(drop / "b.part", b"{}")
+        (drop / "b.part").rename(drop / "b.json")
+        await until(lambda: has_states("up"))

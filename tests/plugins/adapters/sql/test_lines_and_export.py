@@ -3,6 +3,7 @@ PostgreSQL, MariaDB and SQLite."""
 
 from __future__ import annotations
 
+import asyncio
 import json
 import re
 import tracemalloc
@@ -25,9 +26,11 @@ from support.waiting import until
 from esb import Rejected, Unavailable
 from esb.admin.control_bus import create_control_bus
 from esb.admin.endpoints import find_endpoint
+from esb.admin.monitoring.health import list_problems
 from esb.admin.operation.sources import reset_source
 from esb.cli import main
 from esb.config.loader import load
+from esb.engine.ingress.stored_problems import read_problems
 from esb.features.sql_lookups import lookup_refresh
 from esb.testing.harness import Harness, open_config_harness
 
@@ -291,6 +294,30 @@ async def test_a_failed_export_leaves_no_file_and_is_made_after_a_restart(
     fill(db, 1, "'a'")
     async with started(text, tmp_path, bus.clock):
         assert await until(lambda: files(tmp_path / "out")) == [b"id,note\r\n1,a\r\n"]
+
+
+@on("sqlite")
+async def test_a_failed_export_is_a_problem_after_a_restart_until_it_is_made(
+    db: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    text, may_run, submit = config(db, nightly(query="SELECT id FROM t")), asyncio.Event(), export.Export._submit
+
+    async def slow_submit(*arguments: Any) -> None:
+        await may_run.wait()
+        await submit(*arguments)
+
+    async def has_problems(*titles: str) -> bool:
+        return tuple(item.get("title", "") for item in await list_problems(create_control_bus(bus.bus))) == titles
+
+    async with after_a_night(text, tmp_path) as bus:
+        await until(lambda: bus.bus.store.read(read_problems))
+        assert await has_problems(""), "the source is down, and has one line"
+    fill(db, 1)
+    monkeypatch.setattr(export.Export, "_submit", slow_submit)
+    async with started(text, tmp_path, bus.clock) as bus:
+        assert await has_problems(f"Route {next(iter(bus.bus.config.routes))} has a failed export")
+        may_run.set()
+        await until(has_problems)
 
 
 async def test_an_outage_of_two_nights_leads_to_one_file(db: Server, tmp_path: Path) -> None:

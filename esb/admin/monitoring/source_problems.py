@@ -1,0 +1,66 @@
+"""The stored problems of sources for the status, such as rejected files and failed exports."""
+
+from __future__ import annotations
+
+from collections import Counter
+from typing import Final, cast
+
+from esb.admin.control_bus import ControlBus
+from esb.admin.monitoring.incidents import route_of
+from esb.admin.serializers import InformationJson, ProblemJson
+from esb.config.pseudonyms import build_mask
+from esb.engine.bus import Bus
+from esb.engine.ingress.source_runner import sources_of
+from esb.engine.ingress.stored_problems import StoredProblem, read_problems
+
+MAX_PER_SOURCE: Final = 10
+TAKEOVER_S: Final = 60.0
+"""Seconds after the start in which a process may still get its sources back."""
+
+
+async def list_source_problems(control: ControlBus) -> list[ProblemJson]:
+    """The first problems of each source. A source that is down now has a line with a newer reason."""
+    healths = {} if control.bus is None else control.bus.services.healths
+    down = {name for name, health in healths.items() if health.state == "down"}
+    return [
+        cast(ProblemJson, {**entry, "state": item.state, "cause": item.id})
+        for item, entry in await _read_entries(control, needs_person=True)
+        if item.state != "down" or item.source not in down
+    ]
+
+
+async def list_source_information(control: ControlBus) -> list[InformationJson]:
+    """The first entries of each source that need nobody, or that this process can no longer check."""
+    return [entry for item, entry in await _read_entries(control, needs_person=False) if item.state != "down"]
+
+
+async def _read_entries(control: ControlBus, *, needs_person: bool) -> list[tuple[StoredProblem, InformationJson]]:
+    if not (stored := await control.query(read_problems)):
+        return []
+    adapters = {name: spec.component.name for name, route, spec in sources_of(control.config) if not route.off}
+    bus, mask = control.bus, build_mask(control.config)
+    own = set(adapters) if bus is None or control.current_time < bus.started + TAKEOVER_S else _own_sources(bus)
+    found = [
+        item
+        for item in stored
+        if adapters.get(item.source) == item.adapter and (item.state != "up" and item.source in own) == needs_person
+    ]
+    totals, shown = Counter(item.source for item in found), Counter[str]()
+    entries = []
+    for item in found:
+        shown[item.source] += 1
+        if shown[item.source] <= MAX_PER_SOURCE:
+            more = totals[item.source] - MAX_PER_SOURCE if shown[item.source] == MAX_PER_SOURCE else 0
+            entry: InformationJson = {
+                "component": item.source,
+                "title": f"Route {route_of(item.source)} {item.title}",
+                "reason": mask.text(item.reason) + (f" (and {more} more)" if more else ""),
+                "command": "esb docs troubleshooting",
+            }
+            entries.append((item, entry))
+    return entries
+
+
+def _own_sources(bus: Bus) -> set[str]:
+    """The sources that no other worker or node has taken over. Only a source that runs here ends a problem here."""
+    return {item.name for item in bus.inbound.sources if item.is_local or item.paused is not None or item.closed_reason}

@@ -1,0 +1,80 @@
+"""Reports the files in `bad` that have left no held message, until they are corrected or taken away.
+
+Quarantined files and rejected rows are not reported: their held items are the problem, and end with their repair.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from typing import Final
+
+from esb_plugins.file_kit.file_names import display_name
+
+from esb import Context, StoreError
+
+MAX_CHECKS: Final = 10
+"""One poll stops its check after so many files that are still there. The next poll continues behind them."""
+_TITLE: Final = "has rejected a file"
+
+
+class BadFiles:
+    """A file has its `path` in `bad`, and the `origin` at which its sender had put it."""
+
+    def __init__(self, context: Context) -> None:
+        self._problems = context.problems
+        self._files: dict[tuple[str, str], None] = {}
+        self._uncorrected: dict[str, set[str]] = {}
+        self._is_loaded = False
+
+    async def add(self, origin: str, path: str) -> None:
+        """Call it before the file moves, so that a crash cannot hide the file. Raises StoreError."""
+        reason = f"{display_name(path)}; the reason is in the file beside it. Correct it, or take it away"
+        await self._problems.report(json.dumps([origin, path]), "degraded", _TITLE, reason)
+        self._remember(origin, path)
+
+    async def note_accepted(self, origin: str) -> None:
+        """Takes a file of the same name as the correction. It may have other data, so the information stays. Raises
+        StoreError."""
+        await self._load()
+        for path in list(self._uncorrected.get(origin, ())):
+            await self._note_corrected(origin, path)
+
+    async def _note_corrected(self, origin: str, path: str) -> None:
+        reason = f"{display_name(path)} is still there, but a later file of its name was accepted"
+        await self._problems.report(json.dumps([origin, path]), "up", _TITLE, reason)
+        self._uncorrected[origin].discard(path)
+
+    async def recheck(
+        self,
+        exists: Callable[[str], Awaitable[bool]],
+        is_corrected: Callable[[str, str], Awaitable[bool]] | None = None,
+    ) -> None:
+        """Ends the problems of the files that are gone. `is_corrected` gets origin and path, and finds a correction
+        that another worker or node has accepted."""
+        with suppress(StoreError):  # the status names a store that fails, and the next poll tries again
+            await self._load()
+            present = 0
+            for origin, path in list(self._files):
+                if await exists(path):
+                    self._files[origin, path] = self._files.pop((origin, path))
+                    if is_corrected and path in self._uncorrected.get(origin, ()) and await is_corrected(origin, path):
+                        await self._note_corrected(origin, path)
+                    present += 1
+                    if present == MAX_CHECKS:
+                        return
+                else:
+                    await self._problems.end(json.dumps([origin, path]))
+                    del self._files[origin, path]
+                    self._uncorrected.get(origin, set()).discard(path)
+
+    async def _load(self) -> None:
+        if not self._is_loaded:
+            for key in await self._problems.list_keys():
+                self._remember(*json.loads(key))
+            self._is_loaded = True
+
+    def _remember(self, origin: str, path: str) -> None:
+        self._files[origin, path] = None
+        self._uncorrected.setdefault(origin, set()).add(path)
