@@ -6,7 +6,6 @@ from collections import Counter
 from typing import Final, cast
 
 from esb.admin.control_bus import ControlBus
-from esb.admin.monitoring.incidents import route_of
 from esb.admin.serializers import InformationJson, ProblemJson
 from esb.config.pseudonyms import build_mask
 from esb.engine.bus import Bus
@@ -37,13 +36,16 @@ async def list_source_information(control: ControlBus) -> list[InformationJson]:
 async def _read_entries(control: ControlBus, *, needs_person: bool) -> list[tuple[StoredProblem, InformationJson]]:
     if not (stored := await control.query(read_problems)):
         return []
-    adapters = {name: spec.component.name for name, route, spec in sources_of(control.config) if not route.off}
+    sources = sources_of(control.config)
+    routes = {(name, spec.component.name): route.name for name, route, spec in sources if not route.off}
     bus, mask = control.bus, build_mask(control.config)
-    own = set(adapters) if bus is None or control.current_time < bus.started + TAKEOVER_S else _own_sources(bus)
+    own = {item.source for item in stored}
+    if bus is not None and control.current_time >= bus.started + TAKEOVER_S:
+        own = _own_sources(bus)
     found = [
         item
         for item in stored
-        if adapters.get(item.source) == item.adapter and (item.state != "up" and item.source in own) == needs_person
+        if (item.source, item.adapter) in routes and (item.state != "up" and item.source in own) == needs_person
     ]
     totals, shown = Counter(item.source for item in found), Counter[str]()
     entries = []
@@ -53,7 +55,7 @@ async def _read_entries(control: ControlBus, *, needs_person: bool) -> list[tupl
             more = totals[item.source] - MAX_PER_SOURCE if shown[item.source] == MAX_PER_SOURCE else 0
             entry: InformationJson = {
                 "component": item.source,
-                "title": f"Route {route_of(item.source)} {item.title}",
+                "title": f"Route {routes[item.source, item.adapter]} {item.title}",
                 "reason": mask.text(item.reason) + (f" (and {more} more)" if more else ""),
                 "command": "esb docs troubleshooting",
             }
