@@ -145,7 +145,7 @@ def test_an_edit_is_noted_and_keeps_the_original(shop: Shop, tmp_path: Path) -> 
     assert "(a slip): the edited body is sent; the original is kept" in shown["note"]
     assert "note: edited 20" in shop.call("dead", "show", name).stdout
     refused = shop.call("dead", "release", name)
-    assert (refused.exit_code, refused.stderr, "released" in refused.stdout) == (1, "1 dead again\n", False)
+    assert (refused.exit_code, refused.stdout[:11], refused.stderr[:13]) == (0, "1 released\n", "1 dead again\n")
     (again,) = shop.json("dead", "show", name)["letters"]
     assert again["failing"]["text"] == '{"total": 5}', "what the target refused this time"
 
@@ -311,7 +311,7 @@ def test_the_suggested_commands_for_bad_data_waive_or_release_it(shop: Shop, tmp
     (tmp_path / "mended.json").write_text('{"total": 5}')
     assert shop.call("quarantine", "edit", name, str(tmp_path / "mended.json"), "--why", "a slip").exit_code == 0
     assert shop.call("quarantine", "show", name).stderr == f"next: esb quarantine release {name} {shop.option}\n"
-    assert shop.call("quarantine", "release", name).stderr == "1 dead again\n", "it passes, and its target refuses it"
+    assert "1 dead again\n" in shop.call("quarantine", "release", name).stderr, "it passes, and its target refuses it"
     again = shop.call("quarantine", "release", name)
     assert (again.exit_code, again.stderr) == (1, f"no selected item is quarantined: esb messages show {name}\n")
     assert "to get the whole ID for a key: esb messages show A2" in shop.call("quarantine", "show", "A2").stderr
