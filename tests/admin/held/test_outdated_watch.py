@@ -130,6 +130,23 @@ async def test_a_newer_whole_list_outdates_also_the_rows_that_it_lacks(tmp_path,
         assert not await shop.load("A,2 C,2")
 
 
+@pytest.mark.parametrize(("value", "is_red"), [("2", False), ("y", True)])
+async def test_a_returned_row_takes_the_place_of_the_held_one_at_any_target(tmp_path, value, is_red):
+    async with open_shop(tmp_path, ('["db"]', '["log"]')) as shop:
+        assert await shop.load("A,1 B,x")
+        (group,) = (await shop.held())["groups"]
+        reason = group["reason"].replace('"', '""')
+        assert await shop.load(f'sku,n,line,reason\nB,{value},3,"{reason}"\n'.encode()) == is_red
+        assert sum(group["outdated"] for group in (await shop.held())["groups"]) == 1
+
+
+async def test_a_file_that_only_seems_to_correct_a_row_does_not_outdate_it(tmp_path):
+    async with open_shop(tmp_path, ('["db"]', '["log"]')) as shop:
+        await shop.load("A,1 B,x")
+        await shop.load("A,1 C,2")
+        assert [group["outdated"] for group in (await shop.held())["groups"]] == [0, 0]
+
+
 async def test_returned_rows_outdate_only_their_own_keys(tmp_path):
     async with open_shop(tmp_path, EQUAL) as shop:
         await shop.load("A,1 B,x C,-1")

@@ -20,6 +20,7 @@ from esb.engine.store.encryption.sealing import cipher_of
 from esb.engine.store.encryption.statements import opened
 from esb.engine.store.outbox.facts import IS_TO_RECIPIENT, is_request
 from esb.engine.store.outbox.idempotency import IS_KEY
+from esb.engine.store.outbox.outdated_marks import set_mark
 from esb.engine.store.outbox.rows import HAS_RECIPIENTS, pack, part_line, unpack_values
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import StoredDelivery, file_name
@@ -96,6 +97,8 @@ _FILE_OF_PART = f"""SELECT part.part, m.id, m.uid, m.route, {inherited.SOURCE} F
 JOIN message m ON m.id = part.parent WHERE part.id = ? AND m.made = 'source'"""
 _IS_SHARED = f"""SELECT 1 FROM delivery WHERE message = ?1 AND id <> ?2 AND {IS_TO_RECIPIENT} AND state <> 'superseded'
 UNION ALL SELECT 1 FROM message WHERE parent = ?1 AND made IN ('route', 'event') LIMIT 1"""
+_IS_PARKED_WITHOUT_TURN = """SELECT 1 FROM message m WHERE id = ? AND state = 'unmatched'
+AND NOT EXISTS (SELECT 1 FROM turn WHERE message = m.id)"""
 _UNREAD_FILES = f"SELECT message FROM ledger WHERE scope IN (SELECT value FROM json_each(?)) AND state = '{_UNREAD}'"
 
 
@@ -168,6 +171,9 @@ def save_file(transaction: Transaction, progress: Progress, file: SplitFile) -> 
         reason = f"corrected by the file {file.name!r}"
         change_held(transaction, row, "unmatched", f"{reason}: discard it")
         supersede_refused(transaction, row, reason)
+        # Returned rows name their originals. That a whole file corrects a row is a guess, which a person must confirm.
+        if not file.corrects and select_value(db, _IS_PARKED_WITHOUT_TURN, (row,)):
+            set_mark(db, row, is_message=True, is_outdated=True)
     bad = {part: row for part, row, _, _ in db.execute(_BAD, (message.row,))}
     earlier: dict[int, int] = {}
     if not file.corrects and (original := _file_of(db, file.replaced)) is not None:
