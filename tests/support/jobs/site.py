@@ -99,7 +99,7 @@ class Site:
 
 
 def _schedules(page: Page) -> list[str]:
-    """Sources look often, incidents end soon, and no nightly run falls into a test."""
+    """Sources look often, batches and incidents end soon, and no nightly run falls into a test."""
     settings = {
         "file": '{ settled = "20ms", every = "50ms" }',
         "poll": '{ every = "300ms" }',
@@ -109,6 +109,7 @@ def _schedules(page: Page) -> list[str]:
     routes = page.config["route"]
     return [
         *(f"route.{name}.from = {settings[key]}" for name in routes for key in page.source(name) if key in settings),
+        *(f'target.{name}.batch.wait = "100ms"' for name, target in page.config["target"].items() if "batch" in target),
         *(f'alert.{name}.resolve_after = "1s"' for name in page.config.get("alert", ())),
     ]
 
