@@ -4,17 +4,16 @@ CHANGES. CONTRIBUTING.md says what to do with a new difference, and at a release
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import cache
 from random import Random
 
 import pytest
 from support import answer_trials, value_trials
-from support.old_programs import Release, running_release
+from support.old_programs import OpenRelease, running_releases
 from support.release_trials import Difference, Series, compare
-from support.releases import LAST_RELEASE, unpack_source
+from support.releases import LAST_RELEASE
 
 pytestmark = pytest.mark.slow
 
@@ -54,21 +53,10 @@ BROKEN_BY_0_5 = [
     Change("other records wait", "PUT URL/items; .*500", "record 3", "^done", "^open"),
 ]
 
-Open = Callable[[str | None], Release]
-
 
 @pytest.fixture(scope="module")
-def open_release(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Open]:
-    """Gives the process with the code of a commit, or with today's for None."""
-
-    @cache
-    def start(commit: str | None) -> Release:
-        folder = unpack_source(commit, tmp_path_factory.mktemp(commit)) if commit else None
-        release = stack.enter_context(running_release(folder))
-        assert folder is None or release.call("find_source") == str(folder)
-        return release
-
-    with ExitStack() as stack:
+def open_release(tmp_path_factory: pytest.TempPathFactory) -> Iterator[OpenRelease]:
+    with running_releases(tmp_path_factory.mktemp("releases")) as start:
         yield start
 
 
@@ -105,19 +93,19 @@ def assert_explained(differences: Sequence[Difference]) -> None:
     assert not unexplained, "\n".join(map(str, [f"{len(unexplained)} differences:", *one_of_each_route][:40]))
 
 
-def test_each_difference_of_a_sample_has_its_reason(open_release: Open) -> None:
+def test_each_difference_of_a_sample_has_its_reason(open_release: OpenRelease) -> None:
     assert_explained(list(compare(open_release(LAST_RELEASE), open_release(None), draw_sample())))
 
 
 @pytest.mark.soak
-def test_each_difference_has_its_reason_and_each_reason_a_difference(open_release: Open) -> None:
+def test_each_difference_has_its_reason_and_each_reason_a_difference(open_release: OpenRelease) -> None:
     differences = list(compare(open_release(LAST_RELEASE), open_release(None), list_all_series()))
     assert_explained(differences)
     assert [change.why for change in CHANGES if not any(map(change.matches, differences))] == []
 
 
 @pytest.mark.soak
-def test_the_generators_find_what_version_0_5_has_broken(open_release: Open) -> None:
+def test_the_generators_find_what_version_0_5_has_broken(open_release: OpenRelease) -> None:
     """Only the generated routes that a line names are run, to save time."""
     named = re.compile("|".join(change.route for change in BROKEN_BY_0_5))
     chosen = [

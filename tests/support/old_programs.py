@@ -14,14 +14,16 @@ import shutil
 import subprocess
 import sys
 import tempfile
-from collections.abc import Iterable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field
+from functools import cache
 from pathlib import Path
 from typing import Any
 
 from support.documents import ID, Block, commands, with_additions
 from support.paths import SUPPORT
+from support.releases import unpack_source
 from support.tiers import check_servers
 from support.wrong_expectations import add_wrong_tests
 
@@ -40,23 +42,42 @@ class Release:
     process: subprocess.Popen[bytes]
 
     def call(self, function: str, *arguments: Any) -> Any:
-        """The result of a function of release_runner.py."""
+        """The result of a function of its runner."""
         self.process.stdin.write(marshal.dumps((function, arguments)))
         self.process.stdin.flush()
         return marshal.load(self.process.stdout)
 
 
 @contextmanager
-def running_release(source: Path | None) -> Iterator[Release]:
+def running_release(source: Path | None, runner: str = "release_runner.py") -> Iterator[Release]:
     """The release in a folder of `unpack_source`; today's code for None."""
     env = {name: value for name, value in os.environ.items() if not name.startswith("ESB_")}
     env |= {} if source is None else {"PYTHONPATH": str(source), "PYTHONDONTWRITEBYTECODE": ""}
-    command = [sys.executable, "-P", str(SUPPORT / "release_runner.py")]
+    env.setdefault("PYTHONHASHSEED", "0")
+    command = [sys.executable, "-P", str(SUPPORT / runner)]
     with subprocess.Popen(command, env=env, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
         try:
             yield Release(process)
         finally:
             process.kill()
+
+
+OpenRelease = Callable[[str | None], Release]
+
+
+@contextmanager
+def running_releases(root: Path, runner: str = "release_runner.py") -> Iterator[OpenRelease]:
+    """Gives the process with the code of a commit, or with today's for None."""
+
+    @cache
+    def start(commit: str | None) -> Release:
+        folder = unpack_source(commit, Path(tempfile.mkdtemp(prefix=commit, dir=root))) if commit else None
+        release = stack.enter_context(running_release(folder, runner))
+        assert folder is None or release.call("find_source") == str(folder)
+        return release
+
+    with ExitStack() as stack:
+        yield start
 
 
 @dataclass

@@ -137,14 +137,14 @@ def find_source() -> str:
     return str(Path(sys.modules["esb"].__file__).parents[1])
 
 
-def serve() -> None:
+def serve(functions: dict[str, Any]) -> None:
     with os.fdopen(os.dup(1), "wb") as answers, suppress(EOFError):
         os.dup2(2, 1)  # a plugin may print
         while True:
             name, arguments = marshal.load(sys.stdin.buffer)
-            answers.write(marshal.dumps(globals()[name](*arguments)))
+            answers.write(marshal.dumps(functions[name](*arguments)))
             answers.flush()
 
 
 if __name__ == "__main__":
-    serve()
+    serve(globals())
