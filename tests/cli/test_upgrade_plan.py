@@ -482,3 +482,24 @@ async def test_the_store_of_a_release_is_compared_while_it_runs_and_after_its_st
     assert impact["left_out"][2:] == ["any message of route unmatched"]
     assert ("From 0.4 to 0.5" in {note["section"] for note in while_running["notes"]}) == (commit == "fb63c12d")
     assert any(" W321 " in line for line in while_running["warnings"])
+
+
+WHOLE_LISTS = """
+[target.list]
+sql = "sqlite:///shop.db"
+table = "list"
+replace = "all"
+[route.list]
+from = { memory = "list" }
+do = [{ read = "csv" }, { split = "rows" }, { set = { "body.n" = "int(body.n)" } }, { write = "json" }]
+to = ["list"]
+"""
+
+
+async def test_a_list_that_was_held_for_a_bad_row_makes_no_difference(tmp_path: Path) -> None:
+    with closing(sqlite3.connect(tmp_path / "shop.db")) as db:
+        db.execute("CREATE TABLE list (n INTEGER)")
+    shop = Shop(tmp_path, WHOLE_LISTS)
+    async with shop.serving():
+        await shop.send_all([("list", "n\n1\nx\n3\n")])
+    assert effects(await asyncio.to_thread(shop.impact)) == set()
