@@ -163,7 +163,7 @@ def _of_alerts(status: BusStatus, shown: Collection[tuple[str, str]]) -> Iterato
     for item in status.get("alerts", ()):
         severity, summary = item["severity"], item["summary"]
         # An alert stays open for `resolve_after`, although messages flow again.
-        if severity == "failing" and (item.get("over") or (item["subject"], item["condition"]) in working):
+        if item.get("over") or (item["subject"], item["condition"]) in working:
             severity, summary = "attention", f"Recovered, but its alert is still open: {summary}"
         component = item["subject"].replace("source.", "route.", 1) if severity == "failing" else item["subject"]
         if item["condition"] != "draft":  # the status lists drafts

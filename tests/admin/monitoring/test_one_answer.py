@@ -126,6 +126,15 @@ async def test_each_new_cause_is_told_once_although_an_incident_is_open(tmp_path
         assert b'"also":[]' in shop.hook.seen[0].body and b'"causes":[{' in shop.hook.seen[0].body
 
 
+async def test_an_incident_that_only_waits_for_its_end_says_so(tmp_path: Path) -> None:
+    async with open_shop(tmp_path, 'dead = 1\n[alert.slow]\nproblems = true\nfor = "0"') as shop:
+        for state in ("degraded", "up"):
+            await shop.health("route.orders", state)
+            await shop.count_notifications()
+        [line] = list_problems(await (await shop.page.client.get("/status")).json())
+        assert "Recovered, but its alert is still open" in line
+
+
 @pytest.mark.parametrize(("event", "count"), [("source down", 1), ("source degraded", 0), ("paused route", 0)])
 async def test_down_tells_of_a_source_that_the_status_calls_down(tmp_path: Path, event: str, count: int) -> None:
     async with open_shop(tmp_path, "down = true") as shop:
