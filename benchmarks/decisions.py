@@ -80,7 +80,7 @@ BODY = (
 class Untold(DecisionEncoder):
     """Keeps nothing of a decision."""
 
-    def encoded(self, walk: PlanContext, state: MessageState) -> bytes:
+    def encode(self, context: PlanContext, state: MessageState) -> bytes:
         return b""
 
 
