@@ -22,7 +22,7 @@ from typing import Any, Final
 import msgspec
 
 from esb.cli.terminal import escape_document
-from esb.engine.routing.previews import is_live_record
+from esb.engine.routing.purpose import is_live_record
 from esb.errors import EsbError
 from esb.redaction import printable
 

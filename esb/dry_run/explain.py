@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from contextvars import ContextVar
 from typing import Any
 
 from msgspec import Struct, field
@@ -21,7 +19,7 @@ from esb.dry_run.replan import Replanner, ReplanResult
 from esb.engine.routing.compiled_route import CompiledChoice, CompiledRoute, CompiledStep, hidden_fields
 from esb.engine.routing.guess_places import MAX_PLACE_CHARS, MadeGuess, format_line, list_lines, locate_guess
 from esb.engine.routing.masked_text import with_message
-from esb.engine.routing.previews import IS_UNMASKED, previewing
+from esb.engine.routing.purpose import planning_with, previewing
 from esb.engine.routing.route_reads import CASES, PointKey
 from esb.engine.routing.step_runner import PlanListener
 from esb.engine.store.records import NewDelivery
@@ -37,10 +35,6 @@ from esb.redaction import one_line
 
 MAX_PARTS = 10_000
 """Parts of one message that are planned, so that a running bus is not kept busy."""
-
-_is_explaining: ContextVar[bool] = ContextVar("is_explaining", default=False)
-# A `log` step must not log a message that was never received.
-logging.getLogger("esb.steps").addFilter(lambda record: not _is_explaining.get())
 
 
 class Explanation(Struct, frozen=True):
@@ -106,14 +100,12 @@ async def explain(
 def _explain(
     replanner: Replanner, row: OpenMessage, clear: bool, hide: Iterable[str], outputs: PlanListener
 ) -> Explanation:
-    _is_explaining.set(True)  # the thread has a copy of the context
-    IS_UNMASKED.set(clear)
     config, route = replanner.config, replanner.planners[row.route].route
     mask = Mask() if clear else _build_mask(replanner, row, hide)
     writer = ExplainWriter(config, mask)
     outcomes = PartOutcomes()
     listener = FirstPartListener(writer, outputs, FieldFindings(route))
-    with previewing():
+    with previewing(), planning_with(shows_hidden=clear):
         result = replanner.plan(row, listener, outcomes.add)
     listener.add_findings()
     for handed in result.inner:
@@ -171,7 +163,6 @@ async def find_failed_items(replanner: Replanner, row: OpenMessage) -> dict[int 
     listener = FailedItemListener(replanner.config, _build_mask(replanner, row))
 
     def plan() -> None:
-        _is_explaining.set(True)
         with previewing():
             replanner.plan(row, listener, PartOutcomes().add)
 

@@ -23,7 +23,7 @@ from esb.dry_run.replan import Replanner, ReplanResult, open_replanner
 from esb.dry_run.seen_messages import SeenMessages
 from esb.dry_run.successors import is_successor, read_successors, routes_with_successors
 from esb.dry_run.touched_parts import TouchedParts, marks_of
-from esb.engine.routing.previews import PASSED_STEPS, previewing
+from esb.engine.routing.purpose import planning_with, previewing
 from esb.engine.store.journeys import MESSAGE_CAUSE
 from esb.engine.store.reader import open_reader
 from esb.engine.store.sqlite.body_file import body_file_of
@@ -304,11 +304,8 @@ def _compare(
 def plan_to_compare(replanner: Replanner, row: OpenMessage, seen: SeenMessages) -> tuple[ReplanResult, set[Place]]:
     """The plan of a message, and the places of the steps that it has passed."""
     inputs: list[tuple[Place, Message]] = []
-    token = PASSED_STEPS.set(inputs)
-    try:
+    with planning_with(passed_steps=inputs):
         result = replanner.plan(row, seen, to_compare=True)
-    finally:
-        PASSED_STEPS.reset(token)
     seen.add(message for _, message in inputs)
     passed = {place for place, _ in inputs}
     for route in (replanner.planners[item.route].route for item in result.with_inner() if item.state == "split"):

@@ -22,7 +22,8 @@ from esb.engine.routing.component_services import BusServices
 from esb.engine.routing.guess_places import MadeGuess, add_origin
 from esb.engine.routing.plan_registry import compile_planners
 from esb.engine.routing.planner import Planner
-from esb.engine.routing.row_use import MissedRow, noting_missed_rows
+from esb.engine.routing.purpose import MissedRow
+from esb.engine.routing.row_use import noting_missed_rows
 from esb.engine.routing.step_runner import DecisionLog, PlanListener
 from esb.engine.staged.aggregation_state import Arrival, aggregate_alone, find_arrival
 from esb.engine.staged.part_reader import PartReader

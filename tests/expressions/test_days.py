@@ -10,7 +10,7 @@ from zoneinfo import ZoneInfo
 import pytest
 from support.days import environment_in, findings, result, scope_of
 
-from esb.engine.staged.stored_variables import decode_variables, encode_variables
+from esb.engine.routing.stored_variables import decode_variables, encode_variables
 from esb.errors import ExpressionError
 from esb.message.scalar_format import spell_moment
 

@@ -182,7 +182,8 @@ def test_no_modules_import_each_other_in_a_circle():
 
 def test_the_packages_of_the_engine_import_only_lower_ones():
     layer = {f"esb.engine.{name}": at for at, names in enumerate(ENGINE_LAYERS) for name in names.split()}
-    assert not [name for name, found in imports_of("esb.engine.store").items() if "esb.engine.staged" in str(found)]
+    below_staged = imports_of("esb.engine.store") | imports_of("esb.engine.routing")
+    assert not [name for name, found in below_staged.items() if "esb.engine.staged" in str(found)]
     faults = [
         f"{name}:{line} imports {imported}"
         for name, imports in imports_of("esb.").items()

@@ -10,9 +10,10 @@ from esb.admin.store.dead_letter_queries import DeadLetterRecord
 from esb.engine.bus import Bus
 from esb.engine.routing.compiled_route import CompiledStep
 from esb.engine.routing.planner import Planner
+from esb.engine.routing.purpose import planning_with
 from esb.engine.routing.step_runner import PlanListener
+from esb.engine.routing.stored_variables import stored_variables
 from esb.engine.staged.resume import replan
-from esb.engine.staged.stored_variables import stored_variables
 from esb.engine.store.records import NewBody
 from esb.engine.store.staged.open_messages import message_with_answers
 from esb.engine.store.staged.stages import OpenMessage
@@ -63,10 +64,11 @@ def _plan_to_failure(planner: Planner, message: Message, row: OpenMessage | None
     """Plans until the failure. `row` is the stored start of a part or an aggregated message, behind the step that made
     it."""
     listener = FailureListener(message)
-    if row is None:
-        planner.plan(message, NewBody(data=message.raw), may_refuse=False, listener=listener)
-    else:
-        replan(planner, row, message.raw, json, listener)
+    with planning_with(counts=False, logs=False):
+        if row is None:
+            planner.plan(message, NewBody(data=message.raw), may_refuse=False, listener=listener)
+        else:
+            replan(planner, row, message.raw, json, listener)
     return _encode_body(listener.message, json)
 
 

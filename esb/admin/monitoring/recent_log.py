@@ -16,7 +16,7 @@ from esb.admin.request_parsing import parse_limit
 from esb.admin.request_types import LogRequest
 from esb.admin.serializers import format_time
 from esb.config.pseudonyms import build_mask
-from esb.engine.routing.previews import is_live_record
+from esb.engine.routing.purpose import is_live_record
 from esb.redaction import one_line
 
 LEVELS: Final = {"info": logging.INFO, "warning": logging.WARNING, "error": logging.ERROR}

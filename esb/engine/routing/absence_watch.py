@@ -7,7 +7,7 @@ from typing import Final
 
 from esb.config.contracts.contract import field_path
 from esb.engine.routing.compiled_route import CompiledRoute
-from esb.engine.routing.previews import IS_PREVIEW
+from esb.engine.routing.purpose import PURPOSE
 from esb.engine.routing.route_reads import Point, PointKey, RouteReads
 from esb.expressions.absent_fields import Absence, absent_types, is_present
 from esb.message.message import Message
@@ -53,7 +53,7 @@ class AbsenceWatch:
     def notes_at(self, key: PointKey, message: Message) -> Sequence[str]:
         """Counts a message that has reached a point, and returns its notes."""
         watch = self.points.get(key)
-        if watch is None or IS_PREVIEW.get():
+        if watch is None or PURPOSE.get().is_preview:
             return ()
         watch.messages += 1
         if watch.messages > FIRST_MESSAGES and watch.messages % FIRST_MESSAGES:

@@ -40,7 +40,7 @@ from esb.engine.routing.content_router import Router
 from esb.engine.routing.held_row_keys import HeldRowKey, compile_held_row_keys
 from esb.engine.routing.indexed_reads import Path, find_reads
 from esb.engine.routing.overwrite_key import FindKey, compile_overwrite_key
-from esb.engine.staged.topic_publisher import CompiledTopic
+from esb.engine.routing.topic_publisher import CompiledTopic
 from esb.errors import ConfigError, OptionError, Problem
 from esb.expressions import Environment, Program, TemplateProgram
 from esb.expressions.address_parts import AddressPart, address_parts

@@ -39,7 +39,7 @@ from esb.config.tables.decision import Decision, Rule
 from esb.config.tables.lookup import Lookup
 from esb.config.tables.rule_finder import RuleFinder
 from esb.engine.routing.masked_text import fill_masked
-from esb.engine.routing.previews import IS_PREVIEW, IS_UNMASKED
+from esb.engine.routing.purpose import PURPOSE
 from esb.engine.routing.row_use import RowCounter, note_missed, observe_lookup
 from esb.engine.store import claim_check
 from esb.errors import MessageError, OptionError, Problem, Unavailable
@@ -322,7 +322,7 @@ class BusServices(Services):
         return build_mask(self.config, secrets=self.secrets) if self.config.hidden_fields else None
 
     def _error_mask(self) -> Mask:
-        return (None if IS_UNMASKED.get() else self.mask) or Mask(secrets=self.secrets)
+        return (None if PURPOSE.get().shows_hidden else self.mask) or Mask(secrets=self.secrets)
 
     def open_auths(self) -> None:
         """Opens the configured logins that are not open yet."""
@@ -428,7 +428,7 @@ class BusServices(Services):
         return make(MESSAGE_VARIABLES), make(MESSAGE_VARIABLES | {"item"})
 
     def is_preview(self) -> bool:
-        return self.only_previews or IS_PREVIEW.get()
+        return self.only_previews or PURPOSE.get().is_preview
 
     def secret(self, reference: str, /) -> str:
         return self.secrets.read(reference)

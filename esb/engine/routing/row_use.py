@@ -5,39 +5,23 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
-from contextvars import ContextVar
 from typing import Any
 
-from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.config.model import Place
 from esb.config.tables.lookup import Key, Lookup
-from esb.engine.routing.previews import IS_PREVIEW
+from esb.engine.routing.purpose import PURPOSE, MissedRow, planning_with
 
 MAX_MISSED = 20
-
-
-class MissedRow(Struct, frozen=True):
-    """A row that a message lacks: the section of its table, and the values that were looked for, by column. For
-    the cases of a route they are the variables of expressions."""
-
-    section: Place
-    values: Mapping[str, Any]
-
-
-DRY_RUN: ContextVar[list[MissedRow] | None] = ContextVar("missed_rows", default=None)
 
 
 @contextmanager
 def noting_missed_rows() -> Iterator[list[MissedRow]]:
     """Collects the rows that planning in this block misses. Rows that it finds are not counted."""
     missed: list[MissedRow] = []
-    token = DRY_RUN.set(missed)
-    try:
+    with planning_with(counts=False, missed_rows=missed):
         yield missed
-    finally:
-        DRY_RUN.reset(token)
 
 
 class RowCounter:
@@ -47,7 +31,7 @@ class RowCounter:
         self._counts: dict[Any, int] = defaultdict(int)
 
     def count(self, key: Any) -> None:
-        if DRY_RUN.get() is None and not IS_PREVIEW.get():
+        if PURPOSE.get().counts:
             self._counts[key] += 1
 
     def take(self) -> dict[Any, int]:
@@ -56,7 +40,7 @@ class RowCounter:
 
 
 def note_missed(section: Place, values: Mapping[str, Any]) -> None:
-    if (missed := DRY_RUN.get()) is not None:
+    if (missed := PURPOSE.get().missed_rows) is not None:
         missed.append(MissedRow(section, values))
         del missed[:-MAX_MISSED]
 

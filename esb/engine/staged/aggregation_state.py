@@ -12,9 +12,14 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
+from esb.engine.routing.decimal_marks import NO_MARKS, Marks, join_marks, marks_of, with_marks
 from esb.engine.routing.planner import Planner
+from esb.engine.routing.requests import (
+    call_step,
+)
 from esb.engine.routing.step_runner import DecisionLog, PlanEnded, PlanListener
-from esb.engine.staged.decimal_marks import NO_MARKS, Marks, join_marks, marks_of, with_marks
+from esb.engine.routing.stored_types import TYPES_MARK, ItemArray, encode_types, restore_types
+from esb.engine.routing.stored_variables import source_with_variables, stored_variables
 from esb.engine.staged.resume import (
     UNJOINED,
     continue_after,
@@ -26,8 +31,6 @@ from esb.engine.staged.resume import (
     step_index,
     stored_message,
 )
-from esb.engine.staged.stored_types import TYPES_MARK, ItemArray, encode_types, restore_types
-from esb.engine.staged.stored_variables import source_with_variables, stored_variables
 from esb.engine.store.outbox.facts import Stage
 from esb.engine.store.outbox.rows import pack
 from esb.engine.store.records import MessageState, NewBody, NewMessage
@@ -97,7 +100,7 @@ def find_arrival(planner: Planner, row: OpenMessage, json: Codec) -> Arrival | P
     message, decisions = stored_message(row, data), decisions_of(row)
     try:
         message = message_at_stage(planner, row, data, json)
-        key = planner.call_step(stop, message, step.key, decisions)
+        key = call_step(planner, stop, message, step.key, decisions)
         if key is None:
             return continue_after(planner, row, message, stop, decisions=decisions)
         if step.of_parts and (row.parent is None or row.made != "part"):
@@ -203,7 +206,7 @@ class AggregationBatch:
 
         decisions = decisions_of(row)
         try:
-            answered = planner.call_step(stop, message, answer, decisions)
+            answered = call_step(planner, stop, message, answer, decisions)
         except (PlanEnded, MessageError) as error:
             self.progress.append(end_at_stage(received.planner, row, message, error))
             return

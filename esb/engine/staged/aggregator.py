@@ -12,6 +12,9 @@ from typing import Any, TypeVar
 
 from esb.engine.routing.log_extras import about_message
 from esb.engine.routing.planner import Planner
+from esb.engine.routing.requests import (
+    message_before,
+)
 from esb.engine.routing.step_runner import PlanEnded
 from esb.engine.staged.aggregation_state import (
     LAST_PLACE,
@@ -421,7 +424,7 @@ class Aggregator:
         try:
             stop = find_step(planner, step)
             message, begin = message_at_start(planner, row, data, self._context.json)
-            return continue_after(planner, row, planner.message_before(stop, message, begin, row.answers), stop)
+            return continue_after(planner, row, message_before(planner, stop, message, begin, row.answers), stop)
         except (PlanEnded, MessageError) as error:
             return end_at_stage(planner, row, stored_message(row, data), error)
 

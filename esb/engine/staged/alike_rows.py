@@ -11,7 +11,8 @@ from msgspec.structs import replace
 
 from esb.engine.routing.compiled_route import CompiledRecipients, CompiledRoute
 from esb.engine.routing.message_keys import fill_business_keys
-from esb.engine.routing.planner import Planner, Unplanned
+from esb.engine.routing.plan_record import Unplanned
+from esb.engine.routing.planner import Planner
 from esb.engine.routing.step_runner import PLUGIN_ERRORS
 from esb.engine.staged.row_parts import Row
 from esb.message.guesses import WORK, Work

@@ -16,8 +16,8 @@ from msgspec.structs import replace
 
 from esb.config.sections.part_keys import with_whole_read_cause
 from esb.engine.routing.component_services import ScopedProgram
-from esb.engine.staged.decimal_marks import marks_of
-from esb.engine.staged.stored_types import encode_types
+from esb.engine.routing.decimal_marks import marks_of
+from esb.engine.routing.stored_types import encode_types
 from esb.errors import MessageError
 from esb.expressions.body_paths import body_paths
 from esb.expressions.body_reads import Keys

@@ -6,10 +6,10 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 from contextlib import ExitStack
 
+from esb.engine.routing.stored_types import ItemArray
 from esb.engine.staged.aggregation_state import AggregationBatch, FinishedGroup
 from esb.engine.staged.resume import group_size_error
 from esb.engine.staged.stage_context import StageContext
-from esb.engine.staged.stored_types import ItemArray
 from esb.engine.store.staged import aggregates
 from esb.errors import MessageError
 

@@ -9,6 +9,12 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.engine.routing.planner import Planner
+from esb.engine.routing.requests import (
+    apply_answers,
+    call_step,
+    plan_request,
+    plan_route_request,
+)
 from esb.engine.routing.step_runner import PlanEnded
 from esb.engine.staged.repeated_requests import decide_repeat, request_label
 from esb.engine.staged.request_protocol import ReplySource, UnknownReplies, WaitingMessage, request_fingerprint
@@ -76,7 +82,7 @@ class ParallelRequests:
         """Plans the requests that are not sent yet, or continues the message when the step has enough replies."""
         planner, row, message, stop = waiting.planner, waiting.row, waiting.message, waiting.stop
         step, decisions = planner.route.steps[stop].step, decisions_of(row)
-        requests = planner.call_step(stop, message, step.asks, decisions)
+        requests = call_step(planner, stop, message, step.asks, decisions)
         if requests is None:
             return RequestTurn(continue_after(planner, row, message, stop, decisions=decisions))
         new_replies, new_requests = self._plan_requests(waiting, requests, state, now)
@@ -84,7 +90,7 @@ class ParallelRequests:
         missing = len({request.target for request in requests} - replies.keys())
         try:
             if step.enough(replies, missing):
-                after = planner.apply_answers(stop, message, replies, decisions)
+                after = apply_answers(planner, stop, message, replies, decisions)
                 return RequestTurn(
                     continue_after(planner, row, after, stop, decisions=decisions, replies=replies), new_replies
                 )
@@ -122,7 +128,7 @@ class ParallelRequests:
                 replies[name] = Answer(reason="no answer in time", about=state.marks.get(name, b""), unsure=True)
             elif name not in state.waiting:
                 number = state.numbers.get(name, request_numbers(stop).start)
-                planned = planner.plan_request(stop, request, number, reply_deadline(planner, stop, name, now))
+                planned = plan_request(planner, stop, request, number, reply_deadline(planner, stop, name, now))
                 fingerprint = request_fingerprint(request, planned.delivery)
                 label = request_label(planner.route.steps, stop, name)
                 repeat = decide_repeat(waiting, planned.delivery, fingerprint, label, waiting.release.unmatched)
@@ -132,7 +138,7 @@ class ParallelRequests:
                 elif route is None:
                     new[name] = NewRequest(repeat.delivery, fingerprint, planned.copies)
                 else:
-                    entering = planner.plan_route_request(route, request.message, planned.delivery.nr)
+                    entering = plan_route_request(planner, route, request.message, planned.delivery.nr)
                     new[name] = NewRequest(repeat.delivery, fingerprint, [entering], repeat.call)
         return replies, new
 
@@ -140,12 +146,12 @@ class ParallelRequests:
         """The known replies, if they are enough for the step."""
         planner, stop = waiting.planner, waiting.stop
         step = planner.route.steps[stop].step
-        requests = planner.call_step(stop, waiting.message, step.asks, decisions_of(waiting.row))
+        requests = call_step(planner, stop, waiting.message, step.asks, decisions_of(waiting.row))
         if requests is None:
             return None
         replies: dict[str, Answer] = {}
         for request in requests:
-            reply = reply_to(request, planner.plan_request(stop, request, request_numbers(stop).start, None))
+            reply = reply_to(request, plan_request(planner, stop, request, request_numbers(stop).start, None))
             if reply is not None:
                 replies[request.target] = reply
         unknown = tuple(request.target for request in requests if request.target not in replies)

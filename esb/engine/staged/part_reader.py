@@ -15,18 +15,19 @@ from msgspec.structs import replace
 from esb.config.contracts.waivers import RULE_PREFIX, broken_rules, waivers_of
 from esb.config.sections.part_keys import part_size
 from esb.engine.routing.compiled_route import all_steps
+from esb.engine.routing.decimal_marks import marks_of
 from esb.engine.routing.message_keys import content_digest
-from esb.engine.routing.planner import Planner, Unplanned
+from esb.engine.routing.plan_record import Unplanned
+from esb.engine.routing.planner import Planner
 from esb.engine.routing.step_runner import DecisionLog, PlanListener
+from esb.engine.routing.stored_types import encode_types
+from esb.engine.routing.stored_variables import source_with_variables
 from esb.engine.staged.alike_rows import AlikeRows, treats_rows_alike
 from esb.engine.staged.carry import Carried, Carry, branches
 from esb.engine.staged.chunk_limit import MAX_CHUNK_PARTS as MAX_CHUNK_PARTS
-from esb.engine.staged.decimal_marks import marks_of
 from esb.engine.staged.resume import message_at_stage, part_variables, read_step, stored_message
 from esb.engine.staged.row_likeness import DESCRIBED_ROWS, LikenessDigests, Rows, describe_cells
 from esb.engine.staged.row_parts import PlannedRows, Row, read_row
-from esb.engine.staged.stored_types import encode_types
-from esb.engine.staged.stored_variables import source_with_variables
 from esb.engine.staged.typed_parts import typed_parts, types_of_parts
 from esb.engine.store.outbox.rows import unpack_values
 from esb.engine.store.records import NewBody, NewMessage, file_name

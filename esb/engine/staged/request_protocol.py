@@ -10,7 +10,10 @@ from typing import Protocol, TypeVar
 import msgspec
 from msgspec import Struct
 
-from esb.engine.routing.planner import PlannedRequest, Planner
+from esb.engine.routing.planner import Planner
+from esb.engine.routing.requests import (
+    PlannedRequest,
+)
 from esb.engine.store.records import NewDelivery
 from esb.engine.store.staged.stages import OpenMessage
 from esb.engine.store.staged.step_requests import NOT_RELEASED, ReleaseState, RequestTurn

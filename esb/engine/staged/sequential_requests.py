@@ -6,7 +6,13 @@ from collections.abc import Callable, Mapping
 
 from msgspec.structs import replace
 
-from esb.engine.routing.planner import PlannedRequest
+from esb.engine.routing.requests import (
+    PlannedRequest,
+    apply_answers,
+    call_step,
+    plan_request,
+    plan_route_request,
+)
 from esb.engine.routing.step_runner import DecisionLog, PlanEnded
 from esb.engine.staged.repeated_requests import decide_repeat, request_label
 from esb.engine.staged.request_protocol import ReplySource, UnknownReplies, WaitingMessage, request_fingerprint
@@ -48,7 +54,7 @@ class SequentialRequests:
             try:
                 planned, request = _plan_request(waiting, request, state.last + 1, ids, now)
                 delivery, made, route = planned.delivery, planned.copies, requested_route(request.target)
-                made = made if route is None else (planner.plan_route_request(route, request.message, delivery.nr),)
+                made = made if route is None else (plan_route_request(planner, route, request.message, delivery.nr),)
             except (PlanEnded, MessageError) as error:
                 new_replies[request.called] = unsent_reply(describe(error))
                 continue
@@ -95,7 +101,7 @@ def _next_request(waiting: WaitingMessage, replies: Mapping[str, Answer]) -> tup
     planner, stop, decisions = waiting.planner, waiting.stop, decisions_of(waiting.row)
     following: Callable[[Message, Mapping[str, Answer]], Question | None]
     following = planner.route.steps[stop].step.following
-    found = planner.call_step(stop, waiting.message, lambda given: (following(given, replies),), decisions)
+    found = call_step(planner, stop, waiting.message, lambda given: (following(given, replies),), decisions)
     return (None, decisions) if found is None else (found[0], None)
 
 
@@ -104,7 +110,7 @@ def _finish(waiting: WaitingMessage, new_replies: Mapping[str, Answer], replies:
     planner, row, stop = waiting.planner, waiting.row, waiting.stop
     decisions = decisions_of(row)
     try:
-        after = planner.apply_answers(stop, waiting.message, replies, decisions)
+        after = apply_answers(planner, stop, waiting.message, replies, decisions)
     except (PlanEnded, MessageError) as error:
         return RequestTurn(end_at_stage(planner, row, waiting.message, error, replies), new_replies)
     return RequestTurn(continue_after(planner, row, after, stop, decisions=decisions, replies=replies), new_replies)
@@ -124,7 +130,7 @@ def _plan_request(
         message = request.message.with_header(UNDOES_HEADER, undone_delivery)
         request = replace(request, message=message)
     timeout = planner.route.steps[stop].step.timeout
-    planned = planner.plan_request(stop, request, number, None if timeout is None else now + request.after + timeout)
+    planned = plan_request(planner, stop, request, number, None if timeout is None else now + request.after + timeout)
     if request.page:
         headers = {**(planned.delivery.headers or waiting.row.headers), PAGE_HEADER: request.page}
         planned = replace(planned, delivery=replace(planned.delivery, headers=headers))

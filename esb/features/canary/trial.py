@@ -20,7 +20,7 @@ from esb.config.policies.canary_limits import CanaryLimit, Evidence, exceeded_li
 from esb.dry_run.impact import ComparedMessage, RepliesMissing
 from esb.dry_run.successors import is_successor, read_successors
 from esb.engine.routing.planner import Planner
-from esb.engine.routing.previews import IS_COMPARING
+from esb.engine.routing.purpose import planning_with
 from esb.engine.routing.step_runner import PLUGIN_ERRORS, PlanEnded
 from esb.engine.store.config_changes import Plan
 from esb.engine.store.journal_chain import OperatorAction, log_action
@@ -253,8 +253,8 @@ class CanaryTrial:
         await asyncio.sleep(min(sum(comparison.planning_s) * REST_FACTOR, 1.0))
 
     def _plan_both(self, row: OpenMessage, sent_by: str) -> ComparedMessage | None:
-        IS_COMPARING.set(True)
-        return self.evidence.compare(row, sent_by)
+        with planning_with(logs=False, logs_faults=False):
+            return self.evidence.compare(row, sent_by)
 
     async def update(self) -> None:
         """Reads the outcomes of the messages that were sent, shares them with the group, and checks the limits."""

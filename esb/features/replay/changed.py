@@ -24,7 +24,7 @@ from esb.admin.store.dead_letter_queries import Selection, read_keys
 from esb.config.pseudonyms import build_mask
 from esb.dry_run.changed_fields import FieldNames
 from esb.dry_run.replan import Replanner
-from esb.engine.routing.previews import previewing
+from esb.engine.routing.purpose import previewing
 from esb.engine.store.journeys import list_routes
 from esb.engine.store.outbox.facts import IS_TO_RECIPIENT
 from esb.engine.store.staged import inherited

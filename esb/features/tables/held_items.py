@@ -19,8 +19,7 @@ from esb.admin.store.dead_letter_queries import DeadLetter, Selection, read_dead
 from esb.admin.store.message_queries import HeldQueue
 from esb.dry_run.differences import FAILED_STATES
 from esb.dry_run.replan import Replanner, ReplanResult
-from esb.engine.routing.previews import previewing
-from esb.engine.routing.row_use import MissedRow
+from esb.engine.routing.purpose import MissedRow, previewing
 from esb.errors import MessageError, NotReady, StoreError
 from esb.features.replay.job import BATCH_ITEMS
 from esb.features.tables import rights

@@ -15,7 +15,7 @@ from esb.config.contracts.folder import ContractFolder
 from esb.dry_run.explain import example_message
 from esb.dry_run.replan import Replanner, ReplanResult
 from esb.engine.routing.compiled_route import CompiledRoute, CompiledStep, all_steps
-from esb.engine.routing.previews import previewing
+from esb.engine.routing.purpose import previewing
 from esb.engine.routing.route_reads import RouteReads
 from esb.engine.routing.step_runner import PlanListener
 from esb.errors import ExpressionError, MessageError, counted

@@ -20,7 +20,7 @@ from esb.admin.store.dead_letter_queries import Selection
 from esb.clock import VirtualClock
 from esb.config.loader import load
 from esb.dry_run.replan import open_replanner
-from esb.engine.staged.stored_variables import decode_variables, encode_variables
+from esb.engine.routing.stored_variables import decode_variables, encode_variables
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.staged.open_messages import stored_messages
 from esb.expressions.values import DoubleLiteral, Optional, Uint, in_zone, timestamp_from_ns, zone_of

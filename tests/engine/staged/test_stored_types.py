@@ -10,9 +10,9 @@ from support import held_items
 from esb import Component, Decoded, Part, Reply, hook
 from esb.admin.messages.message_words import format_decision
 from esb.admin.store.dead_letter_queries import Selection
+from esb.engine.routing.stored_types import types_of, with_types
+from esb.engine.routing.stored_variables import decode_variables, encode_variables
 from esb.engine.staged import aggregation_state, carry, part_reader
-from esb.engine.staged.stored_types import types_of, with_types
-from esb.engine.staged.stored_variables import decode_variables, encode_variables
 from esb.engine.store.journal_chain import OperatorAction
 from esb.message.typed_values import TimeText, declared_text, may_repeat, plain_tree, with_decimal_mark, with_repeat
 from esb.testing.harness import open_harness

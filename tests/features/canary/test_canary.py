@@ -21,7 +21,7 @@ from esb.admin.store import message_queries
 from esb.auth.auths import new_key
 from esb.clock import VirtualClock
 from esb.config.loader import load
-from esb.engine.routing.previews import is_live_record
+from esb.engine.routing.purpose import is_live_record
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.journeys import read_journey
 from esb.engine.store.outbox.accounting import check_accounting_now

@@ -12,7 +12,7 @@ from support.subject_bus import call, create_control_bus, files_with, finish, op
 from esb.config.sealed_files import seal_for
 from esb.config.store_key import find_cipher
 from esb.config.stored_tables import StoredTable
-from esb.engine.staged.stored_variables import encode_variables
+from esb.engine.routing.stored_variables import encode_variables
 from esb.features.cluster.rabbitmq.encrypted_frames import FrameCipher
 from esb.features.drafts.draft import Draft, save_draft
 from esb.features.erasure.store.content_search import ContentSearch, Result

@@ -17,7 +17,8 @@ from esb.config.maps.mapping import CompiledMap, Field, MappedList
 from esb.config.maps.scopes import NamedScope, Scope, item_scopes
 from esb.config.model import Config
 from esb.engine.routing.component_services import BusServices, ScopedMapping
-from esb.engine.routing.row_use import MissedRow, noting_missed_rows
+from esb.engine.routing.purpose import MissedRow
+from esb.engine.routing.row_use import noting_missed_rows
 from esb.errors import BudgetExceeded, MessageError, StepTimeout
 from esb.message.comparison import Keys
 from esb.message.item_scope import ONE_ITEM

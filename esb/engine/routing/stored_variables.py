@@ -12,7 +12,7 @@ from zoneinfo import ZoneInfo
 
 import msgspec
 
-from esb.engine.staged.stored_types import types_of, with_types
+from esb.engine.routing.stored_types import types_of, with_types
 from esb.errors import MessageError
 from esb.expressions.values import (
     CalendarDuration,

@@ -13,7 +13,7 @@ from typing import Any, Final
 
 import msgspec
 
-from esb.engine.staged.decimal_marks import NO_MARKS, Marks
+from esb.engine.routing.decimal_marks import NO_MARKS, Marks
 from esb.message.typed_values import (
     TYPED_TEXTS,
     DeclaredText,

@@ -1,0 +1,148 @@
+"""Builds the record that is stored for a planned message. Its reason and its errors have no hidden values."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from esb.config.sections.part_keys import has_order
+from esb.engine.routing.compiled_route import (
+    CompiledRoute,
+    all_steps,
+)
+from esb.engine.routing.fate import Fate
+from esb.engine.routing.masked_text import mask_for
+from esb.engine.routing.recipient_list import RecipientList
+from esb.engine.routing.reply_correlation import refusal_answer
+from esb.engine.routing.step_runner import (
+    DecisionEncoder,
+    PlanContext,
+    PlanEnded,
+    StepRunner,
+)
+from esb.engine.store.outbox.rows import HELD_STATES
+from esb.engine.store.records import (
+    MessageOrigin,
+    NewBody,
+    NewMessage,
+)
+from esb.errors import Invalid
+from esb.message.message import Message
+
+
+class Unplanned(Struct):
+    """A message on its way through the planner, until it has its `plan`."""
+
+    message: Message
+    body: NewBody
+    made: MessageOrigin
+    context: PlanContext
+    messages: Sequence[Message] = ()
+    """The result of the steps so far. It is empty until the message has entered its route."""
+    at: int = 0
+    """The index of the next step."""
+    stop: int | None = None
+    """The index of the staged step in front of which planning ends; None: it ends with the deliveries."""
+    key: str | None = None
+    """The idempotency key."""
+    received: tuple[Message, str | None] | None = None
+    """`message` and `key` as the source gave them, for a message that ends before its first stop. It leaves no key of
+    `once`: a filtered draft would make the final order a conflict."""
+    plan: NewMessage | None = None
+    error: Exception | None = None
+    """The reason why a part cannot be read."""
+    fields: dict[str, Any] | None = None
+    """The keys of a part."""
+    used_s: float = 0.0
+    """The time that has counted against the limit of a part."""
+
+
+class PlanRecorder:
+    """Builds the records of one route."""
+
+    def __init__(self, route: CompiledRoute, steps: StepRunner, recipients: RecipientList) -> None:
+        self._route = route
+        self._spec = route.spec
+        self._steps = steps
+        self._recipients = recipients
+        self._encoder = DecisionEncoder()
+        has_responses = any(to.response is not None for to in route.spec.recipients)
+        stores_bodies = any(step.members.stores_bodies for step in all_steps(route))
+        self._must_store = has_responses or stores_bodies or has_order(route.spec)
+
+    def record(self, item: Unplanned, fate: Fate, stage: str = "") -> NewMessage:
+        """The message with its deliveries and all messages that were made of it. With a `stage` it waits there."""
+        message, context, state = item.message, item.context, fate.state
+        reason = fate.reason if fate.step is None else self._masked_reason(item, fate)
+        made_messages = context.handed_over
+        if context.copies:
+            made_messages = [*made_messages, *self._recipients.make_copies(context)]
+        parent, part, last = context.place
+        # Python passes more than 15 keywords in a dict, which takes three times as long.
+        new = NewMessage(
+            uid=message.uid,
+            made=item.made,
+            route=self._spec.name,
+            accepted_at=message.accepted_at,
+            body=item.body,
+            headers=message.headers,
+            source=message.source,
+            caller=message.caller,
+            state=state,
+            parent=parent,
+            part=part,
+            last=last,
+            trace=self._encoder.encode(context, state),
+            config_hash=self._route.config_hash,
+            deliveries=context.deliveries,
+        )
+        if reason or fate.cause or made_messages or stage or context.keys:
+            new = replace(
+                new, reason=reason, cause=fate.cause, made_messages=made_messages, stage=stage, keys=context.keys
+            )
+        lifetime_s = self._spec.expires
+        if lifetime_s is None and context.reply is None and not self._must_store:
+            return new
+        return replace(
+            new,
+            expires=None if lifetime_s is None else message.accepted_at + lifetime_s,
+            answer=None if state in HELD_STATES else context.reply,
+            must_be_stored=self._must_store,
+            turn=context.turn,
+        )
+
+    def record_failure(self, item: Unplanned, error: BaseException) -> NewMessage:
+        """The message whose planning has raised this error. A rejection that no sender gets quarantines it."""
+        if isinstance(error, Invalid) and item.context.can_reject:
+            return self.record_refusal(item, error)
+        return self.record_end(item, self._steps.ending_of(item.message, error))
+
+    def record_refusal(self, item: Unplanned, refusal: Invalid) -> NewMessage:
+        """A stored message whose sender gets the rejection as its reply. Nothing is left for an operator."""
+        item.context.copies.clear()
+        new = self.record_end(item, PlanEnded("dropped", f"refused with {refusal.status}: {refusal}", refusal.errors))
+        self.mask_refusal(item, refusal)
+        return replace(new, answer=refusal_answer(refusal))
+
+    def record_end(self, item: Unplanned, ending: PlanEnded) -> NewMessage:
+        """A message that goes to none of its recipients."""
+        item.context.deliveries.clear()
+        item.context.handed_over.clear()
+        return self.record(item, ending.at_step(item.context.decisions.step))
+
+    def mask_refusal(self, item: Unplanned, refusal: Invalid) -> None:
+        """Removes the hidden values from a refusal: its source may log or store it."""
+        # A hidden secret would confirm the guess of a sender.
+        mask = mask_for(self._route, item.message, item.context.failed_message).with_secrets(None)
+        refusal.args = (mask.values(str(refusal)),)
+        refusal.errors = tuple(replace(error, message=mask.values(error.message)) for error in refusal.errors)
+
+    def _masked_reason(self, item: Unplanned, fate: Fate) -> str:
+        """The reason without hidden values. Its step and its errors are added to the decisions."""
+        mask, decisions = mask_for(self._route, item.message, item.context.failed_message), item.context.decisions
+        decisions.step = fate.step or ""
+        decisions.errors = tuple(replace(error, message=mask.values(error.message)) for error in fate.errors)
+        return mask.values(fate.reason) if fate.has_values else fate.reason

@@ -1,0 +1,79 @@
+"""The purpose for which steps run. Each effect of planning, such as a count or a line in the log, asks it."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
+from contextvars import ContextVar
+from typing import Any, Final, TypeVar
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from esb.config.model import Place
+from esb.message.guesses import call_with, ignore_guess, noting_guesses
+from esb.message.message import Message
+
+T = TypeVar("T")
+
+
+class MissedRow(Struct, frozen=True):
+    """A row that a message lacks: the section of its table, and the values that were looked for, by column. For
+    the cases of a route they are the variables of expressions."""
+
+    section: Place
+    values: Mapping[str, Any]
+
+
+class Purpose(Struct, frozen=True, kw_only=True):
+    """The defaults are those of a real message that passes its steps for the first time."""
+
+    counts: bool = True
+    """The message adds to statistics, such as the uses of a table's rows."""
+    logs: bool = True
+    """Steps write their lines to the log."""
+    logs_faults: bool = True
+    """All other lines are written, such as the traceback of a plugin."""
+    is_repeat: bool = False
+    """The message has passed these steps before, so a step that only logs is left out."""
+    is_preview: bool = False
+    """The result is only shown or compared. A replay plans like a dry run but sends its result, so it is no preview."""
+    shows_hidden: bool = False
+    """The message is explained to a person who may see its hidden values."""
+    missed_rows: list[MissedRow] | None = None
+    """Collects the rows that a dry run misses."""
+    passed_steps: list[tuple[Place, Message]] | None = None
+    """Collects the place and the input of each step that runs in any route, while two configurations are compared."""
+
+
+PURPOSE: Final[ContextVar[Purpose]] = ContextVar("purpose", default=Purpose())  # noqa: B039
+
+logging.getLogger("esb.steps").addFilter(lambda record: PURPOSE.get().logs)
+
+
+@contextmanager
+def planning_with(**changes: Any) -> Iterator[None]:
+    """Changes these fields of the purpose. The block must not await or start tasks: they may plan real messages."""
+    token = PURPOSE.set(replace(PURPOSE.get(), **changes))
+    try:
+        yield
+    finally:
+        PURPOSE.reset(token)
+
+
+@contextmanager
+def previewing() -> Iterator[None]:
+    """Plans without any effect. The block must not await or start tasks."""
+    with planning_with(is_preview=True, counts=False, logs=False), noting_guesses(ignore_guess):
+        yield
+
+
+def call_as_repeat(call: Callable[..., T], *arguments: Any) -> T:
+    """Calls a function that runs steps which the message has passed before."""
+    return call_with(PURPOSE, replace(PURPOSE.get(), is_repeat=True, counts=False, logs=False), call, *arguments)
+
+
+def is_live_record(record: logging.LogRecord) -> bool:
+    """Whether a log record comes from live processing. A comparison logs nothing."""
+    return PURPOSE.get().logs_faults

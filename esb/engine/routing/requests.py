@@ -1,0 +1,156 @@
+"""Runs a staged step for a stored message: calls its functions, plans its requests, and applies their replies."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from typing import Generic, TypeVar
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from esb.engine.routing.compiled_route import (
+    STAGED_KINDS,
+    CompiledStep,
+)
+from esb.engine.routing.indexed_reads import Path, is_on_first_page
+from esb.engine.routing.planner import Planner
+from esb.engine.routing.probe_mark import NOT_SENT
+from esb.engine.routing.purpose import call_as_repeat
+from esb.engine.routing.step_runner import (
+    DecisionLog,
+    PlanContext,
+    PlanListener,
+)
+from esb.engine.store.records import (
+    NewDelivery,
+    NewMessage,
+)
+from esb.errors import MessageError
+from esb.message.delivery_marks import REPEATABLE_KEY, REQUEST_ID_KEY
+from esb.message.ids import derived_uid
+from esb.message.message import Message
+from esb.plugin.remote_steps import Answer, Question, RemoteStep, requested_route
+
+T = TypeVar("T")
+
+
+class PlannedRequest(Struct, frozen=True):
+    """A request as a delivery, with the copies that its target's steps send aside."""
+
+    delivery: NewDelivery
+    copies: Sequence[NewMessage] = ()
+
+
+class StepCall(Generic[T]):
+    """Calls a function in place of a step, so that the step's `if` and error handling apply. `result` is its result."""
+
+    def __init__(self, call: Callable[[Message], T]) -> None:
+        self._call = call
+        self.result: T | None = None
+
+    def apply(self, message: Message) -> Sequence[Message]:
+        self.result = self._call(message)
+        return (message,)
+
+
+class AnsweredStep:
+    """A RemoteStep with its replies. It is pure like any other step. A reply may have a further page if all `reads`
+    stay on its first."""
+
+    def __init__(self, step: RemoteStep, answers: Mapping[str, Answer], reads: Sequence[Path] = ()) -> None:
+        self._reads = reads
+        self._step = step
+        self._answers = answers
+
+    def apply(self, message: Message) -> Sequence[Message]:
+        if self._reads and any(answer.further for answer in self._answers.values()):
+            whole = {name: replace(answer, further="") for name, answer in self._answers.items()}
+            with suppress(MessageError):  # the further page may be its cause
+                result = self._step.answered(message, whole)
+                if all(is_on_first_page(path, after) for after in result for path in self._reads):
+                    return result
+        return self._step.answered(message, self._answers)
+
+    def explain_result(self, message: Message) -> str:
+        """For `esb explain`: which targets replied, and why the others did not."""
+        texts = (f"{name} {'answered' if item.found else item.missing}" for name, item in self._answers.items())
+        return ", ".join(texts)
+
+
+def call_step(
+    planner: Planner, stop: int, message: Message, call: Callable[[Message], T], decisions: DecisionLog
+) -> T | None:
+    """Calls a function of a staged step, with the `if` and the error handling of any other step. None means that
+    the message skips the step. Raises PlanEnded or Invalid."""
+    stand_in = StepCall(call)
+    context = PlanContext(decisions, message.raw, message.headers)
+    planner.steps.run([replace(planner.route.steps[stop], step=stand_in)], [message], context)
+    return stand_in.result
+
+
+def plan_request(planner: Planner, stop: int, question: Question, number: int, until: float | None) -> PlannedRequest:
+    """Plans a request of a staged step as a delivery with this number. Raises PlanEnded or Invalid."""
+    message = question.message
+    context = PlanContext(DecisionLog(), message.raw, message.headers, first_step=number)
+    target = planner.route.steps[stop].request_targets[question.target]
+    if requested_route(question.target) is None:
+        planner.recipients.add_delivery(target, message, context)
+        delivery = context.deliveries[0]
+    else:
+        body, media = planner.recipients.encode_body(message, context)
+        delivery = NewDelivery(target=question.target, body=body, due=message.accepted_at, media=media)
+    if delivery.target != question.target:  # the stand-in of a test message accepts deliveries, but does not reply
+        delivery = replace(delivery, target=question.target, state="dropped", reason=NOT_SENT)
+    limits = [time for time in (delivery.expires, until) if time is not None]
+    if not message.hops and planner.route.reading.applies_to(message.source):  # also in the queue of a broker
+        limits.append(message.accepted_at + planner.route.reading.timeout_s)
+    delivery = replace(delivery, nr=number, expires=min(limits, default=None))
+    if target.responds_once and not planner.route.steps[stop].serial:
+        asked = sum(question.target in step.request_targets for step in planner.route.steps[: stop + 1])
+        name = f"{message.uid}.{question.target}.q{asked}"
+        delivery = replace(delivery, values={**delivery.values, REQUEST_ID_KEY: name})
+    if question.promise or question.target in planner.route.steps[stop].spec.promises:
+        delivery = replace(delivery, values={**delivery.values, REPEATABLE_KEY: ""})
+    beside = planner.recipients.make_copies(context) if context.copies else ()
+    return PlannedRequest(delivery, [replace(copy, uid=derived_uid(copy.uid, question.target)) for copy in beside])
+
+
+def plan_route_request(planner: Planner, route: str, message: Message, number: int) -> NewMessage:
+    """Plans the message by which the request with this number enters a route. Raises PlanEnded or Invalid."""
+    context = PlanContext(DecisionLog(), message.raw, message.headers)
+    return replace(planner.plan_in_route(route, message, context, ("call", route, str(number)), "call"), part=number)
+
+
+def apply_answers(
+    planner: Planner,
+    stop: int,
+    message: Message,
+    answers: Mapping[str, Answer],
+    decisions: DecisionLog,
+    listener: PlanListener | None = None,
+) -> Message:
+    """The message after a staged step, with the replies added. Raises PlanEnded or Invalid."""
+    context = PlanContext(decisions, message.raw, message.headers, listener)
+    return planner.steps.run([_with_answers(planner, stop, answers)], [message], context)[0]
+
+
+def _with_answers(planner: Planner, stop: int, answers: Mapping[str, Answer]) -> CompiledStep:
+    """A step that sends requests, together with its replies."""
+    step = planner.route.steps[stop]
+    answered = AnsweredStep(step.step, answers, planner.route.indexed_reads.get(stop, ()))
+    return replace(step, step=answered, members=replace(step.members, explain_result=answered.explain_result))
+
+
+def message_before(
+    planner: Planner, stop: int, message: Message, begin: int = 0, answers: Mapping[int, Mapping[str, Answer]] = {}
+) -> Message:
+    """The message in front of a staged step. The steps before it run again, since they are pure; steps that send
+    requests get their stored `answers`."""
+    context = PlanContext(DecisionLog(), message.raw, message.headers)
+    steps = [
+        _with_answers(planner, at, answers.get(at, {})) if step.kind == "remote" else step
+        for at, step in enumerate(planner.route.steps[begin:stop], begin)
+        if step.kind not in STAGED_KINDS or step.kind == "remote"
+    ]
+    return call_as_repeat(planner.steps.run, steps, [message], context)[0]
