@@ -186,6 +186,34 @@ tests:
               summary: Route orders has dead messages
               do: esb dead list
       - {alertname: EsbMessagesDead, eval_time: 10m, exp_alerts: []}
+  - name: Outdated items need nobody, but the next one does
+    interval: 5m
+    input_series:
+      - {series: 'esb_quarantined_messages{route="orders"}', values: 0 1 2}
+      - {series: 'esb_outdated{route="orders",kind="quarantine"}', values: 0 1 1}
+      - {series: 'esb_parked_messages{route="orders"}', values: 0 1 2}
+      - {series: 'esb_outdated{route="orders",kind="parked"}', values: 0 1 1}
+      - {series: 'esb_dead_messages{route="orders"}', values: 0 1 2}
+      - {series: 'esb_outdated{route="orders",kind="dead"}', values: 0 1 1}
+      - {series: 'esb_dead_letters{target="erp"}', values: 0 1 1}
+      - {series: 'esb_held_deliveries{route="orders",target="erp",state="dead"}', values: 0 1 1}
+      - {series: 'esb_outdated{route="orders",target="erp",kind="dead"}', values: 0 1 1}
+      - {series: 'esb_parked{target="erp"}', values: 0 1 1}
+      - {series: 'esb_held_deliveries{route="orders",target="erp",state="parked"}', values: 0 1 1}
+      - {series: 'esb_outdated{route="orders",target="erp",kind="parked"}', values: 0 1 1}
+    alert_rule_test:
+      - {alertname: EsbDeadLettersGrow, eval_time: 5m, exp_alerts: []}
+      - {alertname: EsbParkedGrow, eval_time: 5m, exp_alerts: []}
+      - {alertname: EsbMessagesQuarantined, eval_time: 5m, exp_alerts: []}
+      - {alertname: EsbMessagesParked, eval_time: 5m, exp_alerts: []}
+      - {alertname: EsbMessagesDead, eval_time: 5m, exp_alerts: []}
+      - alertname: EsbMessagesDead
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: warn, route: orders}
+            exp_annotations:
+              summary: Route orders has dead messages
+              do: esb dead list
   - name: Lost log lines, refused logins and an overdue review
     interval: 5m
     input_series:

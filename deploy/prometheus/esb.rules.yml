@@ -78,31 +78,41 @@ groups:
           summary: A queue of esb was deleted on the broker; esb has created it again and sends its deliveries again
           do: the log names the queue; find out who deleted it; esb waiting
       - alert: EsbDeadLettersGrow
-        expr: max by (target) (delta(esb_dead_letters[15m])) > 0
+        expr: >-
+          max by (target) (delta(esb_dead_letters[15m])) > 0 unless
+          sum by (target) (esb_held_deliveries{state="dead"}) <= sum by (target) (esb_outdated{kind="dead"})
         labels: {severity: warn}
         annotations:
           summary: "{{ $labels.target }} has new dead letters"
           do: esb dead list
       - alert: EsbParkedGrow
-        expr: max by (target) (delta(esb_parked[15m])) > 0
+        expr: >-
+          max by (target) (delta(esb_parked[15m])) > 0 unless
+          sum by (target) (esb_held_deliveries{state="parked"}) <= sum by (target) (esb_outdated{kind="parked"})
         labels: {severity: warn}
         annotations:
           summary: "{{ $labels.target }} has new parked deliveries"
           do: esb parked list
       - alert: EsbMessagesQuarantined
-        expr: sum by (route) (esb_quarantined_messages) > 0
+        expr: >-
+          sum by (route) (esb_quarantined_messages) > 0 unless
+          sum by (route) (esb_quarantined_messages) <= sum by (route) (esb_outdated{target="",kind="quarantine"})
         labels: {severity: warn}
         annotations:
           summary: "Route {{ $labels.route }} has quarantined messages"
           do: esb quarantine list
       - alert: EsbMessagesParked
-        expr: sum by (route) (esb_parked_messages) > 0
+        expr: >-
+          sum by (route) (esb_parked_messages) > 0 unless
+          sum by (route) (esb_parked_messages) <= sum by (route) (esb_outdated{target="",kind="parked"})
         labels: {severity: warn}
         annotations:
           summary: "Route {{ $labels.route }} has parked messages"
           do: esb parked list
       - alert: EsbMessagesDead
-        expr: sum by (route) (esb_dead_messages) > 0
+        expr: >-
+          sum by (route) (esb_dead_messages) > 0 unless
+          sum by (route) (esb_dead_messages) <= sum by (route) (esb_outdated{target="",kind="dead"})
         labels: {severity: warn}
         annotations:
           summary: "Route {{ $labels.route }} has dead messages"

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 import shutil
+from collections.abc import Iterable
 from typing import Annotated, NotRequired, TypedDict, cast
 
 from esb.admin.api.merge_rules import Earliest, Identity, Latest
@@ -213,8 +214,12 @@ async def read_status(control: ControlBus, request: NoParameters) -> BusStatus:
     return status
 
 
-def _add_outdated(status: BusStatus, outdated: dict[str, dict[str, int]]) -> None:
+def _add_outdated(status: BusStatus, counts: Iterable[tuple[str, str, str, int]]) -> None:
     """Says how many of the held items of each route and target need no person."""
+    outdated: dict[str, dict[str, int]] = {}
+    for route, target, queue, count in counts:
+        queues = outdated.setdefault(f"target.{target}" if target else f"route.{route}", {})
+        queues[queue] = queues.get(queue, 0) + count
     entries: dict[str, HeldCounts | TargetStatus] = {f"route.{item['name']}": item for item in status["held"]}
     entries.update({f"target.{item['name']}": item for item in status["targets"]})
     for component in sorted(entries.keys() & outdated.keys()):

@@ -187,8 +187,8 @@ FROM message m INDEXED BY message_held {_HELD_MESSAGES}"""
 _WITHOUT_TARGET = f"""SELECT target, sum({DELIVERY_CAUSE} = 'no-target'), count(*)
 FROM delivery d INDEXED BY delivery_held WHERE state IN ('dead', 'parked') AND state = 'parked' GROUP BY target"""
 _HELD_BY_ROUTE = "SELECT route, sum(n) FROM held_group WHERE state = :state AND target = '' GROUP BY route"
-_OUTDATED = f"""SELECT iif(target = '', 'route.' || route, 'target.' || target), state, sum(n) FROM held_group
-WHERE {is_marked("fingerprint")} GROUP BY 1, 2"""
+_OUTDATED = f"""SELECT route, target, state, sum(n) FROM held_group
+WHERE {is_marked("fingerprint")} GROUP BY 1, 2, 3"""
 _COUNTED_GROUPS = """SELECT state, route, target, fingerprint, n FROM held_group
 WHERE state IN (?, ?) AND route = coalesce(?, route) AND target = coalesce(?, target)"""
 _GROUP_END = """SELECT accepted_at, id FROM held WHERE state = ? AND route = ? AND target = ? AND fingerprint = ?
@@ -210,9 +210,9 @@ def count_held_messages(db: sqlite3.Connection) -> dict[str, dict[HeldQueue, int
     )
 
 
-def count_outdated(db: sqlite3.Connection) -> dict[str, dict[str, int]]:
-    """How many items in each queue are outdated: messages by `route.NAME`, and deliveries by `target.NAME`."""
-    return nest_counts((name, QUEUE_OF_STATE[state], count) for name, state, count in db.execute(_OUTDATED))
+def count_outdated(db: sqlite3.Connection) -> list[tuple[str, str, HeldQueue, int]]:
+    """Route, target, queue and number of the outdated items. Messages have no target."""
+    return [(route, target, QUEUE_OF_STATE[state], count) for route, target, state, count in db.execute(_OUTDATED)]
 
 
 def _list_queues(kind: HeldKind) -> list[HeldQueue]:

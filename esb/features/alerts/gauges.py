@@ -14,7 +14,8 @@ from esb.admin.monitoring.incidents import is_paused_on_purpose
 from esb.admin.monitoring.part_status import RouteStatus
 from esb.admin.monitoring.status import BusStatus
 from esb.admin.monitoring.status_gauges import gauge
-from esb.admin.store.dead_letter_queries import count_held_deliveries
+from esb.admin.store.dead_letter_queries import count_held_deliveries, count_outdated
+from esb.admin.store.message_queries import QUEUE_STATES
 from esb.admin.store.route_figures import read_oldest_open
 from esb.features.alerts.figures import CertificateEnd, read_certificates
 from esb.features.alerts.trends import latest_message_time
@@ -23,24 +24,30 @@ from esb.redaction import printable
 
 class Details(Struct, frozen=True):
     """Figures that the status lacks: route, target, state and count of held deliveries, the certificates, and the time
-    of each route's oldest open message."""
+    of each route's oldest open message. `outdated` is like `held`, and has messages too, without a target."""
 
     held: Sequence[tuple[str, str, str, int]] = ()
     certificates: Sequence[CertificateEnd] = ()
     oldest: Mapping[str, float] = {}
+    outdated: Sequence[tuple[str, str, str, int]] = ()
 
 
 async def read_details(control: ControlBus) -> Details:
     """The details of this process."""
     held = await control.query(count_held_deliveries)
     oldest = {name: item.at for name, item in (await control.query(read_oldest_open)).items()}
-    return Details(held, await read_certificates(control), oldest)
+    return Details(held, await read_certificates(control), oldest, await control.query(count_outdated))
 
 
 def alarm_gauges(status: BusStatus, details: Details) -> Iterator[Metric]:
     """The gauges of one scrape."""
     yield from _of_targets(status, details)
     yield from _of_routes(status["routes"], details.oldest)
+    outdated: list[tuple[tuple[str, ...], int]] = [
+        ((item["name"], "", queue), 0) for item in status["routes"] for queue in QUEUE_STATES
+    ]
+    outdated += [((route, target, queue), count) for route, target, queue, count in details.outdated]
+    yield _gauge("esb_outdated", "Held items that need no person", ["route", "target", "kind"], outdated)
     ends = (((item["file"],), datetime.fromisoformat(item["ends"]).timestamp()) for item in details.certificates)
     yield _gauge("esb_certificate_end_timestamp_seconds", "When a certificate ends", ["file"], ends)
     incidents = (((item["subject"], item["condition"]), 1) for item in status.get("alerts", ()))
