@@ -13,6 +13,7 @@ from esb.admin.store.message_queries import find_delivery
 from esb.admin.store.replay import Selected
 from esb.config.model import Config
 from esb.engine.store.outbox.newer_values import NewerValues, Outdated
+from esb.engine.store.outbox.outdated_marks import has_mark
 from esb.engine.store.sqlite.uid_index import find_row
 
 MAX_NAMED: Final = 5
@@ -27,13 +28,16 @@ async def find_outdated(
     control: ControlBus, letters: Sequence[DeadLetter], guard: NewerValues | None = None
 ) -> dict[str, Outdated]:
     """The outdated ones among these items, by their ids. The keys of a message are known only while the bus runs, and
-    if it passes its route now."""
+    if it passes its route now. One that is not planned here is judged by its mark."""
     own, trials = guard or NewerValues(control.config), list[DeliveryTrial]()
     messages = [Selected(it.row, True) for it in letters if it.kind == "message" and it.size <= MAX_TRIED_BYTES]
     if messages and own.targets and control.bus is not None:
         trials = await try_items(control, Planning(control.config, control.bus.registry), messages)
     items = [Selected(item.row) for item in letters if item.kind == "delivery"]
-    return {item.id: item for item in await control.query(read_outdated, control.config, items, trials, guard)}
+    tried = {trial.id for trial in trials}
+    marked = [Outdated.of_mark(it.id) for it in letters if own.targets and it.is_outdated and it.id not in tried]
+    found = await control.query(read_outdated, control.config, items, trials, guard)
+    return {item.id: item for item in (*marked, *found)}
 
 
 def read_outdated(
@@ -58,8 +62,14 @@ def read_outdated(
         if (key := trial.outputs[0].order_key) and (row := find_delivery(db, trial.id))
     }
     found = (guard or NewerValues(config)).find(db, rows, new_keys=keys).values()
-    planned = (guard or NewerValues(config)).find_planned(db, plans)
-    return [*found, *(item._replace(is_needless=False) if item.id in unfinished else item for item in planned)]
+    guard = guard or NewerValues(config)
+    planned = {item.id: item for item in guard.find_planned(db, plans)}
+    for row, (name, outputs) in plans.items():
+        if name in planned and planned[name].is_needless:
+            planned[name] = planned[name]._replace(is_needless=name not in unfinished)
+        elif any(target in guard.targets for target, _, _ in outputs) and has_mark(db, row, is_message=True):
+            planned[name] = Outdated.of_mark(name)
+    return [*found, *planned.values()]
 
 
 def list_warnings(outdated: Sequence[Outdated]) -> list[str]:

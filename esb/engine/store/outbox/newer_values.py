@@ -24,6 +24,7 @@ from esb.engine.store.encryption.sealing import cipher_of
 from esb.engine.store.journeys import delivery_id
 from esb.engine.store.outbox import ordering, transitions
 from esb.engine.store.outbox.facts import IS_NO_SLIP, IS_TO_RECIPIENT
+from esb.engine.store.outbox.outdated_marks import has_mark
 from esb.engine.store.outbox.transaction import Transaction, read_deliveries
 from esb.engine.store.records import StoredDelivery
 from esb.engine.store.sqlite.body_table import file_of
@@ -68,7 +69,7 @@ class Value(NamedTuple):
 
 class Outdated(NamedTuple):
     """An item, and the delivery of a newer value. Without `is_sure` a key is not known. With `is_needless` all values
-    of a held item are outdated."""
+    of a held item are outdated. `newer` is empty if only the mark of the item is left to tell of that delivery."""
 
     id: str
     newer: str
@@ -80,7 +81,12 @@ class Outdated(NamedTuple):
         if not self.is_sure:
             return f"sending {self.id} may overwrite a newer value: later rows were sent, whose keys are not known"
         advice = f"; to keep the newer value, discard {self.id}" if self.is_needless else ""
-        return f"sending {self.id} overwrites a newer value of its key, that of {self.newer}{advice}"
+        origin = f", that of {self.newer}" if self.newer else ""
+        return f"sending {self.id} overwrites a newer value of its key{origin}{advice}"
+
+    @classmethod
+    def of_mark(cls, name: str) -> Outdated:
+        return cls(name, "", is_sure=True, is_needless=True)
 
 
 class NewerValues:
@@ -134,6 +140,8 @@ class NewerValues:
                 outdated[item.id] = judged
             elif are_new:
                 self._note(item.id, values[item.id])
+            elif new_keys.get(item.id) in (None, item.order_key) and has_mark(db, item.id, is_message=False):
+                outdated[item.id] = Outdated.of_mark(_name(item))
         return outdated
 
     def find_planned(

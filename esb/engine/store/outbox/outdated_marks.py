@@ -25,6 +25,12 @@ def without_mark(column: str) -> str:
     return f"ltrim(coalesce({opened(column)}, ''), char({ord(OUTDATED)}))"
 
 
+def has_mark(db: sqlite3.Connection, row: int, *, is_message: bool) -> bool:
+    """Whether an item is held and marked."""
+    query = f"SELECT 1 FROM {'message' if is_message else 'delivery'} WHERE id = ? AND {is_marked('fingerprint')}"
+    return bool(select_value(db, f"{query} AND state IN ('dead', 'parked', 'unmatched', 'quarantined')", (row,)))
+
+
 def set_mark(db: sqlite3.Connection, row: int, *, is_message: bool, is_outdated: bool) -> None:
     """Marks a held item, or removes its mark."""
     table = "message" if is_message else "delivery"
