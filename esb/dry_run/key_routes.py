@@ -4,16 +4,19 @@ such a route, and its plan shows which article it would have overwritten. Pure f
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from typing import Final
 
 from msgspec.structs import replace
 
-from esb.config.map_fields import MapSpec
+from esb.config.map_fields import Computed, Fixed, MapEntry, MapSpec
 from esb.config.model import Config, RecipientSpec, RouteSpec, StepSpec, TargetSpec
 from esb.config.sections.option_values import leaves
 from esb.config.sections.overwrites import find_overwritten
 from esb.engine.routing.held_row_keys import with_fewer_types
 from esb.plugin.option_types import Expression, Template
+
+_OPTIONAL: Final = re.compile(r"[.\[]\?|\boptional\.")
 
 
 def reduce_to_keys(config: Config, routes: Sequence[RouteSpec], *, to_all: bool) -> Config:
@@ -34,6 +37,7 @@ class _Reduction:
         self._config = config
         self._to_all = to_all
         self._maps: set[str] = set()
+        self._has_columns = False
         self.words = {"rows", "body"}
 
     def reduce(self, routes: Sequence[RouteSpec]) -> Config:
@@ -46,6 +50,7 @@ class _Reduction:
 
     def _reduce_target(self, target: TargetSpec) -> TargetSpec:
         key = find_overwritten(self._config, target)
+        self._has_columns |= callable(key)
         self._add_words([*getattr(key, "fields", ()), *getattr(key, "scope", ()), target.order_by])
         self._add_words(code for text in _list_code(target) for code in re.findall("{.*?}", text))
         return replace(target, do=self._reduce_steps(target.do))
@@ -74,18 +79,27 @@ class _Reduction:
         effect = step.effect
         if effect.is_check or effect.only_logs:
             return False
-        if effect.body != "same" or step.component.stateful:
+        if effect.body != "same" or step.component.stateful or (effect.removes and self._has_columns):
             return True
         paths = (*effect.sets, *effect.removes, *effect.protects, *effect.reveals)
         return any(map(self._is_named, paths)) if paths else not self._to_all
 
     def _reduce_map(self, spec: MapSpec) -> MapSpec:
-        entries = tuple(it for it in spec.entries if it.role == "copy" or self._is_named(it.path[-1]))
-        reduced = replace(spec, entries=entries)
+        reduced = replace(spec, entries=tuple(self._reduce_entries(spec.entries)))
         self._add_words(it.text for it in reduced.expressions)
         self._maps.update(reduced.inner_maps)
         self.words.update(f"map {name}" for name in reduced.inner_maps)  # asks for another round
         return reduced
+
+    def _reduce_entries(self, entries: Sequence[MapEntry]) -> Iterator[MapEntry]:
+        """A row must still show its columns, so they get a constant. Only its own value shows whether an optional
+        field is there; with `to_all` it counts as present."""
+        for entry in entries:
+            if entry.role == "copy" or self._is_named(entry.path[-1]):
+                yield entry
+            elif entry.role == "field" and self._has_columns:
+                is_optional = isinstance(entry.value, Computed) and _OPTIONAL.search(entry.value.text)
+                yield entry if is_optional and not self._to_all else replace(entry, value=Fixed(0, entry.value.place))
 
     def _add_words(self, texts: Iterable[str | None]) -> None:
         self.words.update(_split_words(" ".join(filter(None, texts))))

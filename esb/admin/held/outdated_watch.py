@@ -42,12 +42,13 @@ _LISTED: Final = "IN (SELECT value FROM json_each(?))"
 _GROUPS: Final = f"""SELECT route, target, n FROM held_group WHERE NOT {is_marked("fingerprint")}
 AND (target {_LISTED} OR (target = '' AND route {_LISTED}))"""
 _TOTALS: Final = f"SELECT name, entry, n FROM account_total WHERE book = 'deliveries' AND name {_LISTED}"
-# An item that blocks its line needs a person in any case. A poison message must not be planned again.
+# An item that blocks its line needs a person in any case. A poison message must not be planned again, and one
+# that no case has taken may be meant for any target.
 _HELD: Final = f"""SELECT h.route, h.id, h.target, d.edited, d.ended_at FROM held h CROSS JOIN delivery d ON d.id = h.id
 WHERE {{0}} AND h.target {_LISTED} AND NOT {is_marked("h.fingerprint")} AND d.line IS NULL AND d.{IS_TO_RECIPIENT}
 UNION ALL SELECT h.route, h.id, '', m.edited, m.closed_at FROM held h CROSS JOIN message m ON m.id = h.id
 WHERE {{0}} AND h.target = '' AND h.route {_LISTED} AND NOT {is_marked("h.fingerprint")} AND m.cause IS NOT 'poison'
-AND m.made <> 'call' AND NOT EXISTS (SELECT 1 FROM turn WHERE message = m.id)"""
+AND m.cause IS NOT 'no-case' AND m.made <> 'call' AND NOT EXISTS (SELECT 1 FROM turn WHERE message = m.id)"""
 _PAGE: Final = f"""SELECT id, target, order_key, edited FROM delivery NOT INDEXED WHERE id >= ? AND id < ?
 AND target {_LISTED} AND {IS_TO_RECIPIENT}"""
 _DELIVERED: Final = f"SELECT id FROM delivery WHERE id {_LISTED} AND state = 'delivered'"
@@ -61,6 +62,12 @@ class _Item(NamedTuple):
     target: str
     edited: int | None
     ended_at: float | None
+
+
+class _Place(NamedTuple):
+    target: str
+    key: str
+    detail: tuple[str, ...] = ()
 
 
 async def watch_held(bus: Bus) -> None:
@@ -86,8 +93,8 @@ class OutdatedWatch:
         self._names = json.dumps(list(self.places.keys)), json.dumps(self.places.routes)
         self._counts: tuple[object, object] = (None, None)
         self._writes: dict[_Item, Sequence[Write]] = {}
-        self._newest: dict[tuple[str, str], Age] = {}
-        """The newest delivered value of each target and key that a held item has."""
+        self._newest: dict[_Place, dict[tuple[str, frozenset[str]], Age]] = {}
+        """The newest delivered value at each place of a held item, for each route and set of columns."""
         self._order_keys = {ANY_KEY}
         self._next_row = sys.maxsize
         self._seen: set[int] = set()
@@ -146,8 +153,8 @@ class OutdatedWatch:
     def _rewind(self, db: sqlite3.Connection, new: Sequence[_Item]) -> None:
         """Goes back to the first delivery that may be newer than one of the new items."""
         places = (place for writes in self._writes.values() for write in writes for place in _list_places(write))
-        self._newest = {place: self._newest.get(place, ()) for place in places}
-        self._order_keys = {ANY_KEY, *(key.casefold() for _, key in self._newest)}
+        self._newest = {place: self._newest.get(place, {}) for place in places}
+        self._order_keys = {ANY_KEY, *(place.key.casefold() for place in self._newest)}
         if not self._newest:
             self._next_row = sys.maxsize
             self._undelivered.clear()
@@ -158,7 +165,7 @@ class OutdatedWatch:
 
     async def _follow_deliveries(self) -> int:
         query, first = self._store.query, self._next_row
-        last, targets = await query(last_row), json.dumps(list({target for target, _ in self._newest}))
+        last, targets = await query(last_row), json.dumps(list({place.target for place in self._newest}))
         await self._note_delivered(list(self._undelivered))
         for start in range(first - LATE_ROWS, last + 1, PAGE_ROWS):
             await self._note_delivered(await query(self._read_page, start, targets))
@@ -188,23 +195,32 @@ class OutdatedWatch:
     def _note_writes(self, db: sqlite3.Connection, rows: Sequence[int]) -> None:
         age_of = age_reader(db)
         for delivery in read_deliveries(db, rows):
-            for target, key, age, _ in self.places.of_delivery(db, delivery, age_of(delivery.message)):
-                if (target, key) in self._newest:
-                    self._newest[target, key] = max(age, self._newest[target, key])
+            for write in self.places.of_delivery(db, delivery, age_of(delivery.message)):
+                if (ages := self._newest.get(_Place(write.target, write.key, write.detail))) is not None:
+                    kind = (delivery.route, write.columns)
+                    ages[kind] = max(write.age, ages.get(kind, ()))
 
     def _list_outdated(self) -> list[_Item]:
         return [item for item, writes in self._writes.items() if writes and all(map(self._is_overwritten, writes))]
 
     def _is_overwritten(self, write: Write) -> bool:
-        return any(self._newest[place] > write.age for place in _list_places(write))
+        return any(self._is_overwritten_at(place, write) for place in _list_places(write))
+
+    def _is_overwritten_at(self, place: _Place, write: Write) -> bool:
+        newer = [kind for kind, age in self._newest[place].items() if age > write.age]
+        if place.key == write.scope:
+            return bool(newer)
+        written = [columns for route, columns in newer if write.route in ("", route)]
+        return bool(written) and not write.columns.difference(*written)
 
     def _mark(self, transaction: Transaction, items: Sequence[_Item]) -> None:
         for item in set(items).intersection(self._read_held(transaction.db, items)):
             set_mark(transaction.db, item.row, is_message=not item.target, is_outdated=True)
 
 
-def _list_places(write: Write) -> Iterable[tuple[str, str]]:
-    return [(write.target, key) for key in (write.key, write.scope) if key != ANY_KEY]
+def _list_places(write: Write) -> Iterable[_Place]:
+    places = (_Place(write.target, write.key, write.detail), _Place(write.target, write.scope))
+    return [place for place in places if place.key != ANY_KEY]
 
 
 def _read_messages(db: sqlite3.Connection, items: Sequence[_Item]) -> list[HeldMessage]:

@@ -9,18 +9,23 @@ import asyncio
 import re
 import sqlite3
 import sys
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
+from decimal import Decimal
+from functools import lru_cache
 from itertools import accumulate
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
+
+import msgspec
 
 from esb.config.model import RouteSpec
 from esb.config.route_graph import DIRECT_EDGES, RouteGraph
 from esb.config.sections.overwrites import find_overwritten, takes_repeats
+from esb.config.sections.unavailable import steps_before_delivery
 from esb.dry_run.key_routes import reduce_to_keys
 from esb.dry_run.replan import Replanner, ReplanResult, open_replanner
 from esb.engine.bus import Bus
-from esb.engine.routing.compiled_route import iter_placeholders
+from esb.engine.routing.compiled_route import Placeholder, iter_placeholders
 from esb.engine.routing.overwrite_key import names_of_values
 from esb.engine.staged.resume import stored_message
 from esb.engine.store.outbox.newer_values import Age, split_rows
@@ -37,16 +42,25 @@ from esb.plugin.registry import is_shipped_file
 MAX_WRITES: Final = 100_000
 """A held message with more keys is left to a person."""
 _NEEDS_STEPS: Final = re.compile(r"\b(body|raw|xpath\w*|header|local|part|parent|head|foot)\b")
+_decode_row: Final = msgspec.json.Decoder(dict[str, Any], float_hook=Decimal).decode
+_decode_table: Final = msgspec.json.Decoder(dict[str, list[msgspec.Raw]]).decode
 
 
 class Write(NamedTuple):
     """One write to a target. `key` is the order key of a row or an address, or the scope of a whole list; ANY_KEY if it
-    is not known. A whole list of the `scope` overwrites a row too."""
+    is not known. A whole list of the `scope` overwrites a row too.
+
+    `detail` tells apart places with one order key: by the capitals and zeros of a row's key, or by the query and the
+    headers of a request. `columns` are those of an upsert, which leaves the others as they are. With a `route`
+    not all columns are known, so only a delivery of that route can overwrite them."""
 
     target: str
     key: str
     age: Age
     scope: str = ANY_KEY
+    detail: tuple[str, ...] = ()
+    columns: frozenset[str] = frozenset()
+    route: str = ""
 
 
 class HeldMessage(NamedTuple):
@@ -58,7 +72,7 @@ class HeldMessage(NamedTuple):
 
 
 class OverwrittenPlaces:
-    """Finds writes by the running configuration. `keys` has the targets at which a write leaves nothing of the one
+    """Finds writes by the running configuration. `keys` has the targets at which a write replaces the one
     before, and `routes` the routes whose held messages can become outdated."""
 
     def __init__(self, bus: Bus) -> None:
@@ -73,11 +87,28 @@ class OverwrittenPlaces:
             for target, key in self.keys.items()
             if not callable(key)
         }
+        self._detail_names = {target: self._list_detail_names(target) for target in self._value_names}
         self.routes = [
             name
             for name, planner in self._planners.items()
             if planner.route.targets & self.keys.keys() and all(map(self._only_delivers, self._graph.reached([name])))
         ]
+        self._setting_routes = {
+            name for name in self.routes if any(map(self._sets_fields, self._graph.reached([name])))
+        }
+
+    def _sets_fields(self, spec: RouteSpec) -> bool:
+        """Whether a step may add a field, which the plan for the keys would lack."""
+        steps = steps_before_delivery(spec, self.config.targets)
+        return any(path.startswith("body") for step in steps for path in step.effect.sets)
+
+    def _list_placeholders(self, target: str) -> Iterable[Placeholder]:
+        return iter_placeholders(self.config.targets[target].options, self._bus.services.environment)
+
+    def _list_detail_names(self, target: str) -> list[str]:
+        """The values that a request takes from the data of its message. Each may name a tenant."""
+        found = self._list_placeholders(target) if "http" in self.config.targets[target].traits else ()
+        return [it.key for it in found if _NEEDS_STEPS.search(it.program.text) or "source." in it.program.text]
 
     def _only_delivers(self, spec: RouteSpec) -> bool:
         """Whether the deliveries to its targets are the only effect of a route."""
@@ -101,19 +132,28 @@ class OverwrittenPlaces:
     ) -> list[Write]:
         if not callable(key := self.keys.get(target)):
             names = self._value_names.get(target)
-            if names is None or not values.keys() >= set(names):
+            if names is None or not values.keys() >= {*names, *self._detail_names[target]}:
                 return [Write(target, ANY_KEY, age)]
-            return [Write(target, "=" + "/".join(key_of(values[name]) for name in names), age)]
+            detail = tuple(key_of(values[name]) for name in self._detail_names[target])
+            return [Write(target, "=" + "/".join(key_of(values[name]) for name in names), age, detail=detail)]
         of_list = key if isinstance(key, ListKey) else None
         if of_list and (is_list or not of_list.fields):
             return [Write(target, f"={scope}", age[:1]) for scope in of_list.read_scopes(pieces)]
         body, joined = b"".join(pieces), DeliveryRows.of(values)
         if of_list and body and joined is None and f"={key(body)}" == ANY_KEY:
             return self._list_writes(target, values, [body], age, is_list=True)
-        return [
-            Write(target, ANY_KEY if (found := key(row)) is None else f"={found}", own_age, _scope_of(of_list, row))
-            for row, own_age in _list_rows(body, joined, age)
-        ]
+        rows = _list_rows(body, joined, age)
+        return [self._of_row(target, key, row, own_age, _scope_of(of_list, row)) for row, own_age in rows]
+
+    def _of_row(self, target: str, key: Callable[[bytes], str | None], row: bytes, age: Age, scope: str) -> Write:
+        if (found := key(row)) is None or f"={found}" == ANY_KEY:
+            return Write(target, ANY_KEY, age, scope)
+        options = self.config.targets[target].options
+        cells = {name.lower(): value for name, value in _decode_row(row).items()}
+        detail = tuple(key_of(cells[name.lower()]) for name in getattr(key, "fields", ()))
+        names = () if getattr(options, "statement", None) else tuple(cells)
+        columns = _to_columns(names, tuple(getattr(options, "ignore", ())))
+        return Write(target, f"={found}", age, scope, detail, columns)
 
     async def of_messages(self, route: str, messages: Sequence[HeldMessage]) -> dict[int, set[Write]]:
         """The writes of held messages of one route, by their rows."""
@@ -136,8 +176,7 @@ class OverwrittenPlaces:
         """The writes that are known of messages that cannot even be read: a whole table, or a file of a fixed name."""
         planner, found = self._planners[route], dict[int, set[Write]]()
         targets = {to.name for spec in self._graph.reached([route]) for to in spec.recipients if to.route is None}
-        options = [self.config.targets[name].options for name in targets & self._value_names.keys()]
-        placeholders = iter_placeholders(options, self._bus.services.environment)
+        placeholders = (item for name in targets & self._value_names.keys() for item in self._list_placeholders(name))
         plain = [item for item in placeholders if not _NEEDS_STEPS.search(item.program.text)]
         for stored, age, _ in messages:
             values = {}
@@ -163,7 +202,8 @@ class OverwrittenPlaces:
                 for new in plan.deliveries:
                     if not (is_own and new.target not in self.keys and (new.target, new.nr) in message.served):
                         found = self._list_writes(new.target, new.values, [plan.content(new)], age, is_list=is_list)
-                        writes.update(write._replace(age=age) for write in found)
+                        route = plan.route if message.stored.route in self._setting_routes else ""
+                        writes.update(it._replace(age=age, route=route if it.columns else "") for it in found)
             return len(writes) <= MAX_WRITES
 
         with suppress(KeyError, OSError, EsbError):
@@ -182,6 +222,12 @@ def _is_reliable(key: OverwrittenKey) -> bool:
     return is_shipped_file(getattr(key, "__module__", "")) if callable(key) else not key[0].startswith("PATCH ")
 
 
+@lru_cache
+def _to_columns(names: tuple[str, ...], ignored: tuple[str, ...]) -> frozenset[str]:
+    """The rows of a large list share one set."""
+    return frozenset(names).difference(name.lower() for name in ignored)
+
+
 def _scope_of(key: ListKey | None, row: bytes) -> str:
     return next((f"={scope}" for scope in key.read_scopes([row])), ANY_KEY) if key else ANY_KEY
 
@@ -189,6 +235,9 @@ def _scope_of(key: ListKey | None, row: bytes) -> str:
 def _list_rows(body: bytes, joined: DeliveryRows | None, age: Age) -> list[tuple[bytes, Age]]:
     """The rows of a body that go to the target, with their ages."""
     rows = split_rows(body)
+    with suppress(ValueError, RecursionError):
+        if (table := _decode_table(body)).keys() == {"rows"}:
+            rows = list(map(bytes, table["rows"]))
     if joined is None or joined.layout is None:
         return [(row, age) for row in rows]
     numbers = list(accumulate(joined.index_steps))

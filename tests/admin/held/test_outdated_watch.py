@@ -9,6 +9,7 @@ from support import held_items
 from support.encryption import encrypting
 from support.page_bus import open_page_bus
 
+from esb.admin.changes.applying import reload
 from esb.admin.control_bus import create_control_bus
 from esb.admin.endpoints import find_endpoint
 from esb.admin.held.dead_letter_commands import list_held, release_held
@@ -16,7 +17,9 @@ from esb.admin.held.outdated_watch import OutdatedWatch
 from esb.admin.monitoring.incidents import find_incidents
 from esb.admin.monitoring.status import read_status
 from esb.engine.store.journal_chain import OperatorAction
+from esb.engine.store.sqlite.selects import select_value
 from esb.features.alerts.causes import read_causes
+from esb.features.alerts.gauges import alarm_gauges, read_details
 from esb.message.masking import Mask
 from esb.testing.harness import open_harness
 
@@ -42,7 +45,7 @@ from = {{ memory = "r" }}
 do = [{STEPS}]
 to = ["db"]
 """
-TABLES = """CREATE TABLE prices (sku TEXT PRIMARY KEY, n INTEGER CHECK (n >= 0));
+TABLES = """CREATE TABLE prices (sku TEXT PRIMARY KEY, n INTEGER CHECK (n >= 0), stock INTEGER);
 CREATE TABLE tiers (sku TEXT REFERENCES prices (sku), n INTEGER CHECK (n >= 0))"""
 UPSERT = 'upsert = "sku"'
 SIZE = ('"rows"', '"rows", size = 50')
@@ -59,7 +62,7 @@ BY_KEY = {
     "types": [('"csv"', '"csv", types = { n = "int" }')],
     "set": [('{ map = "row" }', '{ set = { "body.n" = "int(body.n)" } }')],
     "filter": [("{ write", '{ keep = "body.n != 0", reason = "free" }, { write')],
-    "case": [('to = ["db"]', 'cases = [{ name = "priced", when = "body.n > 0", to = ["db"] }]')],
+    "case": [('to = ["db"]', 'cases = [{ name = "priced", when = "body.n != 0", to = ["db"] }]')],
     "other route": [('to = ["db"]', 'to = ["route:s"]\n[route.s]\nfrom = { route = true }\nto = ["db"]')],
     "one list": [
         ('{ split = "rows" }, { map = "row" }', '{ map = "row", each = "body.rows" }'),
@@ -251,3 +254,102 @@ async def test_the_pages_call_an_item_outdated(tmp_path):
         [item] = (await shop.held())["messages"]
         for address in ("/", "/ui/held/quarantine", f"/ui/held/quarantine/item/{item['id']}", "/ui/routes/r"):
             assert re.search(r"(1|is|has) outdated", await bus.text(address))
+
+
+JSON = (STEPS, '{ read = "json" }, { set = { "local.n" = "int(default(body.n, 0))" } }')
+MAPPED = '{ read = "json" }, { map = "row" }, { write = "json" }'
+STOCK = ("[route.r]", '[route.stock]\nfrom = { memory = "stock" }\nto = ["db"]\n[route.r]')
+RENAMED = '{ read = "json" }, { set = { "body.n" = "int(body.price)" } }, { remove = ["body.price"] }'
+OPTIONAL = ("[map.row]", "[map.row]\nnote = 'body.?note'")
+
+
+@pytest.mark.parametrize("wrong", [b'"x"', b"-1"])
+@pytest.mark.parametrize(
+    ("changes", "field"),
+    [([JSON], b"n"), ([(STEPS, MAPPED), OPTIONAL], b"n"), ([(STEPS, RENAMED)], b"price")],
+    ids=["as it came", "map", "set"],
+)
+async def test_an_upsert_of_other_columns_outdates_nothing(tmp_path, changes, field, wrong):
+    async with open_shop(tmp_path, STOCK, *changes) as shop:
+        assert await shop.load(b'{"sku": "B", "%s": %s}' % (field, wrong))
+        await shop.harness.send("stock", '{"sku": "B", "stock": 5}')
+        assert await shop.is_red()
+        assert not await shop.load(b'{"sku": "B", "%s": 2}' % field)
+
+
+async def test_several_upserts_together_outdate_the_columns_that_are_not_ignored(tmp_path):
+    async with open_shop(tmp_path, JSON, (UPSERT, UPSERT + '\nignore = ["note"]')) as shop:
+        await shop.load(b'{"sku": "B", "n": -1, "stock": 1, "note": ""}')
+        assert await shop.load(b'{"sku": "B", "n": 2}')
+        assert not await shop.load(b'{"SKU": "B", "Stock": 2}')
+
+
+@pytest.mark.parametrize(("key", "other", "wrong"), [("B", "b", "x"), ("007", "7", "-1")])
+async def test_the_key_of_a_row_is_compared_with_its_capitals_and_zeros(tmp_path, key, other, wrong):
+    async with open_shop(tmp_path) as shop:
+        await shop.load(f"{key},{wrong}")
+        assert await shop.load(f"{other},2")
+        assert not await shop.load(f"{key},2")
+
+
+@pytest.mark.parametrize("tenant", ['?shop={body.shop}"', '"\nheaders = { shop = "{body.shop}", id = "{message.id}" }'])
+async def test_a_put_for_another_tenant_outdates_nothing(tmp_path, tenant):
+    async with open_shop(tmp_path, PUT, JSON, ('{body.sku}"', "{body.sku}" + tenant)) as shop:
+        await shop.load(b'{"sku": "B", "shop": "north", "n": "x"}')
+        assert await shop.load(b'{"sku": "B", "shop": "south", "n": 2}')
+        assert not await shop.load(b'{"sku": "B", "shop": "north", "n": 2}')
+
+
+async def test_a_message_that_no_case_takes_may_be_for_another_target(tmp_path):
+    cases = ('to = ["db"]', """cases = [{ name = "price", when = 'body.kind == "price"', to = ["shop"] }]""")
+    async with open_shop(tmp_path, JSON, cases) as shop:
+        await shop.load(b'{"sku": "B", "kind": "recall"}')
+        assert await shop.load(b'{"sku": "B", "kind": "price"}')
+
+
+async def test_a_file_that_is_upserted_without_a_split_becomes_outdated(tmp_path):
+    async with open_shop(tmp_path, (STEPS, '{ read = "csv" }, { write = "json" }')) as shop:
+        await shop.load("A,1 B,-1")
+        assert await shop.load("A,2")
+        assert not await shop.load("A,2 B,2")
+
+
+@pytest.mark.parametrize("wrong", ["-1", "7"])
+async def test_a_release_must_insist_also_after_the_newer_delivery_was_pruned(tmp_path, wrong):
+    brief = ("[route.r]", '[route.r]\nretain = { body = "1m", journey = "1m" }')
+    async with open_shop(tmp_path, brief, ("'int(body.n)'", "'int(body.n) + 0 % (int(body.n) - 7)'")) as shop:
+        bus = shop.harness.bus
+        await shop.load(f"B,{wrong}")
+        assert not await shop.load("B,2")
+        for _ in range(4):
+            await shop.harness.advance(3700)
+            await bus.store.maintenance.run({"r": bus.config.routes["r"].retain})
+        assert not await bus.store.query(select_value, "SELECT count(*) FROM delivery WHERE state = 'delivered'")
+        bus.config.file.write_text(bus.config.file.read_text().replace("- 7", "- 8"))
+        await reload(bus)
+        refused = await release_held(shop.control, {"kind": "held", "all": True})
+        assert (refused["released"], len(refused["outdated"])) == (0, 1)
+        assert "overwrites a newer value of its key; to keep" in refused["warnings"][0]
+        assert "outdated" not in await release_held(shop.control, {"kind": "held", "all": True, "keep_newer": False})
+
+
+async def test_the_metrics_count_outdated_items(tmp_path):
+    async with open_shop(tmp_path) as shop:
+        await shop.load("A,x B,x C,-1")
+        await shop.load("B,2 C,2")
+        gauges = alarm_gauges(await read_status(shop.control, {}), await read_details(shop.control))
+        found = {(it.name, *it.labels.values()): it.value for gauge in gauges for it in gauge.samples if it.value}
+        assert {key: count for key, count in found.items() if "outdated" in key[0]} == {
+            ("esb_outdated", "r", "", "quarantine"): 1,
+            ("esb_outdated", "r", "db", "dead"): 1,
+        }
+
+
+@pytest.mark.parametrize("changes", [[], [WHOLE]], ids=["row", "list"])
+async def test_the_release_of_one_kind_counts_an_outdated_item_that_fails_again(tmp_path, changes):
+    async with open_shop(tmp_path, *changes) as shop:
+        await shop.load("A,1 B,x")
+        assert not await shop.load("A,2 B,2")
+        response = await release_held(shop.control, {"kind": "quarantine", "all": True})
+        assert (response["released"], response.get("outdated")) == (1, None)
+        assert not await shop.is_red()
