@@ -10,7 +10,7 @@ import re
 from collections.abc import Mapping, Sequence
 from typing import Final, Literal, NamedTuple, get_args
 
-MessageCause = Literal["duplicate", "discarded", "erased", "no-case", "poison"]
+MessageCause = Literal["conflict", "duplicate", "discarded", "erased", "no-case", "poison"]
 DeliveryCause = Literal["circuit-open", "no-target", "poison", "replayed", "unconfirmed", "unnumbered", "whole-list"]
 PauseCause = Literal["circuit-open", "rejections"]
 Cause = Literal["", MessageCause, DeliveryCause, PauseCause, "unknown-request"]
@@ -46,6 +46,9 @@ _OF_MESSAGES: Final = (
     _Sentence(_REPEATED, "duplicate: node .+ has this key already", "duplicate"),
     _Sentence(_REPEATED, "duplicate: this row came before in the file .+, which this file corrects", "duplicate"),
     _Sentence(_REPEATED, r"duplicate: number -?\d+ (?:waits already|has gone on)", "duplicate"),
+    _Sentence(("quarantined",), "(?:M270 )?the key .+ was already used with another payload", "conflict"),
+    _Sentence(("quarantined",), f"(?:M270 )?conflict with another body: message {_UID} had the .+", "conflict"),
+    _Sentence(("quarantined",), "conflict: node .+ has this key with another body", "conflict"),
     _Sentence(("dropped",), "discarded: .*", "discarded"),
     _Sentence(("unmatched", "dropped", "dead", "quarantined"), "no case is true", "no-case"),
     _Sentence(("quarantined", "open"), rf"{_POISON} while this (?:message was|was being) planned(?:; .+)?", "poison"),

@@ -19,6 +19,7 @@ SENTENCES = [
     ("message", "quarantined", POISON, "poison", ""),
     ("message", "open", f"{POISON}; 5 parts are made already: release it, a new message would make them again",
      "poison", ""),
+    ("message", "quarantined", "conflict: node b has this key with another body", "conflict", ""),
     ("message", "unmatched", "no case is true", "no-case", ""),
     ("message", "gathered", f"gathered into {UID}", "", UID),
     ("blank message", "done", "erased", "erased", ""),

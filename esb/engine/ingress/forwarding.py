@@ -8,6 +8,7 @@ from typing import Protocol
 from msgspec import Struct
 
 from esb.engine.store.records import Acceptance
+from esb.engine.store.staged.stages import Progress
 from esb.errors import Busy
 from esb.plugin.sources import Accepted, Incoming, PlanResult
 
@@ -33,6 +34,10 @@ class Forwarding(Protocol):
 
     async def with_stored_key(self, acceptance: Acceptance, /) -> Acceptance:
         """The planned message with the idempotency key that format 1 gave it, if the owner of that key has it."""
+        ...
+
+    async def claim_at_owner(self, progress: Progress, /) -> Progress:
+        """Claims the key of a released message at the worker that owns it. Raises StoreError while that one is away."""
         ...
 
     async def find_repeats(self, route: str, source: str, messages: Sequence[Incoming], /) -> Repeats:
@@ -68,6 +73,10 @@ class NoForwarding:
     async def with_stored_key(self, acceptance: Acceptance) -> Acceptance:
         """Unchanged: the one store finds both keys."""
         return acceptance
+
+    async def claim_at_owner(self, progress: Progress) -> Progress:
+        """Unchanged: its commit claims the key."""
+        return progress
 
     async def find_repeats(self, route: str, source: str, messages: Sequence[Incoming]) -> Repeats:
         """None: there is no other store."""

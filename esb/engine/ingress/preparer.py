@@ -161,7 +161,7 @@ class Preparer:
         """An invalid message that has no caller to reject it to: it needs attention."""
         body = replace(await self._store.bodies.write(incoming.body), media=_media_type(incoming))
         message = self._build_message(incoming, await self._store.body_rows.read_new(body), now)
-        cause = "poison" if error.code == "M295" else ""
+        cause = {"M295": "poison", Conflict.code: "conflict"}.get(error.code, "")
         new = self._current_planner().end_with_error(message, body, "source", DecisionLog(), error, cause=cause)
         if isinstance(error, Conflict):
             new = replace(new, original=Original(error.first_row, is_conflict=True))

@@ -7,14 +7,16 @@ import asyncio
 import logging
 import math
 from collections import Counter, defaultdict
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from contextlib import nullcontext, suppress
 from functools import partial
+from hashlib import sha256
 from typing import Final
 
 import msgspec
 from msgspec.structs import replace
 
+from esb.engine.cluster import Cluster
 from esb.engine.routing.log_extras import about_message
 from esb.engine.routing.planner import Planner
 from esb.engine.staged.chunk_writer import ChunkWriter
@@ -35,15 +37,17 @@ from esb.engine.staged.stage_context import (
 from esb.engine.staged.stage_loop import RETRY_DELAY_S, StageLoop
 from esb.engine.staged.whole_lists import WholeLists, beside_lists, read_lists
 from esb.engine.store.outbox.engine_queries import message_state
-from esb.engine.store.outbox.facts import Stage
+from esb.engine.store.outbox.facts import PLAN_AGAIN, Stage
+from esb.engine.store.outbox.idempotency import MAX_COMPARED_BYTES
 from esb.engine.store.outbox.rows import pack, unpack_values
-from esb.engine.store.records import NewMessage, file_name
+from esb.engine.store.records import NewBody, NewMessage, file_name
 from esb.engine.store.staged import faulty_files, unreturned_rows
-from esb.engine.store.staged.stages import OpenMessage, Progress, SplitFile, stages_of
+from esb.engine.store.staged.stages import KeyClaim, OpenMessage, Progress, SplitFile, stages_of
 from esb.errors import BodyDamaged, MessageError, NotReady, StoreError, counted, describe
 from esb.message.causes import Cause
 from esb.message.guesses import WORK
 from esb.message.joined_rows import name_part
+from esb.message.value_rules import SharedKey
 from esb.plugin.sources import PlanResult, RefusedRows
 from esb.plugin.thread_shares import threads_of
 
@@ -86,16 +90,10 @@ def log_quarantined(progress: Progress) -> None:
 class Splitter:
     """Continues every open message whose planning is not finished. It commits a chunk of parts at a time, and processes
     several messages at once, but only one of a route with an ordered target (R14). A message that waits for room at a
-    target does not occupy a slot.
+    target does not occupy a slot."""
 
-    `has_shared_keys` returns whether other nodes may own the idempotency keys of a route; `request_keys` asks them.
-    """
-
-    def __init__(
-        self, context: StageContext, has_shared_keys: Callable[[str], bool], request_keys: Callable[[], None]
-    ) -> None:
-        self._has_shared_keys = has_shared_keys
-        self._request_keys = request_keys
+    def __init__(self, context: StageContext, cluster: Cluster) -> None:
+        self._cluster = cluster
         self._context = context
         self._loop = StageLoop(context.clock, context.planning_wakeup, "staged messages", keeps_delay=True)
         self._planning_waiters: dict[str, list[asyncio.Future[None]]] = {}
@@ -242,7 +240,7 @@ class Splitter:
                 )
             case Stage("conflict", node):
                 reason = f"conflict: node {node} has this key with another body"
-                await self._commit(Progress(message=row, state="quarantined", reason=reason))
+                await self._commit(Progress(message=row, state="quarantined", reason=reason, cause="conflict"))
             case _:
                 await self._split(planner, row)
 
@@ -281,10 +279,12 @@ class Splitter:
 
     async def _replan(self, planner: Planner, row: OpenMessage) -> None:
         """Plans a released message again from its bytes."""
+        data = await self._read_body(row)
         new = await self._context.watchdog.run_in_thread(
-            f"route {row.route}", row.size, plan_released, planner, row, await self._read_body(row), self._context.json
+            f"route {row.route}", row.size, plan_released, planner, row, data, self._context.json
         )
-        await self._commit(to_progress(row, new.before_turn()))
+        progress = replace(to_progress(row, new.before_turn()), claim=_claim_of(planner, row, new, data))
+        await self._commit(await self._cluster.forwarding.claim_at_owner(progress))
 
     async def _read_body(self, row: OpenMessage) -> bytes:
         if row.body is not None:
@@ -411,7 +411,7 @@ class Splitter:
         """Whether parts of the route take keys among several nodes before they are gathered."""
         route = planner.route
         is_gathered = route.part_once is not None and route.rejoin_index() is not None
-        return is_gathered and self._has_shared_keys(route.spec.name)
+        return is_gathered and self._cluster.has_shared_keys(route.spec.name)
 
     async def _commit_end(self, planner: Planner, last: Progress) -> None:
         """Commits the end of a split."""
@@ -445,17 +445,38 @@ class Splitter:
         has_keys = progress.has_part_keys or (
             progress.part_key is not None and Stage.parse(progress.message.stage).kind == "release"
         )
-        if has_keys and self._has_shared_keys(progress.message.route):
+        if (has_keys or progress.claim) and self._cluster.has_shared_keys(progress.message.route):
             progress = replace(progress, shares_keys=True)
         await (self._writer.commit(progress) if split is None else self._writer.commit_parts(split, progress))
         log_quarantined(progress)
         if progress.shares_keys:
-            self._request_keys()
+            self._cluster.wake_key_requests()
         stages = stages_of(progress.made)
         if progress.stage != progress.message.stage:  # else the split goes on
             stages.add(progress.stage)
             self._context.wake_group_of(progress.message)
         self._context.wake_for(stages)
+
+
+def _claim_of(planner: Planner, row: OpenMessage, new: NewMessage, data: bytes) -> KeyClaim | None:
+    """The claim of a released message to its key. One that is dropped or held again as a whole claims none."""
+    goes_on = new.state == "open" or new.deliveries or any(made.made != "tap" for made in new.made_messages)
+    if new.once is None or row.stage != PLAN_AGAIN or not goes_on:
+        return None
+    compared = data if len(data) <= MAX_COMPARED_BYTES else None
+    return KeyClaim(
+        uid=row.uid,
+        route=row.route,
+        caller=row.caller,
+        key=str(new.once),
+        other_key=new.former_once and str(new.former_once),
+        is_other_shared=type(new.former_once) is SharedKey,
+        body=NewBody(data=compared, size=len(data), sha256=row.body_sha256 or sha256(data).digest()),
+        lifetime_s=float(planner.spec.once_for),
+        duplicate=planner.spec.duplicate,
+        is_by_value=planner.route.has_keys_by_value,
+        ignores_spelling=planner.route.ignores_spelling,
+    )
 
 
 def _next_chunk(

@@ -35,7 +35,7 @@ class StagedWork:
     ) -> None:
         self.context = context
         self._recheck = recheck
-        self.splitter = Splitter(context, cluster.has_shared_keys, cluster.wake_key_requests)
+        self.splitter = Splitter(context, cluster)
         notify = self.splitter.notify
         self.request_reply = RequestReply(context, notify, choice.on_answered, pending_replies, replies)
         self.aggregator = Aggregator(

@@ -74,7 +74,10 @@ def _missed_rows(replanner: Replanner, item: StoredItem) -> Sequence[MissedRow]:
 
 
 def has_its_row_now(table: Table, before: Replanner, after: Replanner, item: StoredItem) -> bool:
-    """Whether a message failed without a row of this table, and passes with the change."""
+    """Whether a message failed without a row of this table, and passes with the change. Only an operator sends a
+    duplicate or a conflict."""
+    if item.letter.cause in ("duplicate", "conflict"):
+        return False
     if not any(missed.section == use.place[:2] for missed in _missed_rows(before, item) for use in table.uses):
         return False
     result = _plan_message(after, item)

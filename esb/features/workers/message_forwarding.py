@@ -10,7 +10,7 @@ from functools import partial
 from hashlib import sha256
 from pathlib import Path
 from time import monotonic
-from typing import Any, Final
+from typing import Any, Final, cast
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -23,6 +23,8 @@ from esb.engine.store.records import SAVED_ELSEWHERE, Acceptance, NewBody, Store
 from esb.engine.store.sqlite.body_file import BodyFile, StoredBody
 from esb.engine.store.sqlite.body_files import MAX_INLINE_BYTES
 from esb.engine.store.sqlite.locations import find_stores
+from esb.engine.store.staged.released_keys import may_repeat
+from esb.engine.store.staged.stages import KeyClaim, KeyHolder, Progress
 from esb.engine.store.store import Store
 from esb.errors import Busy, Closing, Conflict, EsbError, Invalid, MessageError, Problem, StoreError, describe
 from esb.features.workers.ownership import Ownership
@@ -177,7 +179,7 @@ class KeyRequest(Struct, frozen=True, tag="has_key"):
         return stored is not None and self.payload in (None, stored)
 
 
-WorkerRequest = AcceptRequest | OutcomeRequest | StatusRequest | KeyRequest
+WorkerRequest = AcceptRequest | OutcomeRequest | StatusRequest | KeyRequest | KeyClaim
 
 
 class MessageForwarding:
@@ -219,6 +221,23 @@ class MessageForwarding:
         with suppress(Busy, StoreError):
             is_stored = await (request.answer(self._store) if is_own else self._workers.request(owner, request, bool))
         return replace(acceptance, key=request.key, other_key=None) if is_stored else acceptance
+
+    async def claim_at_owner(self, progress: Progress) -> Progress:
+        """Claims the key of a released message at the worker that owns it. The message stays in this store. Raises
+        StoreError while that worker is away."""
+        if (claim := progress.claim) is None:
+            return progress
+        key = str((await self.with_stored_key(claim.as_acceptance())).key)
+        claim, owners = replace(claim, key=key), self._ownership
+        owner = owners.group_owners.get(claim.route) or owners.owner_of_key(claim.route, claim.caller, key)
+        if owner == self._workers.number:
+            return replace(progress, claim=claim)
+        claim = replace(claim, may_repeat=await self._store.write(partial(may_repeat, message=progress.message)))
+        try:
+            holder = await self._workers.request(owner, claim, cast(type[KeyHolder], KeyHolder | None))
+        except Busy as error:
+            raise StoreError(f"the once key of message {claim.uid} cannot be looked up: {error}") from error
+        return replace(progress, claim=claim, key_holder=holder)
 
     async def find_repeats(self, route: str, source: str, messages: Sequence[Incoming]) -> Repeats:
         """The messages with a position whose ids another worker has stored."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext, suppress
-from functools import reduce
+from functools import partial, reduce
 from operator import or_
 from typing import Any
 
@@ -20,6 +20,8 @@ from esb.engine.cluster import Cluster, ClusterContext
 from esb.engine.ingress.source_runner import SourceState
 from esb.engine.slots import Setup
 from esb.engine.store.records import SenderStatus
+from esb.engine.store.staged.released_keys import claim_key
+from esb.engine.store.staged.stages import KeyClaim
 from esb.engine.store.store import Store
 from esb.errors import Busy, StoreError
 from esb.features.cluster.nodes.member_list import local_member
@@ -72,6 +74,8 @@ class RequestHandler:
                 return await self._store.sources.sender_status(uid)
             case KeyRequest() as asked:
                 return await asked.answer(self._store)
+            case KeyClaim() as claim:
+                return await self._store.write(partial(claim_key, claim=claim))
             case other:
                 return await self._handlers[type(other)](other)
 

@@ -3,10 +3,11 @@
 from base64 import b64decode, b64encode
 
 import pytest
-from support.table_bus import PLANTS, open_table_bus
+from support.table_bus import CONFIG, PLANTS, open_table_bus
 from support.users import bearer
 from support.waiting import until
 
+from esb import Incoming
 from esb.errors import Rejected
 
 
@@ -185,3 +186,27 @@ async def test_an_editor_updates_what_waits_and_replays_only_what_the_change_alt
     assert (await tables.post("/replay", **change))["count"] == 1
     await until(lambda: len(tables.sent()) == 2)
     assert tables.sent() == ["Ulm", "Ulm"]
+
+
+@pytest.mark.slow
+async def test_a_new_row_sends_no_message_whose_key_another_one_has(tmp_path):
+    steps = """{ set = { "local.plant" = 'lookup("plants", body.code)' } }, { resequence = "{body.no}", gap = "1s" }"""
+    text = CONFIG.replace('into = "body.terms" }]', f'into = "body.terms" }}, {steps}]\nonce = "{{body.no}}"')
+    async with open_table_bus(tmp_path, text) as tables:
+        await tables.order(1, code="X")
+        await tables.order(1)
+        (warning,) = (await tables.change(code="X", plant="Xanten"))["warnings"]
+        assert "conflict" in warning
+        await tables.harness.advance(5)
+        assert tables.sent() == ["Bonn"]
+
+
+@pytest.mark.slow
+async def test_a_new_row_does_not_release_a_conflict(tmp_path):
+    async with open_table_bus(tmp_path, CONFIG.replace("keys = {", 'once = "{body.no}"\nkeys = {')) as tables:
+        await tables.order(1)
+        changed = Incoming(body=b'{"no": 1, "partner": "a", "code": "X", "total": 5}', can_reject=False)
+        await tables.bus.inbound.acceptor_for_bus("orders", "orders").many([changed])
+        await tables.change(code="X", plant="Xanten")
+        await tables.harness.advance(5)
+        assert tables.sent() == ["Bonn"]

@@ -225,16 +225,26 @@ def _is_refused_as_new(transaction: Transaction, item: Draft) -> bool:
 
 
 def _use_stored_spellings(transaction: Transaction, drafts: Sequence[Draft]) -> None:
+    for item in drafts:
+        if item.acceptance is not None and item.acceptance.other_key is not None:
+            item.acceptance = with_stored_spelling(transaction, item.acceptance)
+
+
+def with_stored_spelling(transaction: Transaction, acceptance: Acceptance) -> Acceptance:
     """Gives a message the key under which the other format of the configuration has stored it. Format 1 tells `1.1`
     from `1.10`, so there only the same bytes are the same message."""
-    for item in drafts:
-        if (acceptance := item.acceptance) is None or (other := acceptance.other_key) is None:
-            continue
-        name = (key_scope(acceptance.message.route, acceptance.message.caller), other)
-        payload = stored_payload(transaction, name)
-        is_own = acceptance.is_by_value and type(other) is not SharedKey
-        if payload is not None and (is_own or payload == acceptance.payload):
-            item.acceptance = replace(acceptance, key=str(other))
+    if (other := acceptance.other_key) is None:
+        return acceptance
+    payload = stored_payload(transaction, (key_scope(acceptance.message.route, acceptance.message.caller), other))
+    is_own = acceptance.is_by_value and type(other) is not SharedKey
+    is_stored = payload is not None and (is_own or payload == acceptance.payload)
+    return replace(acceptance, key=str(other)) if is_stored else acceptance
+
+
+def find_entry(transaction: Transaction, name: ScopedKey) -> Any:
+    """The ledger's entry of a key, with the state and the row of its message. None for a new or expired one."""
+    found = _ENTRY.read(transaction.db.execute(_FIND, stored_name(transaction.db, name)).fetchone())
+    return None if found is None or transaction.is_expired(found.expires) else found
 
 
 def stored_payload(transaction: Transaction, name: ScopedKey) -> bytes | None:
@@ -368,7 +378,7 @@ def quarantine_if_reused(transaction: Transaction, item: Draft) -> bool:
     _set_uid(item, 0, uid)
     remedy = "release it if it is new; a plugin whose repeats differ must set may_differ"
     reason = f"conflict with another body: message {first.uid} had the same id at the source; {remedy}"
-    _end_message(transaction, item, 0, "quarantined", reason, "")
+    _end_message(transaction, item, 0, "quarantined", reason, "conflict")
     item.outcome = Stored(uid=uid, is_own_message=True, state="quarantined", message=item.messages[0][_ID])
     return True
 
@@ -445,8 +455,7 @@ def resolve_known_uid(transaction: Transaction, item: Draft) -> bool:
         number, state = found
         item.outcome = Stored(uid=uid, duplicate=True, state=state, message=number)
         return not quarantine_if_reused(transaction, item) or resolve_known_uid(transaction, item)
-    known = _ENTRY.read(transaction.db.execute(_FIND, stored_name(transaction.db, keys_of(acceptance)[-1])).fetchone())
-    if known is None or transaction.is_expired(known.expires):
+    if find_entry(transaction, keys_of(acceptance)[-1]) is None:
         _change_uid(item, derived_uid(uid, "again", repr(acceptance.message.accepted_at)))
     return False
 
@@ -468,8 +477,8 @@ def register_handovers(transaction: Transaction, drafts: Sequence[Draft]) -> Map
             stored = None if once.former_key is None else stored_payload(transaction, (name[0], once.former_key))
             if stored == once.payload or (stored is not None and type(once.former_key) is not SharedKey):
                 name = (name[0], str(once.former_key))
-            found = _ENTRY.read(transaction.db.execute(_FIND, stored_name(transaction.db, name)).fetchone())
-            known = found is not None and not transaction.is_expired(found.expires)
+            found = find_entry(transaction, name)
+            known = found is not None
             uid = once.uid
             if known and found.sha256 == once.payload and once.duplicate == "answer":
                 reason = f"duplicate: route {once.route} has the key {once.key!r:.80} already"
@@ -483,7 +492,7 @@ def register_handovers(transaction: Transaction, drafts: Sequence[Draft]) -> Map
                 state = DUPLICATE_STATES[once.duplicate] if same else "quarantined"
                 kind = "duplicate" if same else "conflict with another body"
                 reason = f"{kind}: message {found.message} had the key {once.key!r:.80} first"
-                _end_message(transaction, item, place, state, reason, "duplicate" if same else "")
+                _end_message(transaction, item, place, state, reason, "duplicate" if same else "conflict")
                 item.originals += () if same else ((item.messages[place][_ID], Original(found.row, is_conflict=True)),)
                 continue
             save_key(transaction, name, once.payload, uid, once.lifetime_s)

@@ -202,21 +202,15 @@ def add_messages(
             draft.file_names += ((row, fold_text(name)),)
         if new.answer is not None or new.made in _REPLYING_ORIGINS:
             draft.reply_notices = _extended(draft.reply_notices, [(row, new.answer, "")])
+        if new.once is not None:
+            draft.handover_keys = _extended(draft.handover_keys, [_handover_key(new, new.once)])
         if new.made_messages:
-            _add_handed_over(draft, new.made_messages, numbers, now, row, root or row)
+            add_messages(draft, new.made_messages, numbers, now, parent=row, root=root or row)
 
 
-def _add_handed_over(
-    draft: Draft, messages: Sequence[NewMessage], numbers: RowNumbers, now: float, parent: int, root: int
-) -> None:
-    for made in messages:
-        if made.once is not None:
-            payload = made.body.sha256 or hashlib.sha256(made.body.data or b"").digest()
-            once = HandoverKey(
-                made.uid, made.route, made.caller, made.once, made.once_for, payload, made.duplicate, made.former_once
-            )
-            draft.handover_keys = _extended(draft.handover_keys, [once])
-        add_messages(draft, (made,), numbers, now, parent=parent, root=root)
+def _handover_key(new: NewMessage, key: str) -> HandoverKey:
+    payload = new.body.sha256 or hashlib.sha256(new.body.data or b"").digest()
+    return HandoverKey(new.uid, new.route, new.caller, key, new.once_for, payload, new.duplicate, new.former_once)
 
 
 def _extended(items: list[T] | None, more: list[T]) -> list[T]:

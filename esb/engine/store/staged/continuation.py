@@ -39,11 +39,12 @@ from esb.engine.store.outbox.rows import (
 from esb.engine.store.outbox.transaction import Transaction, delete_keyed
 from esb.engine.store.records import DECIDED_BY_KEY, NewBody, NewDelivery, NewMessage, StoredDelivery
 from esb.engine.store.sqlite import body_table
-from esb.engine.store.sqlite.uid_index import ROWS_OF_UIDS
-from esb.engine.store.staged import faulty_files, final_answers, inherited, part_keys
-from esb.engine.store.staged.stages import Progress
+from esb.engine.store.sqlite.uid_index import ROW_OF_UID
+from esb.engine.store.staged import faulty_files, final_answers, inherited, part_keys, released_keys
+from esb.engine.store.staged.stages import OpenMessage, Progress
 from esb.errors import StoreError, counted
 from esb.message.delivery_marks import RELEASED_KEY
+from esb.message.ids import derived_uid
 from esb.message.joined_rows import UNSTORED_KEY
 
 _PARENTS = f"""SELECT m.id, m.parts, m.stage, m.state, m.root, coalesce(m.edited, m.body), b.size, b.media,
@@ -160,12 +161,18 @@ def _chunk(
         raise StoreError(f"message {message.uid} does not exist any more")
     _check_position(progress, parent)
     progress = part_keys.apply_part_keys(transaction, progress)
+    if progress.claim is not None:
+        progress = released_keys.apply_claim(transaction, progress, progress.claim)
     if Stage.parse(message.stage).kind == "release":
         _save_new_plan(transaction.db, progress)
         progress, before = _skip_planned(transaction.db, progress)
         if any(step >= 0 for step in message.answers):  # an older esb has released it
             final_answers.keep_earlier_requests(transaction.db, message.row, None)
-    elif message.stage == PLAN_IN_TURN or (has_recipients and progress.stage != message.stage):  # after a release
+    elif (  # after a release
+        message.stage == PLAN_IN_TURN
+        or (message.stage == handed_over.KEY_OWNED and progress.made)
+        or (has_recipients and progress.stage != message.stage)
+    ):
         progress, before = _skip_planned(transaction.db, progress)
     draft = draft or draft_parts(progress.made, message.row, parent.root, transaction.numbers, transaction.now)
     left = sum(1 for name in before if name in WAITING_STATES) + (1 if progress.stage or progress.stays_open else 0)
@@ -244,15 +251,26 @@ def _skip_planned(db: sqlite3.Connection, progress: Progress) -> tuple[Progress,
     known = {(target, nr) for target, nr, _ in rows}
     if progress.message.made == "call":
         progress = replace(progress, deliveries=[_after_refusals(item, rows) for item in progress.deliveries])
-    uids = msgspec.json.encode([item.uid for item in progress.made])
-    query = f"SELECT uid FROM message WHERE id IN {ROWS_OF_UIDS}"
-    handed = {uid for (uid,) in db.execute(query, (uids,))}
     remaining = replace(
         progress,
         deliveries=[item for item in progress.deliveries if (item.target, item.nr) not in known],
-        made=[item for item in progress.made if item.uid not in handed],
+        made=[new for item in progress.made if (new := _unless_made(db, item, progress.message))],
     )
     return remaining, [state for _, _, state in rows]
+
+
+def _unless_made(db: sqlite3.Connection, new: NewMessage, maker: OpenMessage) -> NewMessage | None:
+    """None if `maker` has made this message before. Its id comes from an idempotency key, so another message with that
+    key may have used it. Then it gets another one."""
+    found = db.execute(f"SELECT parent FROM message WHERE id = {ROW_OF_UID}", (new.uid,)).fetchone()
+    if found is None:
+        return new
+    return None if found == (maker.row,) else _unless_made(db, _with_other_ids(new, maker.uid), maker)
+
+
+def _with_other_ids(new: NewMessage, maker: str) -> NewMessage:
+    made = [_with_other_ids(item, maker) for item in new.made_messages]
+    return replace(new, uid=derived_uid(new.uid, "again", maker), made_messages=made)
 
 
 def _after_refusals(new: NewDelivery, rows: Sequence[tuple[str, int, str]]) -> NewDelivery:
@@ -279,4 +297,5 @@ def _mark_only_delivery(chunk: Draft, row: int, *, alone: bool) -> None:
 def plan_again(transaction: Transaction, row: int, choice: final_answers.Choice | None = None) -> None:
     """Resets a message that ended in planning, so that it is planned anew. Its writes are not repeated."""
     final_answers.keep_earlier_requests(transaction.db, row, choice)
+    released_keys.allow_held_repeat(transaction, row)
     transitions.open_message(transaction, row)

@@ -34,12 +34,12 @@ from esb.engine.store.staged.stages import Progress
 from esb.message.causes import Cause
 from esb.message.value_rules import SharedKey
 
-_HELD_SCOPE = "held repeat"
-"""The scope of the uids of parts that are held because of their key. Their release is the decision to send them."""
+HELD_SCOPE = "held repeat"
+"""The scope of the uids of messages that are held for their key. Their release is the decision to send them."""
 _PRUNED_WRITES = """message {} had this key, and has made writes whose answers are no longer stored; \
 a release makes them again"""
-_UNSENT_STATES = (*HELD_STATES, "dropped")
-_IS_UNSENT = f"m.state IN {_UNSENT_STATES} AND m.cause <> 'duplicate' AND NOT {HAS_RECIPIENTS}"
+UNSENT_STATES = (*HELD_STATES, "dropped")
+_IS_UNSENT = f"m.state IN {UNSENT_STATES} AND m.cause <> 'duplicate' AND NOT {HAS_RECIPIENTS}"
 _IS_REFUSED = f"""m.state IN ('dead', 'dropped') AND {HAS_RECIPIENTS}
 AND NOT EXISTS (SELECT 1 FROM message h WHERE h.parent = m.id AND h.made IN ('route', 'event'))
 AND NOT EXISTS (SELECT 1 FROM delivery d WHERE d.message = m.id AND d.{IS_TO_RECIPIENT} AND NOT (
@@ -79,7 +79,7 @@ def apply_part_keys(transaction: Transaction, progress: Progress) -> Progress:
     """Saves the keys of new or released parts. Returns the progress without the deliveries of repeated ones."""
     message = progress.message
     if message.made == "part" and Stage.parse(message.stage).kind in ("conflict", "taken"):
-        _mark_held(transaction, message.uid, progress.state)
+        mark_held(transaction, message.uid, progress.state)
     if progress.part_key is not None and Stage.parse(message.stage).kind == "release":
         return PartKeys(transaction, progress).apply_to_released(progress.part_key)
     if any(new.part_key is not None for new in progress.made):
@@ -120,7 +120,7 @@ class PartKeys:
         key = new.part_key
         if key is None:
             return new
-        is_unsent = new.state in _UNSENT_STATES and not (new.deliveries or new.made_messages)
+        is_unsent = new.state in UNSENT_STATES and not (new.deliveries or new.made_messages)
         key = self._as_stored(key)
         holder = self._find((self._scope, key.key))
         if holder is not None and holder.payload != key.payload and key.had(holder.payload):
@@ -137,7 +137,7 @@ class PartKeys:
             if holder is not None and has_pruned_writes(self._transaction.db, holder.uid):
                 # It takes the key with the mark, or else each repeat would wait too, even after its release.
                 mark_pruned_writes(self._transaction, new.uid, new.uid)
-                _mark_held(self._transaction, new.uid, "quarantined")
+                mark_held(self._transaction, new.uid, "quarantined")
                 return new.ended("quarantined", _PRUNED_WRITES.format(holder.uid))
             if is_unsent:
                 self._unsent.add(new.uid)
@@ -156,10 +156,10 @@ class PartKeys:
         """The progress of a released part, whose key may have changed or may belong to another part by now."""
         progress, uid, key = self._progress, self._progress.message.uid, self._as_stored(key)
         query = f"SELECT {HAS_RECIPIENTS} FROM message m WHERE id = {ROW_OF_UID}"
-        if self._find((_HELD_SCOPE, uid)) or self._transaction.db.execute(query, (uid,)).fetchone()[0]:
+        if self._find((HELD_SCOPE, uid)) or self._transaction.db.execute(query, (uid,)).fetchone()[0]:
             return progress
         self._transaction.db.execute(f"DELETE FROM ledger WHERE message = ? AND {IS_KEY}", (uid,))
-        if progress.state in _UNSENT_STATES and not (progress.deliveries or progress.made):
+        if progress.state in UNSENT_STATES and not (progress.deliveries or progress.made):
             if self._find((self._scope, key.key)) is None:
                 self._take(key, uid, None)
             return progress
@@ -233,13 +233,14 @@ class PartKeys:
         reason = f"duplicate of message {holder.uid}"
         if holder.payload != key.payload:
             state, reason = "quarantined", f"conflict: message {holder.uid} has the same once key with other values"
-        _mark_held(self._transaction, uid, state)
+        mark_held(self._transaction, uid, state)
         return state, reason, "duplicate" if holder.payload == key.payload else ""
 
 
-def _mark_held(transaction: Transaction, uid: str, state: str) -> None:
+def mark_held(transaction: Transaction, uid: str, state: str) -> None:
+    """Notes that a message is held because of its key, if this state holds it."""
     if state in HELD_STATES:
-        save_key(transaction, (_HELD_SCOPE, uid), b"", uid, SOURCE_ID_LIFETIME_S)
+        save_key(transaction, (HELD_SCOPE, uid), b"", uid, SOURCE_ID_LIFETIME_S)
 
 
 def change_held(transaction: Transaction, row: int, state: MessageState, reason: str) -> None:

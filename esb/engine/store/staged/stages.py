@@ -7,10 +7,22 @@ from typing import Any
 
 from msgspec import Struct
 
-from esb.engine.store.records import BusinessKeys, MessageOrigin, MessageState, NewDelivery, NewMessage, PartKey, Turn
+from esb.engine.store.records import (
+    Acceptance,
+    BusinessKeys,
+    DuplicatePolicy,
+    MessageOrigin,
+    MessageState,
+    NewBody,
+    NewDelivery,
+    NewMessage,
+    PartKey,
+    Turn,
+)
 from esb.engine.store.sqlite.body_file import BodyFile
 from esb.message.causes import Cause
 from esb.message.delivery_marks import UNREADABLE_KEY, why_unreadable
+from esb.message.value_rules import SharedKey
 from esb.plugin.remote_steps import Answer
 
 
@@ -75,6 +87,44 @@ class OpenMessage(Struct, frozen=True, kw_only=True):
         return why_unreadable(self.headers, self.source, *lost)
 
 
+class KeyClaim(Struct, frozen=True, kw_only=True, tag="claim_key"):
+    """The claim of a released message to its idempotency key, which can be sent to another worker. The fields are those
+    of an `Acceptance`. `body` has its SHA-256, and its bytes if it is small enough to be compared."""
+
+    uid: str
+    route: str
+    caller: str
+    key: str
+    other_key: str | None
+    is_other_shared: bool
+    body: NewBody
+    lifetime_s: float
+    duplicate: DuplicatePolicy
+    is_by_value: bool
+    ignores_spelling: bool
+    may_repeat: bool = False
+
+    def as_acceptance(self) -> Acceptance:
+        """The form in which the stored spelling of a key is looked up."""
+        return Acceptance(
+            message=NewMessage(
+                uid=self.uid, made="source", route=self.route, caller=self.caller, accepted_at=0.0, body=self.body
+            ),
+            key=self.key,
+            other_key=SharedKey(self.other_key) if self.is_other_shared else self.other_key,
+            is_by_value=self.is_by_value,
+            payload=self.body.sha256,
+        )
+
+
+class KeyHolder(Struct, frozen=True):
+    """The other message that has a claimed key."""
+
+    uid: str
+    state: str
+    has_same_body: bool
+
+
 class Progress(Struct, frozen=True, kw_only=True):
     """One chunk of planning on an open message: the parts (or the finished plan), and the new state of the message."""
 
@@ -104,8 +154,12 @@ class Progress(Struct, frozen=True, kw_only=True):
     """The business keys of a message that was planned again."""
     part_key: PartKey | None = None
     """The idempotency key of a part that was planned again."""
+    claim: KeyClaim | None = None
+    """The idempotency key of a released message that is no part."""
+    key_holder: KeyHolder | None = None
+    """The message that has this key at another worker."""
     shares_keys: bool = False
-    """Other nodes may own the keys of parts."""
+    """Other nodes may own these keys."""
     has_part_keys: bool = False
     keeps_all_parts: bool = True
     config_hash: str = ""  # the configuration that planned it again, and continues at its stage

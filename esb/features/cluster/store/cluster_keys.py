@@ -19,7 +19,7 @@ from esb.engine.store.sqlite.uid_index import row_of
 # CROSS JOIN begins with the waiting messages: the ledger may have millions of keys.
 _PENDING = f"""SELECT l.scope, l.key, l.sha256, l.expires, m.id FROM message m CROSS JOIN ledger l ON l.message = m.uid
 AND {IS_KEY} AND l.scope >= 'once:' AND l.scope < 'once;'
-WHERE m.stage <> '' AND m.stage = '{KEY_PENDING}' ORDER BY m.id LIMIT ?"""
+WHERE m.stage <> '' AND m.stage = '{KEY_PENDING}' ORDER BY m.id, l.expires LIMIT ?"""
 _READ_OWNER = "SELECT node, sha256, expires FROM keyring WHERE scope = ? AND key = ?"
 _SAVE_OWNER = "INSERT OR REPLACE INTO keyring (scope, key, node, sha256, expires) VALUES (?, ?, ?, ?, ?)"
 _WAITING = f"""SELECT m.id, l.sha256 FROM ledger l JOIN message m ON m.id = {row_of("l.message")}
@@ -46,7 +46,8 @@ IsLost = Callable[[ClusterKey], bool]
 
 
 def read_pending(db: sqlite3.Connection, node: str, limit: int, excluded: Collection[int]) -> dict[int, ClusterKey]:
-    """The keys of messages that wait for the group's decision, by the message's row."""
+    """The keys of messages that wait for the group's decision, by the message's row. Of a message that has got
+    another key at its release, the later one counts."""
     found = db.execute(_PENDING, (limit + len(excluded),)).fetchall()
     return {
         row: ClusterKey(open_tail(cipher_of(db), scope), key, node, sha256, expires)

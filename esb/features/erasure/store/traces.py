@@ -12,6 +12,7 @@ from esb.engine.store import journal_chain
 from esb.engine.store.encryption.key_names import read_names, stored_name, stored_names
 from esb.engine.store.outbox.idempotency import IS_KEY
 from esb.engine.store.outbox.transaction import Transaction
+from esb.engine.store.sqlite.uid_index import find_row
 from esb.features.erasure.store.family import Family, Member
 from esb.features.erasure.store.subject import ERASED, Subject
 from esb.features.replay import records
@@ -22,15 +23,19 @@ _REQUESTS = ("view payloads", "view keys", "refused login", "refused request")
 _IN = "(SELECT value FROM json_each(:listed))"
 _KEYS = f"""SELECT scope, key FROM ledger WHERE message IN (:uid, 'faulty:' || :uid) AND {IS_KEY}
 UNION SELECT scope, key FROM ledger WHERE message_row = :row"""
+_HAS_ONCE_KEY = f"SELECT 1 FROM ledger WHERE message = ? AND {IS_KEY} AND +scope GLOB 'once:*'"
+_CLAIM_LINK = "claim:"
+"""Leads to the key that a released message has claimed at another worker."""
 _SENT_ELSEWHERE = "SELECT 1 FROM delivery WHERE message = ? AND (holder IS NOT NULL OR attempts > 0) LIMIT 1"
 
 
 def find_links(db: sqlite3.Connection, family: Family, erased: Mapping[int, Member]) -> set[str]:
-    """The links to what other nodes have of these messages: their receipts, and their copies of idempotency keys."""
-    if db.execute("SELECT 1 FROM keyring UNION ALL SELECT 1 FROM delivery WHERE holder IS NOT NULL").fetchone() is None:
-        return set()
-    links = {f"receipt:{item.uid}" for item in erased.values() if db.execute(_SENT_ELSEWHERE, (item.row,)).fetchone()}
+    """The links to what other stores have of these messages: their receipts, and their copies of idempotency keys."""
     own = [item for item in erased.values() if item.row in family.own]
+    links = {_CLAIM_LINK + item.uid for item in own if db.execute(_HAS_ONCE_KEY, (item.uid,)).fetchone()}
+    if db.execute("SELECT 1 FROM keyring UNION ALL SELECT 1 FROM delivery WHERE holder IS NOT NULL").fetchone() is None:
+        return links
+    links |= {f"receipt:{item.uid}" for item in erased.values() if db.execute(_SENT_ELSEWHERE, (item.row,)).fetchone()}
     return links | {_key_link(*key) for item in own for key in _read_keys(db, item)}
 
 
@@ -57,7 +62,10 @@ def erase_keys(db: sqlite3.Connection, member: Member, *, is_own: bool) -> None:
 
 
 def erase_copied_keys(db: sqlite3.Connection, links: Collection[str]) -> None:
-    """Deletes this node's copies of the keys that other nodes erase."""
+    """Deletes this store's copies of the keys that other nodes or workers erase."""
+    claimed = [link.removeprefix(_CLAIM_LINK) for link in links if link.startswith(_CLAIM_LINK)]
+    foreign = [(uid,) for uid in claimed if find_row(db, uid) is None]
+    db.executemany(f"DELETE FROM ledger WHERE message = ? AND {IS_KEY}", foreign)
     if any(link.startswith("key:") for link in links):
         found = [key for key in read_names(db, "SELECT scope, key FROM keyring") if _key_link(*key) in links]
         db.executemany("DELETE FROM keyring WHERE scope = ? AND key = ?", stored_names(db, found, "keyring"))
