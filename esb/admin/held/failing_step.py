@@ -12,13 +12,12 @@ from esb.engine.routing.compiled_route import CompiledStep
 from esb.engine.routing.planner import Planner
 from esb.engine.routing.purpose import planning_with
 from esb.engine.routing.step_runner import PlanListener
-from esb.engine.routing.stored_variables import stored_variables
-from esb.engine.staged.resume import replan
+from esb.engine.staged.resume import replan, stored_message
 from esb.engine.store.records import NewBody
 from esb.engine.store.staged.open_messages import message_with_answers
 from esb.engine.store.staged.stages import OpenMessage
 from esb.errors import MessageError, NotReady
-from esb.message.message import Headers, Message, hops_of
+from esb.message.message import Message
 from esb.message.typed_values import tree_for
 
 UNSAFE_CLASSES = ("fault", "timeout", "poison")
@@ -49,9 +48,10 @@ async def replay_to_failure(bus: Bus, record: DeadLetterRecord, data: bytes) -> 
     if planner is None:
         return None
     json = bus.services.codec("json", {})
-    message, row = _initial_message(record, data), None
-    if journey.message.made in ("part", "gathered"):
-        row = await bus.store.query(message_with_answers, message.uid, bus.store.bodies.file)
+    row = await bus.store.query(message_with_answers, journey.message.uid, bus.store.bodies.file)
+    if row is None:
+        return None
+    message = stored_message(row, data)
     try:
         return await bus.watchdog.run_in_thread(
             f"route {message.route}", len(data), _plan_to_failure, planner, message, row, json
@@ -60,12 +60,11 @@ async def replay_to_failure(bus: Bus, record: DeadLetterRecord, data: bytes) -> 
         return None
 
 
-def _plan_to_failure(planner: Planner, message: Message, row: OpenMessage | None, json: Any) -> bytes:
-    """Plans until the failure. `row` is the stored start of a part or an aggregated message, behind the step that made
-    it."""
+def _plan_to_failure(planner: Planner, message: Message, row: OpenMessage, json: Any) -> bytes:
+    """Plans until the failure. A part or an aggregated message begins behind the step that made it."""
     listener = FailureListener(message)
     with planning_with(counts=False, logs=False):
-        if row is None:
+        if row.made not in ("part", "gathered"):
             planner.plan(message, NewBody(data=message.raw), may_refuse=False, listener=listener)
         else:
             replan(planner, row, message.raw, json, listener)
@@ -87,21 +86,3 @@ def _encode_body(message: Message, json: Any) -> bytes:
         except MessageError:
             continue
     return message.raw
-
-
-def _initial_message(record: DeadLetterRecord, data: bytes) -> Message:
-    """The stored message as its route got it."""
-    journey = record.journey
-    return Message(
-        uid=journey.message.uid,
-        route=journey.message.route,
-        accepted_at=journey.message.accepted_at,
-        body=data,
-        raw=data,
-        headers=Headers(journey.headers),
-        source=journey.source,
-        media_type=journey.media,
-        hops=hops_of(journey.headers),
-        caller=journey.caller,
-        local=stored_variables(journey.source, journey.message.made),
-    )

@@ -26,8 +26,14 @@ from esb.dry_run.replan import Replanner
 from esb.engine.routing.step_runner import PlanEnded
 from esb.engine.staged.parallel_requests import ParallelRequests
 from esb.engine.staged.repeated_requests import WriteChanged, describe_choices, has_succeeded
-from esb.engine.staged.request_protocol import WaitingMessage
-from esb.engine.staged.resume import message_at_stage, plan_released, read_body, step_index, to_progress
+from esb.engine.staged.resume import (
+    NextPlan,
+    Resumed,
+    plan_released,
+    read_body,
+    restore,
+    to_progress,
+)
 from esb.engine.staged.sequential_requests import SequentialRequests
 from esb.engine.store.outbox.facts import PLAN_IN_TURN, TURN_PREFIX, Stage
 from esb.engine.store.records import StoredDelivery
@@ -158,9 +164,11 @@ class _Walk(Struct, frozen=True):
         answers: dict[int, dict[str, Answer]] = {}
         while Stage.parse(progress.stage).kind == "remote" and progress.stage != PLAN_IN_TURN:
             trace = row.trace if progress.trace is None else progress.trace
-            row, stop = replace(row, stage=progress.stage, trace=trace, answers=answers), step_index(progress.stage)
-            message, known = message_at_stage(planner, row, data, json), answers.setdefault(stop, {})
-            waiting = WaitingMessage(planner, row, message, stop)
+            row = replace(row, stage=progress.stage, trace=trace, answers=answers)
+            waiting = restore(planner, row, json)
+            if isinstance(waiting, NextPlan):
+                return
+            known = answers.setdefault(waiting.stop, {})
             turn = self._pass_changes(waiting, known, unmatched, stored)
             if turn is None:
                 return
@@ -177,7 +185,7 @@ class _Walk(Struct, frozen=True):
 
     def _pass_changes(
         self,
-        waiting: WaitingMessage,
+        waiting: Resumed,
         known: Mapping[str, Answer],
         unmatched: list[EarlierRequest],
         stored: StoredRequests,
@@ -231,9 +239,9 @@ class _Walk(Struct, frozen=True):
         return reads
 
 
-def _plan_turn(waiting: WaitingMessage, answers: Mapping[str, Answer]) -> RequestTurn | None:
+def _plan_turn(waiting: Resumed, answers: Mapping[str, Answer]) -> RequestTurn | None:
     now = waiting.row.accepted_at
-    if waiting.planner.route.steps[waiting.stop].serial:
+    if waiting.step.serial:
         return SequentialRequests().plan_turn(waiting, SequenceState(answers, {}, frozenset(), {}, 0), now)
     return ParallelRequests().plan_turn(waiting, RequestState(answers, {}, {}, {}, {}), now)
 

@@ -98,7 +98,7 @@ def _check_turns(graph: RouteGraph, route: RouteSpec, diagnostics: Diagnostics) 
 
 
 def _check_times(config: Config, route: RouteSpec, diagnostics: Diagnostics) -> None:
-    """A message that waits for its turn is stored without the times that an earlier route has set."""
+    """Refuses times that an earlier route sets for a message that waits for its turn."""
     graph = RouteGraph(config.routes, ("handover",))
     for steps, to in paths_to_recipients(route):
         timing = next((step for step in with_inner_steps(steps) if step.effect.timing), None)

@@ -62,9 +62,10 @@ def _warn(route: RouteSpec, to: RecipientSpec, message: str, diagnostics: Diagno
 
 
 def check_send_times(config: Config, diagnostics: Diagnostics) -> None:
-    """Reports delay and expire steps before a split, since the parts have their own time, and before a topic, and
+    """Reports delay and expire steps before a split, a gather or a topic, since new messages have their own time, and
     delays before an ordered target."""
     for route in config.routes.values():
+        _check_times_of_groups(config, route, diagnostics)
         bodies = [step.effect.body for step in route.do]
         before = route.do[: bodies.index("parts")] if "parts" in bodies else ()
         for step in with_inner_steps(before):
@@ -93,6 +94,36 @@ def check_send_times(config: Config, diagnostics: Diagnostics) -> None:
                 message += order_origin(target)
                 is_inner = "delays" not in _timings(passed)
                 diagnostics.add_for_step(to.place, "E367", message, "remove delay or order_by", is_inner=is_inner)
+
+
+def _check_times_of_groups(config: Config, route: RouteSpec, diagnostics: Diagnostics) -> None:
+    lost: dict[Place, str] = {}
+    for steps, to in paths_to_recipients(route):
+        for at, outer in enumerate(steps):
+            for step in with_inner_steps((outer,)):
+                if step.effect.timing and (gather := _find_gather(config, route.name, steps[at + 1 :], [to], set())):
+                    lost.setdefault((*step.place, step.component.name), gather)
+    for place, gather in lost.items():
+        message = f'route "{route.name}": {place[-1]} has no effect on the message that {gather} makes'
+        diagnostics.warn(place, "W364", message, "move it after that step", key=True)
+
+
+def _find_gather(
+    config: Config, route: str, steps: Sequence[StepSpec], recipients: Iterable[RecipientSpec], seen: set[str]
+) -> str:
+    """Names the step that ends a message's times, among these or in the routes behind them. "" without one, and when
+    a request has used the times before."""
+    for step in steps:
+        if step.callees:
+            return ""
+        if step.component.stateful and step.effect.body != "same":
+            return f"{step.component.name} of route {route}"
+    for to in recipients:
+        if (following := config.routes.get(to.route or "")) and following.name not in seen:
+            seen.add(following.name)
+            if found := _find_gather(config, following.name, following.do, following.recipients, seen):
+                return found
+    return ""
 
 
 def _timings(steps: Iterable[StepSpec]) -> list[str | None]:

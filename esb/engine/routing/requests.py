@@ -89,10 +89,12 @@ def call_step(
     return stand_in.result
 
 
-def plan_request(planner: Planner, stop: int, question: Question, number: int, until: float | None) -> PlannedRequest:
+def plan_request(
+    planner: Planner, stop: int, question: Question, number: int, until: float | None, stored_headers: Mapping[str, str]
+) -> PlannedRequest:
     """Plans a request of a staged step as a delivery with this number. Raises PlanEnded or Invalid."""
     message = question.message
-    context = PlanContext(DecisionLog(), message.raw, message.headers, first_step=number)
+    context = PlanContext(DecisionLog(), message.raw, stored_headers, first_step=number)
     target = planner.route.steps[stop].request_targets[question.target]
     if requested_route(question.target) is None:
         planner.recipients.add_delivery(target, message, context)

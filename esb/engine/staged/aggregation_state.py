@@ -14,22 +14,16 @@ from msgspec.structs import replace
 
 from esb.engine.routing.decimal_marks import NO_MARKS, Marks, join_marks, marks_of, with_marks
 from esb.engine.routing.planner import Planner
-from esb.engine.routing.requests import (
-    call_step,
-)
-from esb.engine.routing.step_runner import DecisionLog, PlanEnded, PlanListener
+from esb.engine.routing.step_runner import DecisionLog, PlanListener
 from esb.engine.routing.stored_types import TYPES_MARK, ItemArray, encode_types, restore_types
 from esb.engine.routing.stored_variables import source_with_variables, stored_variables
 from esb.engine.staged.resume import (
     UNJOINED,
-    continue_after,
+    NextPlan,
+    Resumed,
     decisions_of,
-    end_at_stage,
     find_step,
-    message_at_stage,
-    read_body,
-    step_index,
-    stored_message,
+    restore,
 )
 from esb.engine.store.outbox.facts import Stage
 from esb.engine.store.outbox.rows import pack
@@ -39,6 +33,7 @@ from esb.engine.store.staged.stages import OpenMessage, Progress
 from esb.errors import MessageError
 from esb.expressions.key_template import former_text
 from esb.message.causes import Cause
+from esb.message.delivery_marks import without_times
 from esb.message.ids import derived_uid
 from esb.message.message import PROBE_HEADER, Decoded, Headers, Message, hops_of
 from esb.plugin.codecs import Codec
@@ -79,6 +74,10 @@ class Arrival(NamedTuple):
     name: GroupKey
     former: GroupKey | None = None
 
+    def resume(self) -> Resumed:
+        """The message with its stored decisions, since a batch that has failed plans it again."""
+        return Resumed(self.planner, self.row, self.message, self.stop, decisions_of(self.row))
+
 
 class FinishedGroup(Struct, frozen=True, kw_only=True):
     """A complete group, of which one message is made. `new_items` are not on disk yet. `details` are added to the
@@ -94,22 +93,20 @@ class FinishedGroup(Struct, frozen=True, kw_only=True):
 
 def find_arrival(planner: Planner, row: OpenMessage, json: Codec) -> Arrival | Progress:
     """The group of a message, or the progress of a message that skips the step or ends in front of it."""
-    stop = step_index(row.stage)
-    step: Fold = planner.route.steps[stop].step
-    data = read_body(row)
-    message, decisions = stored_message(row, data), decisions_of(row)
-    try:
-        message = message_at_stage(planner, row, data, json)
-        key = call_step(planner, stop, message, step.key, decisions)
-        if key is None:
-            return continue_after(planner, row, message, stop, decisions=decisions)
-        if step.of_parts and (row.parent is None or row.made != "part"):
-            raise MessageError("this message is not a part of a split message", code="M342")
-    except (PlanEnded, MessageError) as error:
-        return end_at_stage(planner, row, message, error)
+    waiting = restore(planner, row, json)
+    if isinstance(waiting, NextPlan):
+        return waiting.progress
+    step: Fold = waiting.step.step
+    key = waiting.attempt(lambda: waiting.call(step.key))
+    if isinstance(key, NextPlan):
+        return key.progress
+    if key is None:
+        return waiting.go_on().progress
+    if step.of_parts and (row.parent is None or row.made != "part"):
+        return waiting.end(MessageError("this message is not a part of a split message", code="M342")).progress
     keys = [row.parent] if step.of_parts and row.parent is not None else [str(key), former_text(key)]
-    names = [group_name(planner, stop, group_key(text, row.headers)) for text in keys if text is not None]
-    return Arrival(row, planner, stop, message, *names)
+    names = [group_name(planner, waiting.stop, group_key(text, row.headers)) for text in keys if text is not None]
+    return Arrival(row, planner, waiting.stop, waiting.message, *names)
 
 
 def replan_arrival(arrival: Arrival, planner: Planner, json: Codec) -> Arrival:
@@ -204,15 +201,11 @@ class AggregationBatch:
             source = given.source if folded.fate in ("waits", "passes") else source_with_variables(given)
             return folded, _encode_state(folded), is_stored, source
 
-        decisions = decisions_of(row)
-        try:
-            answered = call_step(planner, stop, message, answer, decisions)
-        except (PlanEnded, MessageError) as error:
-            self.progress.append(end_at_stage(received.planner, row, message, error))
-            return
-        if answered is None:
-            skipped = continue_after(received.planner, row, received.message, received.stop, self._listener, decisions)
-            self.progress.append(skipped)
+        folding = arrival.resume()
+        waiting = folding if arrival is received else replace(received.resume(), decisions=folding.decisions)
+        answered = waiting.attempt(lambda: folding.call(answer)) or waiting.go_on(listener=self._listener)
+        if isinstance(answered, NextPlan):
+            self.progress.append(answered.progress)
             return
         folded, packed, value, source = answered
         known = None if before is None else _decode_origin(before.about)
@@ -255,7 +248,7 @@ class AggregationBatch:
             case "waits":
                 return Progress(message=row, stays_open=True, reason=folded.reason)
             case "passes":
-                return continue_after(arrival.planner, row, arrival.message, arrival.stop, self._listener)
+                return arrival.resume().go_on(listener=self._listener).progress
             case _:
                 cause: Cause = "duplicate" if folded.is_duplicate else ""
                 return Progress(message=row, state=_FATE_STATES[folded.fate], reason=folded.reason, cause=cause)
@@ -399,7 +392,7 @@ class AggregationBatch:
             body=None,
             raw=b"null",
             headers=Headers(origin.headers),
-            source={**origin.source, "gathered": details},
+            source={**without_times(origin.source), "gathered": details},
             format="json",
             codec=self._json,
             media_type=self._json.media_type,
@@ -454,7 +447,7 @@ def aggregate_alone(
         batch.add(item)
         groups[item.name] = item.stop
         if batch.progress[-1].stays_open:
-            batch.progress[-1] = continue_after(planner, row, item.message, item.stop, listener)
+            batch.progress[-1] = item.resume().go_on(listener=listener).progress
     for name, stop in groups.items():
         batch.end_group(name, planner, stop)
     for finished in batch.finished:
@@ -463,15 +456,14 @@ def aggregate_alone(
 
 
 def empty_group(name: GroupKey, row: OpenMessage, planner: Planner, json: Codec) -> AggregationGroup:
-    """The group of a split message of which no part has arrived. It has the variables from before the split."""
-    source, route = row.source, planner.route
-    if not route.streaming:
-        with suppress(PlanEnded, MessageError):  # the split has run the same steps
-            at_split = replace(row, stage=str(Stage("split", str(route.split_index))))
-            source = source_with_variables(message_at_stage(planner, at_split, read_body(row), json))
-    origin = GroupOrigin(
-        derived_uid("gathered", *name[:3], row.uid), row.row, dict(row.headers), dict(source), row.caller
-    )
+    """The group of a split message of which no part has arrived. It has the headers and variables from before the
+    split."""
+    source, headers, route = row.source, row.headers, planner.route
+    at_split = replace(row, stage=str(Stage("split", str(route.split_index))))
+    if not route.streaming and isinstance(whole := restore(planner, at_split, json), Resumed):
+        with suppress(MessageError):  # the split has reported it
+            source, headers = source_with_variables(whole.message), whole.message.headers
+    origin = GroupOrigin(derived_uid("gathered", *name[:3], row.uid), row.row, dict(headers), dict(source), row.caller)
     return AggregationGroup(name=name, number=row.row, config_hash=route.config_hash, about=pack(origin))
 
 

@@ -12,10 +12,6 @@ from typing import Any, TypeVar
 
 from esb.engine.routing.log_extras import about_message
 from esb.engine.routing.planner import Planner
-from esb.engine.routing.requests import (
-    message_before,
-)
-from esb.engine.routing.step_runner import PlanEnded
 from esb.engine.staged.aggregation_state import (
     LAST_PLACE,
     AggregationBatch,
@@ -29,13 +25,10 @@ from esb.engine.staged.aggregation_state import (
 )
 from esb.engine.staged.large_groups import LARGE_BYTES, make_group_message
 from esb.engine.staged.resume import (
-    continue_after,
-    end_at_stage,
+    NextPlan,
     find_step,
-    message_at_start,
-    read_body,
+    restore,
     step_index,
-    stored_message,
 )
 from esb.engine.staged.stage_context import StageContext, config_lost, failure_reason, is_poison, is_temporary
 from esb.engine.staged.stage_loop import StageLoop, process_isolated
@@ -46,7 +39,7 @@ from esb.engine.store.staged import aggregates, step_requests
 from esb.engine.store.staged.aggregates import AggregationGroup, GroupKey, LostPart
 from esb.engine.store.staged.open_messages import stored_messages
 from esb.engine.store.staged.stages import OpenMessage, Progress, stages_of
-from esb.errors import BodyDamaged, MessageError, NotReady
+from esb.errors import BodyDamaged, NotReady
 from esb.message.causes import Cause
 from esb.message.guesses import WORK, call_with
 
@@ -420,13 +413,8 @@ class Aggregator:
             return Progress(message=row, state="quarantined", reason=failure_reason(error))
 
     def _plan_released(self, planner: Planner, row: OpenMessage, step: str) -> Progress:
-        data = read_body(row)
-        try:
-            stop = find_step(planner, step)
-            message, begin = message_at_start(planner, row, data, self._context.json)
-            return continue_after(planner, row, message_before(planner, stop, message, begin, row.answers), stop)
-        except (PlanEnded, MessageError) as error:
-            return end_at_stage(planner, row, stored_message(row, data), error)
+        found = restore(planner, row, self._context.json, step=step)
+        return (found if isinstance(found, NextPlan) else found.go_on()).progress
 
     async def _park_group(self, batch: AggregationBatch, group: AggregationGroup) -> None:
         """Ends a group whose configuration can no longer be built. Its messages need attention."""

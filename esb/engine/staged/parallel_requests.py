@@ -9,22 +9,18 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.engine.routing.planner import Planner
+from esb.engine.routing.purpose import call_as_repeat
 from esb.engine.routing.requests import (
-    apply_answers,
-    call_step,
-    plan_request,
     plan_route_request,
 )
-from esb.engine.routing.step_runner import PlanEnded
 from esb.engine.staged.repeated_requests import decide_repeat, request_label
-from esb.engine.staged.request_protocol import ReplySource, UnknownReplies, WaitingMessage, request_fingerprint
-from esb.engine.staged.resume import continue_after, decisions_of, end_at_stage
+from esb.engine.staged.request_protocol import ReplySource, UnknownReplies, request_fingerprint
+from esb.engine.staged.resume import Resumed
 from esb.engine.store.outbox.facts import request_numbers
 from esb.engine.store.records import NewDelivery, NewMessage
 from esb.engine.store.staged.resumed_calls import ResumedCall
 from esb.engine.store.staged.stages import Progress
 from esb.engine.store.staged.step_requests import RequestState, RequestTurn
-from esb.errors import MessageError
 from esb.plugin.remote_steps import Answer, Question, requested_route
 
 MAX_CACHED_REPLIES, MAX_CACHED_REPLY_BYTES = 10_000, 65_536
@@ -78,24 +74,19 @@ class ParallelRequests:
         self.cache = ReplyCache()
         self._can_expire = can_expire
 
-    def plan_turn(self, waiting: WaitingMessage, state: RequestState, now: float) -> RequestTurn | None:
+    def plan_turn(self, waiting: Resumed, state: RequestState, now: float) -> RequestTurn | None:
         """Plans the requests that are not sent yet, or continues the message when the step has enough replies."""
-        planner, row, message, stop = waiting.planner, waiting.row, waiting.message, waiting.stop
-        step, decisions = planner.route.steps[stop].step, decisions_of(row)
-        requests = call_step(planner, stop, message, step.asks, decisions)
+        planner, row, stop, step = waiting.planner, waiting.row, waiting.stop, waiting.step.step
+        has_asked = state.answers or state.waiting or state.failed
+        requests = call_as_repeat(waiting.call, step.asks) if has_asked else waiting.call(step.asks)
         if requests is None:
-            return RequestTurn(continue_after(planner, row, message, stop, decisions=decisions))
+            return RequestTurn(waiting.go_on().progress)
         new_replies, new_requests = self._plan_requests(waiting, requests, state, now)
         replies = {**state.answers, **new_replies}
         missing = len({request.target for request in requests} - replies.keys())
-        try:
-            if step.enough(replies, missing):
-                after = apply_answers(planner, stop, message, replies, decisions)
-                return RequestTurn(
-                    continue_after(planner, row, after, stop, decisions=decisions, replies=replies), new_replies
-                )
-        except (PlanEnded, MessageError) as error:
-            return RequestTurn(end_at_stage(planner, row, message, error, replies), new_replies)
+        plan = waiting.attempt(lambda: waiting.go_on(replies) if step.enough(replies, missing) else None, replies)
+        if plan is not None:
+            return RequestTurn(plan.progress, new_replies)
         if not new_requests:
             return None
         progress = Progress(
@@ -110,11 +101,11 @@ class ParallelRequests:
         return RequestTurn(progress, new_replies, fingerprints, labels, calls=calls)
 
     def _plan_requests(
-        self, waiting: WaitingMessage, requests: Sequence[Question], state: RequestState, now: float
+        self, waiting: Resumed, requests: Sequence[Question], state: RequestState, now: float
     ) -> tuple[dict[str, Answer], dict[str, NewRequest]]:
         """The replies known for requests without a stored reply, and the new requests."""
         planner, stop = waiting.planner, waiting.stop
-        step = planner.route.steps[stop].step
+        step = waiting.step.step
         replies: dict[str, Answer] = {}
         new: dict[str, NewRequest] = {}
         for request in requests:
@@ -128,7 +119,7 @@ class ParallelRequests:
                 replies[name] = Answer(reason="no answer in time", about=state.marks.get(name, b""), unsure=True)
             elif name not in state.waiting:
                 number = state.numbers.get(name, request_numbers(stop).start)
-                planned = plan_request(planner, stop, request, number, reply_deadline(planner, stop, name, now))
+                planned = waiting.request(request, number, reply_deadline(planner, stop, name, now))
                 fingerprint = request_fingerprint(request, planned.delivery)
                 label = request_label(planner.route.steps, stop, name)
                 repeat = decide_repeat(waiting, planned.delivery, fingerprint, label, waiting.release.unmatched)
@@ -142,16 +133,15 @@ class ParallelRequests:
                     new[name] = NewRequest(repeat.delivery, fingerprint, [entering], repeat.call)
         return replies, new
 
-    def replay(self, waiting: WaitingMessage, reply_to: ReplySource) -> dict[str, Answer] | UnknownReplies | None:
+    def replay(self, waiting: Resumed, reply_to: ReplySource) -> dict[str, Answer] | UnknownReplies | None:
         """The known replies, if they are enough for the step."""
-        planner, stop = waiting.planner, waiting.stop
-        step = planner.route.steps[stop].step
-        requests = call_step(planner, stop, waiting.message, step.asks, decisions_of(waiting.row))
+        stop, step = waiting.stop, waiting.step.step
+        requests = waiting.call(step.asks)
         if requests is None:
             return None
         replies: dict[str, Answer] = {}
         for request in requests:
-            reply = reply_to(request, plan_request(planner, stop, request, request_numbers(stop).start, None))
+            reply = reply_to(request, waiting.request(request, request_numbers(stop).start, None))
             if reply is not None:
                 replies[request.target] = reply
         unknown = tuple(request.target for request in requests if request.target not in replies)

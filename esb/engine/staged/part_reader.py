@@ -25,7 +25,7 @@ from esb.engine.routing.stored_variables import source_with_variables
 from esb.engine.staged.alike_rows import AlikeRows, treats_rows_alike
 from esb.engine.staged.carry import Carried, Carry, branches
 from esb.engine.staged.chunk_limit import MAX_CHUNK_PARTS as MAX_CHUNK_PARTS
-from esb.engine.staged.resume import message_at_stage, part_variables, read_step, stored_message
+from esb.engine.staged.resume import message_at_stop, part_variables, read_step, step_index, stored_message
 from esb.engine.staged.row_likeness import DESCRIBED_ROWS, LikenessDigests, Rows, describe_cells
 from esb.engine.staged.row_parts import PlannedRows, Row, read_row
 from esb.engine.staged.typed_parts import typed_parts, types_of_parts
@@ -426,7 +426,7 @@ class PartReader:
         if self._row.body is None and self._row.body_file is not None:
             data = self._row.body_file.read()
             self._message = self._message.with_(body=data, raw=data)
-        return message_at_stage(self._planner, self._row, self._message.raw, self._json)
+        return message_at_stop(self._planner, self._row, self._message.raw, self._json, step_index(self._row.stage))
 
     def _is_divided(self) -> bool:
         """Whether the parts are more than the items of a list."""

@@ -8,7 +8,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.engine.routing.compiled_route import CompiledStep, CompiledTarget
-from esb.engine.staged.request_protocol import WaitingMessage
+from esb.engine.staged.resume import Resumed
 from esb.engine.store.records import NewDelivery
 from esb.engine.store.staged.final_answers import READ_LABEL, EarlierRequest
 from esb.engine.store.staged.resumed_calls import ResumedCall
@@ -60,12 +60,12 @@ def has_succeeded(earlier: Answer, *, once: bool) -> bool:
 
 
 def decide_repeat(
-    waiting: WaitingMessage, delivery: NewDelivery, fingerprint: bytes, label: str, unmatched: Sequence[EarlierRequest]
+    waiting: Resumed, delivery: NewDelivery, fingerprint: bytes, label: str, unmatched: Sequence[EarlierRequest]
 ) -> Repeat:
     """Raises WriteChanged when a write has gone out with other content, and no choice of the operator covers it."""
     if not unmatched or label == READ_LABEL:
         return Repeat(delivery)
-    target = waiting.planner.route.steps[waiting.stop].request_targets[delivery.target]
+    target = waiting.step.request_targets[delivery.target]
     found = _find_earlier(waiting, target, fingerprint, label, unmatched)
     earlier = next((item for item in found if _may_have_written(item, target)), None)
     same = any(item.about == fingerprint for item in ([earlier] if earlier else found[:1]))
@@ -93,7 +93,7 @@ def _may_have_written(earlier: EarlierRequest, target: CompiledTarget) -> bool:
 
 
 def _find_earlier(
-    waiting: WaitingMessage, target: CompiledTarget, fingerprint: bytes, label: str, unmatched: Sequence[EarlierRequest]
+    waiting: Resumed, target: CompiledTarget, fingerprint: bytes, label: str, unmatched: Sequence[EarlierRequest]
 ) -> list[EarlierRequest]:
     """The requests that the new one may repeat, the latest run first."""
     for at, item in enumerate(unmatched):
@@ -104,7 +104,7 @@ def _find_earlier(
     return [item for item in found if _NAME_MARK in label and item.label == label] or found
 
 
-def _may_be_of_step(waiting: WaitingMessage, earlier: EarlierRequest, target: str) -> bool:
+def _may_be_of_step(waiting: Resumed, earlier: EarlierRequest, target: str) -> bool:
     """Whether it went to this target and belongs to no other step, or to a target that this step had before."""
     steps, label = waiting.planner.route.steps, earlier.label.partition(_NAME_MARK)[0]
     if label == request_label(steps, waiting.stop, target):

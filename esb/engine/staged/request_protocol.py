@@ -10,31 +10,19 @@ from typing import Protocol, TypeVar
 import msgspec
 from msgspec import Struct
 
-from esb.engine.routing.planner import Planner
 from esb.engine.routing.requests import (
     PlannedRequest,
 )
+from esb.engine.staged.resume import Resumed
 from esb.engine.store.records import NewDelivery
-from esb.engine.store.staged.stages import OpenMessage
-from esb.engine.store.staged.step_requests import NOT_RELEASED, ReleaseState, RequestTurn
+from esb.engine.store.staged.step_requests import RequestTurn
 from esb.message.delivery_marks import planned_values
-from esb.message.message import Message
 from esb.plugin.remote_steps import Answer, Question
 
 State = TypeVar("State", contravariant=True)
 ReplySource = Callable[[Question, PlannedRequest], Answer | None]
 """Returns the reply that a request would get; None when that is not known."""
 _encode = msgspec.msgpack.Encoder().encode
-
-
-class WaitingMessage(Struct, frozen=True):
-    """A stored message in front of a step with requests. `stop` is the index of the step."""
-
-    planner: Planner
-    row: OpenMessage
-    message: Message
-    stop: int
-    release: ReleaseState = NOT_RELEASED
 
 
 class UnknownReplies(Struct, frozen=True):
@@ -46,12 +34,12 @@ class UnknownReplies(Struct, frozen=True):
 class StepRequests(Protocol[State]):
     """Plans the requests of a step and applies their replies. `State` is the stored state of the requests."""
 
-    def plan_turn(self, waiting: WaitingMessage, state: State, now: float, /) -> RequestTurn | None:
+    def plan_turn(self, waiting: Resumed, state: State, now: float, /) -> RequestTurn | None:
         """Plans the next requests, or continues the message with its replies; None: it waits on. Raises PlanEnded or
         MessageError when the step fails before its first request."""
         ...
 
-    def replay(self, waiting: WaitingMessage, reply_to: ReplySource, /) -> dict[str, Answer] | UnknownReplies | None:
+    def replay(self, waiting: Resumed, reply_to: ReplySource, /) -> dict[str, Answer] | UnknownReplies | None:
         """The replies that the step would get. None: the message skips the step. Raises PlanEnded or MessageError."""
         ...
 

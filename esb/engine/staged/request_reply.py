@@ -8,6 +8,8 @@ import logging
 import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack
+from functools import partial
+from typing import Any
 
 from msgspec.structs import replace
 
@@ -15,11 +17,16 @@ from esb.config.model import ReplySpec
 from esb.engine.routing.log_extras import about_message
 from esb.engine.routing.planner import Planner
 from esb.engine.routing.reply_correlation import PendingReplies, immediate_reply, limit_deliveries, limit_made_messages
-from esb.engine.routing.step_runner import PlanEnded
 from esb.engine.staged.known_sequences import KnownSequences
 from esb.engine.staged.parallel_requests import ParallelRequests
-from esb.engine.staged.request_protocol import WaitingMessage
-from esb.engine.staged.resume import end_at_stage, message_at_stage, plan_in_turn, read_body, step_index, stored_message
+from esb.engine.staged.request_protocol import StepRequests
+from esb.engine.staged.resume import (
+    NextPlan,
+    plan_in_turn,
+    read_body,
+    restore,
+    step_index,
+)
 from esb.engine.staged.sequential_requests import SequentialRequests
 from esb.engine.staged.stage_context import StageContext, failure_reason, is_poison, is_temporary
 from esb.engine.staged.stage_loop import StageLoop, process_isolated
@@ -31,7 +38,7 @@ from esb.engine.store.staged.open_messages import asking_messages
 from esb.engine.store.staged.sequential_requests import SequenceState
 from esb.engine.store.staged.stages import OpenMessage, Progress, stages_of
 from esb.engine.store.staged.step_requests import RequestTurn, StepPlace, StepState
-from esb.errors import MessageError, StoreError
+from esb.errors import StoreError
 from esb.message.causes import Cause
 from esb.message.guesses import WORK
 
@@ -200,19 +207,16 @@ class RequestReply:
     def _plan_turn(self, planner: Planner, row: OpenMessage, found: StepState) -> RequestTurn | None:
         """Plans the next requests, or continues the message with its replies. None: it waits on."""
         WORK.set(planner.work_on(row.uid))
-        (state, release), data = found, read_body(row)
+        state, release = found
         if row.stage == PLAN_IN_TURN:
-            return RequestTurn(plan_in_turn(planner, row, data, self._context.json))
-        message = stored_message(row, data)
-        try:
-            message = message_at_stage(planner, row, data, self._context.json)
-            waiting = WaitingMessage(planner, row, message, step_index(row.stage), release)
-            now = self._context.clock.now()
-            if isinstance(state, SequenceState):
-                return self._sequential.plan_turn(waiting, state, now)
-            return self._parallel.plan_turn(waiting, state, now)
-        except (PlanEnded, MessageError) as error:
-            return RequestTurn(end_at_stage(planner, row, message, error, state.answers))
+            return RequestTurn(plan_in_turn(planner, row, read_body(row), self._context.json))
+        waiting = restore(planner, row, self._context.json, replies=state.answers)
+        if isinstance(waiting, NextPlan):
+            return RequestTurn(waiting.progress)
+        requests: StepRequests[Any] = self._sequential if isinstance(state, SequenceState) else self._parallel
+        plan_turn = partial(requests.plan_turn, replace(waiting, release=release), state, self._context.clock.now())
+        turn = waiting.attempt(plan_turn, state.answers)
+        return RequestTurn(turn.progress) if isinstance(turn, NextPlan) else turn
 
     async def _commit(self, turns: Sequence[RequestTurn]) -> None:
         if not turns:

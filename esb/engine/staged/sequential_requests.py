@@ -2,21 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 
 from msgspec.structs import replace
 
 from esb.engine.routing.requests import (
     PlannedRequest,
-    apply_answers,
-    call_step,
-    plan_request,
     plan_route_request,
 )
-from esb.engine.routing.step_runner import DecisionLog, PlanEnded
+from esb.engine.routing.step_runner import PlanEnded
 from esb.engine.staged.repeated_requests import decide_repeat, request_label
-from esb.engine.staged.request_protocol import ReplySource, UnknownReplies, WaitingMessage, request_fingerprint
-from esb.engine.staged.resume import continue_after, decisions_of, end_at_stage
+from esb.engine.staged.request_protocol import ReplySource, UnknownReplies, request_fingerprint
+from esb.engine.staged.resume import Resumed
 from esb.engine.store.journeys import delivery_id
 from esb.engine.store.outbox.facts import REQUESTS_PER_STEP, request_numbers
 from esb.engine.store.staged.final_answers import READ_LABEL
@@ -24,7 +21,7 @@ from esb.engine.store.staged.sequential_requests import SequenceState
 from esb.engine.store.staged.stages import Progress
 from esb.engine.store.staged.step_requests import RequestTurn
 from esb.errors import MessageError, describe
-from esb.message.message import PAGE_HEADER, Message
+from esb.message.message import PAGE_HEADER
 from esb.plugin.remote_steps import Answer, Question, requested_route
 
 UNDOES_HEADER = "undoes"
@@ -34,18 +31,18 @@ UNDOES_HEADER = "undoes"
 class SequentialRequests:
     """Implements `StepRequests` for a SerialStep."""
 
-    def plan_turn(self, waiting: WaitingMessage, state: SequenceState, now: float) -> RequestTurn | None:
+    def plan_turn(self, waiting: Resumed, state: SequenceState, now: float) -> RequestTurn | None:
         """Plans the next request, or continues the message when there is none."""
         planner, row, stop = waiting.planner, waiting.row, waiting.stop
         new_replies, unmatched = dict(state.unsaved), list(waiting.release.unmatched)
         ids = {**waiting.release.ids, **_undoable_ids(waiting, state.requests)}
         while True:
             replies = {**state.answers, **new_replies}
-            request, skipped = _next_request(waiting, replies)
-            if skipped is not None:
-                return RequestTurn(continue_after(planner, row, waiting.message, stop, decisions=skipped))
+            request, is_skipped = _next_request(waiting, replies)
+            if is_skipped:
+                return RequestTurn(waiting.go_on().progress)
             if request is None:
-                return _finish(waiting, new_replies, replies)
+                return RequestTurn(waiting.go_on(replies).progress, new_replies)
             if request.called in state.waiting:
                 return RequestTurn(Progress(message=row, stage=row.stage), new_replies) if new_replies else None
             if request.fault:
@@ -71,14 +68,14 @@ class SequentialRequests:
             calls = {} if repeat.call is None else {made[0].uid: repeat.call}
             return RequestTurn(progress, new_replies, {request.called: fingerprint}, labels, delivery.nr, calls)
 
-    def replay(self, waiting: WaitingMessage, reply_to: ReplySource) -> dict[str, Answer] | UnknownReplies | None:
+    def replay(self, waiting: Resumed, reply_to: ReplySource) -> dict[str, Answer] | UnknownReplies | None:
         """The replies, up to the first request whose reply is not known."""
         replies: dict[str, Answer] = {}
         sent: dict[str, str] = {}
         while True:
-            request, skipped = _next_request(waiting, replies)
+            request, is_skipped = _next_request(waiting, replies)
             if request is None:
-                return replies if skipped is None else None
+                return None if is_skipped else replies
             name, number = request.called, request_numbers(waiting.stop).start + len(replies)
             if request.fault:
                 replies[name] = unsent_reply(request.fault)
@@ -89,39 +86,25 @@ class SequentialRequests:
             replies[name], sent[name] = reply, delivery_id(waiting.row.uid, request.target, number, 0)
 
 
-def _undoable_ids(waiting: WaitingMessage, requests: Mapping[str, tuple[str, int]]) -> dict[str, str]:
+def _undoable_ids(waiting: Resumed, requests: Mapping[str, tuple[str, int]]) -> dict[str, str]:
     """The ids of the requests, by their names. Pages are never undone."""
-    if waiting.planner.route.steps[waiting.stop].effect.responses:
+    if waiting.step.effect.responses:
         return {}
     return {name: delivery_id(waiting.row.uid, target, nr, 0) for name, (target, nr) in requests.items()}
 
 
-def _next_request(waiting: WaitingMessage, replies: Mapping[str, Answer]) -> tuple[Question | None, DecisionLog | None]:
-    """The next request, or the decisions of a message that skips the step."""
-    planner, stop, decisions = waiting.planner, waiting.stop, decisions_of(waiting.row)
-    following: Callable[[Message, Mapping[str, Answer]], Question | None]
-    following = planner.route.steps[stop].step.following
-    found = call_step(planner, stop, waiting.message, lambda given: (following(given, replies),), decisions)
-    return (None, decisions) if found is None else (found[0], None)
-
-
-def _finish(waiting: WaitingMessage, new_replies: Mapping[str, Answer], replies: Mapping[str, Answer]) -> RequestTurn:
-    """Ends the sequence."""
-    planner, row, stop = waiting.planner, waiting.row, waiting.stop
-    decisions = decisions_of(row)
-    try:
-        after = apply_answers(planner, stop, waiting.message, replies, decisions)
-    except (PlanEnded, MessageError) as error:
-        return RequestTurn(end_at_stage(planner, row, waiting.message, error, replies), new_replies)
-    return RequestTurn(continue_after(planner, row, after, stop, decisions=decisions, replies=replies), new_replies)
+def _next_request(waiting: Resumed, replies: Mapping[str, Answer]) -> tuple[Question | None, bool]:
+    """The next request, and whether the message skips the step."""
+    found = waiting.call(lambda given: (waiting.step.step.following(given, replies), False))
+    return found or (None, True)
 
 
 def _plan_request(
-    waiting: WaitingMessage, request: Question, number: int, sent: Mapping[str, str], now: float
+    waiting: Resumed, request: Question, number: int, sent: Mapping[str, str], now: float
 ) -> tuple[PlannedRequest, Question]:
     """Plans a request, and returns it as it is sent. One that undoes another names that delivery in a header, and does
     not expire."""
-    planner, stop = waiting.planner, waiting.stop
+    stop = waiting.stop
     number = max(number, request_numbers(stop).start)
     if number not in request_numbers(stop):
         raise MessageError(f"the step has sent {REQUESTS_PER_STEP} requests for this message; replay it", code="M354")
@@ -129,10 +112,11 @@ def _plan_request(
     if undone_delivery is not None:
         message = request.message.with_header(UNDOES_HEADER, undone_delivery)
         request = replace(request, message=message)
-    timeout = planner.route.steps[stop].step.timeout
-    planned = plan_request(planner, stop, request, number, None if timeout is None else now + request.after + timeout)
+    timeout = waiting.step.step.timeout
+    planned = waiting.request(request, number, None if timeout is None else now + request.after + timeout)
     if request.page:
-        headers = {**(planned.delivery.headers or waiting.row.headers), PAGE_HEADER: request.page}
+        own = planned.delivery.headers
+        headers = {**(waiting.row.headers if own is None else own), PAGE_HEADER: request.page}
         planned = replace(planned, delivery=replace(planned.delivery, headers=headers))
     if request.undoes:
         return replace(planned, delivery=replace(planned.delivery, expires=None)), request

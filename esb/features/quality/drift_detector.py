@@ -13,7 +13,7 @@ from esb.config.model import Config
 from esb.config.pseudonyms import load_key
 from esb.engine.routing.planner import Planner
 from esb.engine.staged.part_reader import PartReader
-from esb.engine.staged.resume import read_step
+from esb.engine.staged.resume import read_step, stored_message
 from esb.engine.staged.stage_context import StageContext
 from esb.engine.store.outbox.accounting import hour_of
 from esb.engine.store.staged import step_requests
@@ -21,7 +21,6 @@ from esb.engine.store.staged.open_messages import read_newest, stored_messages
 from esb.engine.store.staged.stages import OpenMessage
 from esb.features.quality import field_profile
 from esb.features.quality.used_fields import UsedFields
-from esb.message.message import Headers, Message
 from esb.message.tree_rules import TreeRules
 
 MAX_MESSAGES: Final = 1000
@@ -153,16 +152,7 @@ def _choose_rows(newest: Sequence[tuple[int, str, float]], known: Mapping[str, f
 
 def _read(planner: Planner, stored: OpenMessage) -> tuple[Any, str]:
     """The body as the steps of the route read it, and the contract that describes it."""
-    data = stored.body or b""
-    message = Message(
-        uid=stored.uid,
-        route=stored.route,
-        accepted_at=stored.accepted_at,
-        body=data,
-        raw=data,
-        headers=Headers(stored.headers),
-        media_type=stored.media,
-    )
+    message = stored_message(stored, stored.body or b"")
     for step in planner.route.steps:
         if step.kind == "check":
             return message.body, step.step.contract.name

@@ -8,24 +8,20 @@ from contextlib import asynccontextmanager
 import pytest
 from esb_plugins.formats.hl7 import reader
 from esb_plugins.formats.hl7.samples import ADMISSION
-from msgspec import convert
-from msgspec.structs import fields
+from support.example_steps import example_step
 
 from esb import Headers, Invalid, Message
 from esb.clock import VirtualClock
 from esb.config.loader import load
-from esb.config.model import StepSpec
 from esb.dry_run.replan import open_replanner
 from esb.engine.routing.planner import Planner
 from esb.engine.routing.row_use import noting_missed_rows
 from esb.engine.routing.short_read import uses_only_its_paths
 from esb.engine.routing.step_runner import PlanListener
 from esb.engine.store.records import NewBody
-from esb.plugin.option_types import decode_option
 from esb.plugin.registry import load_plugins
 from esb.plugin.watchdog import Watchdog
 from esb.testing.harness import write_config
-from esb.testing.plugin_checks.examples import Example
 
 HEAD = """esb = 2
 [defaults]
@@ -253,14 +249,6 @@ ALLOWED = {
 async def test_each_allowed_step_lets_the_read_leave_segments_out(tmp_path):
     async with planners_of(tmp_path, "".join(route(text, name=name) for name, text in ALLOWED.items())) as planners:
         assert [name for name in ALLOWED if planners[name].route.short_read is None] == []
-
-
-def example_step(component) -> StepSpec:
-    given = Example(component).options
-    given = {**given, component.main: given[component.name]}
-    own = {field.encode_name for field in fields(component.options)}
-    options = convert({key: given[key] for key in own & given.keys()}, component.options, dec_hook=decode_option)
-    return StepSpec(component=component, options=options, place=())
 
 
 def test_no_other_step_is_allowed():
