@@ -34,7 +34,7 @@ MADE_WORDS = {
 }
 """Words for each way in which a message is made from another one."""
 
-_DECISION_DETAILS = ("part", "rows", "carry", "raw_json", "leaves", "types")
+_DECISION_DETAILS = ("part", "rows", "carry", "raw_json", "leaves", "types", "known_to")
 """Decisions that are not printed, or are printed in another form."""
 MAX_QUERY_CHARS: Final = 500
 

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from esb.engine.routing.decimal_marks import NO_MARKS, Marks, join_marks, marks_of, with_marks
 from esb.engine.routing.planner import Planner
-from esb.engine.routing.step_runner import DecisionLog, PlanListener
+from esb.engine.routing.step_runner import DecisionLog, PlanListener, with_known_to
 from esb.engine.routing.stored_types import TYPES_MARK, ItemArray, encode_types, restore_types
 from esb.engine.routing.stored_variables import source_with_variables, stored_variables
 from esb.engine.staged.resume import (
@@ -26,13 +26,12 @@ from esb.engine.staged.resume import (
     restore,
 )
 from esb.engine.store.outbox.facts import Stage
-from esb.engine.store.outbox.rows import pack
+from esb.engine.store.outbox.rows import HELD_STATES, pack
 from esb.engine.store.records import MessageState, NewBody, NewMessage
 from esb.engine.store.staged.aggregates import AggregationCommit, AggregationGroup, GroupItem, GroupKey
 from esb.engine.store.staged.stages import OpenMessage, Progress
 from esb.errors import MessageError
 from esb.expressions.key_template import former_text
-from esb.message.causes import Cause
 from esb.message.delivery_marks import without_times
 from esb.message.ids import derived_uid
 from esb.message.message import PROBE_HEADER, Decoded, Headers, Message, hops_of
@@ -107,6 +106,13 @@ def find_arrival(planner: Planner, row: OpenMessage, json: Codec) -> Arrival | P
     keys = [row.parent] if step.of_parts and row.parent is not None else [str(key), former_text(key)]
     names = [group_name(planner, waiting.stop, group_key(text, row.headers)) for text in keys if text is not None]
     return Arrival(row, planner, waiting.stop, waiting.message, *names)
+
+
+def mark_known(progress: Progress, step: str) -> Progress:
+    """Notes that this step has seen the message, if the message is held or may still be held."""
+    if not progress.stage and progress.state not in HELD_STATES:
+        return progress
+    return replace(progress, trace=with_known_to(progress.trace or progress.message.trace, [step]))
 
 
 def replan_arrival(arrival: Arrival, planner: Planner, json: Codec) -> Arrival:
@@ -241,17 +247,15 @@ class AggregationBatch:
 
     def _progress_of(self, arrival: Arrival, folded: Folded, uid: str) -> Progress:
         """The progress of the message itself."""
-        row = arrival.row
-        match folded.fate:
-            case "taken":
-                return Progress(message=row, state="gathered", reason=f"gathered into {uid}", gathered_into=uid)
-            case "waits":
-                return Progress(message=row, stays_open=True, reason=folded.reason)
-            case "passes":
-                return arrival.resume().go_on(listener=self._listener).progress
-            case _:
-                cause: Cause = "duplicate" if folded.is_duplicate else ""
-                return Progress(message=row, state=_FATE_STATES[folded.fate], reason=folded.reason, cause=cause)
+        row, step = arrival.row, arrival.name.step
+        if folded.fate == "taken":
+            return Progress(message=row, state="gathered", reason=f"gathered into {uid}", gathered_into=uid)
+        if folded.fate == "waits":
+            return Progress(message=row, stays_open=True, reason=folded.reason)
+        if folded.fate == "passes" or (folded.is_duplicate and step in decisions_of(row).known_to):
+            return mark_known(arrival.resume().go_on(listener=self._listener).progress, step)
+        ended = Progress(message=row, state=_FATE_STATES[folded.fate], reason=folded.reason)
+        return replace(ended, cause="duplicate") if folded.is_duplicate else mark_known(ended, step)
 
     def _apply(
         self,

@@ -21,6 +21,7 @@ from esb.engine.staged.aggregation_state import (
     group_key,
     group_name,
     is_incomplete,
+    mark_known,
     split_uid,
 )
 from esb.engine.staged.large_groups import LARGE_BYTES, make_group_message
@@ -414,7 +415,7 @@ class Aggregator:
 
     def _plan_released(self, planner: Planner, row: OpenMessage, step: str) -> Progress:
         found = restore(planner, row, self._context.json, step=step)
-        return (found if isinstance(found, NextPlan) else found.go_on()).progress
+        return mark_known((found if isinstance(found, NextPlan) else found.go_on()).progress, step)
 
     async def _park_group(self, batch: AggregationBatch, group: AggregationGroup) -> None:
         """Ends a group whose configuration can no longer be built. Its messages need attention."""

@@ -217,3 +217,20 @@ async def test_the_stored_times_are_not_seen_by_expressions_nor_given_to_copies_
         assert marks(bus, "r") == ["false"]
         rows = await bus.bus.store.read(lambda db: db.execute("SELECT made, source FROM message").fetchall())
         assert [made for made, source in rows if b"esb times" in (source or b"")] == ["route"]
+
+
+@pytest.mark.parametrize("between", ["", STOPS["fetch_body"]], ids=["at once", "after a further stop"])
+async def test_a_message_that_is_released_behind_resequence_is_no_duplicate_of_itself(between):
+    detour = Detour(before=", ".join(filter(None, [STOPS["resequence"], between])))
+    text = HEAD + routes_of("r", RULES["bad"].step, detour)
+    async with open_harness(text) as bus:
+        for number in (1, 3, 2, 1):  # in turn, after a gap, late, and a duplicate
+            await bus.send("r", f'{{"n": {number}}}')
+            await bus.advance(2)
+        for config in (text, text.replace("limit = 5", "limit = 6")):
+            await bus.apply_config(config)
+            for kind in ("quarantine", "parked"):
+                await held_items.release(bus.bus.store, kind, Selection(), OperatorAction(what="release"))
+            bus.bus.outbound.wake()
+            await bus.advance(2)
+        assert sorted(marks(bus, "r")) == ["11", "12", "13"]
