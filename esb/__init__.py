@@ -244,6 +244,7 @@ __all__ = [
     "serve_stand_in",
     "serve_streams",
     "shown",
+    "spell_columns",
     "spell_moment",
     "spell_number",
     "spell_tree",

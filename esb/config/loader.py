@@ -10,6 +10,7 @@ from typing import Any, TypeVar
 from msgspec import Struct
 from msgspec.structs import replace
 
+from esb.config.columns.routes import with_named_columns
 from esb.config.contracts.sensitive_fields import sensitive_fields
 from esb.config.lint.linter import Linter
 from esb.config.lint.row_parts import with_parts_for_lists
@@ -267,6 +268,7 @@ class ConfigBuilder:
             routes_without_body=routes_without_body(config.routes),
         )
         config = with_parts_for_lists(with_overwrite_order(config, self._diagnostics))
+        config = with_named_columns(config, files.folder)
         check_alerts(config, self._diagnostics)
         check_lookup_secrets(self._section("lookup"), secrets, self._diagnostics)
         settings.SettingsChecker(config, self._diagnostics).check(name for name, _ in self._subsections("listener"))

@@ -100,6 +100,10 @@ class ComponentSpec(Struct, frozen=True, kw_only=True):
     def traits(self) -> frozenset[Trait]:
         return frozenset(() if self.component.traits is None else self.component.traits(self.options))
 
+    def place_in(self, name: str) -> Place:
+        """Its place behind the route or target with which a `Context.name` begins. Several can share one step."""
+        return (*name.split(".")[:2], *self.place)
+
     def option_place(self, path: Place) -> Place:
         """The place of the value at this path of its options."""
         return (*self.place, self.component.name if path[0] == self.component.main else path[0], *path[1:])
@@ -799,6 +803,8 @@ class Config(Struct, frozen=True, kw_only=True):
     """Grows with each schema that the linter or a bus of this configuration compiles."""
     known_fields: Mapping[Place, Sequence[KnownFields]] = {}
     """The fields that the body may have at each step."""
+    named_columns: Mapping[Place, frozenset[str]] = {}
+    """The `Context.named_columns` of each read, by its `place_in`."""
     source_map: Any = field(default=None)  # esb.config.toml.diagnostics.SourceMap
 
     def locate(self, place: Place, problem: Problem, offset: int | None = None) -> Problem:

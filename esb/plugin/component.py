@@ -236,6 +236,9 @@ class _CommonFields(Struct, Generic[O], frozen=True, kw_only=True):
     """The fields of `source` that a source gives with these options (`Incoming.about`), or that a step or the read of a
     codec adds. `path.plant` names a field within a field, `*` any field. `esb check` warns of other names; without
     this it accepts all. The bus adds those of `Caller.about`."""
+    body_fields: Callable[[O], Iterable[str]] | None = None
+    """Steps and targets: the fields of a row that its options name outside of expressions and paths. A file may have
+    these columns in any letter case."""
     key: Callable[[O], str | None] | None = None
     """Sources and steps: the expression for the key that a message has at its broker. It must give "" for a message
     without a key, also for one of another source."""

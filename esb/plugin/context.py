@@ -316,6 +316,8 @@ class Context(Struct, frozen=True, kw_only=True):
     """Sources: other nodes of the group run the source too, or may take it over."""
     passes_headers: bool = False
     """A target of the configuration has `pass_headers`."""
+    named_columns: frozenset[str] = frozenset()
+    """Steps that read rows: the columns that the configuration names, at this step and behind it."""
     is_traced: bool = False
     """The bus sends spans, so a trace context is worth reading."""
     stopping: StopFlag = field(default_factory=StopFlag)

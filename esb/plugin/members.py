@@ -125,6 +125,9 @@ class CodecMembers(_Members, frozen=True, kw_only=True):
     with_texts: Callable[[Callable[[Iterable[str]], bool]], Any] | None = None
     """A codec that keeps the characters of declared strings, in a format that would read `+49` as a number. The
     argument tells whether the value at a path of names is such a string."""
+    with_columns: Callable[[frozenset[str]], Any] | None = None
+    """A codec that finds these columns in any letter case, by `spell_columns`. Only one with the trait "delimited" or
+    "packed" gets names."""
     columns: Collection[str] = ()
     """The fields that the codec writes. `esb explain` names the columns that a map never sets."""
     encoding: str | None = None
@@ -150,6 +153,7 @@ class CodecMembers(_Members, frozen=True, kw_only=True):
         "is_returned": _METHOD,
         "typed_value": _METHOD,
         "with_texts": _METHOD,
+        "with_columns": _METHOD,
     }
 
 

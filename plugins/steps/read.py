@@ -180,6 +180,8 @@ def _namespaces(options: ReadOptions, context: Context) -> Mapping[str, str]:
 
 def _open(options: ReadOptions, context: Context) -> AbstractAsyncContextManager[Read]:
     codec = context.codec(options.format, options.codec_options)
+    if (with_columns := CodecMembers.of(codec).with_columns) is not None:
+        codec = with_columns(context.named_columns)
     types = _tree_types(options, codec, context)
     if types is not None and (with_texts := CodecMembers.of(codec).with_texts) is not None:
         codec = with_texts(types.is_text_at)
@@ -202,6 +204,7 @@ def esb_steps() -> Iterable[Component[Any]]:
             open=_open,
             trusted=True,
             warnings=_warnings,
+            body_fields=lambda options: options.types,
             effect=lambda options: StepEffect(body="read", shape=options.shape),
             example='do = [{ read = "csv", delimiter = ";", bad = "quarantine" }]',
         )

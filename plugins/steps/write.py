@@ -281,6 +281,7 @@ def esb_steps() -> Iterable[Component[Any]]:
             open=_open,
             trusted=True,
             warnings=_warnings,
+            body_fields=lambda options: options.text_columns,
             effect=lambda options: StepEffect(body="written", needs_tree=True, reads_only_options=True),
             example='do = [{ read = "json" }, { write = "xml", root = "Order" }]',
         )

@@ -13,6 +13,7 @@ from msgspec import Struct
 
 from esb.admin.request_parsing import BadRequest
 from esb.config.model import Config
+from esb.message.column_names import spell_columns
 
 MAX_FIELDS: Final = 300
 _LINE_END: Final = re.compile(r"\r\n|\r|\n")
@@ -142,7 +143,7 @@ def _quote(value: str, form: CsvForm) -> str:
 def _find_column(error: Mapping[str, Any], columns: Sequence[str], values: Sequence[str]) -> int | None:
     """The column that is the place of an error, or else the only one with the value that the error quotes."""
     place = re.fullmatch(r'(?:body|rows)[.\[]"?(.*?)(?:"\]?)?', str(error.get("place", "")))
-    if place is not None and place[1] in columns:
-        return columns.index(place[1])
+    if place is not None and place[1] in (names := spell_columns(columns, [place[1]])):
+        return names.index(place[1])
     quoted = [at for at, value in enumerate(values) if f'"{value}"' in error["message"]]
     return quoted[0] if len(quoted) == 1 else None

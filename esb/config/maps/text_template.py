@@ -77,7 +77,7 @@ class TextTemplate:
         self._format = format
         self._environments = environments
         self._scope = scope
-        self._tokens = _tokens(text)
+        self._tokens = template_tokens(text)
         self._nodes, end = self._compile(0, has_item=False)
         if end is not None:
             raise _fault(end, f"{{{end.kind}}} without {{each ...}} or {{if ...}}", "leave it out")
@@ -147,7 +147,7 @@ def _add_reads(nodes: Sequence[Node], collector: ReadCollector, variables: Varia
             _add_reads(node.otherwise, collector, variables)
 
 
-def _tokens(text: str) -> Iterator[Token]:
+def template_tokens(text: str) -> Iterator[Token]:
     """Yields the tokens. A tag that stands alone in its line takes the line with it."""
     place = 0
     while (brace := _BRACE.search(text, place)) is not None:

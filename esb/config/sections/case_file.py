@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping, Sequence
+from difflib import SequenceMatcher
 from pathlib import Path
 from typing import Any, Final
 
@@ -12,12 +13,15 @@ from esb.config.sections.csv_file import CsvFile, FileForm, read_csv_file, warn_
 from esb.config.sections.parse_context import ParseContext
 from esb.config.sections.targets import read_recipients
 from esb.config.toml import structs as values
-from esb.config.toml.diagnostics import TomlFile, message_prefix, suggest_name
+from esb.config.toml.diagnostics import TomlFile, message_prefix
 from esb.message.csv_reader import CsvRecord
 from esb.plugin.option_types import Expression
+from esb.plugin.steps import OUTCOME_WORDS
 
 COLUMNS: Final = ("key", "name", "to", "map", "drop", "note")
-"""The columns that the file may have; `key` is mandatory."""
+"""The columns that the file may have; `key` is mandatory. Any other column has remarks."""
+_CASE_KEYS: Final = ("target", "targets", "when", "if", "do", "otherwise", *OUTCOME_WORDS)
+_NEAR_RATIO: Final = 0.75
 NAME_SEPARATOR: Final = re.compile(r"[\s,]+")
 
 
@@ -113,13 +117,11 @@ def describe_allowed(allowed: Sequence[str]) -> str:
 
 
 def _has_case_columns(context: ParseContext, file: CsvFile, place: Place) -> bool:
-    """Whether the file has only columns of a case, and the mandatory `key`. Reports a wrong one."""
+    """Whether the file has the mandatory `key`, and no column that seems meant for a case. Reports a wrong one."""
     for column in file.columns:
-        if column not in COLUMNS:
+        if column not in COLUMNS and (hint := file.delimiter_hint or _advise_column(column)):
             message = f'{message_prefix(place)}{file.name} has an unknown column "{column}"'
-            context.diagnostics.add(
-                (*place, "table"), "E353", message, file.delimiter_hint or suggest_name(column, COLUMNS)
-            )
+            context.diagnostics.add((*place, "table"), "E353", message, hint)
             return False
     if "key" in file.columns:
         return True
@@ -128,8 +130,27 @@ def _has_case_columns(context: ParseContext, file: CsvFile, place: Place) -> boo
     return False
 
 
+def _advise_column(column: str) -> str:
+    """The hint for an unknown column that would be ignored against its meaning; "" for a column of remarks."""
+    if near := next((name for name in COLUMNS if _is_near(column.casefold(), name)), None):
+        return f'did you mean "{near}"? If it has remarks, give it another name'
+    return f"a row cannot have this key; choose one of {', '.join(COLUMNS)}" if column.casefold() in _CASE_KEYS else ""
+
+
+def _is_near(column: str, name: str) -> bool:
+    """Whether a column is a name with a typing mistake, or a longer form of it: `mpa`, `to 2`, `map_name`."""
+    if re.match(rf"{name}(?:[\W\d_]|ping|ped)", column) or sorted(column) == sorted(name):
+        return True
+    has_one_wrong_letter = len(column) == len(name) > 2 and sum(map(str.__ne__, column, name)) == 1
+    return has_one_wrong_letter or SequenceMatcher(None, column, name).ratio() >= _NEAR_RATIO
+
+
 def _build_case(file: CsvFile, row: CsvRecord, on: str) -> Mapping[str, Any]:
-    cells = {name: cell.strip() for name, cell in zip(file.columns, row.cells, strict=True) if cell.strip()}
+    cells = {
+        name: cell.strip()
+        for name, cell in zip(file.columns, row.cells, strict=True)
+        if cell.strip() and name in COLUMNS
+    }
     key = cells.pop("key", "")
     case: dict[str, Any] = {"name": key, "when": f"({on}) == {_quote_cel(key)}", **cells}
     if "to" in cells:

@@ -18,6 +18,7 @@ from msgspec import Struct
 from esb.config.tables.csv_cells import CellType, Mark, cell_number, cell_value
 from esb.config.toml.diagnostics import Diagnostics, message_prefix, suggest_name
 from esb.errors import DecodeError, OptionError, Problem
+from esb.message.column_names import spell_columns
 from esb.message.csv_reader import CsvDialect, CsvReader, CsvRecord
 from esb.message.encoding import as_declared, refuse_other_format
 from esb.message.encoding_advice import advise_encoding
@@ -111,8 +112,8 @@ class FileForm(Struct, frozen=True, kw_only=True):
 
 class CsvFile:
     """The columns and rows of one file. Reports problems at their cell. Raises DecodeError when the file cannot be
-    decoded. `wanted` are the columns by which the delimiter is recognised. `data` is read in place of the file.
-    Reading stops after `max_rows`.
+    decoded. `wanted` are the columns that its section names: they show the delimiter, and are found in any letter
+    case. `data` is read in place of the file. Reading stops after `max_rows`.
 
     Ignored, because spreadsheets write them: a first line `sep=;`, rows of delimiters only, and columns at the end
     without a name and a value. Also a header that is repeated, because files were put together."""
@@ -157,6 +158,7 @@ class CsvFile:
             data = _to_utf8(data, form.encoding)
             self.delimiter = form.delimiter or find_delimiter(data[:_HEADER_BYTES], wanted)
             self._read(data)
+        self.columns = tuple(spell_columns(self.columns, wanted))
 
     @property
     def mark_of_keys(self) -> str:
@@ -342,7 +344,7 @@ def find_delimiter(start: bytes, wanted: Collection[str]) -> str:
             if record.fault:
                 break
             if not record.is_blank(delimiter) and not record.is_separator_line(delimiter):
-                found = len({cell.strip() for cell in record.cells}.intersection(wanted))
+                found = len(set(spell_columns([cell.strip() for cell in record.cells], wanted)).intersection(wanted))
                 return found, 0 if wanted and found == len(set(wanted)) else len(record.cells)
         return 0, 0
 

@@ -49,7 +49,13 @@ def read_decision(folder: Path, name: str, value: Mapping[str, Any], diagnostics
     if options is None:
         return None
     file = read_csv_file(
-        folder, options.csv, options, (*place, "csv"), diagnostics, mark=options.decimal, wanted=options.when
+        folder,
+        options.csv,
+        options,
+        (*place, "csv"),
+        diagnostics,
+        mark=options.decimal,
+        wanted=[*options.when, *options.types],
     )
     if file is None or file.has_errors() or not _check_columns(file, options, place, diagnostics):
         return None

@@ -63,6 +63,10 @@ class LookupOptions(FileForm, frozen=True, forbid_unknown_fields=True, kw_only=T
     def key_columns(self) -> tuple[str, ...]:
         return (self.key,) if isinstance(self.key, str) else self.key
 
+    @property
+    def named_columns(self) -> tuple[str, ...]:
+        return (*self.key_columns, *self.types, *([self.value] if self.value else ()))
+
 
 class LookupQuery(Struct, frozen=True):
     """A lookup whose rows come from a database."""
@@ -108,7 +112,9 @@ def read_lookup(folder: Path, name: str, value: Mapping[str, Any], diagnostics: 
     if options.sql:
         return _load_query_result(folder, LookupQuery(name, options), diagnostics)
     keys = options.key_columns
-    file = read_csv_file(folder, options.csv, options, (*place, "csv"), diagnostics, mark=options.decimal, wanted=keys)
+    file = read_csv_file(
+        folder, options.csv, options, (*place, "csv"), diagnostics, mark=options.decimal, wanted=options.named_columns
+    )
     if file is None or (lookup := _build_lookup(file, name, options, diagnostics)) is None:
         return None
     results = [options.value] if options.value else [column for column in file.columns if column not in keys]
@@ -125,7 +131,8 @@ def _load_query_result(folder: Path, query: LookupQuery, diagnostics: Diagnostic
     if file.is_file():
         wrong = first_fault(file, query)
         if not wrong:
-            return _build_lookup(CsvFile(file, _QUERY_FORM, diagnostics), query.name, query.options, diagnostics)
+            rows = CsvFile(file, _QUERY_FORM, diagnostics, wanted=query.options.named_columns)
+            return _build_lookup(rows, query.name, query.options, diagnostics)
         reason = f"lookup {query.name} must be read again: {wrong}"
     hint = f"run esb lookups {query.name}; a running bus does it by itself"
     diagnostics.add_unavailable(("lookup", query.name, "sql"), "E690", reason, hint, reason)
@@ -194,7 +201,7 @@ def first_fault(file: Path, query: LookupQuery) -> str:
     diagnostics.source_map.main = TomlFile(str(file), file.parent, "")
     diagnostics.source_map.add(("lookup",), diagnostics.source_map.main)
     try:
-        csv_file = CsvFile(file, _QUERY_FORM, diagnostics)
+        csv_file = CsvFile(file, _QUERY_FORM, diagnostics, wanted=query.options.named_columns)
     except DecodeError as error:
         return str(error)
     _build_lookup(csv_file, query.name, query.options, diagnostics)

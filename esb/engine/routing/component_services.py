@@ -394,6 +394,7 @@ class BusServices(Services):
             subscription=(spec.name or "") if isinstance(spec, SourceSpec) else "",
             shares_ports={item.shared for item in self.config.listeners.values()} == {True},
             passes_headers=self.config.passes_headers,
+            named_columns=self.config.named_columns.get(spec.place_in(name), frozenset()),
             is_traced=self.config.bus.tracing is not None,
         )
 

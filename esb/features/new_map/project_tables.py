@@ -57,7 +57,7 @@ class TableFile:
     def _read(self, key: object, diagnostics: Diagnostics) -> CsvFile:
         form = msgspec.convert({**self.options, "key": key}, LookupOptions, dec_hook=decode_option)
         try:
-            return CsvFile(Path(self.name), form, diagnostics, form.decimal, form.key_columns, data=self.data)
+            return CsvFile(Path(self.name), form, diagnostics, form.decimal, form.named_columns, data=self.data)
         except DecodeError as error:
             if error.code != "M213" or "encoding" in self.options or b"\0" in self.data:
                 raise

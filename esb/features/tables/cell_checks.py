@@ -105,6 +105,7 @@ class _RowCheck:
         self._table = table
         self._use = use
         self._key = key_columns(use)
+        self._columns = dict(zip(table.columns_of(use), table.columns, strict=True))
         self._mark = _decimal_mark(table)
         self._recipients = dict.fromkeys(_recipients(table.config))
         self._seen: dict[object, int] = {}
@@ -112,6 +113,11 @@ class _RowCheck:
         self._is_unique = use.kind == "lookup" or is_first
 
     def find_faults(self, row: Mapping[str, str], number: int) -> Iterator[Fault]:
+        """The row and the faults have the columns of the table, which this use may spell in another letter case."""
+        for column, text in self._check_row(dict(zip(self._columns, row.values(), strict=True)), number):
+            yield self._columns.get(column, column), text
+
+    def _check_row(self, row: Mapping[str, str], number: int) -> Iterator[Fault]:
         if self._use.kind == "routing":
             yield from self._check_case(row, number)
         elif self._use.kind == "holidays":

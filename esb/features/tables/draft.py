@@ -22,6 +22,7 @@ from esb.features.tables.changes import TableConflict
 from esb.features.tables.responses import CellProblem, ChangeCounts, DraftJson, DraftState
 from esb.features.tables.rights import may_approve, open_table
 from esb.features.tables.table import Row, Table, search_texts
+from esb.message.column_names import spell_columns
 
 _OUTDATED: Final = "the draft was changed meanwhile, or its revision was not named; look at it again"
 
@@ -120,7 +121,8 @@ def _decode_rows(content: bytes, columns: list[str]) -> DraftRows:
     stored = msgspec.msgpack.decode(content, type=DraftRows)
     if stored.columns == columns:
         return stored
-    places = [stored.columns.index(name) if name in stored.columns else None for name in columns]
+    names = spell_columns(stored.columns, columns)
+    places = [names.index(name) if name in names else None for name in columns]
     base, rows = (
         [(id, ["" if at is None else cells[at] for at in places]) for id, cells in side]
         for side in (stored.base, stored.rows)

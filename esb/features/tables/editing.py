@@ -32,6 +32,7 @@ from esb.features.tables.responses import Edited
 from esb.features.tables.rights import open_table, require_editor
 from esb.features.tables.table import Cells, Row, Table
 from esb.features.tables.uploads import MAX_ROWS, open_upload, rows_of_upload, version_of_upload
+from esb.message.column_names import spell_columns
 
 MAX_CELL_CHARACTERS: Final = 32_767
 """The limit of a cell in a spreadsheet."""
@@ -115,7 +116,7 @@ class RowEditor:
     def _put(self, cells: Mapping[str, str]) -> None:
         table, filled = self._table, self._fill(cells)
         key, by_value = table.key_of(filled), table.key_by_value(filled)
-        if missing := [table.columns[at] for at in table.key if table.columns[at] not in cells]:
+        if missing := [table.columns[at] for at in table.key if table.columns[at] not in self._spelled(cells)]:
             raise BadRequest(f"the row needs its key: {', '.join(missing)}")
         id = self._by_key.get(key, self._by_key.get(by_value, _END))
         if id in self._cells and table.key_by_value(self._cells[id]) == by_value:
@@ -130,8 +131,11 @@ class RowEditor:
         self.inserted.append(id)
         return id
 
+    def _spelled(self, cells: Mapping[str, str]) -> dict[str, str]:
+        return dict(zip(spell_columns(list(cells), self._table.columns), cells.values(), strict=True))
+
     def _fill(self, cells: Mapping[str, str], old: Cells | None = None) -> Cells:
-        columns = self._table.columns
+        columns, cells = self._table.columns, self._spelled(cells)
         for name, text in cells.items():
             if name not in columns:
                 raise BadRequest(f"there is no column {name!r:.40}; the columns are {', '.join(columns)}")

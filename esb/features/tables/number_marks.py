@@ -22,7 +22,7 @@ def number_columns(table: Table) -> tuple[set[int], set[int]]:
     conditions = {name for use in table.uses for name in use.options.get("when", ())}
     types = [item for use in table.uses for item in use.options.get("types", {}).items()]
     numbers = {name for name, kind in types if kind in ("int", "decimal")} - conditions
-    places = {name: at for at, name in enumerate(table.columns)}
+    places = {name: at for use in table.uses for at, name in enumerate(table.columns_of(use))}
     return {places[name] for name in numbers if name in places}, {places[name] for name in conditions if name in places}
 
 

@@ -16,6 +16,7 @@ from esb.config.sections.table_uses import TableUse
 from esb.config.stored_tables import version_of
 from esb.features.tables.files import quote_cell, read_table, rewrite_table
 from esb.features.tables.row_uses import KEY_SEPARATOR
+from esb.message.column_names import spell_columns
 from esb.message.config_format import ConfigFormat
 from esb.message.value_rules import key_of
 
@@ -38,6 +39,13 @@ def key_columns(use: TableUse) -> list[str]:
             return ["days"]
         case "routing":
             return ["key" if use.file else "name"]
+
+
+def named_columns(use: TableUse) -> list[str]:
+    """The columns that a use names. The file may have them in another letter case."""
+    if use.kind == "routing":
+        return list(COLUMNS)
+    return [*key_columns(use), *use.options.get("types", ()), *filter(None, [use.options.get("value")])]
 
 
 class Table:
@@ -84,8 +92,7 @@ class Table:
         if use.options.get("sql") and use.place[1] not in self.config.lookups:
             return self._as_file([key_columns(use)])
         form = FileForm(**{name: use.options[name] for name in FileForm.__struct_fields__ if name in use.options})
-        wanted = COLUMNS if use.kind == "routing" else key_columns(use)
-        return read_table(use.file, content, form, use.options.get("decimal", ""), wanted)
+        return read_table(use.file, content, form, use.options.get("decimal", ""), named_columns(use))
 
     def _as_file(self, rows: Sequence[Sequence[str]]) -> CsvFile:
         text = "".join(",".join(quote_cell(cell, ",") for cell in row) + "\n" for row in rows)
@@ -114,9 +121,13 @@ class Table:
     def label(self, cells: Cells) -> str:
         return ", ".join(self.key_of(cells))
 
+    def columns_of(self, use: TableUse) -> list[str]:
+        """The columns as one use spells them."""
+        return self.columns if use is self.uses[0] else spell_columns(self.columns, named_columns(use))
+
     def use_key(self, use: TableUse, cells: Cells) -> str:
         """The key under which the uses of a row are counted."""
-        row = {name: cell.strip() for name, cell in zip(self.columns, cells, strict=True)}
+        row = {name: cell.strip() for name, cell in zip(self.columns_of(use), cells, strict=True)}
         if use.kind == "routing":
             return row.get("name") or row.get("key", "")
         if use.kind == "decision":

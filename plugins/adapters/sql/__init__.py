@@ -125,6 +125,13 @@ def _target_locations(options: SqlTarget) -> list[Location]:
     return _locations(options, "rows updated" if options.upsert else "rows inserted")
 
 
+def _body_fields(options: SqlTarget) -> Iterable[str]:
+    """The columns of a `table` need no such list: the target finds them in any letter case itself."""
+    from esb_plugins.adapters.sql.row_writers import field_parameters
+
+    return field_parameters(options)
+
+
 def _is_safe_to_repeat(options: SqlTarget) -> bool:
     return options.id_column is not None or bool(options.upsert or options.replace) or only_reads(options)
 
@@ -197,6 +204,7 @@ TARGET: Final = Component(
     options=SqlTarget,
     main="sql",
     reach=_reach,
+    body_fields=_body_fields,
     locations=_target_locations,
     calls=_calls,
     open=open_target,

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext
+from copy import copy
 from datetime import tzinfo
 from decimal import Decimal
 from typing import Any, Final, Literal
@@ -147,6 +148,7 @@ class CsvCodec:
             encoding=options.encoding,
             header=bool(options.header),
             columns=tuple(options.columns),
+            named=frozenset([*options.columns, *options.types, *options.sum, options.row_names]),
             row_names=options.row_names,
             has_totals=self._has_totals,
             skip_first=options.skip_first,
@@ -186,6 +188,11 @@ class CsvCodec:
                 comment=options.comment,
             )
         )
+
+    def with_columns(self, named: frozenset[str], /) -> CsvCodec:
+        codec = copy(self)
+        codec._read_options = replace(self._read_options, named=self._read_options.named | named)
+        return codec
 
     def decode(self, body: bytes, /) -> Decoded:
         """Returns `{"rows": [...]}`, each row an object with a text for each column. `about` has `head` and `foot`."""

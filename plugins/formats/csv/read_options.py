@@ -20,6 +20,8 @@ class ReadOptions(Struct, frozen=True, kw_only=True):
     encoding: str = "utf-8"
     header: bool = True
     columns: tuple[str, ...] = ()
+    named: frozenset[str] = frozenset()
+    """The columns that are found in any letter case."""
     row_names: str = ""
     skip_first: int = 0
     head: int = 0

@@ -18,8 +18,8 @@ from msgspec.structs import replace
 from esb import CsvDialect, CsvReader, CsvRecord
 
 SAMPLE_BYTES: Final = 65_536
-_ADDED_NAMES: Final = re.compile(r"line(_\d+|)\nreason\1")
-_HEADER_END: Final = re.compile(r'([^\w" ]) ?"?line(?:_\d+)?"?\1 ?"?reason')
+_ADDED_NAMES: Final = re.compile(r"line(_\d+|)\nreason\1", re.IGNORECASE)
+_HEADER_END: Final = re.compile(r'([^\w" ]) ?"?line(?:_\d+)?"?\1 ?"?reason', re.IGNORECASE)
 _ROW_END: Final = re.compile(r'([^\w" ])"?(\d+)"?\1.{0,2000}?\bline \2\b')
 _NUMBER_WITH_MARK: Final = re.compile(r"[+-]?[\d.,]*([.,])\d+")
 _BYTE_ORDER_MARKS: Final = {codecs.BOM_UTF8: "utf-8", codecs.BOM_UTF16_LE: "utf-16", codecs.BOM_UTF16_BE: "utf-16"}
@@ -29,7 +29,7 @@ def find_returned_form(start: bytes, options: ReadOptions) -> ReadOptions | None
     """The options that read a returned file with this beginning; None for any other file."""
     encoding = next((name for mark, name in _BYTE_ORDER_MARKS.items() if start.startswith(mark)), options.encoding)
     text = start[:SAMPLE_BYTES].decode(encoding, "replace").replace("\0", "")
-    if "line" not in text:
+    if "line" not in text.lower():
         return None
     found = (_HEADER_END if options.header else _ROW_END).search(text)
     if found is None or found[1] not in f",;\t|{options.dialect.delimiter}":
@@ -54,7 +54,7 @@ def find_added_columns(header: CsvRecord, declared: Sequence[str], first: Sequen
 
     Such columns can also be the file's own. They are added ones if the `declared` columns lack them, or if one of the
     first rows has a reason that names its line."""
-    if "reason" not in header.text:
+    if "reason" not in header.text.lower():
         return 0
     names = [cell.strip() for cell in header.cells[: header.named_width()]]
     if len(names) < 3 or not _ADDED_NAMES.fullmatch("\n".join(names[-2:])):

@@ -13,7 +13,17 @@ from esb_plugins.formats.csv.read_options import SAMPLE_ROWS, ReadOptions
 from esb_plugins.formats.total_lines import KEPT_ROWS, note_totals
 from msgspec import Struct
 
-from esb import CsvDialect, CsvReader, CsvRecord, DecodeError, as_declared, cell_number, note_guess, with_decimal_mark
+from esb import (
+    CsvDialect,
+    CsvReader,
+    CsvRecord,
+    DecodeError,
+    as_declared,
+    cell_number,
+    note_guess,
+    spell_columns,
+    with_decimal_mark,
+)
 
 
 class Row(Struct, frozen=True):
@@ -252,6 +262,7 @@ class RowReader:
             names = names[:width]
         self._unnamed_count = len(record.cells) - len(names)
         names[0] = options.row_names or names[0]
+        names = spell_columns(names, options.named)
         header.check_names(names, record, first, options, skips_spaces=self._dialect != options.dialect)
         self.columns = names
         self.header_text = record.text
@@ -260,7 +271,11 @@ class RowReader:
         """Raises DecodeError when the header is one cell that contains another usual delimiter. Every row would be one
         cell, and no field would be found."""
         dialect = self._dialect
-        if len(names) != 1 or names[0] in self._options.columns or not dialect.quote:
+        if (
+            len(names) != 1
+            or spell_columns(names, self._options.named)[0] in self._options.columns
+            or not dialect.quote
+        ):
             return
         other = dialect.find_delimiter(names[0])
         if other and _unquoted_cells(record.text, dialect)[0]:

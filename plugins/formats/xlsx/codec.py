@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
+from copy import copy
 from datetime import date, timedelta, tzinfo
 from decimal import Decimal
 from itertools import islice
@@ -28,6 +29,7 @@ from esb import (
     TimeText,
     decimal_mark_of,
     rows_of,
+    spell_columns,
     spell_moment,
 )
 
@@ -68,6 +70,7 @@ class XlsxCodec:
         self._waiting = waiting
         self._options = options
         self._zone = zone
+        self._named = frozenset([*options.columns, *options.types])
         self._has_default_options = options in (Options(), Options(foot=0))
         self._has_types = not {"date", "text"}.isdisjoint(options.types.values())
         self._of_part = Memory(has_types=True) if self._has_types else None
@@ -75,12 +78,17 @@ class XlsxCodec:
         self.columns = tuple(options.columns)
         self.decimal_mark = options.decimal or "?"
 
+    def with_columns(self, named: frozenset[str], /) -> XlsxCodec:
+        codec = copy(self)
+        codec._named = self._named | named
+        return codec
+
     def decode(self, body: bytes, /) -> Decoded:
         """Returns `{"rows": [...]}`, each row an object with a value for each column. `about` has `foot`."""
         rows = []
         with (
             self._waiting(self._options.max_size * _S_PER_BYTE),
-            open_table(body, self._options, self._rules) as table,
+            open_table(body, self._options, self._rules, self._named) as table,
         ):
             for row in limited_rows(table, self._options.max_size):
                 if row.error is not None:
@@ -99,7 +107,7 @@ class XlsxCodec:
             raise DecodeError(f'a workbook has only "rows" to split, not "{path}"', code="M219", place=f"body.{path}")
         outer: dict[str, Any] = {"rows": []}
         about: dict[str, Any] = {}
-        with open_table(chunks, self._options, self._rules) as table:
+        with open_table(chunks, self._options, self._rules, self._named) as table:
             for row in table.rows():
                 values = with_moments(row.values)
                 if row.error is None:
@@ -112,7 +120,9 @@ class XlsxCodec:
 
     def decode_part(self, raw: bytes, /) -> Decoded:
         """The row of one part. An error names line 2, as if the row stood below its header."""
-        row = check_row(2, decode_row(raw), self._options)
+        cells = decode_row(raw)
+        names = spell_columns(list(cells), self._named)  # the configuration may have changed since it was stored
+        row = check_row(2, dict(zip(names, cells.values(), strict=True)), self._options)
         if row.error is not None:
             raise row.error
         return Decoded(with_moments(row.values), memory=self._of_part)

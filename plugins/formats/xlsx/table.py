@@ -6,7 +6,7 @@ from __future__ import annotations
 import json
 import re
 from collections import Counter, deque
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from io import BytesIO
 from itertools import chain, islice
@@ -21,7 +21,7 @@ from esb_plugins.formats.xlsx.workbook import Cells, Line, Workbook, is_filled
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb import DecodeError, with_decimal_mark
+from esb import DecodeError, spell_columns, with_decimal_mark
 
 SAMPLE_ROWS: Final = 30
 """The first rows, among which the header is looked for and with which it is compared."""
@@ -32,7 +32,7 @@ MAX_SPOOLED_BYTES: Final = 4_000_000
 _MAX_ADVISED_COLUMNS: Final = 1000
 UNNAMED: Final = ""
 """The key of the values that are in columns without a name."""
-_ADDED_NAMES: Final = re.compile(r"line(_\d+|)\nreason\1")
+_ADDED_NAMES: Final = re.compile(r"line(_\d+|)\nreason\1", re.IGNORECASE)
 
 
 def filled_columns(cells: Cells) -> list[int]:
@@ -145,9 +145,12 @@ class Row(Struct, frozen=True):
 
 
 @contextmanager
-def open_table(body: bytes | Iterable[bytes], options: Options, rules: Rules = Rules()) -> Iterator[Table]:
+def open_table(
+    body: bytes | Iterable[bytes], options: Options, rules: Rules = Rules(), named: Collection[str] = ()
+) -> Iterator[Table]:
     """Opens the table of a workbook. Raises DecodeError, also while its rows are read.
 
+    The `named` columns are found in any letter case.
     A large stream goes to a temporary file, because the index of a ZIP file is at its end."""
     with refusing_damage(), ExitStack() as resources:
         file: IO[bytes]
@@ -158,7 +161,7 @@ def open_table(body: bytes | Iterable[bytes], options: Options, rules: Rules = R
             for chunk in body:
                 file.write(chunk)
             file.seek(0)
-        yield Table(Workbook(file, resources, rules), options)
+        yield Table(Workbook(file, resources, rules), options, named)
 
 
 class Table:
@@ -166,11 +169,12 @@ class Table:
 
     Rejected rows that come back have a sheet and a header of their own, and two more columns."""
 
-    def __init__(self, book: Workbook, options: Options) -> None:
+    def __init__(self, book: Workbook, options: Options, named: Collection[str] = ()) -> None:
         self.is_returned = [sheet.name for sheet in book.sheets] == [REJECTED_SHEET]
         if self.is_returned:
             options = replace(options, sheet="", range="", header=True, foot=0)
         self._book, self._options = book, options
+        self._named = named
         self._sheet = book.find_sheet(options.sheet)
         self.size = book.size_of(self._sheet)
         self.names: Names = {}
@@ -232,6 +236,7 @@ class Table:
         elif not self._options.columns:
             check_is_no_title(names, line, first[1:], self._options.range)
             check_is_no_row(first[0], self._above, len(first) > 1)
+        self.names = dict(zip(self.names, spell_columns(list(self.names.values()), self._named), strict=True))
         check_names(self.names, line, self._options)
 
     def _make_row(self, line: int, cells: Cells) -> Row:

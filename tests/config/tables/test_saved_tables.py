@@ -137,8 +137,8 @@ def test_a_column_that_an_expression_reads_must_be_in_the_lookup(tmp_path: Path,
 
 
 def test_a_column_that_an_expression_reads_must_be_a_result_of_the_decision(tmp_path: Path) -> None:
-    (found,) = problems(tmp_path, "total,Rate\n,2\n", steps=f"{DECIDE}, {setting('body.terms.rate')}")
-    assert 'decision table terms has no column "rate"; did you mean "Rate"?' in found
+    (found,) = problems(tmp_path, "total,rates\n,2\n", steps=f"{DECIDE}, {setting('body.terms.rate')}")
+    assert 'decision table terms has no column "rate"; did you mean "rates"?' in found
 
 
 @pytest.mark.parametrize(

@@ -122,4 +122,4 @@ def test_a_cell_that_is_not_of_its_type_is_bad_with_its_line(row: str, output: s
 
 def test_types_of_a_column_that_is_not_there_are_refused() -> None:
     with pytest.raises(DecodeError, match='lacks "total", which types names'):
-        csv_codec(types={"total": "int"}).decode(b"id,Total\n1,2\n")
+        csv_codec(types={"total": "int"}).decode(b"id,Sum\n1,2\n")

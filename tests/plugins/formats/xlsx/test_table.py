@@ -62,7 +62,7 @@ def test_a_header_of_two_lines_is_read_from_its_second_line() -> None:
         (TABLE, {"range": "B2"}, "line 1 looks like the header"),
         (TABLE[1:2], {}, "is the header missing"),
         ([["id", "id"], [1, 2]], {}, 'names "id" twice'),
-        (TABLE, {"columns": ["id", "Qty"]}, 'lacks "Qty" and has "qty" besides'),
+        (TABLE, {"columns": ["id", "count"]}, 'lacks "count" and has "qty" besides'),
         (TABLE, {"types": {"total": "int"}}, 'lacks "total", which types names'),
         ([["id", "#REF!"], [1, 2]], {}, "cell B1 has the error #REF!"),
         ([], {}, "is empty"),

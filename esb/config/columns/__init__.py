@@ -1,0 +1,5 @@
+"""Finds the columns that a configuration names, so that a reader can give a header these spellings.
+
+Begin with `with_named_columns` in `routes`, which follows the rows through the steps. `origins` follows them through
+one expression.
+"""

@@ -1,0 +1,154 @@
+"""Follows the rows of files and tables through expressions, and collects the columns that these name."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
+from functools import reduce
+from typing import Any, Final
+
+from msgspec import Struct
+
+from esb.config.maps.text_template import template_tokens
+from esb.config.model import Place
+from esb.errors import OptionError
+from esb.expressions import ExpressionProblems
+from esb.expressions.macros import LOOP_FORMS
+from esb.expressions.parser import parse
+from esb.expressions.syntax_tree import (
+    Call,
+    Constant,
+    Index,
+    ListLiteral,
+    Macro,
+    MapLiteral,
+    Name,
+    Select,
+    Selector,
+    children,
+)
+from esb.message.shapes.shape import Shape
+
+_CONVERTING: Final = {*LOOP_FORMS, "bind"} - {"filter"}
+"""The loops whose result is made by their last expression. The others choose or order items."""
+
+
+class Origin(Struct, frozen=True):
+    """The origin of a value, or of the items of a list. It may be a row of `tables`, which are the places of reads,
+    lookups and decisions. `fields` are no columns: the configuration has put them there. The variables of an
+    expression are the fields of one origin, its scope."""
+
+    tables: frozenset[Place] = frozenset()
+    fields: Mapping[str, Origin] = {}
+
+    def with_field(self, keys: Sequence[str], value: Origin) -> Origin:
+        """The origin with a value at this path."""
+        if not keys:
+            return value
+        inner = self.fields.get(keys[0], NO_ROW).with_field(keys[1:], value)
+        return Origin(self.tables, {**self.fields, keys[0]: inner})
+
+    def with_item(self, item: Origin) -> Origin:
+        """The scope within an `each`."""
+        outer = self.fields.get("item") or self.fields.get("body", NO_ROW)
+        return Origin(fields={**self.fields, "item": item, "group": item, "outer": outer})
+
+    @property
+    def has_rows(self) -> bool:
+        return bool(self.tables) or any(field.has_rows for field in self.fields.values())
+
+
+NO_ROW: Final = Origin()
+
+
+def row_of(table: Place) -> Origin:
+    return Origin(frozenset([table]))
+
+
+def any_of(*origins: Origin) -> Origin:
+    """The origin of a value that has one of these origins."""
+    names = {name for origin in origins for name in origin.fields}
+    fields = {name: any_of(*(origin.fields[name] for origin in origins if name in origin.fields)) for name in names}
+    return Origin(frozenset(table for origin in origins for table in origin.tables), fields)
+
+
+def _item_variable(node: Any) -> str:
+    """The variable for the items of a loop; "" for another node. The parser leaves some loops as calls."""
+    match node:
+        case Macro(variables=(*_, variable)):
+            return str(variable)
+        case Call(name=name, arguments=(_, Name(name=variable), *_)) if name in LOOP_FORMS:
+            return variable
+        case Call(name=name, arguments=(*_, Name(name=variable), _)) if name.endswith("By"):
+            return variable
+    return ""
+
+
+class ColumnCollector:
+    """Collects the `named` columns of each table. An invalid text names none: the linter reports it."""
+
+    def __init__(self) -> None:
+        self.named: dict[Place, set[str]] = defaultdict(set)
+
+    def add_field(self, owner: Origin, name: str) -> Origin:
+        """Returns the origin of the field."""
+        for table in () if name in owner.fields else owner.tables:
+            self.named[table].add(name)
+        return owner.fields.get(name, NO_ROW)
+
+    def add_path(self, owner: Origin, keys: Iterable[str]) -> Origin:
+        return reduce(self.add_field, keys, owner)
+
+    def add_columns(self, body: Origin, names: Iterable[str]) -> None:
+        """Adds names for a body that is one row, a list of rows, or `{"rows": [...]}`."""
+        for name in names:
+            self.add_field(body.fields.get("rows", body), name)
+
+    def add_shape(self, owner: Origin, shape: Shape) -> None:
+        for name, field in shape.fields().items():
+            if (inner := self.add_field(owner, name)).has_rows:
+                self.add_shape(inner, field.shape)
+
+    def add_template(self, text: str | None, scope: Origin) -> None:
+        scopes = [scope]
+        with suppress(OptionError):
+            for token in template_tokens(text or ""):
+                if token.kind in ("value", "each", "if"):
+                    value = self.add_expression(token.text, scopes[-1])
+                    scopes += {"each": [scopes[-1].with_item(value)], "if": scopes[-1:]}.get(token.kind, [])
+                elif token.kind == "end":
+                    scopes = scopes[:-1] or scopes
+
+    def add_expression(self, text: str | None, scope: Origin) -> Origin:
+        """Returns the origin of its result."""
+        with suppress(ExpressionProblems):
+            if text and (scope.has_rows or "lookup" in text):
+                return self._add_node(parse(text), scope)
+        return NO_ROW
+
+    def _add_node(self, node: Any, scope: Origin) -> Origin:
+        if variable := _item_variable(node):
+            first, *others = children(node)
+            items = self._add_node(first, scope)
+            results = [self._add_node(part, scope.with_field([variable], items)) for part in others]
+            return any_of(*results[-1:]) if node.name in _CONVERTING else items
+        parts = [self._add_node(part, scope) for part in children(node)]
+        match node:
+            case Name(name=name):
+                return scope.fields.get(name, NO_ROW)
+            case Select(field=name) | Index(index=Constant(value=str(name))):
+                return self.add_field(parts[0], name)
+            case Index(index=Selector(choice=choice)) if choice is not None:
+                self.add_path(parts[0], choice.field)
+                return parts[0]
+            case Call(name="in", arguments=(Constant(value=str(name)), _)):
+                return self.add_field(parts[1], name)
+            case Call(name="lookup", arguments=(Constant(value=str(name)), *_)):
+                return row_of(("lookup", name))
+            case Call(name="without", arguments=(*_, ListLiteral(items=names))):
+                self.add_columns(parts[0], [str(item.value) for item in names if isinstance(item, Constant)])
+            case MapLiteral(entries=entries):
+                keys = [str(getattr(key, "value", "")) for key, _ in entries]
+                return Origin(fields=dict(zip(keys, parts[1::2], strict=True)))
+        return any_of(*parts)

@@ -1,0 +1,254 @@
+"""Follows the rows of files and tables through each route, to find the columns that the configuration names."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from contextlib import suppress
+from functools import cache
+from pathlib import Path
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from esb.config.columns.origins import NO_ROW, ColumnCollector, Origin, any_of, row_of
+from esb.config.contracts.folder import ContractFolder
+from esb.config.map_fields import Computed, Each, Fixed
+from esb.config.model import ComponentSpec, Config, Place, RecipientSpec, RouteSpec, StepSpec
+from esb.config.sections.option_values import leaves
+from esb.config.sections.unavailable import each_of_step, steps_before_delivery
+from esb.config.tables.decision import Decision
+from esb.config.tables.lookup import Lookup
+from esb.errors import OptionError
+from esb.message.column_names import spell_columns
+from esb.message.tree_path import TreePath
+from esb.plugin.option_types import Expression, RequestMap, Template
+from esb.plugin.remote_steps import requested_route
+
+_COLUMN_OPTIONS: Final = ("columns", "types", "sum")
+"""The options of a format with rows that name columns."""
+_BODY: Final = ("body",)
+
+
+def with_named_columns(config: Config, folder: Path) -> Config:
+    """The configuration with its `named_columns`, and with the columns of its tables as it spells them. `folder` has
+    its contracts and templates."""
+    steps = (step for route in config.routes.values() for step in steps_before_delivery(route, config.targets))
+    if not (config.lookups or config.decisions or any(map(_reads_rows, steps))):
+        return config
+    flow = _Flow(config, folder)
+    for name in config.routes:
+        flow.enter_route(name, NO_ROW)
+    named = flow.columns.named
+    return replace(
+        config,
+        named_columns={place: frozenset(names) for place, names in named.items()},
+        lookups={name: _spell_lookup(table, named["lookup", name]) for name, table in config.lookups.items()},
+        decisions={name: _spell_decision(table, named["decision", name]) for name, table in config.decisions.items()},
+    )
+
+
+def _spell_lookup(table: Lookup, named: Collection[str]) -> Lookup:
+    columns = tuple(spell_columns(table.columns, {*named, *table.key}))
+    if columns == table.columns:
+        return table
+    return replace(table, columns=columns, rows={key: _renamed(row, columns) for key, row in table.rows.items()})
+
+
+def _spell_decision(table: Decision, named: Collection[str]) -> Decision:
+    columns = spell_columns(list(table.rules[0].gives), named) if table.rules else []
+    return replace(table, rules=tuple(replace(rule, gives=_renamed(rule.gives, columns)) for rule in table.rules))
+
+
+def _renamed(row: Mapping[str, Any], columns: Sequence[str]) -> dict[str, Any]:
+    return dict(zip(columns, row.values(), strict=True))
+
+
+def _has_columns(step: StepSpec) -> bool:
+    return not step.codec_traits.isdisjoint(("delimited", "packed"))
+
+
+def _reads_rows(step: StepSpec) -> bool:
+    return _has_columns(step) and step.effect.body == "read"
+
+
+def _keys_of(path: str) -> tuple[str, ...]:
+    """The root and the names of a path. A header, or an invalid path, is a variable of its own."""
+    with suppress(ValueError):
+        parsed = TreePath.parse(path, ("body", "local"), choices=True)
+        return parsed.root, *parsed.keys
+    return (path,)
+
+
+class _Flow:
+    """Walks the routes. `owner` is the route or target of steps, such as `route.orders`."""
+
+    def __init__(self, config: Config, folder: Path) -> None:
+        self.columns = ColumnCollector()
+        self._config = config
+        self._folder = folder
+        self._shape = cache(ContractFolder(folder / "contracts", compiled=config.compiled_schemas).shape)
+        self._entered: dict[Place, list[Origin]] = {}
+        self._within: list[Place] = []
+
+    def _is_new(self, place: Place, scope: Origin) -> bool:
+        """Notes a visit of a route or a target. It is not new in a circle, or with rows that were there before."""
+        seen = self._entered.setdefault(place, [])
+        if place in self._within or scope in seen:
+            return False
+        seen.append(scope)
+        return True
+
+    def enter_route(self, name: str | None, body: Origin) -> None:
+        route = self._config.routes.get(name or "")
+        if route is None or not self._is_new(route.place, body):
+            return
+        self._within.append(route.place)
+        owner = f"route.{name}"
+        leading = next((at for at, step in enumerate(route.do) if not step.effect.is_leading), len(route.do))
+        scope = self._follow(route.do[:leading], NO_ROW.with_field(_BODY, body), owner)
+        self._add_keys(route, scope)
+        scope = self._follow(route.do[leading:], scope, owner)
+        self._send(route.to, scope, owner)
+        for case in route.cases:
+            self.columns.add_expression(case.when, scope)
+            self._send(case.to, self._follow(case.do, scope, owner), owner)
+        self._within.pop()
+
+    def _add_keys(self, route: RouteSpec, scope: Origin) -> None:
+        for text in (route.once, route.order_by, *route.keys.values(), *(source.once for source in route.sources)):
+            self.columns.add_template(text, scope)
+
+    def _send(self, recipients: Sequence[RecipientSpec], scope: Origin, owner: str) -> None:
+        for to in recipients:
+            self.columns.add_template(to.choice.selector if to.choice else None, scope)
+            sent = self._follow(to.do, scope, owner)
+            self._deliver(to.name, sent)
+            if (topic := self._config.topics.get(to.topic or "")) is not None:
+                self.columns.add_template(topic.partition_by, sent)
+                self._add_contract(topic.contract, sent)
+
+    def _deliver(self, name: str, scope: Origin, request: Origin | None = None) -> None:
+        """Follows a message to a target or to `route:NAME`. `request` is sent in place of its body."""
+        self.enter_route(requested_route(name), request or scope.fields["body"])
+        target = self._config.targets.get(name)
+        if target is None or not self._is_new(target.place, scope.with_field(["with"], request or NO_ROW)):
+            return
+        self._within.append(target.place)
+        scope = self._follow(target.do, scope, f"target.{name}")
+        self.columns.add_template(target.order_by, scope)
+        self._add_options([target.options, target.ask_first], scope)
+        self._add_body_fields(target, request or scope.fields["body"])
+        for other in target.linked_targets:
+            self._deliver(other, scope, request)
+        self._within.pop()
+
+    def _follow(self, steps: Sequence[StepSpec], scope: Origin, owner: str) -> Origin:
+        """The scope after these steps."""
+        for step in steps:
+            self.columns.add_expression(step.condition, scope)
+            after = self._after_step(step, scope, owner)
+            scope = after if step.condition is None else any_of(scope, after)
+        return scope
+
+    def _after_step(self, step: StepSpec, scope: Origin, owner: str) -> Origin:
+        effect = step.effect
+        if _reads_rows(step):
+            row = row_of(step.place_in(owner))
+            scope = scope.with_field(_BODY, row.with_field(["rows"], row))
+        values = self._add_step(step, scope)
+        if step.inner:
+            return any_of(*(self._follow(inner, scope, owner) for inner in step.inner))
+        if effect.body == "parts":
+            part = self.columns.add_path(scope, _keys_of(f"body.{step.main_value.removeprefix('body.')}"))
+            scope = scope.with_field(_BODY, part).with_field(["parent"], Origin(fields=values))
+            self._add_options(step.options, scope)
+        result = self._result_of(step, scope)
+        for path in effect.sets:
+            scope = scope.with_field(_keys_of(path), values.get(path, result))
+        # Code that declares no effect may rely on the header as it came, and the fields of its result are its own.
+        is_code = effect.body == "unknown" and not effect.sets and not step.callees
+        return scope.with_field(_BODY, result) if effect.body == "mapped" or is_code else scope
+
+    def _add_step(self, step: StepSpec, scope: Origin) -> dict[str, Origin]:
+        """Adds the names in a step. Returns the result of `_add_options`."""
+        effect, body = step.effect, scope.fields["body"]
+        values = self._add_options(step.options, scope)
+        self._add_body_fields(step, body)
+        self._add_contract(effect.contract or effect.shape, scope)
+        self.columns.add_template(self._text_template(step), scope)
+        for path in effect.edits:
+            if path in values or path not in effect.sets:  # `into` makes a new field
+                self.columns.add_expression(path, scope)
+        for key in _COLUMN_OPTIONS if _has_columns(step) else ():
+            self.columns.add_columns(body, step.option("codec_options", {}).get(key, ()))
+        for name in (*step.callees, *step.target_names):
+            self._deliver(name, scope, values.get("with"))
+        return values
+
+    def _result_of(self, step: StepSpec, scope: Origin) -> Origin:
+        """The origin of the value that a step takes from its map or its table."""
+        effect = step.effect
+        if (decision := self._config.decisions.get(effect.decision or "")) is not None:
+            for text in decision.when.values():
+                self.columns.add_expression(text, scope)
+            return row_of(("decision", decision.name))
+        if effect.lookup in self._config.lookups:
+            return row_of(("lookup", str(effect.lookup)))
+        each = each_of_step(step)
+        return self._add_map(effect.map or "", scope) if each is None else self._add_value(each, scope)
+
+    def _add_options(self, options: Any, scope: Origin) -> dict[str, Origin]:
+        """Returns the origin of each expression and request by its key. A key that is a path has an `item`."""
+        values = {}
+        for path, text in leaves(options):
+            key = str(path[-1])
+            if isinstance(text, RequestMap):
+                values[key] = self._add_map(text.name, scope)
+            elif isinstance(text, Template):
+                self.columns.add_template(text, scope)
+                values[key] = scope.fields["body"] if text == "{body}" else NO_ROW
+            elif isinstance(text, Expression):
+                item = self.columns.add_path(scope, _keys_of(key)[:-1])
+                values[key] = self.columns.add_expression(text, scope.with_field(["item"], item))
+        return values
+
+    def _add_map(self, name: str, scope: Origin) -> Origin:
+        spec, result = self._config.maps.get(name), NO_ROW
+        if spec is None or spec.place in self._within:
+            return result
+        self._within.append(spec.place)
+        for entry in spec.entries:
+            value = self._add_value(entry.value, scope)
+            if entry.role == "let":
+                scope = scope.with_field(entry.path, value)
+            else:
+                self.columns.add_path(result, entry.path)  # it replaces a copied column
+                result = any_of(result, NO_ROW.with_field(entry.path, value))
+        self._within.pop()
+        return result
+
+    def _add_value(self, value: Computed | Fixed | Each, scope: Origin) -> Origin:
+        if not isinstance(value, Each):
+            return self.columns.add_expression(value.text, scope) if isinstance(value, Computed) else NO_ROW
+        scope = scope.with_item(self._add_value(value.items, scope))
+        for key in value.by:
+            self._add_value(key, scope)
+        return self._add_map(value.map, scope)
+
+    def _add_body_fields(self, spec: ComponentSpec, body: Origin) -> None:
+        if spec.component.body_fields is not None and body.has_rows:
+            with suppress(OptionError):
+                self.columns.add_columns(body, spec.component.body_fields(spec.options))
+
+    def _add_contract(self, name: str | None, scope: Origin) -> None:
+        if name is not None and scope.fields["body"].has_rows:
+            self.columns.add_shape(scope.fields["body"], self._shape(name))
+
+    def _text_template(self, step: StepSpec) -> str:
+        """The template in the option `text`, or in a `file` of a folder `maps`. Its step reports a wrong file."""
+        file = Path(str(getattr(step.options, "file", "")))
+        if "maps" in file.parts and ".." not in file.parts and not file.is_absolute():
+            with suppress(OSError, ValueError):
+                within = (step.folder or self._config.folder).relative_to(self._config.folder)
+                return (self._folder / within / file).read_text("utf-8-sig")
+        return str(getattr(step.options, "text", ""))
