@@ -161,6 +161,8 @@ class ExpressionError(MessageError):
     code = "M250"
     items: tuple[tuple[str, int, object], ...] = ()
     """In a map, for each `each` from the outermost: its expression, the number of the item from 1, and the item."""
+    case: int | None = None
+    """In the cases of a route: the index of the case."""
     for_all_items = ""
     """Where a list was read as one item: a text in place of `text` that takes all items."""
     quotes: Sequence[tuple[str, str, str]] = ()

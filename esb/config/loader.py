@@ -364,7 +364,7 @@ class ConfigBuilder:
     def _read_defaults(self) -> Defaults:
         value = dict(self._section("defaults"))
         outcomes: dict[str, OutcomeSpec] = {}
-        for key, allowed in (("unmatched", OUTCOME_WORDS), ("bad", forms.BAD_OUTCOMES)):
+        for key, allowed in (("unmatched", OUTCOME_WORDS), ("missing", OUTCOME_WORDS), ("bad", forms.BAD_OUTCOMES)):
             if key in value:
                 given = value.pop(key)
                 parse = partial(forms.parse_outcome, given, allowed)

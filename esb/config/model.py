@@ -299,6 +299,7 @@ class RouteSpec(Struct, frozen=True, kw_only=True):
     retry: str | None = None
     bad: OutcomeSpec = OutcomeSpec("quarantine")
     unmatched: OutcomeSpec = OutcomeSpec("park")
+    missing: OutcomeSpec | None = None
     off: str | None = None
     paused: str | None = None
 
@@ -597,6 +598,7 @@ class Defaults(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     owner: str = ""
     retry: str = "patient"
     unmatched: OutcomeSpec = OutcomeSpec("park")
+    missing: OutcomeSpec | None = None
     bad: OutcomeSpec = OutcomeSpec("quarantine")
     retain: Retention = Retention()
     retain_by_class: RetentionByClass = RetentionByClass()
@@ -693,6 +695,7 @@ class PolicySpec(Struct, frozen=True, forbid_unknown_fields=True):
     about: str = ""
     bad: OutcomeSpec | None = None
     unmatched: OutcomeSpec | None = None
+    missing: OutcomeSpec | None = None
     retry: str | None = None
     expires: Duration | None = None
     when_stuck: Literal["block", "skip", "park-key"] | None = None

@@ -45,6 +45,7 @@ _COMPARED: Final = frozenset(
         "expires",
         "bad",
         "unmatched",
+        "missing",
         "from_route",
         "accepts",
     )
@@ -108,7 +109,7 @@ class TouchedParts:
             if parts or is_global or old is None or keys & _COMPARED or self._uses_changed(new.once):
                 yield Part(label, new=("route", name))
             yield from parts
-            for key in sorted(keys & {"bad", "unmatched"}):
+            for key in sorted(keys & {"bad", "unmatched", *(["missing"] if new.cases else [])}):
                 yield Part(f"{label}, {key}", new=("route", name, key), within=label)
             settings = (keys - _COMPARED) | self._using_changed(new, ("sources", "keys", "order_by"))
             yield from _setting(label, (_KEYS.get(key, key) for key in settings))
@@ -185,6 +186,8 @@ def marks_of(result: ReplanResult, steps: Iterable[Place]) -> set[Place]:
         ]
         marks |= {route, *(("target", name) for name in targets), *((*route, "to", name) for name in (*targets, *made))}
         marks |= {(*route, "case", name) for name in decision.cases}
+        if decision.missing:
+            marks.add((*route, "missing"))
         if decision.errors or plan.refusal:
             marks.add((*route, "bad"))
         elif decision.step == "cases" and not decision.cases:

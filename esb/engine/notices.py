@@ -40,10 +40,22 @@ class Notices:
     def add(self, guess: Guess) -> None:
         """Takes a guess while it is made. Any thread may call it."""
         made = add_origin(guess)
-        if made.key not in self._seen and self._counts[guess.is_information] < MAX_NOTES:
-            self._seen.add(made.key)
-            with suppress(RuntimeError):  # the bus has stopped
+        with suppress(RuntimeError):  # the bus has stopped
+            if guess.is_over:
+                if made.key in self._seen:
+                    self._seen.discard(made.key)
+                    self._loop.call_soon_threadsafe(self._end, made)
+            elif made.key not in self._seen and self._counts[guess.is_information] < MAX_NOTES:
+                self._seen.add(made.key)
                 self._loop.call_soon_threadsafe(self._keep, made)
+
+    def _end(self, over: MadeGuess) -> None:
+        """Turns the problem of a field that is back into information, which still names the first message."""
+        for made in [made for made in self._notices if made.key == over.key]:
+            ended = replace(made, guess=replace(made.guess, is_information=True))
+            found = self._notices.pop(made)
+            self._notices = {it: lines for it, lines in self._notices.items() if it.key != ended.key} | {ended: found}
+        self._counts = Counter(made.guess.is_information for made in self._notices)
 
     def _keep(self, made: MadeGuess) -> None:
         config = self._running.config
@@ -116,7 +128,7 @@ def _uses_all_rows(config: Config, name: str) -> bool:
 def _is_same_notice(made: MadeGuess, found: GuessLines, other: MadeGuess, known: GuessLines) -> bool:
     """Several routes can share a line, as that of a map."""
     is_same_line = found.problems[0].place == known.problems[0].place
-    is_same_kind = made.guess.is_information == other.guess.is_information
+    is_same_kind = made.guess.is_information == other.guess.is_information and made.guess.lacks == other.guess.lacks
     return made.key == other.key or (is_same_line and is_same_kind and "" != made.guess.meaning == other.guess.meaning)
 
 
@@ -134,6 +146,8 @@ def _has_section(made: MadeGuess, before: Config, after: Config) -> bool:
 def notice_title(made: MadeGuess) -> str:
     """One sentence that names the message and its route."""
     message = f"Message {made.uid} of route {made.route}" if made.uid else "A message"
+    if made.guess.lacks:
+        return f"{message} was the first without a field"
     return f"{message} would get another result with esb = 2" if made.guess.difference else f"{message} needed a guess"
 
 

@@ -55,6 +55,10 @@ class BodyUse:
             and not any(_matches(path, leaf) for path in named)
         ]
 
+    def is_named(self, path: Keys) -> bool:
+        """Whether an expression names the field."""
+        return path in self._named
+
     def is_guarded(self, path: Keys) -> bool:
         """Whether an expression says that the field may be missing."""
         return path in self._guarded
@@ -79,7 +83,7 @@ class BodyUse:
     def _absence(self, path: Keys, tree: Any, *, is_list: bool, rules: TreeRules) -> Absence | None:
         """None too where the owner is empty, since that shows nothing about its names."""
         beside: dict[Any, Any] = {}
-        for owner in _values_at(tree, path[:-1]):
+        for owner in values_at(tree, path[:-1]):
             beside.update(owner if isinstance(owner, Mapping) else {})
         names = [name for name in islice(beside, _MAX_COMPARED_NAMES) if isinstance(name, str)]
         unread = [name for name in names if (*path[:-1], name) not in self._named]
@@ -114,20 +118,20 @@ def is_present(read: Read, tree: Any) -> bool:
 
 
 def _has(tree: Any, path: Keys) -> bool:
-    return not path or any(True for _ in _values_at(tree, path, is_flat=False))
+    return not path or any(True for _ in values_at(tree, path, is_flat=False))
 
 
-def _values_at(tree: Any, path: Keys, *, is_flat: bool = True) -> Iterator[Any]:
+def values_at(tree: Any, path: Keys, *, is_flat: bool = True) -> Iterator[Any]:
     """The values at a path. With `is_flat` a list at its end gives its items."""
     if isinstance(tree, list) and (path or is_flat):
         for item in tree:
-            yield from _values_at(item, path, is_flat=is_flat)
+            yield from values_at(item, path, is_flat=is_flat)
     elif not path:
         yield tree
     elif isinstance(tree, Mapping):
         for key in tree if path[0] == ANY_KEY else path[:1]:
             if key in tree:
-                yield from _values_at(tree[key], path[1:], is_flat=is_flat)
+                yield from values_at(tree[key], path[1:], is_flat=is_flat)
 
 
 def _matches(pattern: Keys, path: Sequence[str]) -> bool:

@@ -121,7 +121,7 @@ def compile_call(compiler: Compiler, node: Call, function: Function | None) -> s
         compiler.add_line(f"{result} = call_converted({compiler.scope}, e, {given})", node)
     if function.counts_size:
         compiler.add_line(f"{compiler.meter()}.charge_size({result})", node)
-    if _tests_text(function) and id(node) in compiler.deciding:
+    if _tests_text(function) and id(node) in compiler.deciding and not compiler.is_strict:
         with compiler.indented(f"if not {result} and has_no_text({arguments[0]}):"):
             compiler.add_line("raise NoValue(0)", node)
     return result
@@ -179,12 +179,13 @@ def _argument(compiler: Compiler, node: Call, function: Function, index: int) ->
     argument = node.arguments[index]
     if index or isinstance(argument, Constant):
         return _read_argument(compiler, node, function, index)
-    is_test = _tests_text(function) and id(node) not in compiler.deciding
+    is_test = _tests_text(function) and (compiler.is_strict or id(node) not in compiler.deciding)
     if not is_test and function.call not in (size, length):
         return _read_argument(compiler, node, function, index)
     is_noted = is_test and compiler.is_condition and argument.rules is not None
     notes = rule_of(node) if is_noted else None
-    return or_none(compiler, argument, lambda: _read_argument(compiler, node, function, index), notes=notes)
+    test = node if is_test or not compiler.is_strict else None  # the size of a missing list is 0
+    return or_none(compiler, argument, lambda: _read_argument(compiler, node, function, index), notes=notes, test=test)
 
 
 def _read_argument(compiler: Compiler, node: Call, function: Function, index: int) -> str:

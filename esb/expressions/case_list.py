@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from datetime import UTC
 from functools import cache, partial
 from typing import Any, Final
@@ -11,12 +11,14 @@ from msgspec import Struct
 
 from esb.errors import ExpressionError, MissingField
 from esb.expressions.evaluation_trace import LeafResult, leaves_of
+from esb.expressions.missing_fields import check_missing, refuse_misspelt
+from esb.expressions.no_value import require_compared
 from esb.expressions.operator_types import is_text_cast
 from esb.expressions.program import Program
 from esb.expressions.spellings import with_mark_of_scope, zone_of_scope
 from esb.expressions.syntax_tree import Call, Constant, ListLiteral, Logic, is_new, is_same_expression, path_of
 from esb.expressions.tree_access import refuse_repeated
-from esb.expressions.value_codegen import rule_of
+from esb.expressions.value_codegen import needs_value, rule_of
 from esb.expressions.value_comparisons import truth_of
 from esb.message.element_text import operand_text
 from esb.message.readings import is_number
@@ -33,12 +35,14 @@ class Choice(Struct, frozen=True, eq=False):
     """The result of a case list: the true cases, and the cases that were false because a field was missing.
 
     `leaves` has a bit for each leaf that was true, for `Cases.decided`. A `usual` choice is the same object each time.
+    `lacks` is the field without a value at which a strict list has stopped.
     """
 
     cases: tuple[int, ...]
     missing: tuple[tuple[int, MissingField], ...] = ()
     leaves: int = 0
     usual: bool = False
+    lacks: str = ""
 
     @property
     def index(self) -> int | None:
@@ -58,6 +62,7 @@ class LiteralLookup:
         self._literals = list(cases_by_literal)
         self._index = cache(partial(ValueIndex, self._literals))
         subject = program.tree
+        self.needed_field = rule_of(subject).place if needs_value(subject) else ""
         if subject.rules is not None and not is_text_cast(subject):
             self._find = rule_of(subject).choose("equality", self._by_letters, self._by_value)
         if is_new(subject):
@@ -98,12 +103,15 @@ class SingleCase(Struct, frozen=True):
 
 
 class Cases:
-    """A compiled case list. Pure. A thousand comparisons with literals cost as much as ten."""
+    """A compiled case list. Pure. A thousand comparisons with literals cost as much as ten. A list that
+    `is_strict` chooses nothing once a case has compared a field without a value."""
 
-    def __init__(self, programs: Sequence[Program | None]) -> None:
+    def __init__(self, programs: Sequence[Program | None], *, is_strict: bool = False) -> None:
         self.programs = tuple(programs)
+        self.is_strict = is_strict
+        self._may_be_empty = frozenset(_compared_with_empty(self.programs) if is_strict else ())
         self._first_bits = _first_leaf_bits(self.programs)
-        self._plan = tuple(_plan_steps(self.programs, self._first_bits))
+        self._plan = tuple(_plan_steps(self.programs, self._first_bits, is_strict=is_strict))
         self._choices: dict[tuple[tuple[int, ...], int], Choice] = {}
 
     def prepare(self) -> None:
@@ -133,6 +141,8 @@ class Cases:
                     if type(value) is list:
                         refuse_repeated(scope, value, path_of(step.program.tree) or "VALUE", step.cases_by_literal)
                     cases = step.matching_cases(scope, value)
+                    if not cases and self.is_strict and step.needed_field:
+                        require_compared(value, step.needed_field)
                 else:
                     value = True if step.program is None else step.program.evaluate(scope)
                     if step.first_bit is not None:
@@ -141,9 +151,11 @@ class Cases:
                     cases = step.cases if value is True or (value is not False and step.is_true(value)) else ()
             except MissingField as error:
                 missing += [(index, error) for index in step.cases]
+                if self._stops_at(step, error, scope):
+                    return Choice((), tuple(missing), leaves, lacks=error.place or "a field")
                 continue
             except ExpressionError as error:
-                error.case = step.cases[0]  # type: ignore[attr-defined]  # routing reads it: it knows the case's name
+                error.case = step.cases[0]
                 raise
             if cases:
                 true += cases
@@ -152,6 +164,17 @@ class Cases:
         if missing:
             return Choice(true, tuple(missing), leaves)
         return self._choices.get((true, leaves)) or self._new_choice(true, leaves)
+
+    def _stops_at(self, step: LiteralLookup | SingleCase, missing: MissingField, scope: Mapping[str, Any]) -> bool:
+        """Whether a missing field ends the search. A key that a lookup lacks is no field. Raises as `choose` does."""
+        try:
+            refuse_misspelt(missing)
+        except ExpressionError as error:
+            error.case = step.cases[0]
+            raise
+        if not self.is_strict and step.program is not None:
+            check_missing(missing, scope, step.program.tree)
+        return self.is_strict and missing.code == MissingField.code and missing.place not in self._may_be_empty
 
     def _new_choice(self, cases: tuple[int, ...], leaves: int) -> Choice:
         """The first `_MAX_CACHED_CHOICES` results are cached."""
@@ -168,6 +191,13 @@ class Cases:
         return (LeafResult(program.text, held),) if bit is None else program.deciding_leaves(leaves >> bit)
 
 
+def _compared_with_empty(programs: Sequence[Program | None]) -> Iterator[str]:
+    """The fields that have a case of their own for no value, such as the row of a table with an empty key."""
+    for program in filter(None, programs):
+        if is_new(program.tree) and (found := _literal_comparison(program.tree)) and "" in found[1]:
+            yield from (program.text[found[0].start : found[0].end], *program.fields)
+
+
 def _first_leaf_bits(programs: Sequence[Program | None]) -> tuple[int | None, ...]:
     """The number of the first leaf bit of each case. None for a case with one leaf, whose result is the
     leaf's result."""
@@ -182,7 +212,9 @@ def _first_leaf_bits(programs: Sequence[Program | None]) -> tuple[int | None, ..
     return tuple(first_bits)
 
 
-def _plan_steps(programs: Sequence[Program | None], bits: Sequence[int | None]) -> list[SingleCase | LiteralLookup]:
+def _plan_steps(
+    programs: Sequence[Program | None], bits: Sequence[int | None], *, is_strict: bool
+) -> list[SingleCase | LiteralLookup]:
     """Groups the cases into single cases and literal lookups, in order."""
     compared = [None if program is None else literal_comparison(program.tree) for program in programs]
     plan: list[SingleCase | LiteralLookup] = []
@@ -199,7 +231,8 @@ def _plan_steps(programs: Sequence[Program | None], bits: Sequence[int | None]) 
             end += 1
         if end - start < _MIN_LOOKUP_CASES:
             program, bit = programs[start], bits[start]
-            plan.append(SingleCase((start,), None if program is None else program.as_condition(bit), bit))
+            condition = None if program is None else program.as_condition(bit, is_strict=is_strict)
+            plan.append(SingleCase((start,), condition, bit))
             start += 1
             continue
         plan.append(_literal_lookup(programs, compared[start:end], start))

@@ -34,6 +34,7 @@ from esb.expressions.argument_conversion import call_converted
 from esb.expressions.evaluation_trace import leaves_of
 from esb.expressions.functions import Function
 from esb.expressions.macro_codegen import compile_macro
+from esb.expressions.missing_fields import choose_error
 from esb.expressions.no_value import NoValue, has_no_text, none_if_absent
 from esb.expressions.number_texts import compile_as_text
 from esb.expressions.operator_types import is_cel_arithmetic, meaning_of_plus
@@ -65,6 +66,7 @@ _MAX_BLOCKS: Final = 10
 """Nested blocks in one function. Python allows 20. A deeper part becomes its own function."""
 _OF_FORMAT_2: Final = (
     call_converted,
+    choose_error,
     has_no_text,
     has_no_value,
     negate_value,
@@ -117,6 +119,7 @@ class ExpressionCompiler:
         self.missing_depth: int | None = None
         """The loop depth of the `default()` or `optional()` whose operand is being generated."""
         self.is_condition = False
+        self.is_strict = False
         self.deciding: frozenset[int] = frozenset()
         self.exact_optionals: set[int] = set()
         self.compared_sizes: dict[int, int] = {}
@@ -500,8 +503,11 @@ class ExpressionCompiler:
             self.add_line(f"{result} = {self.condition(part)}")
         if fails:
             with self.indented("except Exception as e:"):
-                with self.indented(f"if {error} is None:"):
-                    self.add_line(f"{error} = e")
+                if self.is_condition:
+                    test = self.constant(None if self.is_strict else part)
+                    self.add_line(f"{error} = choose_error({error}, map_error(e, s), s, {test})")
+                else:
+                    self.add_line(f"if {error} is None: {error} = e")
                 self.add_line(f"{result} = {neutral}")
         return bool(fails)
 

@@ -218,9 +218,9 @@ class Environment:
         except ExpressionProblems:
             return Program(text, tree, self.functions, self.budget, start, mask=self._mask)
 
-    def compile_cases(self, texts: Sequence[str | None]) -> Cases:
+    def compile_cases(self, texts: Sequence[str | None], *, is_strict: bool = False) -> Cases:
         """Compiles a case list; None is `otherwise`. Raises ExpressionProblems for the first case with findings."""
-        cases = Cases([None if text is None else self.compile(text) for text in texts])
+        cases = Cases([None if text is None else self.compile(text) for text in texts], is_strict=is_strict)
         self.add_group(cases)
         return cases
 

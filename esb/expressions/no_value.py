@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from esb.errors import ExpressionError, MissingField
+from esb.expressions.missing_fields import check_missing
 from esb.expressions.tree_access import get_item, unwrap_optional
 from esb.expressions.values import NONE, Optional
 from esb.message.absent_list import find_similar_name
@@ -29,10 +30,18 @@ def is_absent(error: ExpressionError) -> bool:
     return not find_similar_name(str(getattr(error, "field", "")), getattr(error, "owner", None))
 
 
-def none_if_absent(error: ExpressionError) -> None:
-    """Returns None as the value of an absent field. Raises any other error."""
+def none_if_absent(error: ExpressionError, scope: Any, test: Any) -> None:
+    """Returns None as the value of an absent field. Raises any other error. `test` is the part that expects a value."""
     if not is_absent(error):
         raise error
+    if test is not None:
+        check_missing(error, scope, test)
+
+
+def require_compared(value: Any, place: str) -> None:
+    """Raises MissingField for a compared field without a value. An empty list is an answer."""
+    if type(value) is not list and has_no_text(value):
+        raise MissingField(f"{place} has no value", place=place)
 
 
 def has_no_text(value: Any) -> bool:

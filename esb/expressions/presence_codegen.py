@@ -7,6 +7,7 @@ from typing import Any, Protocol
 
 from esb.expressions import no_value, value_codegen
 from esb.expressions import repetition_codegen as repeated
+from esb.expressions.missing_fields import check_has
 from esb.expressions.syntax_tree import Constant, Index, ListLiteral, Macro, Name, Select, is_new, path_of
 from esb.expressions.value_codegen import or_none, rule_of
 from esb.expressions.value_comparisons import required_key, spelling_of_key
@@ -30,10 +31,14 @@ def compile_has(compiler: Compiler, node: Macro) -> str:
     select, field = node.operand, repr(node.operand.field)
     is_negated = node.rules is not None and compiler.is_condition and id(node) not in compiler.deciding
     notes = rule_of(node) if is_negated else None
-    owner = or_none(compiler, select.operand, lambda: compiler.owner(select), notes=notes)
+    owner = or_none(compiler, select.operand, lambda: compiler.owner(select), notes=notes, is_asked=compiler.is_strict)
     other = f"{field} in {owner}.keys()" if _is_header(select) else f"has_field({owner}, {field})"
     found = compiler.assign(f"{field} in {owner} if type({owner}) is dict else {other}", select, owner)
     repeated.refuse_several(compiler, select.operand, field, f"not {found}")
+    if node.rules is not None and not _is_header(select):
+        with compiler.indented(f"if not {found}:"):
+            check, text = compiler.constant(check_has), compiler.constant(node.rules.text)
+            compiler.add_line(f"{check}({owner}, {field}, {text})", select)
     if node.rules is not None:
         has_value = rule_of(node).choose("has", lambda _owner, _field: True, no_value.has_value_in)
         is_filled = ("" if _is_header(select) else f"type({owner}) is dict and ") + _is_filled(f"{owner}[{field}]")

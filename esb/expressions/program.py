@@ -14,6 +14,7 @@ from esb.expressions.escaping import placeholder_text, require_value
 from esb.expressions.evaluation_trace import LeafResult, Trace, deciding_leaves, trace_evaluation
 from esb.expressions.functions import Function
 from esb.expressions.invariants import ITEM_VARIABLES
+from esb.expressions.missing_fields import check_missing
 from esb.expressions.no_value import is_absent
 from esb.expressions.number_texts import check_digits, is_field
 from esb.expressions.operator_types import variable_type
@@ -171,6 +172,7 @@ class Program:
         "_for_items",
         "_functions",
         "_is_condition",
+        "_is_strict",
         "_mask",
         "_parts",
         "_run",
@@ -205,6 +207,7 @@ class Program:
         self._fields: frozenset[str] | None = None
         self._first_bit = first_bit
         self._is_condition = is_condition
+        self._is_strict = False
         self._changing: frozenset[str] = frozenset()
         self._for_items: Program | None = None
         self._run: EvaluateFunction | None = None
@@ -245,7 +248,7 @@ class Program:
         compiler = ExpressionCompiler(self._functions)
         if self._is_condition:
             compiler.treat_as_condition(self.tree)
-        compiler.changing = self._changing
+        compiler.changing, compiler.is_strict = self._changing, self._is_strict
         source = compiler.program_source(self.tree, self._first_bit)
         self._error_mapper, self._run = build_function(source, compiler, self.text, self._budget, self.tree)
         return self._run
@@ -290,12 +293,14 @@ class Program:
             self._parts[id(node)] = found
         return found
 
-    def as_condition(self, first_bit: int | None = None) -> Program:
+    def as_condition(self, first_bit: int | None = None, *, is_strict: bool = False) -> Program:
         """The same expression for a caller that must know when it is false only for lack of a value: it raises
         MissingField then. With `first_bit` it evaluates to a pair: its value, and a bit for each leaf that was true,
-        numbered from there. `deciding_leaves` reads the bits."""
+        numbered from there. `deciding_leaves` reads the bits. With `is_strict` tests such as `!=` raise too."""
         given = (self.text, self.tree, self._functions, self._budget, self.offset)
-        return Program(*given, first_bit=first_bit, is_condition=True, mask=self._mask)
+        program = Program(*given, first_bit=first_bit, is_condition=True, mask=self._mask)
+        program._is_strict = is_strict
+        return program
 
     def truth(self, scope: Mapping[str, Any]) -> Any:
         """The value of a condition. In format 2 a field may spell true or false, and is false without a value."""
@@ -306,6 +311,7 @@ class Program:
         except MissingField as error:
             if self._is_condition or not is_absent(error):
                 raise
+            check_missing(error, scope, self.tree)
             return False
 
     def for_items(self) -> Program:

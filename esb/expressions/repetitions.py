@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from esb.errors import ExpressionError
 from esb.expressions.format_rules import Rule
+from esb.expressions.missing_fields import check_missing
 from esb.expressions.values import Optional
 from esb.message.absent_list import find_similar_name, is_list_of
 from esb.message.element_text import TEXT_KEY, element_text, is_attribute, operand_text
@@ -282,6 +283,8 @@ def absent_list(scope: Any, error: ExpressionError, use: ListUse, offset: int) -
         raise error
     if len(names) == 2:
         refuse_member(rules, owner, name, use.text)
+    if not similar:
+        check_missing(error, scope)
     return []
 
 

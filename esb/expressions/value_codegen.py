@@ -12,7 +12,7 @@ from esb.expressions import repetition_codegen as repeated
 from esb.expressions import value_arithmetic as arithmetic
 from esb.expressions import value_comparisons as comparisons
 from esb.expressions.format_rules import Rule
-from esb.expressions.no_value import NoValue, has_no_text
+from esb.expressions.no_value import NoValue, has_no_text, require_compared
 from esb.expressions.operator_types import is_cel_arithmetic, is_double_literal, is_text_cast, meaning_of_plus
 from esb.expressions.syntax_tree import (
     Call,
@@ -24,6 +24,7 @@ from esb.expressions.syntax_tree import (
     Name,
     Select,
     Ternary,
+    children,
     is_new,
     path_of,
 )
@@ -50,6 +51,9 @@ class Compiler(comparison_codegen.Compiler, Protocol):
     deciding: frozenset[int]
     """The ids of the tests that raise MissingField in the place of false, when a field has no value."""
     is_condition: bool
+    is_strict: bool
+    """Each test raises MissingField for a field without a value, unless it asks for just that."""
+    missing_depth: int | None
 
 
 def rule_of(node: Any) -> Rule:
@@ -70,29 +74,56 @@ def deciding_tests(node: Any) -> frozenset[int]:
 # -- operands
 
 
-def or_none(compiler: Compiler, node: Any, read: Callable[[], str], *, notes: Rule | None = None) -> str:
+def or_none(
+    compiler: Compiler,
+    node: Any,
+    read: Callable[[], str],
+    *,
+    notes: Rule | None = None,
+    test: Any = None,
+    is_asked: bool = False,
+) -> str:
     """Returns a name for a value; in format 2 it is None for an absent field. In format 1 the error stays, and is noted
-    in `notes`."""
-    if not _passes_no_value(node) or (notes is None and not is_new(node)):
+    in `notes`, unless its presence `is_asked`. `test` is the part that expects a value, if there is one."""
+    if test is not None and compiler.is_strict and compiler.missing_depth is None and needs_value(node):
+        return _required(compiler, node, read())
+    may_be_absent = is_asked or is_new(node)
+    if not _passes_no_value(node) or (notes is None and not may_be_absent):
         return read()
     name = compiler.new_name()
     with compiler.guarded() as fails:
         compiler.add_line(f"{name} = {read()}")
     if fails:
         with compiler.indented("except Exception as e:"):
-            if is_new(node):
-                compiler.add_line(f"{name} = none_if_absent(map_error(e, s))", node)
+            if may_be_absent:
+                compiler.add_line(f"{name} = none_if_absent(map_error(e, s), s, {compiler.constant(test)})", node)
             else:
                 compiler.add_line(f"raise {compiler.constant(notes)}.note_if_absent(map_error(e, s))", node)
     return name
 
 
+def _required(compiler: Compiler, node: Any, value: str) -> str:
+    name = compiler.assign(value, None)
+    with compiler.indented(f"if not ({name}.strip() if isinstance({name}, str) else type({name}) in ALWAYS_FILLED):"):
+        compiler.add_line(f"{compiler.constant(require_compared)}({name}, {rule_of(node).place!r})", node)
+    return name
+
+
+def needs_value(node: Any) -> bool:
+    """Whether an operand is a field, or is computed from fields, that the expression does not call optional."""
+    return node.rules is not None and _passes_no_value(node) and not _has_optional(node)
+
+
+def _has_optional(node: Any) -> bool:
+    return node.type == "optional_type" or any(map(_has_optional, children(node)))
+
+
 def truth_operand(compiler: Compiler, node: Any) -> str:
     """Returns the value of a field that is used as a condition."""
-    if id(node) in compiler.deciding:
+    if id(node) in compiler.deciding and not compiler.is_strict:
         return compiler.value(node)
     is_noted = compiler.is_condition and node.rules is not None
-    return or_none(compiler, node, lambda: compiler.value(node), notes=rule_of(node) if is_noted else None)
+    return or_none(compiler, node, lambda: compiler.value(node), notes=rule_of(node) if is_noted else None, test=node)
 
 
 def _passes_no_value(node: Any) -> bool:
@@ -117,7 +148,9 @@ class Operands:
         self._compiler = compiler
         self.rule = rule_of(node)
         is_deciding = id(node) in compiler.deciding
-        self.raises = is_deciding and not holds_without_value and not any(map(_is_blank, node.arguments))
+        is_blank = any(map(_is_blank, node.arguments))
+        self.raises = is_deciding and not (holds_without_value or is_blank or compiler.is_strict)
+        self._test = None if is_blank else node
         self._is_noted = holds_without_value or (compiler.is_condition and not is_deciding)
 
     def read(self, node: Any, read: Callable[[], str] | None = None) -> str:
@@ -126,7 +159,7 @@ class Operands:
         read = read or (lambda: compiler.exact_atom(node))
         if self.raises and not _is_size(node):
             return read()
-        return or_none(compiler, node, read, notes=self.rule if self._is_noted else None)
+        return or_none(compiler, node, read, notes=self.rule if self._is_noted else None, test=self._test)
 
     def function(self, difference: str, old: Comparison, new: Comparison) -> str:
         """Returns a name for the function of the test."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
-from typing import Any, Final, Literal, TypeVar
+from typing import Any, Final, Literal, Protocol, TypeVar
 
 from msgspec import Struct
 
@@ -17,7 +17,7 @@ class Guess(Struct, frozen=True):
     configuration; "" stands for the running expression, step, target or source. No part has a value of the message.
 
     A running bus reports a guess with `is_notice`: as a problem, unless it `is_information`. A result of format 1 has
-    the name of its `difference`."""
+    the name of its `difference`. `lacks` is the missing field that a notice is about; `is_over` ends it."""
 
     meaning: str
     remedy: str
@@ -25,9 +25,19 @@ class Guess(Struct, frozen=True):
     is_notice: bool = False
     difference: str = ""
     is_information: bool | Literal["if filtered"] = False
+    lacks: str = ""
+    is_over: bool = False
 
 
 Listener = Callable[[Guess], None]
+
+
+class NameWatch(Protocol):
+    """Knows the names that a route reads (esb.engine.routing.absence_watch.AbsenceWatch)."""
+
+    def names_only(self, name: str, other: str, *, is_removed: bool) -> bool: ...
+
+    def note_missing(self, scope: Any, name: str, compared: str) -> None: ...
 
 
 class Work(Struct, frozen=True, gc=False):
@@ -38,6 +48,7 @@ class Work(Struct, frozen=True, gc=False):
     place: tuple[str | int, ...] = ()
     route: str = ""
     uid: str = ""
+    watch: NameWatch | None = None
     find_uid: Callable[[], str] = str
 
 

@@ -10,6 +10,7 @@ from msgspec import UNSET, Struct
 
 from esb.errors import MessageError
 from esb.message.element_text import TEXT_KEY, is_attribute
+from esb.message.missing_names import refuse_other_case
 from esb.message.path_choice import PathChoice
 from esb.message.positions import is_position, numbered_parts
 
@@ -84,6 +85,9 @@ class TreeEdit(Struct, frozen=True):
             return self._drop_chosen(tree, tree, fitting, depth)
         if not isinstance(tree, dict):
             return self._drop_of_text(tree, key, depth)
+        is_missing = key not in tree or tree[key] == []  # `arrays` may have made the list
+        if is_missing and self.root == "body" and not self.numbered:
+            refuse_other_case(tree, key, self.text, is_removed=True)
         if key not in tree or (below := self.drop(tree[key], depth + 1)) is tree[key]:
             return tree
         if self.numbered and is_position(key) and below is not UNSET:  # as the field would be read

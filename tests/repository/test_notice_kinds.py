@@ -28,6 +28,8 @@ CAUSES = {
     '`["#text"]`': ["the #text of an element"],
     "`==` compares such": ["an element with children"],
     "`set` copies": ["an attribute has no namespace"],
+    "a name [has gone]": ["a long run of messages", "a missing list counts"],
+    "a field in `<`": ["a missing field makes"],
     "the only key": ["a key without a value"],
     "`==` or `in`": ["two different strings are equal"],
     "a lookup has no row": ["a string finds the row"],

@@ -46,7 +46,7 @@ _NAMING_KEYS: Final = ("auth",)
 """Keys that look like a login, but hold the name of one."""
 _LOGIN_KEYS: Final = ("key_hash", "webhook")
 """Keys that do not look like a login, but may hold one."""
-_ROUTE_SETTINGS: Final = ("match", "bad", "unmatched", "once", "once_for", "duplicate", "expires", "retry")
+_ROUTE_SETTINGS: Final = ("match", "bad", "unmatched", "missing", "once", "once_for", "duplicate", "expires", "retry")
 _TARGET_SETTINGS: Final = (
     "auth",
     "retry",

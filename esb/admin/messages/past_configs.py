@@ -26,7 +26,7 @@ from esb.config.sections.expressions import build_environment
 from esb.config.with_plugins import load_config_plugins
 from esb.dry_run.replan import Replanner, load_definition, open_watched_replanner
 from esb.engine.bus import Bus
-from esb.engine.routing.content_router import CaseDecision, Router
+from esb.engine.routing.content_router import CaseDecision, Router, build_router
 from esb.engine.routing.step_runner import DecisionLog
 from esb.engine.store.config_changes import read_history
 from esb.engine.store.journeys import Journey, read_journey
@@ -181,7 +181,7 @@ class PastConfigs(Struct, frozen=True):
                 if spec is None:
                     return None, False
                 environment = build_environment(config, self.registry)
-                router = Router(environment.compile_cases([case.when for case in spec.cases]), spec.cases, spec.match)
+                router = build_router(spec, environment)
                 return router, find_hidden_comparison(config, route) is not None
         except ConfigUnavailable:
             return None, False

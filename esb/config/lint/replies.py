@@ -225,6 +225,8 @@ class ReplyRules:
                 yield (*case.place, "reply"), False
         if route.unmatched.kind == "reply":
             yield (*route.place, "unmatched"), False
+        if route.cases and route.missing is not None and route.missing.kind == "reply":
+            yield (*route.place, "missing"), False
 
     def _is_split_while_reading(self) -> bool:
         """Whether the route only reads and splits the body first: then the body is stored before it is read."""

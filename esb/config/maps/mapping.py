@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from msgspec import Struct
 
-from esb.config.maps.scopes import NamedScope, each_use, item_scopes, program_in, value_origin
+from esb.config.maps.scopes import NamedScope, check_empty_list, each_use, item_scopes, program_in, value_origin
 from esb.errors import ExpressionError, MissingField, StepTimeout
 from esb.expressions import Program
 from esb.expressions.codegen import ExpressionCompiler
@@ -339,6 +339,7 @@ def _write_each(program: Program, inner: InnerMap, writer: ExpressionCompiler, e
     with writer.indented(f"for {item} in ({elements}):", block=True), writer.bound({"item": item}, scope):
         inner().write_lines(writer, one)
         writer.add_line(f"{result}.append({one})")
+    writer.add_line(f"if not {result}: {writer.constant(partial(check_empty_list, program))}({writer.scope})")
     return result
 
 

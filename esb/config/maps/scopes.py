@@ -10,6 +10,7 @@ from esb.expressions import Program
 from esb.expressions.error_mapping import LazyMissingField
 from esb.expressions.invariants import Failure, memo_of
 from esb.expressions.key_functions import defaults_in, note_empty_keys
+from esb.expressions.missing_fields import check_missing, note_missing
 from esb.expressions.repetition_codegen import Names, fields_of_variable, item_origin, list_use, origin
 from esb.expressions.repetitions import ListUse, as_list, refuse_member
 from esb.expressions.selectors import split_path
@@ -18,6 +19,7 @@ from esb.expressions.syntax_tree import Constant, Index, Name, Select
 from esb.expressions.tree_access import unwrap_optional
 from esb.message.absent_list import find_similar_name
 from esb.message.item_scope import ONE_ITEM, InnerScope, ItemScope, body_scope, full_names
+from esb.message.missing_names import refuse_other_case
 from esb.message.tree_rules import TREE_RULES
 from esb.message.value_rules import guessed_key
 
@@ -109,7 +111,9 @@ def _keys(program: Program, scopes: Sequence[ItemScope]) -> list[str]:
 
 def _items(program: Program, scope: Scope, users: Sequence[Program | None]) -> list[Any]:
     value = _evaluate_list(program, scope)
-    if type(value) is not list:
+    if value == []:
+        check_empty_list(program, scope)
+    elif type(value) is not list:
         value = as_list(scope, value, each_use(program, users, {}))
     if value is None:
         return []
@@ -148,7 +152,18 @@ def _evaluate_list(program: Program, scope: Scope) -> Any:
             raise MissingField(text, text=error.text, offset=error.offset, place=error.place) from None
         if names == ("body",):
             refuse_member(rules, error.owner, str(error.field), error.place)
+        check_missing(error, scope)
         return None
+
+
+def check_empty_list(program: Program, scope: Scope) -> None:
+    """Treats the empty list of an `each` as a missing one, since `arrays` may have made it. Raises ExpressionError."""
+    match program.tree:
+        case Select(operand=operand, field=name) | Index(operand=operand, index=Constant(value=str(name))):
+            owner = None if split_path(program.tree)[1] else program.subprogram(operand).evaluate(scope)
+            if isinstance(owner, dict) and len(owner) > 1:
+                refuse_other_case(owner, name, program.text)
+                note_missing(scope, name)
 
 
 def _owner_of_absent_list(tree: Any, error: LazyMissingField, scope: Scope) -> Names | None:

@@ -10,7 +10,7 @@ from esb.config.toml import keys
 from esb.config.toml.diagnostics import Diagnostics, Expansion, suggest_name
 
 _POLICY_KEYS: Final = {
-    "route": frozenset({"bad", "unmatched", "retry", "expires"}),
+    "route": frozenset({"bad", "unmatched", "missing", "retry", "expires"}),
     "target": frozenset({"retry", "expires", "when_stuck"}),
 }
 """The keys that a route or a target takes from its policy."""

@@ -126,6 +126,7 @@ def read_route(context: ParseContext, name: str, value: Mapping[str, Any]) -> Ro
         retry=context.read_retry(section, place, None),
         bad=context.read_outcome(value, "bad", place, forms.BAD_OUTCOMES) or context.defaults.bad,
         unmatched=context.read_outcome(value, "unmatched", place, OUTCOME_WORDS) or context.defaults.unmatched,
+        missing=context.read_outcome(value, "missing", place, OUTCOME_WORDS) or context.defaults.missing,
         off=section.text("off", None),
         paused=section.text("paused", None),
     )

@@ -53,7 +53,7 @@ ROUTE: Final = TEMPLATE_KEYS | frozenset(
     {
         "policy", "order_by", "when_stuck",
         "about", "owner", "contact", "runbook", "why", "review_by", "keys", "once", "once_for", "duplicate", "retain",
-        "expires", "retry", "bad", "unmatched", "match", "from", "do", "cases", "to", "off", "paused",
+        "expires", "retry", "bad", "unmatched", "missing", "match", "from", "do", "cases", "to", "off", "paused",
     }
 )  # fmt: skip
 SOURCE: Final = frozenset({"limit", "quota", "deprecated", "sunset", "successor"}) | frozenset(

@@ -21,7 +21,7 @@ from esb.plugin.registry import Registry
 DEFAULT: Final = "default"
 SINGLE_SECTIONS: Final = ("esb", "bus", "defaults", "secrets", "namespaces", "var")
 """Keys whose section has values. The sections of other keys have a section for each name."""
-_ROUTE_KEYS: Final = ("owner", "bad", "unmatched", "match", "once_for", "duplicate", "retain")
+_ROUTE_KEYS: Final = ("owner", "bad", "unmatched", "missing", "match", "once_for", "duplicate", "retain")
 _TARGET_KEYS: Final = ("owner", "concurrency", "when_stuck", "retry", "timeout")
 """Keys of a route and of a target that are always shown, even with their default."""
 _RESOLVED_KEYS: Final = ("include", "template", "policy")

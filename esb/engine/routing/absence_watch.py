@@ -1,24 +1,31 @@
-"""Reports the lists and the misspelt names that a running route reads, and that no message has had."""
+"""Watches the names that a running route reads: those that no message has had, and those that have gone."""
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from typing import Final
 
 from esb.config.contracts.contract import field_path
-from esb.engine.routing.compiled_route import CompiledRoute
+from esb.config.model import Place
+from esb.engine.routing.compiled_route import CompiledRoute, all_steps
+from esb.engine.routing.gone_names import note_compared, runs_of
 from esb.engine.routing.purpose import PURPOSE
-from esb.engine.routing.route_reads import Point, PointKey, RouteReads
+from esb.engine.routing.route_reads import CASES, Point, PointKey, RouteReads
 from esb.expressions.absent_fields import Absence, absent_types, is_present
+from esb.message.guesses import WORK
+from esb.message.item_scope import BodyScope
 from esb.message.message import Message
+from esb.message.tree_rules import TREE_RULES
 from esb.plugin.miss_log import MissLog
 
+_SEPARATORS: Final = re.compile(r"""[.\[\]"']""")
 FIRST_MESSAGES: Final = 100
 """So many messages are searched at each point. Of the later ones only each hundredth is, for misspelt names."""
 
 
 class PointWatch:
-    """The reads of one point that have not found their field yet."""
+    """The reads of one point that have not found their field yet, and the `runs` of the names that could go."""
 
     def __init__(self, point: Point) -> None:
         self.reads = [read for read in point.reads if read.use != "value"]
@@ -27,6 +34,12 @@ class PointWatch:
         self._point = point
         self._misses = MissLog(point.name)
         self._missed_types = MissLog("types")
+        self.runs = runs_of(point) if point.place else []
+
+    @property
+    def is_awake(self) -> bool:
+        """Whether it must see the next message."""
+        return bool(self.reads or self.typed) or any(run.is_awake for run in self.runs)
 
     def search(self, message: Message) -> Sequence[str]:
         """Logs the absent names of a message. Returns a note for each that another field is probably meant by."""
@@ -44,22 +57,54 @@ class PointWatch:
 
 
 class AbsenceWatch:
-    """The watch of one route. A point leaves `points` when each of its names has occurred, and then costs nothing."""
+    """The watch of one route. A point leaves `points` when its names have made a long run, and then costs nothing.
+    It returns when an expression misses one."""
 
     def __init__(self, route: CompiledRoute) -> None:
-        watches = {key: PointWatch(point) for key, point in RouteReads(route).points.items()}
-        self.points = {key: watch for key, watch in watches.items() if watch.reads or watch.typed}
+        points = RouteReads(route).points
+        self._watches = {key: PointWatch(point) for key, point in points.items()}
+        self.points = {key: watch for key, watch in self._watches.items() if watch.is_awake}
+        self._keys: dict[Place, list[PointKey]] = {}
+        for key, point in points.items():
+            self._keys.setdefault(point.place, []).append(key)
+        if route.streaming:  # see `Planner.work_on`
+            self._keys[route.steps[(route.split_index or 0) - 1].spec.place].append(CASES)
+        edits = (text for step in all_steps(route) for text in step.effect.edits)
+        self._edited = {name for text in edits for name in _SEPARATORS.split(text)}
+        paths = (path for point in points.values() for read in point.reads for path in read.paths)
+        # A short read leaves other spellings out, and an explanation with the whole tree must have the same result.
+        self._named = self._edited.union(*paths) if route.short_read is None else set()
+
+    def names_only(self, name: str, other: str, *, is_removed: bool) -> bool:
+        """Whether the route names a field, but not the other. To read `IBAN` is no reason to pass it on, so for a field
+        that `is_removed` only the paths of changes count."""
+        return other not in self._edited if is_removed else name in self._named and other not in self._named
+
+    def note_missing(self, scope: BodyScope, name: str, compared: str) -> None:
+        """Takes a name that the running step or case goes on without. Rows that share a plan have no id yet, and are
+        not counted, since `notes_at` does not see the rows between them."""
+        work = WORK.get()
+        for key in self._keys.get(work.place, ()):
+            for run in (run for run in self._watches[key].runs if run.name == name):
+                if compared:
+                    note_compared(compared)
+                if work.uid and PURPOSE.get().counts:
+                    run.miss(scope.get("body"), TREE_RULES[scope.format], work.uid)
+                if run.is_awake:
+                    self.points[key] = self._watches[key]
 
     def notes_at(self, key: PointKey, message: Message) -> Sequence[str]:
         """Counts a message that has reached a point, and returns its notes."""
         watch = self.points.get(key)
         if watch is None or PURPOSE.get().is_preview:
             return ()
+        for run in watch.runs:
+            if run.is_awake and PURPOSE.get().counts:
+                run.see(message.body if message.tree is None else message.tree, message.tree_rules)
         watch.messages += 1
-        if watch.messages > FIRST_MESSAGES and watch.messages % FIRST_MESSAGES:
-            return ()
-        notes = watch.search(message)
-        if not (watch.reads or watch.typed):
+        is_sampled = watch.messages <= FIRST_MESSAGES or not watch.messages % FIRST_MESSAGES
+        notes = watch.search(message) if is_sampled and (watch.reads or watch.typed) else ()
+        if not watch.is_awake:
             self.points.pop(key, None)
         return notes
 

@@ -36,7 +36,7 @@ from esb.config.sections.part_keys import has_order, is_streamed, mentions_body,
 from esb.config.sections.topics import local_subscriptions
 from esb.config.sections.unavailable import steps_before_delivery
 from esb.config.writes import may_change
-from esb.engine.routing.content_router import Router
+from esb.engine.routing.content_router import Router, build_router
 from esb.engine.routing.held_row_keys import HeldRowKey, compile_held_row_keys
 from esb.engine.routing.indexed_reads import Path, find_reads
 from esb.engine.routing.overwrite_key import FindKey, compile_overwrite_key
@@ -496,7 +496,7 @@ class RouteCompiler:
 
     async def _compile_router(self, spec: RouteSpec) -> Router:
         def build() -> Router:
-            return Router(self.environment.compile_cases([case.when for case in spec.cases]), spec.cases, spec.match)
+            return build_router(spec, self.environment)
 
         return build() if len(spec.cases) < MANY_CASES else await asyncio.to_thread(build)
 

@@ -42,10 +42,11 @@ from esb.engine.routing.masked_text import fill_masked
 from esb.engine.routing.purpose import PURPOSE
 from esb.engine.routing.row_use import RowCounter, note_missed, observe_lookup
 from esb.engine.store import claim_check
-from esb.errors import MessageError, OptionError, Problem, Unavailable
+from esb.errors import MessageError, MissingField, OptionError, Problem, Unavailable
 from esb.expressions import Environment, ExpressionProblems, TemplateProgram
 from esb.expressions import Program as Compiled
 from esb.expressions.key_template import KeyTemplate, value_or_null
+from esb.expressions.missing_fields import refuse_misspelt
 from esb.expressions.secret_references import SecretWriter
 from esb.expressions.tree_access import refuse_repeated
 from esb.message.config_format import ConfigFormat
@@ -104,9 +105,13 @@ class ScopedProgram:
         return with_composed_texts(value, self._composed) if self._composed else value
 
     def truth(self, given: Message | Mapping[str, Any], /) -> Any:
-        if isinstance(given, Message):
+        if not isinstance(given, Message):
+            return self._condition.truth(given)
+        try:
             return self._truth(self._services.scope(given))
-        return self._condition.truth(given)
+        except MissingField as error:
+            refuse_misspelt(error)
+            raise
 
     def reads(self, variable: str, /) -> bool:
         return self.program.reads(variable)

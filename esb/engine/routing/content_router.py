@@ -7,9 +7,10 @@ from typing import Any, Protocol
 
 from msgspec import Struct
 
-from esb.config.model import CaseSpec
+from esb.config.model import CaseSpec, RouteSpec
 from esb.engine.routing.row_use import RowCounter
 from esb.errors import MissingField
+from esb.expressions import Environment
 
 
 class CaseMatch(Protocol):
@@ -28,9 +29,14 @@ class CaseMatch(Protocol):
     @property
     def usual(self) -> bool: ...
 
+    @property
+    def lacks(self) -> str: ...
+
 
 class Cases(Protocol):
     """A compiled case list (esb.expressions.case_list.Cases)."""
+
+    is_strict: bool
 
     def choose(self, scope: Mapping[str, Any], /) -> CaseMatch: ...
 
@@ -45,13 +51,14 @@ class Cases(Protocol):
 class RoutingDecision(Struct, frozen=True, eq=False):
     """The true cases of a message, by index and by name. `missing`: cases that were false because of a missing field,
     with that field. `leaves`: the bits of the conditions' parts that were true, the lowest first. A `usual` decision is
-    the same object each time."""
+    the same object each time. `lacks` is the field for which the route's outcome `missing` applies."""
 
     cases: tuple[int, ...]
     names: tuple[str, ...] = ()
     missing: Mapping[str, str] = {}
     leaves: bytes = b""
     usual: bool = False
+    lacks: str = ""
 
 
 class Leaf(Protocol):
@@ -102,6 +109,7 @@ class Router:
             {self._names[index]: error.place or str(error) for index, error in match.missing},
             match.leaves.to_bytes((match.leaves.bit_length() + 7) // 8, "little"),
             match.usual,
+            match.lacks,
         )
         if match.usual:
             self._usual[match] = routed
@@ -114,10 +122,19 @@ class Router:
             return ()
         bits = int.from_bytes(leaves, "little")
         last = len(self._names) if self._all or not names else self._names.index(names[0]) + 1
-        return tuple(self._restore_case(index, names, missing, bits) for index in range(last))
+        indexes: Sequence[int] = range(last)
+        if self.cases.is_strict and missing and not names:  # the search has stopped, and no other result has counted
+            indexes = [index for index in indexes if self._names[index] in missing]
+        return tuple(self._restore_case(index, names, missing, bits) for index in indexes)
 
     def _restore_case(self, index: int, names: Sequence[str], missing: Mapping[str, str], bits: int) -> CaseDecision:
         name = self._names[index]
         if name in missing:
             return CaseDecision(name, False, (), missing[name])
         return CaseDecision(name, name in names, self.cases.decided(index, bits, held=name in names))
+
+
+def build_router(spec: RouteSpec, environment: Environment) -> Router:
+    """Compiles the cases of a route."""
+    cases = environment.compile_cases([case.when for case in spec.cases], is_strict=spec.missing is not None)
+    return Router(cases, spec.cases, spec.match)

@@ -46,7 +46,7 @@ class MadeGuess(Struct, frozen=True):
         return (
             (guess.difference, self.text)
             if guess.difference
-            else (guess.meaning, self.text, self.within, guess.is_information)
+            else (guess.lacks or guess.meaning, self.text, self.within, guess.is_information)
         )
 
 

@@ -6,6 +6,7 @@ from collections.abc import Iterable, Sequence
 from itertools import islice
 from typing import Final, NamedTuple
 
+from esb.config.model import Place
 from esb.engine.routing.compiled_route import CompiledChoice, CompiledRoute, CompiledStep, CompiledTarget, RecipientItem
 from esb.expressions import Program, TemplateProgram
 from esb.expressions.absent_fields import BodyUse, typed_reads
@@ -21,11 +22,13 @@ _NEW_BODIES: Final = ("read", "tree", "mapped", "parts", "unwrapped")
 
 
 class Point(NamedTuple):
-    """The reads at one point. `name` is for the log."""
+    """The reads at one point. `name` is for the log. A step and the cases have a `place`."""
 
     name: str
     reads: tuple[Read, ...]
     body: BodyUse
+    place: Place
+    is_condition: bool
 
 
 Bodies = tuple[BodyUse, ...]
@@ -42,24 +45,35 @@ class RouteReads:
         bodies, keys = self._follow(leading, (BodyUse(),)), [route.once, route.order_by, *route.keys.values()]
         self._add(id(rest[0]) if rest else CASES, "keys", _reads_of(keys), bodies)
         bodies = self._follow(rest, bodies)
-        self._add(CASES, "cases", _reads_of(islice(route.router.programs, _MAX_CASES)), bodies)
+        reads = _reads_of(islice(route.router.programs, _MAX_CASES))
+        self._add(CASES, "cases", reads, bodies, route.spec.place, is_condition=bool(reads))
         self._send(route.always, bodies)
         for case in route.cases[:_MAX_CASES]:
             self._send(case.to, self._follow(case.steps, bodies))
 
-    def _add(self, key: PointKey, name: str, reads: tuple[Read, ...], bodies: Bodies) -> None:
+    def _add(
+        self,
+        key: PointKey,
+        name: str,
+        reads: tuple[Read, ...],
+        bodies: Bodies,
+        place: Place = (),
+        *,
+        is_condition: bool = False,
+    ) -> None:
         for body in bodies:
             body.add(reads)
         known = self.points.get(key)
         reads = reads if known is None else tuple(dict.fromkeys((*known.reads, *reads)))
-        self.points[key] = Point(name, reads, bodies[-1] if known is None else known.body)
+        self.points[key] = Point(name, reads, bodies[-1] if known is None else known.body, place, is_condition)
 
     def _follow(self, steps: Sequence[CompiledStep], bodies: Bodies) -> Bodies:
         """The bodies after these steps."""
         for step in steps:
+            place, is_condition = step.spec.place, _only_decides(step)
             if step.condition is not None:
-                self._add(id(step.condition), step.name, _reads_of([step.condition]), bodies)
-            self._add(id(step), step.name, step.reads, bodies)
+                self._add(id(step.condition), step.name, _reads_of([step.condition]), bodies, place, is_condition=True)
+            self._add(id(step), step.name, step.reads, bodies, place, is_condition=is_condition)
             for target in step.request_targets.values():
                 self._deliver(target, bodies)
             after = [body for inner in step.inner for body in self._follow(inner, bodies)]
@@ -90,6 +104,13 @@ class RouteReads:
     def _deliver(self, target: CompiledTarget, bodies: Bodies) -> None:
         reads = _reads_of([target.order_by, *(item.program for item in target.placeholders)])
         self._add(target.name, f"target {target.name}", reads, self._follow(target.steps, bodies))
+
+
+def _only_decides(step: CompiledStep) -> bool:
+    """Whether the expressions of a step choose the way of a message, as those of a filter do, and give it no value."""
+    effect = step.effect
+    is_filter = effect.body == "same" and effect.reads_only_options and not (effect.edits or effect.only_logs)
+    return step.kind == "pure" and (is_filter or bool(step.inner))
 
 
 def _reads_of(texts: Iterable[Program | TemplateProgram | KeyTemplate | None]) -> tuple[Read, ...]:

@@ -62,6 +62,8 @@ def list_route_rules(route: RouteSpec) -> Iterator[Rule]:
             yield f"It fails the step {step.component.name}", describe_outcome(step.bad)
     if route.cases and all(case.when is not None for case in route.cases):
         yield "No case is true", describe_outcome(route.unmatched)
+    if route.cases and route.missing is not None:
+        yield "A case compares a missing field", describe_outcome(route.missing)
     keys = [str(key) for key in (route.once, *(source.once for source in route.sources)) if key is not None]
     if keys:
         yield f"The same {' or '.join(keys)} comes again within {route.once_for}", _DUPLICATES[route.duplicate]

@@ -1,0 +1,60 @@
+"""Runs only when a condition or a loop lacks a name: refuses another letter case, and tells the watch of the route."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from esb.errors import ExpressionError, MissingField
+from esb.expressions.operators import ORDER_FUNCTIONS
+from esb.expressions.syntax_tree import Call, children
+from esb.expressions.tree_access import KeyAbsent
+from esb.message.guesses import WORK
+from esb.message.item_scope import body_scope
+from esb.message.missing_names import find_other_case, refuse_other_case
+
+
+def check_missing(error: ExpressionError, scope: Any, test: Any = None) -> None:
+    """Call it before going on without the field of this error. `test` is a part of the expression around that field.
+    Raises ExpressionError if the name is there in another letter case."""
+    owner, name = _owner_and_name(error)
+    refuse_other_case(owner, name, error.place)
+    if isinstance(name, str) and (owner or test is not None):  # an empty parent of a list says nothing about names
+        note_missing(scope, name, error.place if _is_ordered(test, error.offset) else "")
+
+
+def note_missing(scope: Any, name: str, compared: str = "") -> None:
+    """Tells the watch of the running route. `compared` is the spelling of the field if it is in `<` or `>`."""
+    if (watch := WORK.get().watch) is not None:
+        watch.note_missing(body_scope(scope), name, compared)
+
+
+def choose_error(first: Exception | None, error: ExpressionError, scope: Any, test: Any) -> Exception:
+    """The error that `&&` or `||` of a condition keeps. An optional field must not hide a misspelt one. `test` is None
+    where a missing field has an outcome of its own."""
+    if find_other_case(*_owner_and_name(error)):
+        return error
+    if test is not None:
+        check_missing(error, scope, test)
+    return first or error
+
+
+def check_has(owner: Any, name: str, text: str) -> None:
+    """Raises KeyAbsent if `has()` in the expression `text` is false only because of the letter case."""
+    if (other := find_other_case(owner, name)) and f".{other}" not in text:
+        raise KeyAbsent(owner, name)
+
+
+def refuse_misspelt(error: MissingField) -> None:
+    """Raises ExpressionError if the missing name is there in another letter case."""
+    refuse_other_case(*_owner_and_name(error), error.place)
+
+
+def _owner_and_name(error: ExpressionError) -> tuple[Any, Any]:
+    return getattr(error, "owner", None), getattr(error, "field", None)
+
+
+def _is_ordered(node: Any, offset: int) -> bool:
+    """Whether the part at this offset is within `<`, `<=`, `>` or `>=`."""
+    if isinstance(node, Call) and node.name in ORDER_FUNCTIONS and node.start <= offset < node.end:
+        return True
+    return any(_is_ordered(part, offset) for part in children(node))
