@@ -11,6 +11,7 @@ from esb_plugins.formats.xml.parser import Element, has_text, parser_options
 from esb_plugins.formats.xml.reader import TEXT_KEY, Reader
 from esb_plugins.formats.xml.tree_keys import NIL_TAG, attribute_keys
 from esb_plugins.formats.xml.writer import Writer, escape
+from esb_plugins.formats.xml.written_names import is_declaration
 from lxml import etree
 
 from esb import plain_text
@@ -58,7 +59,7 @@ class Patch:
         tags = {key: tag for tag, key in attribute_keys(element, self._reader.attributes).items()}
         for key, value in after.items():
             if key.startswith("@") and not (key in before and is_same(before[key], value)):
-                if value is None or isinstance(value, (Mapping, list, tuple)):
+                if value is None or isinstance(value, (Mapping, list, tuple)) or is_declaration(key):
                     raise CannotPatch
                 text = self._checked_text(value, f"body.{'.'.join(path)}.{key}")
                 if key in tags:

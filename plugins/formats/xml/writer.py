@@ -14,7 +14,13 @@ from esb_plugins.formats.xml.markup import divide_sections, respell_markup
 from esb_plugins.formats.xml.origin import Namespace, Origin, Path
 from esb_plugins.formats.xml.reader import MIXED_KEY, TEXT_KEY
 from esb_plugins.formats.xml.tree_keys import BUILT_IN, XSI
-from esb_plugins.formats.xml.written_names import NewNames, OriginNames, encoding_label, format_declaration
+from esb_plugins.formats.xml.written_names import (
+    NewNames,
+    OriginNames,
+    encoding_label,
+    format_declaration,
+    split_declarations,
+)
 from msgspec import Struct
 
 from esb import EncodeError
@@ -170,7 +176,7 @@ class Writer:
             self._write_element(out, key, value, names, separator, f"body.{key}", options.depth)
         if not out:
             raise EncodeError("the root is null and would be left out", code="M294", place="body")
-        declarations = names.root_declarations()
+        declarations = names.root_declarations(out[0])
         if declarations:
             out[0] = f"{out[0]}{declarations}"
         text = self.with_value_prefixes("".join(out), original)
@@ -198,7 +204,7 @@ class Writer:
             out: list[str] = []
             self._write_element(out, key, item, names, "", place, self._options.depth)
             if out:
-                out[0] = f"{out[0]}{names.root_declarations()}"
+                out[0] = f"{out[0]}{names.root_declarations(out[0])}"
                 fragments.append("".join(out))
         return fragments
 
@@ -244,11 +250,14 @@ class Writer:
     ) -> None:
         if value is None and self._options.nulls == "omit":
             return
-        name, declarations, below = names.element(key, place)
+        declared = None
+        if is_object := type(value) is dict or (not isinstance(value, str) and isinstance(value, Mapping)):
+            declared, value = split_declarations(value, place)
+        name, declarations, below = names.element(key, place, declared)
         out.append(f"<{name}{declarations}")
         if isinstance(value, str):
             self._write_end(out, name, escape(value, place) if value else "")
-        elif isinstance(value, Mapping):
+        elif is_object:
             self._write_object(out, name, value, below, separator, place, depth)
         elif value is None:
             self._write_null(out, name, below, place)
@@ -372,10 +381,11 @@ class Writer:
         key, attributes, content = split_element(tree, place)
         if depth <= 0:
             raise EncodeError("nested deeper than the option depth allows", code="M214", place=place[:80])
-        name, declarations, below = names.element(key, place)
+        declared, fields = split_declarations({f"@{name}": value for name, value in attributes.items()}, place)
+        name, declarations, below = names.element(key, place, declared)
         out.append(f"<{name}{declarations}")
-        for attribute, value in attributes.items():
-            self._write_attribute(out, f"@{attribute}", value, below, place)
+        for attribute, value in fields.items():
+            self._write_attribute(out, attribute, value, below, place)
         if not any(item != "" for item in content):
             self._write_end(out, name, "")
             return

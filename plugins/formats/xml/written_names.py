@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from typing import Final
+from typing import Any, Final
 
 from esb_plugins.formats.xml.origin import Namespace, Origin, Path
+from esb_plugins.formats.xml.tree_keys import BUILT_IN
 
 from esb import EncodeError, note_guess
 
@@ -16,13 +17,43 @@ _START_CHARACTERS: Final = (
 )
 _LOCAL_NAME: Final = re.compile(f"[{_START_CHARACTERS}][{_START_CHARACTERS}0-9.\xb7\u0300-\u036f\u203f-\u2040-]*")
 _MAX_PLAIN_KEYS: Final = 4096
+_URI: Final = re.compile("[^\x00-\x20\ud800-\udfff\ufffe\uffff]*")
+_RESERVED_URIS: Final = (BUILT_IN["xml"], "http://www.w3.org/2000/xmlns/")
+
+
+def is_declaration(key: str) -> bool:
+    """Whether the key of a tree is `@xmlns` or `@xmlns:PREFIX`."""
+    return key.partition(":")[0] == "@xmlns"
+
+
+def split_declarations(element: Mapping[str, Any], place: str) -> tuple[dict[str, str], Mapping[str, Any]]:
+    """The namespaces that an element declares, by their prefixes, and its other fields. Raises EncodeError."""
+    try:
+        if "@xmlns" not in "".join(element):
+            return {}, element
+    except TypeError:  # the writer refuses a key that is no string
+        return {}, element
+    found = {key: uri for key, uri in element.items() if is_declaration(key) and uri is not None}
+    for key, uri in found.items():
+        if not _can_declare(key, uri):
+            raise EncodeError(f"{key[:60]!r} cannot declare this namespace", code="M224", place=f"{place}.{key}")
+    others = {key: value for key, value in element.items() if not is_declaration(key)}
+    return {key.partition(":")[2]: uri for key, uri in found.items()}, others
+
+
+def _can_declare(key: str, uri: Any) -> bool:
+    _, colon, prefix = key.partition(":")
+    if prefix in BUILT_IN:
+        return bool(uri == BUILT_IN[prefix])
+    is_uri = isinstance(uri, str) and _URI.fullmatch(uri) and uri not in _RESERVED_URIS
+    return bool(is_uri and (not colon or (uri and prefix != "xmlns" and _LOCAL_NAME.fullmatch(prefix))))
 
 
 class NewNames:
     """The names of a new document. A key with a prefix is in the namespace of the prefix, any other in the default one.
 
-    All prefixes are declared at the root, so that the same object serves all levels. `plain_keys` are keys that were
-    checked before and are written unchanged.
+    All prefixes that the tree does not declare itself are declared at the root. `plain_keys` are keys that were checked
+    before and are written unchanged.
     """
 
     def __init__(self, namespaces: Mapping[str, str], encoding: str, plain_keys: set[str] | None = None) -> None:
@@ -31,17 +62,29 @@ class NewNames:
         self.plain_keys: set[str] = set() if plain_keys is None else plain_keys
         self._encoding = encoding
         self._used_prefixes: dict[str, str] = {}
+        self.declared: Mapping[str, str] = {}
+
+    def within(self, declared: Mapping[str, str], place: str) -> NewNames:
+        """The names in an element that declares these namespaces."""
+        for prefix in filter(None, declared):
+            self.split_key(prefix, place)  # the encoding may lack its letters
+        names = NewNames({**self.namespaces, **declared}, self._encoding, self.plain_keys)
+        names._used_prefixes, names.declared = self._used_prefixes, {**self.declared, **declared}
+        return names
 
     def for_document(self) -> NewNames:
         """The same names for another document, without the prefixes that this one uses."""
         return NewNames(self.namespaces, self._encoding, self.plain_keys)
 
-    def element(self, key: str, place: str) -> tuple[str, str, NewNames]:
-        """(name, declarations at this element, names below it)."""
+    def element(self, key: str, place: str, declared: Mapping[str, str] | None = None) -> tuple[str, str, NewNames]:
+        """(name, declarations at this element, names below it). `declared` are the element's own namespaces."""
+        if declared:
+            name, _, below = self.within(declared, place).element(key, place)
+            return name, _declarations(declared), below
         if key not in self.plain_keys:
             prefix = self.split_key(key, place)[0]
             if prefix and prefix != "xml":
-                self._used_prefixes[prefix] = self.namespaces[prefix]
+                self.declare_prefix(prefix, self.namespaces[prefix])
         return key, "", self
 
     def attribute(self, key: str, place: str) -> tuple[str, str]:
@@ -51,13 +94,14 @@ class NewNames:
 
     def declare_prefix(self, prefix: str, uri: str) -> tuple[str, str]:
         """(prefix, declarations) for a namespace that the writer itself needs, such as `xsi`."""
-        self._used_prefixes[prefix] = uri
+        if prefix not in self.declared:
+            self._used_prefixes[prefix] = uri
         return prefix, ""
 
-    def root_declarations(self) -> str:
-        """The namespace declarations that the root needs."""
+    def root_declarations(self, start_tag: str) -> str:
+        """The namespace declarations that the root needs besides those in its start tag."""
         used = self._used_prefixes
-        default = format_declaration("", self.default) if self.default else ""
+        default = format_declaration("", self.default) if self.default and ' xmlns="' not in start_tag else ""
         return default + "".join([format_declaration(prefix, used[prefix]) for prefix in sorted(used)])
 
     def split_key(self, key: str, place: str, *, is_known: bool = False) -> tuple[str, str]:
@@ -103,19 +147,30 @@ class OriginNames:
         self._path = path
         self._scope = scope
         self._parent_namespace = parent_namespace
+        self._moved: Mapping[str, Namespace] = {}  # by `@xmlns`: the new namespace for a URI of the original
 
-    def element(self, key: str, place: str) -> tuple[str, str, OriginNames]:
+    def element(self, key: str, place: str, declared: Mapping[str, str] | None = None) -> tuple[str, str, OriginNames]:
         path = (*self._path, key)
+        names, moved = self._new_names.within(declared, place) if declared else self._new_names, self._moved
         namespace = self._origin.namespaces.get(path)
-        prefix, local = self._new_names.split_key(key, place, is_known=namespace is not None)
+        prefix, local = names.split_key(key, place, is_known=namespace is not None)
         if namespace is None and prefix:
-            namespace = Namespace(self._new_names.namespaces[prefix], prefix)
+            namespace = Namespace(names.namespaces[prefix], prefix)
         elif namespace is None:
-            namespace = self._parent_namespace or Namespace(self._new_names.default, "")
+            inherited = None if "" in names.declared else self._parent_namespace
+            namespace = inherited or Namespace(names.default, "")
+        if declared and (own := prefix if prefix in declared else moved.get(namespace.uri, namespace).prefix) in declared:
+            moved = {**moved, namespace.uri: Namespace(declared[own], own)}
+            namespace = moved[namespace.uri]
+        elif moved and path in self._origin.namespaces:
+            namespace = moved.get(namespace.uri, namespace)
         scope = dict(self._scope) if self._scope is not None else self._root_scope(namespace)
-        declares = "" if self._scope is not None else _declarations(scope)
+        scope.update(declared or ())
+        declares = _declarations(scope) if self._scope is None else _declarations(declared) if declared else ""
         declares += _declare(scope, namespace)
-        below = OriginNames(self._origin, self._new_names, path, scope, namespace)
+        below = OriginNames(self._origin, names, path, scope, namespace)
+        below._moved = moved
+        below._prefixes_here.update(declared or ())
         if self._scope is None:
             below._prefixes_here.update(scope)
         return _qualified_name(namespace.prefix, local), declares, below
@@ -143,7 +198,7 @@ class OriginNames:
         self._prefixes_here.add(free)
         return free, _declare(self._scope, Namespace(uri, free))
 
-    def root_declarations(self) -> str:
+    def root_declarations(self, start_tag: str) -> str:
         """Always "": every element declares its own namespaces."""
         return ""
 

@@ -347,8 +347,12 @@ def test_the_declaration_names_the_encoding() -> None:
         ({"a": {"b c": 1}}, "M224", "body.a.b c"),
         ({"a": {"": 1}}, "M224", "body.a."),
         ({"a": {"p:b": 1}}, "M224", "body.a.p:b"),
-        ({"a": {"@xmlns": "u"}}, "M224", "body.a.@xmlns"),
-        ({"a": {"@xmlns:b": "u"}}, "M224", "body.a.@xmlns:b"),
+        ({"a": {"@xmlns": "u\x01"}}, "M224", "body.a.@xmlns"),
+        ({"a": {"@xmlns:b": ""}}, "M224", "body.a.@xmlns:b"),
+        ({"a": {"@xmlns": 1}}, "M224", "body.a.@xmlns"),
+        ({"a": {"@xmlns:": "u"}}, "M224", "body.a.@xmlns:"),
+        ({"a": {"@xmlns:xml": "u"}}, "M224", "body.a.@xmlns:xml"),
+        ({"a": {"b": {"@xmlns:p": "u"}, "p:c": 1}}, "M224", "body.a.p:c"),
         ({"a": {1: 1}}, "M224", "body.a"),
         ({"a": "\x01"}, "M225", "body.a"),
         ({"a": {"@b": "\ud800"}}, "M225", "body.a.@b"),
@@ -365,8 +369,8 @@ def test_a_value_that_xml_cannot_hold_is_refused_with_its_place(tree: Any, code:
     assert (caught.value.code, caught.value.place) == (code, place)
 
 
-@pytest.mark.parametrize("key", ["@xmlns", "@xmlns:b"])
-def test_a_namespace_as_an_attribute_is_answered_with_the_option(key: str) -> None:
+@pytest.mark.parametrize("key", ["xmlns", "xmlns:b"])
+def test_a_namespace_as_an_element_is_answered_with_the_option(key: str) -> None:
     with pytest.raises(EncodeError, match="namespaces = "):
         xml_codec().encode({"a": {key: "u"}})
 
