@@ -11,6 +11,7 @@ from esb.expressions.tree_access import get_item, unwrap_optional
 from esb.expressions.values import NONE, Optional
 from esb.message.absent_list import find_similar_name
 from esb.message.element_text import element_text, operand_text
+from esb.message.guesses import note_guess
 from esb.message.value_rules import has_no_value
 
 
@@ -47,6 +48,14 @@ def require_compared(value: Any, place: str) -> None:
 def has_no_text(value: Any) -> bool:
     """Like `has_no_value` where a single value is wanted: `<Total currency="EUR"/>` has none."""
     return has_no_value(operand_text(value))
+
+
+def text_or_element(element: Any, fallback: Any) -> Any:
+    """The result of `default` for an element that has only attributes: the fallback, if that is a single value."""
+    if has_no_value(fallback):
+        remedy = 'write default(x["#text"], ...) if its text is wanted'
+        note_guess("default takes an element that has only attributes", remedy, is_information=True)
+    return element if has_no_text(fallback) or isinstance(operand_text(fallback), (dict, list)) else fallback
 
 
 def has_value_in(owner: Any, field: str) -> bool:

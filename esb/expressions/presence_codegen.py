@@ -91,9 +91,31 @@ def compile_default(compiler: Compiler, node: Macro) -> str:
         new = no_value.has_no_text if other.type in _SINGLE_TYPES else has_no_value
         lacks = rule_of(node).choose("default", _is_null, new if is_new(node) else _unless_same(new, other))
     is_filled = f"{result}.strip() if isinstance({result}, str) else type({result}) in ALWAYS_FILLED"
-    with compiler.indented(f"if {result} is None or (not ({is_filled}) and {compiler.constant(lacks)}({result})):"):
+    is_lacking = f"{result} is None or (not ({is_filled}) and {compiler.constant(lacks)}({result}))"
+    if lacks is not _is_null and node.operand.type == other.type == "dyn":
+        _add_untyped_fallback(compiler, node, result, is_lacking)
+        return result
+    with compiler.indented(f"if {is_lacking}:"):
         compiler.add_line(f"{result} = {compiler.value(other)}")
     return result
+
+
+def _add_untyped_fallback(compiler: Compiler, node: Macro, result: str, is_lacking: str) -> None:
+    """Only the value of such a fallback shows whether a text is wanted, which `<Phone type="work"/>` lacks. That
+    element needs no fallback, so for it the fallback may be missing."""
+    is_needed, other = compiler.new_name("r"), compiler.new_name("r")
+    is_bare = f"type({result}) is dict and {compiler.constant(no_value.has_no_text)}({result})"
+    choose = compiler.constant(rule_of(node).choose("default", lambda element, _: element, no_value.text_or_element))
+    with compiler.indented(f"if ({is_needed} := {is_lacking}) or ({is_bare}):"):
+        with compiler.guarded() as fails:
+            compiler.add_line(f"{other} = {compiler.value(node.arguments[0])}")
+        if fails:
+            with compiler.indented("except Exception as e:"):
+                compiler.add_line(f"if {is_needed}: raise", node)
+                if is_new(node):
+                    compiler.add_line("raise_unless_missing(e, s)", node)
+                compiler.add_line(f"{other} = None")
+        compiler.add_line(f"{result} = {other} if {is_needed} else {choose}({result}, {other})")
 
 
 def _unless_same(lacks: Callable[[Any], bool], other: Any) -> Callable[[Any], bool]:
