@@ -29,6 +29,7 @@ from esb.engine.staged.aggregation_state import Arrival, aggregate_alone, find_a
 from esb.engine.staged.part_reader import PartReader
 from esb.engine.staged.resume import plan_unsplit, read_body, replan, stored_message
 from esb.engine.store.outbox.facts import Stage
+from esb.engine.store.outbox.rows import HELD_STATES
 from esb.engine.store.records import NewBody, NewDelivery, NewMessage
 from esb.engine.store.staged.stages import OpenMessage
 from esb.errors import ConfigError, Invalid, MessageError, describe
@@ -317,7 +318,9 @@ class _Continuation(Struct, frozen=True):
         )
 
     def _aggregate_parts(self, parts: Sequence[NewMessage]) -> list[ReplanResult]:
-        """The plans of messages that are aggregated from these parts."""
+        """The plans of messages that are aggregated from these parts. A held part holds them all."""
+        if any(part.state in HELD_STATES for part in parts):
+            return []
         rows = [row for part in parts if (row := self._after_requests(part)) is not None and row.stage]
         return self._made_results(
             aggregate_alone(self.planners[rows[0].route], rows, self.json, self.listener)[1] if rows else ()
@@ -338,9 +341,10 @@ class _Continuation(Struct, frozen=True):
         cut = PartReader(self.planners[new.route], _as_stored(new, row), self.json, self.watchdog, self.listener)
         error, finished = cut.start(0), False
         staged: list[NewMessage] = []
+        joins_whole = self.planners[new.route].route.joins_whole
         while error is None and not finished:
             made, error, finished = cut.next_chunk()
-            staged += [part for part in made if part.stage]
+            staged += [part for part in made if part.stage or (joins_whole and part.state in HELD_STATES)]
             parts = self._made_results(made)
             if self.each is None:
                 whole = self._aggregate_parts(staged) if error is None else []

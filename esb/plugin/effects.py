@@ -83,6 +83,8 @@ class StepEffect(Struct, frozen=True, kw_only=True):
     """With "parts": up to this many items with the same deliveries are stored as one message."""
     seals: bool = False
     """The step encrypts or signs the whole body. A plan and a rollback warn when it goes away, as for `protects`."""
+    filters: bool = False
+    """The purpose of the step is to drop some messages."""
 
     @property
     def is_check(self) -> bool:

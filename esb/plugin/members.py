@@ -220,8 +220,10 @@ class FoldMembers(_Members, frozen=True, kw_only=True):
     """`Fold.body` uses only the last item, so the others are not read."""
     max_size: int = 64_000_000
     """The bytes of all items above which a group is quarantined."""
+    whole: bool = False
+    """With `of_parts`: the group waits until its failed parts are released."""
 
-    _rules: ClassVar[Mapping[str, Rule]] = {"needs_only_last": _TRUTH, "max_size": _NUMBER}
+    _rules: ClassVar[Mapping[str, Rule]] = {"needs_only_last": _TRUTH, "max_size": _NUMBER, "whole": _TRUTH}
 
 
 OLD_NAMES[AdapterMembers] = {"takers": "receiving_members"}

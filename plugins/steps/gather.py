@@ -44,7 +44,7 @@ class GatherOptions(Struct, frozen=True, forbid_unknown_fields=True):
     """Messages with the same `key` are one group; `"split"` groups the parts of one message. `into` is the new body: a
     `list` of the bodies, one object with all their fields (`merge`, the last one wins), or the `last` body. A message
     for a completed group starts a `new` group, or is parked or dropped for at least `late_for`. A group over
-    `max_size` is quarantined."""
+    `max_size` is quarantined. With `whole` the parts of a message wait for those that have failed."""
 
     key: Template
     until: Until = Until()
@@ -52,6 +52,7 @@ class GatherOptions(Struct, frozen=True, forbid_unknown_fields=True):
     late_for: Duration = Duration(7 * 86400)
     into: Literal["list", "merge", "last"] = "list"
     max_size: Size = Size(64_000_000)
+    whole: bool | None = None
 
 
 class Gather(Fold):
@@ -63,6 +64,7 @@ class Gather(Fold):
     def __init__(self, options: GatherOptions, key: Text, count: Text | None, when: Program | None) -> None:
         self.of_parts = options.key == SPLIT_PARTS
         self.max_size = options.max_size
+        self.whole = bool(options.whole)
         self.needs_only_last = options.into == "last"
         self._options = options
         self._key = key
@@ -115,6 +117,8 @@ class Gather(Fold):
 
     def explain(self, message: Message) -> str:
         if self.of_parts:
+            if self.whole:
+                return "waits for the other rows: nothing is sent while one of them is held"
             return "waits for the other rows: one message is made of them with the last one"
         until = self._options.until
         count = None if self._count is None else f"{_parse_count(self._count.fill(message))} are there"
@@ -157,6 +161,8 @@ def _check(options: GatherOptions) -> None:
     if options.key == SPLIT_PARTS and (conditions != [None] * 4 or options.late != "new"):
         text = "a group of split parts ends with the last part, so it has no until and late"
         raise OptionError("until", text, 'remove until and late, or gather by a key: "{body.order}"', code="E343")
+    if options.key != SPLIT_PARTS and options.whole is not None:
+        raise OptionError("whole", 'whole is only for gather = "split"', "remove whole", code="E343")
     if options.key != SPLIT_PARTS and conditions == [None] * 4:
         hint = 'write until = { count = "3" }, { idle = "30s" }, { max_age = "1h" } or { when = "CEL" }'
         raise OptionError("until", "gather needs until", hint, code="E343")

@@ -68,7 +68,7 @@ def esb_steps() -> Iterable[Component[Any]]:
             main="condition",
             open=_open,
             trusted=True,
-            effect=lambda options: StepEffect(body="same", reads_only_options=True),
+            effect=lambda options: StepEffect(body="same", filters=True, reads_only_options=True),
             example="""do = [{ read = "json" }, { keep = 'body.state != "closed"', reason = "closed customer" }]""",
         )
     ]

@@ -53,7 +53,7 @@ def esb_steps() -> Iterable[Component[Any]]:
             main="share",
             open=_open,
             trusted=True,
-            effect=lambda options: StepEffect(body="same", varies_by_id=True, reads_only_options=True),
+            effect=lambda options: StepEffect(body="same", filters=True, varies_by_id=True, reads_only_options=True),
             example='do = [{ sample = "10%" }]',
         )
     ]

@@ -22,6 +22,7 @@ from esb.config.lint.idle_spellings import check_idle_spellings
 from esb.config.lint.loops import RouteLoops
 from esb.config.lint.map_checks import MapChecker
 from esb.config.lint.outcome_words import check_outcome_words
+from esb.config.lint.partial_results import check_filter_reach, check_joined_parts
 from esb.config.lint.questions import check_questions
 from esb.config.lint.replies import ReplyRules, check_reply_headers
 from esb.config.lint.route_order import check_route_order
@@ -269,6 +270,8 @@ class Linter:
                 self._check_varies("order_by", part_order(route), step.place)
                 self._check_varies("once", step.options.once, step.place)
         check_step_keys(route, self._diagnostics)
+        check_joined_parts(self._config, route, self._diagnostics)
+        check_filter_reach(self._config, route, self._diagnostics, self._expressions)
         check_split_reach(self._config, route, self._diagnostics)
         self._check_steps(route.do)
         for case in route.cases:

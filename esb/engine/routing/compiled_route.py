@@ -326,6 +326,11 @@ class CompiledRoute(Struct, frozen=True, kw_only=True, dict=True):
         folds = [stop for stop in self.stops if self.steps[stop].kind == "fold"]
         return next((stop for stop in folds if self.steps[stop].step.of_parts), None)
 
+    @property
+    def joins_whole(self) -> bool:
+        """Whether the parts of a split message are joined only when none has failed."""
+        return (stop := self.rejoin_index()) is not None and self.steps[stop].fold_members.whole
+
     def has_staged_step(self, name: str) -> bool:
         """Whether the route has a staged step with this name."""
         return any(self.step_name(stop) == name for stop in self.stops)

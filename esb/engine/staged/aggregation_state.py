@@ -29,6 +29,7 @@ from esb.engine.store.outbox.facts import Stage
 from esb.engine.store.outbox.rows import HELD_STATES, pack
 from esb.engine.store.records import MessageState, NewBody, NewMessage
 from esb.engine.store.staged.aggregates import AggregationCommit, AggregationGroup, GroupItem, GroupKey
+from esb.engine.store.staged.awaited_parts import PartCounts
 from esb.engine.store.staged.stages import OpenMessage, Progress
 from esb.errors import MessageError
 from esb.expressions.key_template import former_text
@@ -80,7 +81,7 @@ class Arrival(NamedTuple):
 
 class FinishedGroup(Struct, frozen=True, kw_only=True):
     """A complete group, of which one message is made. `new_items` are not on disk yet. `details` are added to the
-    variables `gathered` of the new message."""
+    variables `gathered` of the new message. With an `error` that message is quarantined."""
 
     group: AggregationGroup
     planner: Planner
@@ -88,6 +89,7 @@ class FinishedGroup(Struct, frozen=True, kw_only=True):
     why: str
     new_items: Sequence[GroupItem] = ()
     details: Mapping[str, Any] = {}
+    error: MessageError | None = None
 
 
 def find_arrival(planner: Planner, row: OpenMessage, json: Codec) -> Arrival | Progress:
@@ -295,6 +297,18 @@ class AggregationBatch:
             folded = replace(folded, due=self._now + 1.0)  # the step would be called again without end
         self._apply(group, planner, stop, folded, _encode_state(folded), details)
         return folded.frees
+
+    def close_whole_group(self, group: AggregationGroup, planner: Planner, stop: int, counts: PartCounts) -> None:
+        """Ends a group of parts to which no other will come. Its message is quarantined if it lacks a part."""
+        lacks_part = group.held + counts.dropped + counts.passed != counts.parts
+        if lacks_part and _PROBE_MARK in group.name.key:  # a live test has discarded its failed parts
+            self.drop_group(group)
+            return
+        self.close_group(group, planner, stop, {"parts": counts.parts, "dropped": counts.dropped, "error": ""})
+        if lacks_part:
+            text = f"parts of message {split_uid(group.name)} are missing; a release sends it without them"
+            error = MessageError(text, code="M346")
+            self.finished = [replace(item, error=error) if item.group is group else item for item in self.finished]
 
     def end_group(self, name: GroupKey, planner: Planner, stop: int) -> None:
         """Ends a group as if its time had come, unless it is empty."""

@@ -36,7 +36,7 @@ from esb.engine.staged.stage_loop import StageLoop, process_isolated
 from esb.engine.store.outbox.engine_queries import message_state
 from esb.engine.store.outbox.facts import Stage
 from esb.engine.store.records import MessageState, NewDelivery
-from esb.engine.store.staged import aggregates, step_requests
+from esb.engine.store.staged import aggregates, awaited_parts, step_requests
 from esb.engine.store.staged.aggregates import AggregationGroup, GroupKey, LostPart
 from esb.engine.store.staged.open_messages import stored_messages
 from esb.engine.store.staged.stages import OpenMessage, Progress, stages_of
@@ -53,7 +53,7 @@ POSTPONE_S = 60.0
 """Delay before a group that cannot be ended now is tried again."""
 
 INCOMPLETE_RECHECK_S = 3600.0
-"""Delay before it is checked again whether a split message that ended early was discarded."""
+"""Delay before it is checked again whether a split message that ended early, or a failed part, is gone."""
 
 
 class Aggregator:
@@ -328,13 +328,27 @@ class Aggregator:
         ):
             if name not in groups:
                 groups = {name: await asyncio.to_thread(empty_group, name, row, planner, self._context.json)}
-            details = _describe_parts(row, lost_parts)
-            await asyncio.to_thread(batch.close_group, groups[name], planner, stop, details)
+            if planner.route.joins_whole:
+                await self._end_whole_group(batch, groups[name], planner)
+            else:
+                await asyncio.to_thread(
+                    batch.close_group, groups[name], planner, stop, _describe_parts(row, lost_parts)
+                )
         state: MessageState = "quarantined" if input_error else "split"
         batch.progress.append(
             Progress(message=row, state=state, reason=input_error, cause=cause, next_index=row.parts_done)
         )
         await self._commit(batch)
+
+    async def _end_whole_group(self, batch: AggregationBatch, group: AggregationGroup, planner: Planner) -> None:
+        """Ends a group of parts, unless a failed part may still be released."""
+        counts = await self._store.read(awaited_parts.count_parts, split_uid(group.name))
+        if counts.awaited:
+            batch.postpone_group(group, INCOMPLETE_RECHECK_S)
+        else:
+            await asyncio.to_thread(
+                batch.close_whole_group, group, planner, find_step(planner, group.name.step), counts
+            )
 
     # Groups whose time has come
 
@@ -349,6 +363,8 @@ class Aggregator:
                 batch.postpone_group(group, POSTPONE_S)
             elif planner is None:
                 await self._park_group(batch, group)
+            elif group.name.version == 0 and planner.route.joins_whole:
+                await self._end_whole_group(batch, group, planner)
             else:
                 await self._end_due_group(batch, group, planner)
         await self._commit(batch)

@@ -29,7 +29,7 @@ async def make_group_message(
     new_size = sum(len(item.value or b"") for item in finished.new_items)
     size = 0 if only_last else new_size + await store.read(aggregates.read_size, group)
     work_id = f"group:{group.name.step}:{group.number}"
-    error = group_size_error(step, size)
+    error = finished.error or group_size_error(step, size)
     if (crashes := store.crashes.count("claim", work_id)) >= MAX_GROUP_CRASHES:
         error = _memory_error(size, f"the process died {crashes} times")
     if error is None:

@@ -273,6 +273,8 @@ class Splitter:
     async def _read_rejected(
         self, uid: str, route: str, refused: Sequence[int] = ()
     ) -> Sequence[tuple[int | None, bytes, str]]:
+        if any(planner.route.joins_whole for planner in self._context.current_planners(route)):
+            return ()  # rows that are put back alone would be sent as a whole message
         rejected = tuple(await self._context.store.staged.rejected_parts(uid, refused))
         unwraps = any(planner.route.unwraps for planner in self._context.current_planners(route))
         return (UNWRAPPED_ROWS,) if rejected and unwraps else rejected

@@ -159,7 +159,8 @@ class OriginNames:
         elif namespace is None:
             inherited = None if "" in names.declared else self._parent_namespace
             namespace = inherited or Namespace(names.default, "")
-        if declared and (own := prefix if prefix in declared else moved.get(namespace.uri, namespace).prefix) in declared:
+        own = prefix if not declared or prefix in declared else moved.get(namespace.uri, namespace).prefix
+        if declared and own in declared:
             moved = {**moved, namespace.uri: Namespace(declared[own], own)}
             namespace = moved[namespace.uri]
         elif moved and path in self._origin.namespaces:

@@ -73,6 +73,10 @@ MAYBE_SENT_NOTE = "may have been sent"
 HAS_RECIPIENTS = f"""(EXISTS (SELECT 1 FROM delivery d WHERE d.message = m.id AND d.{IS_TO_RECIPIENT})
 OR EXISTS (SELECT 1 FROM message h WHERE h.parent = m.id AND h.made IN ('route', 'event')))"""
 """At least one recipient has the message or will get it: sending it anew would send it twice."""
+AWAITS_PARTS = """(m.state = 'gathered' AND EXISTS (SELECT 1 FROM item WHERE round = m.id)
+AND EXISTS (SELECT 1 FROM message w WHERE w.id = m.parent AND w.state = 'split')
+AND EXISTS (SELECT 1 FROM state s WHERE s.route = m.route AND s.round = m.id AND s.version = 0))"""
+"""The part `m` has begun a group that is still open after the end of its split."""
 ENDED_IN_PLANNING = "fingerprint IS NOT NULL"
 """True for a message that ended in planning, not because one of its deliveries is dead."""
 

@@ -11,7 +11,7 @@ import msgspec
 
 from esb.engine.store.encryption.sealing import index_of
 from esb.engine.store.outbox.facts import TURN_PREFIX
-from esb.engine.store.outbox.rows import HELD_STATES
+from esb.engine.store.outbox.rows import AWAITS_PARTS, HELD_STATES
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import Turn
 from esb.engine.store.sqlite.selects import select_value
@@ -32,7 +32,8 @@ _HEADS = """SELECT t.message, t.mode FROM turn t JOIN message m ON m.id = t.mess
 WHERE t.seq IN (SELECT min(seq) FROM turn GROUP BY line, key) AND m.route = ? AND m.accepted_at <= ?"""
 _NEXT_HEADS = """SELECT t.message FROM turn t WHERE t.message > ?
 AND NOT EXISTS (SELECT 1 FROM turn WHERE line = t.line AND key = t.key AND seq < t.seq) ORDER BY t.message LIMIT ?"""
-_IS_BUSY = f"""(m.stage <> '' OR (blocks AND m.state IN {HELD_STATES}) OR EXISTS (SELECT 1 FROM delivery d
+_IS_BUSY = f"""(m.stage <> '' OR (blocks AND (m.state IN {HELD_STATES} OR {AWAITS_PARTS}))
+OR EXISTS (SELECT 1 FROM delivery d
 WHERE d.message = m.id AND (d.state IN ('due', 'forwarded') OR (blocks AND d.state IN ('dead', 'parked')))))"""
 _BUSY = f"""WITH RECURSIVE down (id, blocks) AS (
 SELECT :top, :blocks AND NOT EXISTS (SELECT 1 FROM message WHERE id = :top AND made = 'call')

@@ -40,7 +40,7 @@ from esb.engine.store.outbox.transaction import Transaction, delete_keyed
 from esb.engine.store.records import DECIDED_BY_KEY, NewBody, NewDelivery, NewMessage, StoredDelivery
 from esb.engine.store.sqlite import body_table
 from esb.engine.store.sqlite.uid_index import ROW_OF_UID
-from esb.engine.store.staged import faulty_files, final_answers, inherited, part_keys, released_keys
+from esb.engine.store.staged import awaited_parts, faulty_files, final_answers, inherited, part_keys, released_keys
 from esb.engine.store.staged.stages import OpenMessage, Progress
 from esb.errors import StoreError, counted
 from esb.message.delivery_marks import RELEASED_KEY
@@ -144,6 +144,8 @@ def commit_progress(
             faulty_files.save_file(transaction, progress, progress.file)
         if progress.message.made == "part" and progress.state == "quarantined":
             faulty_files.add_late_fault(transaction, progress.message.row)
+        if progress.state == "dropped" or Stage.parse(progress.message.stage).kind == "release":
+            awaited_parts.wake_group(transaction, progress.message.row)
     return [row for draft in drafts for row in draft.rows]
 
 

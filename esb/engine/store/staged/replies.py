@@ -14,7 +14,7 @@ from esb.engine.store.encryption.statements import any_form, opened
 from esb.engine.store.outbox import idempotency, transitions
 from esb.engine.store.outbox.accounting import WAITING_STATES
 from esb.engine.store.outbox.facts import IS_TO_RECIPIENT
-from esb.engine.store.outbox.rows import HELD_STATES, NO_REPLY, unpack_response
+from esb.engine.store.outbox.rows import AWAITS_PARTS, HELD_STATES, NO_REPLY, unpack_response
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import SUCCESSOR_ORIGINS
 from esb.engine.store.sqlite.uid_index import ROW_OF_UID, find_row
@@ -35,7 +35,9 @@ UNION ALL SELECT m.id, m.made, m.route, m.stage, m.state, m.reason FROM message 
 WHERE m.made IN {SUCCESSOR_ORIGINS})"""
 _HAS_OPEN_WORK = f"""{_DOWN} SELECT 1 FROM down WHERE stage <> ''
 OR (state = 'open' AND NOT EXISTS (SELECT 1 FROM delivery WHERE message = down.id AND ended_at IS NULL))
-OR (state = 'gathered' AND NOT EXISTS (SELECT 1 FROM down WHERE made = 'gathered'))
+OR (state = 'gathered' AND NOT EXISTS (SELECT 1 FROM down WHERE made = 'gathered')
+AND NOT (EXISTS (SELECT 1 FROM down WHERE state IN {HELD_STATES})
+AND EXISTS (SELECT 1 FROM down CROSS JOIN message m ON m.id = down.id WHERE {AWAITS_PARTS})))
 OR EXISTS (SELECT 1 FROM delivery WHERE message = down.id AND target = :target AND {IS_TO_RECIPIENT}
 AND ended_at IS NULL)
 LIMIT 1"""

@@ -1,0 +1,93 @@
+"""Finds routes that deliver less than they seem to: a joined message without its failed parts, or nothing to one
+recipient because of the filter of another."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import chain
+from typing import Final
+
+from esb.config.lint.given_fields import GivenFields
+from esb.config.model import CaseSpec, Config, RecipientSpec, RouteSpec, StepSpec
+from esb.config.sections.expressions import ExpressionChecker
+from esb.config.sections.part_keys import find_split, is_streamed
+from esb.config.sections.stateful import joins_parts
+from esb.config.sections.unavailable import with_inner_steps
+from esb.config.toml.diagnostics import Diagnostics
+from esb.expressions.unreachable_cases import is_never_true
+
+_READS_FAILURES: Final = re.compile(r"""\bsource\W+gathered\b(?![.?\[\]"']+(?:count|key|why|dropped|error)\b)""")
+
+
+def check_joined_parts(config: Config, route: RouteSpec, diagnostics: Diagnostics) -> None:
+    """Warns of a step that joins parts, if a part can fail and the route neither waits for it nor looks for it."""
+    split, join = find_split(route), next(filter(joins_parts, route.do), None)
+    if split is None or join is None or not hasattr(join.options, "whole"):
+        return
+    prefix, has_keys = f'route "{route.name}": ', split.options.once is not None
+    if join.options.whole and has_keys:
+        message = f"{prefix}once of the parts leaves out those that came before, so the message would not be whole"
+        diagnostics.add((*join.place, "whole"), "E343", message, "use a key of the whole message, or remove whole")
+    elif join.options.whole is None and _can_fail(route, split, join) and not _reads_failures(config, route):
+        hold = "test source.gathered.failed in a case" if has_keys else "write whole = true to hold it"
+        message = f"{prefix}if a part fails, gather sends the message without it"
+        diagnostics.warn(join.place, "W342", message, f"{hold}, or whole = false if that is meant")
+
+
+def _can_fail(route: RouteSpec, split: StepSpec, join: StepSpec) -> bool:
+    """Whether a part can be held. A streamed part may be unreadable, except in plain JSON."""
+    steps = route.do
+    start, end = steps.index(split), steps.index(join)
+    is_json = all(step.main_value == "json" and not step.option("codec_options") for step in steps[:start])
+    outcomes = [(step.bad or route.bad).kind for step in steps[start + 1 : end]]
+    return (is_streamed(route) and not is_json) or not {"drop", "note"}.issuperset(outcomes)
+
+
+def _reads_failures(config: Config, route: RouteSpec) -> bool:
+    names = {route.name, *(to.route for to in route.recipients)}
+    texts = (text for reader, (text, *_) in GivenFields(config).readings if reader.name in names)
+    return any(isinstance(text, str) and _READS_FAILURES.search(text) for text in texts)
+
+
+def check_filter_reach(
+    config: Config, route: RouteSpec, diagnostics: Diagnostics, expressions: ExpressionChecker
+) -> None:
+    """Warns of each filter that also drops the message for other recipients than its own."""
+    for steps, others, hint in _shared_steps(config, route, expressions):
+        for step in (step for step in with_inner_steps(steps) if step.effect.filters):
+            message = f'route "{route.name}": {step.component.name} also drops the message for {others}'
+            diagnostics.warn(step.place, "W343", message, hint)
+
+
+def _shared_steps(
+    config: Config, route: RouteSpec, expressions: ExpressionChecker
+) -> Iterator[tuple[Iterable[StepSpec], str, str]]:
+    """Steps whose end of a message concerns other recipients, with these recipients and the advice."""
+    for case in route.cases:
+        has_filter = any(step.effect.filters for step in with_inner_steps(chain(case.do, *(to.do for to in case.to))))
+        others = route.cases if has_filter and route.match == "all" else [case]
+        together = [other for other in others if other is case or _may_both_match(case, other, expressions)]
+        if route.to or len(together) > 1:
+            hint = "move it into to = [{ target = ..., do = [...] }], or for all targets into the route's do"
+            yield case.do, "the route's own to" if route.to else "each other case that is true", hint
+        yield from _shared_by_recipients(config, [*route.to, *(to for other in together for to in other.to)])
+    yield from _shared_by_recipients(config, route.to)
+
+
+def _may_both_match(one: CaseSpec, other: CaseSpec, expressions: ExpressionChecker) -> bool:
+    both = expressions.parse_expression(f"({one.when}\n) && ({other.when}\n)") if one.when and other.when else None
+    return both is not None and not is_never_true(both.tree)
+
+
+def _shared_by_recipients(
+    config: Config, recipients: Sequence[RecipientSpec]
+) -> Iterator[tuple[Iterable[StepSpec], str, str]]:
+    for index, to in enumerate(recipients):
+        target = config.targets.get(to.target or "")
+        if not (steps := (*to.do, *(target.do if target else ()))):
+            continue
+        if to.choice and to.choice.slip and sum(other.choice == to.choice for other in recipients) > 1:
+            yield steps, "the other targets of the slip", "choose the targets in slip, or move it into the route's do"
+        elif any(later.name == to.name and (to.do or later.do) for later in recipients[index + 1 :]):
+            yield steps, f"the next delivery to {to.name}", "name each recipient once; like makes a second target"

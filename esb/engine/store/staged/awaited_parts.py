@@ -1,0 +1,41 @@
+"""Groups that outlast their split, because they wait for its failed parts."""
+
+from __future__ import annotations
+
+import sqlite3
+from typing import NamedTuple
+
+from esb.engine.store.encryption.sealing import index_of
+from esb.engine.store.outbox.rows import HELD_STATES
+from esb.engine.store.outbox.transaction import Transaction
+from esb.engine.store.sqlite.uid_index import ROW_OF_UID
+
+_COUNT = f"""SELECT coalesce(max(w.parts), 0), count(*) FILTER (WHERE m.stage <> '' OR m.state IN {HELD_STATES}),
+count(*) FILTER (WHERE m.state = 'dropped' AND m.cause <> 'discarded'),
+count(*) FILTER (WHERE m.stage = '' AND m.state IN ('open', 'done'))
+FROM message w LEFT JOIN message m ON m.parent = w.id AND m.made = 'part' WHERE w.id = {ROW_OF_UID}"""
+_SPLIT_OF = """SELECT w.route, w.uid FROM message m JOIN message w ON w.id = m.parent
+WHERE m.id = ? AND m.made = 'part' AND w.state = 'split'"""
+
+
+class PartCounts(NamedTuple):
+    """The parts of a split message. `awaited` ones are held or on their way, `dropped` ones were filtered out, and
+    `passed` ones have skipped the group. All are 0 after the message was pruned."""
+
+    parts: int
+    awaited: int
+    dropped: int
+    passed: int
+
+
+def count_parts(db: sqlite3.Connection, uid: str) -> PartCounts:
+    """Counts the parts of a split message."""
+    return PartCounts(*db.execute(_COUNT, (uid,)).fetchone())
+
+
+def wake_group(transaction: Transaction, row: int) -> None:
+    """Makes the group due that waits for this message, if there is one."""
+    query = "UPDATE state SET due = ? WHERE route = ? AND key = ? AND version = 0"
+    for route, uid in transaction.db.execute(_SPLIT_OF, (row,)).fetchall():
+        if transaction.db.execute(query, (transaction.now, route, index_of(transaction.db, uid))).rowcount:
+            transaction.begun_stages.add("parts")

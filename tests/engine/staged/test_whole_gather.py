@@ -1,0 +1,109 @@
+"""With `whole = true`, the parts of a split message wait for those that have failed."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+
+import pytest
+from support import held_items
+
+from esb.admin.store.dead_letter_queries import Selection
+from esb.engine.store.journal_chain import OperatorAction
+from esb.engine.store.outbox.accounting import check_accounting_now
+from esb.engine.store.staged.aggregates import read_open_groups
+from esb.testing.harness import Harness, open_harness
+
+ACTION = OperatorAction(what="repair", why="test")
+CONFIG = """esb = 2
+defaults = { owner = "a@example.org" }
+target.erp = { http = "POST http://127.0.0.1:1/" }
+[route.r]
+from = { http = "POST /r" }
+do = [
+  { read = "json" }, { split = "body" }, { keep = "body.n * 2 > 0", reason = "none" }, { gather = "split", whole = true },
+]
+to = ["erp"]
+"""
+
+
+def order(*numbers: int | str) -> str:
+    return json.dumps([{"n": number} for number in numbers])
+
+
+async def sent(bus: Harness) -> list[list[int]]:
+    bus.bus.outbound.wake()
+    await bus.settled()
+    return [[line["n"] for line in json.loads(body)] for body in bus.targets["erp"].bodies]
+
+
+async def repair(bus: Harness, number: int | str) -> None:
+    first, *_ = await held_items.found(bus.bus.store, "quarantine")
+    await held_items.edit(bus.bus.store, first.id, json.dumps({"n": number}).encode(), ACTION)
+    await held_items.release(bus.bus.store, "quarantine", Selection(ids=(first.id,)), ACTION)
+
+
+async def assert_nothing_is_left(bus: Harness) -> None:
+    assert await held_items.found(bus.bus.store, "quarantine") == []
+    assert await bus.bus.store.query(read_open_groups) == []
+    assert (await bus.bus.store.query(check_accounting_now)).balanced
+
+
+@pytest.mark.parametrize(
+    ("lines", "repairs", "expected"),
+    [
+        ([1, 0, 3], [], [1, 3]),
+        ([], [], []),
+        ([1, "x", 0, "x", 3], ["y", 2, 2], [1, 2, 2, 3]),
+        (["x", "x"], [2, 2], [2, 2]),
+        ([1, "x"], [0], [1]),
+    ],
+)
+async def test_an_order_is_sent_once_after_its_last_repair(
+    lines: list[int | str], repairs: list[int | str], expected: list[int]
+) -> None:
+    async with open_harness(CONFIG) as bus:
+        await bus.send("r", order(*lines))
+        for number in repairs:
+            assert await sent(bus) == []
+            await bus.advance(4000)
+            await repair(bus, number)
+        assert await sent(bus) == [expected]
+        await assert_nothing_is_left(bus)
+
+
+@pytest.mark.parametrize(("action", "expected"), [("release", [[1, 3]]), ("discard", [])])
+async def test_an_operator_decides_on_an_order_whose_line_was_discarded(action: str, expected: list[list[int]]) -> None:
+    async with open_harness(CONFIG) as bus:
+        await bus.send("r", order(1, "x", 3))
+        await bus.settled()
+        await held_items.discard(bus.bus.store, "quarantine", Selection(), ACTION)
+        await bus.settled()
+        [rest] = await held_items.found(bus.bus.store, "quarantine")
+        assert "are missing" in rest.reason
+        await getattr(held_items, action)(bus.bus.store, "quarantine", Selection(), ACTION)
+        assert await sent(bus) == expected
+        await assert_nothing_is_left(bus)
+
+
+async def test_a_waiting_caller_learns_at_once_that_the_order_is_held() -> None:
+    async with open_harness(CONFIG.replace('/r" }', '/r", reply = "from:erp" }')) as bus:
+        reply = (await asyncio.wait_for(bus.send("r", order(1, "x")), 30)).reply
+        assert reply is not None
+        assert (reply.status, json.loads(reply.body)["state"]) == (502, "quarantined")
+        await bus.advance(600)
+        await repair(bus, 2)
+        assert await sent(bus) == [[1, 2]]
+        await assert_nothing_is_left(bus)
+
+
+async def test_a_held_order_keeps_its_turn() -> None:
+    async with open_harness(CONFIG + 'order_by = "{header.shop}"') as bus:
+        bus.targets["erp"].answer("down")
+        for body in (order(1, "x"), order(3)):
+            await bus.send("r", body, headers={"shop": "a"})
+        assert await sent(bus) == []
+        await repair(bus, 2)
+        await sent(bus)
+        await bus.advance(600)
+        assert await sent(bus) == [[1, 2], [3]]
