@@ -37,7 +37,7 @@ AND place <= coalesce(?, place) ORDER BY place, message LIMIT ?"""
 _VALUES = "SELECT place, message, value FROM item WHERE round = ? AND step = ? AND value IS NOT NULL"
 _SAVE_GROUP = """INSERT OR REPLACE INTO state (route, step, key, version, round, value, due, held, since,
 table_hash, about) VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)"""
-_READ_OPEN = """SELECT route, step, count(*), sum(held), min(since), min(due) FROM state
+_READ_OPEN = """SELECT route, step, count(*), sum(held), min(since), min(due) FILTER (WHERE version > 0) FROM state
 WHERE held > 0 GROUP BY route, step
 ORDER BY route, step"""
 _UNPLANNED_PART = "SELECT 1 FROM message m INDEXED BY message_staged WHERE m.stage <> '' AND m.parent = ? LIMIT 1"
