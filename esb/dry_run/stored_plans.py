@@ -117,8 +117,8 @@ class StoredPlans:
         if is_aggregated and not (new.deliveries and old.deliveries):
             return "the result of a gather or resequence depends on other messages"
         is_plain_split = new.state == "split" and not self._rejoins(new)  # the error of a reader names no step
-        is_one_list = any(not target.merges_rows for target in self._planners[new.route].route.list_targets.values())
-        if is_plain_split and is_one_list and old.state in FAILED_STATES:
+        lists = self._planners[new.route].route.list_targets.values() if is_plain_split else ()
+        if any(not target.merges_rows for target in lists) and old.state in FAILED_STATES:
             return "its rows were held as one list"
         has_failed_in_step = old.decision.step or old.decision.errors or is_plain_split
         if old.state in FAILED_STATES and new.state not in FAILED_STATES and not has_failed_in_step:

@@ -334,8 +334,8 @@ async def test_a_next_address_that_repeats_a_secret_is_stored_without_it_and_sen
 
 @pytest.mark.slow
 async def test_the_work_for_a_page_does_not_grow_with_the_pages_before_it(monkeypatch):
-    reads, decode, tree = [], sequential_requests._answer, Answer.tree
-    monkeypatch.setattr(sequential_requests, "_answer", lambda data: reads.append("store") or decode(data))
+    reads, decode, tree = [], sequential_requests.unpack_response, Answer.tree
+    monkeypatch.setattr(sequential_requests, "unpack_response", lambda *given: reads.append("store") or decode(*given))
     monkeypatch.setattr(Answer, "tree", lambda *given: reads.append("step") or tree(*given))
 
     def habit(request):
