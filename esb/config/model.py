@@ -563,6 +563,7 @@ class BusSettings(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
     broker_ca: str | None = None
     broker_cert: str | None = None
     broker_key: str | None = None
+    homes: bool | None = None
     http: str = "127.0.0.1:8080"
     admin: str = ""
     admin_key: str | None = None
@@ -590,6 +591,11 @@ class BusSettings(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
     outbox: OutboxLimits = OutboxLimits()
     log: Literal["text", "json"] = "text"
     tracing: Tracing | None = None
+
+    @property
+    def has_homes(self) -> bool:
+        """Whether each route that remembers has a home node."""
+        return bool(self.homes) and self.broker != "embedded"
 
 
 class Defaults(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):

@@ -6,7 +6,7 @@ from __future__ import annotations
 import hashlib
 
 from esb.config.model import Config
-from esb.features.cluster.route_groups import group_routes
+from esb.config.route_groups import group_routes
 from esb.plugin.sources import Incoming
 
 

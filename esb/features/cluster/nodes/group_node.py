@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from esb.config.durable_write import create_whole, fsync_folder
 from esb.config.model import Config, TargetSpec
+from esb.config.route_groups import group_routes
 from esb.config.sealed_files import DEAD_FRAMES_FOLDER, seal_for
 from esb.engine.cluster import Cluster, ClusterContext
 from esb.engine.delivery.batch_collector import BatchCollector
@@ -29,6 +30,7 @@ from esb.engine.store.outbox.handed_over import MAX_FRAME_BYTES, list_queues
 from esb.engine.store.staged.key_owners import is_owner_target
 from esb.errors import DecodeError, StoreError, describe
 from esb.features.cluster.nodes.consumer import MAX_HOLD_S, DeliveryConsumer
+from esb.features.cluster.nodes.homes import Homes
 from esb.features.cluster.nodes.idempotency_keys import IdempotencyKeys
 from esb.features.cluster.nodes.key_partitions import KeyPartitions
 from esb.features.cluster.nodes.key_routing import PartitionedConsumer, delivery_to_key_owner
@@ -49,7 +51,6 @@ from esb.features.cluster.rabbitmq.encrypted_frames import FrameCipher
 from esb.features.cluster.rabbitmq.interfaces import Broker, ReceivedFrame
 from esb.features.cluster.rabbitmq.topology import PartitionedQueue, Topology
 from esb.features.cluster.rabbitmq.wire_format import MAX_ANSWER_BYTES, MAX_FRAME_DELIVERIES, DeliveryReceipt
-from esb.features.cluster.route_groups import group_routes
 from esb.plugin.option_types import Size
 
 log = logging.getLogger("esb.cluster")
@@ -161,6 +162,7 @@ class GroupNode:
         member = local_member(self.node, config.hash, setup.workers.own_folder)
         self.membership = peers = Membership(member, self.control_channel, store, clock, context.on_notice)
         self.partitions = KeyPartitions(store, self.broker, self.topology, peers, services.health, context.staged.set)
+        self.homes = Homes(setup, self.broker, self.topology, peers)
         broadcast = partial(peers.broadcast, "keys")
         self.lost_keys = LostKeys(store, peers, config)
         self.idempotency_keys = IdempotencyKeys(
@@ -222,6 +224,7 @@ class GroupNode:
         self.sent_deliveries.targets = config.targets
         self.membership.apply_config(config)
         self.lost_keys.apply_config(config)
+        self.homes.apply_config(config)
 
     def consumer(self, spec: TargetSpec) -> DeliveryConsumer:
         """A new consumer, which provides the deliveries for the lane of a target."""
@@ -393,6 +396,7 @@ class GroupNode:
         """Starts all tasks."""
         self._is_started, start_task = True, self._start_task
         await self.receipts.load()
+        await self.homes.load()
         node = self.topology.receipt_queue(self.node)
         self.broker.consume(node, self._on_receipts, prefetch=PREFETCH_FRAMES)
         self.broker.consume(self.topology.dead_frame_queue, self._on_dead_frame, prefetch=1)
@@ -400,6 +404,7 @@ class GroupNode:
         start_task(self.mark.run(), "mark")
         start_task(self.idempotency_keys.run(), "idempotency keys")
         start_task(self.partitions.run(), "partitions")
+        start_task(self.homes.run(), "homes")
         start_task(self.receipts.write_pending(), "receipts")
         start_task(self.receipts.send_stored(), "receipts out")
         start_task(LostFrames(self.queues, self.sent_deliveries, self.broker).run(), "lost frames")

@@ -91,6 +91,10 @@ class Topology(Struct, frozen=True):
         """The permanent lock that names the owner of a key partition."""
         return f"{self.group}.owner.{number}"
 
+    def home_lock_name(self, resource: str, step: int) -> str:
+        """The permanent lock that names the home of a resource after `step` moves."""
+        return f"{self.group}.home.{hashlib.sha256(resource.encode()).hexdigest()[:16]}.{step}"
+
     @property
     def topic_exchange(self) -> str:
         """The exchange to which the group publishes its events, each with its topic as routing key."""

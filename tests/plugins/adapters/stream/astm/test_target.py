@@ -31,7 +31,7 @@ from support.small_configs import HEAD, lint_messages, loaded
 from support.waiting import until
 
 from esb import Delivery, MaybeSent, Rejected, Unavailable
-from esb.features.cluster.route_groups import group_routes
+from esb.config.route_groups import group_routes
 from esb.testing.harness import open_harness
 
 

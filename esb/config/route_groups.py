@@ -2,24 +2,54 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
+
+from msgspec import Struct
 
 from esb.config.model import Config, RouteSpec, TargetSpec, TopicSpec
-from esb.config.route_graph import DIRECT_EDGES, RouteGraph
+from esb.config.route_graph import ALL_EDGES, DIRECT_EDGES, RouteGraph
 from esb.config.sections.callable_routes import has_answers_step
+from esb.config.sections.overwrites import find_overwritten
 from esb.config.sections.part_keys import has_order, part_once
 from esb.config.sections.stateful import is_stateful
 from esb.config.sections.unavailable import steps_before_delivery
 from esb.plugin.remote_steps import requested_route
 
 
+class RouteGroup(Struct, frozen=True):
+    """Routes that belong together, and their shared resources, such as `target erp` or `route orders`. Both are sorted.
+    `node` is the machine that one of their sources names."""
+
+    routes: tuple[str, ...]
+    resources: tuple[str, ...]
+    node: str | None
+
+
 def group_routes(config: Config, *, by_overwrites: bool = True) -> Mapping[str, str]:
     """The group of each route that shares a resource with others, by route name. `by_overwrites` counts the default
     order of a target that overwrites."""
-    resources = {name: set(_shared_resources(config, route, by_overwrites)) for name, route in config.routes.items()}
+    is_embedded = config.bus.broker == "embedded"
+    groups = find_home_groups(config) or _join(
+        config, lambda route: _shared_resources(config, route, by_overwrites, with_state=is_embedded)
+    )
+    return {route: group.resources[0] for route, group in groups.items()}
+
+
+def find_home_groups(config: Config) -> Mapping[str, RouteGroup]:
+    """The group of each route that has a home node."""
+    return find_remembering(config) if config.bus.has_homes else {}
+
+
+def find_remembering(config: Config) -> Mapping[str, RouteGroup]:
+    """The group of each route whose result depends on earlier messages in its store."""
+    return _join(config, lambda route: _remembered_resources(config, route))
+
+
+def _join(config: Config, resources_of: Callable[[RouteSpec], Iterable[str]]) -> Mapping[str, RouteGroup]:
+    resources = {name: set(resources_of(route)) for name, route in config.routes.items()}
     for name in {thing for things in resources.values() for thing in things if thing.startswith("route ")}:
         resources[name.removeprefix("route ")].add(name)
-    groups_by_route: dict[str, str] = {}
+    groups_by_route: dict[str, RouteGroup] = {}
     ungrouped = {name: things for name, things in resources.items() if things}
     while ungrouped:
         first, shared = ungrouped.popitem()
@@ -27,15 +57,27 @@ def group_routes(config: Config, *, by_overwrites: bool = True) -> Mapping[str, 
         while joined := {name for name, things in ungrouped.items() if things & shared}:
             members |= joined
             shared = shared.union(*(ungrouped.pop(name) for name in joined))
-        groups_by_route |= dict.fromkeys(members, min(shared))
+        routes = tuple(sorted(members))
+        nodes = (it.node.partition("/")[0] for name in routes for it in config.routes[name].sources if it.node)
+        groups_by_route |= dict.fromkeys(routes, RouteGroup(routes, tuple(sorted(shared)), next(nodes, None)))
     return groups_by_route
 
 
-def _shared_resources(config: Config, route: RouteSpec, by_overwrites: bool) -> Iterator[str]:
-    """The ordered targets and topics that a route's messages may reach, and the routes with idempotency keys or state
-    that they may enter. With a broker the state has an owner for each key instead."""
-    graph, is_embedded = RouteGraph(config.routes, DIRECT_EDGES), config.bus.broker == "embedded"
-    if is_embedded and (_needs_one_store(route) or _splits_files(route)):
+def _remembered_resources(config: Config, route: RouteSpec) -> Iterator[str]:
+    """Follows topics too, because a subscriber reads an event in the store of its publisher."""
+    for here in RouteGraph(config.routes, ALL_EDGES).reached([route.name]):
+        yield from _shared_resources(config, here, by_overwrites=True, with_state=True)
+        if here.once is not None or any(source.once is not None for source in here.sources):
+            yield f"route {here.name}"
+        targets = (config.targets[to.target] for to in here.recipients if to.target in config.targets)
+        yield from (f"target {it.name}" for it in targets if not it.is_unordered and find_overwritten(config, it))
+
+
+def _shared_resources(config: Config, route: RouteSpec, by_overwrites: bool, *, with_state: bool) -> Iterator[str]:
+    """The ordered targets and topics that a route's messages may reach, and the routes with idempotency keys that they
+    may enter. `with_state` adds the routes with state, which in a group without homes has an owner for each key."""
+    graph = RouteGraph(config.routes, DIRECT_EDGES)
+    if with_state and (_needs_one_store(route) or _splits_files(route)):
         yield f"route {route.name}"
     yield from (f"route {name}" for name in _awaited_routes(config, route))
     yield from (f"line {source.main_value}" for source in route.sources if "line" in source.traits)
@@ -50,7 +92,7 @@ def _shared_resources(config: Config, route: RouteSpec, by_overwrites: bool) -> 
             if target is not None and (target.keeps_order if by_overwrites else target.order_by is not None):
                 yield f"target {target.name}"
         for following in (config.routes[name] for name in graph.following(here.name)):
-            if following.once is not None or (is_embedded and _needs_one_store(following)):
+            if following.once is not None or (with_state and _needs_one_store(following)):
                 yield f"route {following.name}"
             yield from (f"route {name}" for name in _awaited_routes(config, following))
 
