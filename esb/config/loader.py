@@ -48,6 +48,7 @@ from esb.config.sections.maps import read_maps
 from esb.config.sections.overwrites import with_overwrite_order
 from esb.config.sections.parse_context import DefinedNames, ParseContext
 from esb.config.sections.plain_texts import with_plain_folders, with_plain_texts
+from esb.config.sections.queue_readers import with_sole_readers
 from esb.config.sections.relayed_keys import with_relayed_keys
 from esb.config.sections.routes import read_route
 from esb.config.sections.table_uses import check_table_rights
@@ -268,7 +269,7 @@ class ConfigBuilder:
             routes_without_body=routes_without_body(config.routes),
         )
         config = with_parts_for_lists(with_overwrite_order(config, self._diagnostics))
-        config = with_named_columns(config, files.folder)
+        config = with_named_columns(with_sole_readers(config), files.folder)
         check_alerts(config, self._diagnostics)
         check_lookup_secrets(self._section("lookup"), secrets, self._diagnostics)
         settings.SettingsChecker(config, self._diagnostics).check(name for name, _ in self._subsections("listener"))

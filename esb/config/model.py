@@ -126,6 +126,7 @@ class SourceSpec(ComponentSpec, frozen=True, kw_only=True):
     every: Duration | None = None
     auth: str | None = None
     placement: str | None = None
+    is_sole_reader: bool = False  # of a queue whose messages lead to an order
     window: OpeningHours | None = None
     node: str | None = None  # the name of the node that runs it
     name: str | None = None  # of a subscription, whose position is stored under it
@@ -144,7 +145,7 @@ class SourceSpec(ComponentSpec, frozen=True, kw_only=True):
         alone = self.component.single_node
         if self.placement is None and alone is not None and alone(self.options):
             return True
-        return (self.placement or self.component.placement) == "one node"
+        return self.is_sole_reader or (self.placement or self.component.placement) == "one node"
 
     @property
     def version(self) -> Version | None:

@@ -79,6 +79,7 @@ Trait = Literal[
     "null cells", "own days", "own numbers", "no days", "accumulates", "whole lists", "typed columns",
     "own names", "packed", "internal", "login", "appends", "confirms", "delimited", "record", "waits", "callers",
     "guarded", "repeats", "reply headers", "pages", "reads", "writes", "transactions", "passes requests", "no body",
+    "partitions",
 ]  # fmt: skip
 """A property of a source, target or codec that the bus acts on. `TRAITS` has the meanings."""
 TRAITS: Final[Mapping[Trait, str]] = {
@@ -86,6 +87,8 @@ TRAITS: Final[Mapping[Trait, str]] = {
     "files": "sources: a message is a file, which may correct the rows of an earlier file",
     "http": "targets: sends HTTP requests to the URL in its main option, so `esb mock` can answer them. "
     "Sources: sends such requests, so its `auth` is a login for outgoing calls",
+    "partitions": "sources: the broker gives all messages of a key to one reader. Any other source with `lag` runs in "
+    "one process if its messages lead to an order",
     "login": "sources: logs in at another system, so its `auth` is a login for outgoing calls",
     "waits": "sources: `accept` waits for as long as `limit` or `quota` needs, and does not answer with `OverLimit`",
     "callers": "sources: checks its senders with `Context.authenticate`. `esb check` tests its options `scopes` and "

@@ -41,6 +41,14 @@ MIN_RETRY_DELAY_S, MAX_RETRY_DELAY_S = 1.0, 60.0
 RECOVERY_S = 5.0
 """Seconds that a source which has failed while it ran must run again, before it counts as up without a report."""
 
+STANDBY_S = 15.0
+"""Seconds that a source which has failed must wait for its lease, before it counts as running elsewhere. A node without
+a broker waits less, and then runs the source itself."""
+
+
+class LeaseLost(EsbError):
+    """Another node may run the source now. The source has not failed."""
+
 
 class RouteFormat:
     """The accepted format of a route's current configuration. It is computed once for each configuration, so that
@@ -187,6 +195,10 @@ async def run_source(state: SourceState, runner: SourceRunner) -> None:
             else:
                 await _run_until_changed(state, runner)
             continue
+        except LeaseLost:
+            log.info("%s has lost its lease, and waits for it", state.name, extra={"component": state.name})
+            runner.services.health(state.name, "up", "")
+            continue
         except (Exception, SystemExit, KeyboardInterrupt, GeneratorExit) as error:
             runner.services.health(state.name, "down", describe(error))
             if not isinstance(error, (EsbError, OSError)):
@@ -258,8 +270,12 @@ async def _wait_for_change(state: SourceState, runner: SourceRunner) -> None:
 
 
 async def _run_leased(state: SourceState, runner: SourceRunner) -> None:
+    # An earlier failure ends when another process keeps the lease: that one reports the health of the source.
+    failure = runner.services.healths.get(state.name)
+    standing_by = asyncio.ensure_future(_report_recovery(state, runner, failure, STANDBY_S))
     try:
         async with runner.lease(state) as share:
+            standing_by.cancel()
             state.is_local = state.is_opening = True
             services, acceptor = runner.services, runner.make_acceptor(state)
             at_least = float(services.config.bus.drain) if state.spec.component.trusted else 0.0
@@ -271,6 +287,7 @@ async def _run_leased(state: SourceState, runner: SourceRunner) -> None:
         # Raised out of a task, these two would end the event loop, and the bus with it.
         raise RuntimeError(f"{type(error).__name__}: {describe(error)}") from error
     finally:
+        standing_by.cancel()
         state.is_local, state.is_opening, state.schedule = False, False, None
 
 
@@ -304,7 +321,7 @@ async def _open_and_run(state: SourceState, runner: SourceRunner, share: Share, 
             raise EsbError(f"the source was not open within {OPEN_TIMEOUT_S:g} s") from error
         state.is_opening = False
         if state.has_failed:
-            recovery = _report_recovery(state, runner, runner.services.healths.get(state.name))
+            recovery = _report_recovery(state, runner, runner.services.healths.get(state.name), RECOVERY_S)
             stack.callback(asyncio.ensure_future(recovery).cancel)
         else:
             runner.services.health(state.name, "up", "")
@@ -327,9 +344,9 @@ async def _run_opened(state: SourceState, runner: SourceRunner, source: Source, 
         raise
 
 
-async def _report_recovery(state: SourceState, runner: SourceRunner, failure: object) -> None:
-    """Reports a source as up when it has run for a while, unless it has reported its health itself. An open source may
+async def _report_recovery(state: SourceState, runner: SourceRunner, failure: object, after_s: float) -> None:
+    """Reports a source as up after a while, unless it has reported its health itself. An open source may
     still fail: most sources take their port only when they run."""
-    await runner.clock.sleep(RECOVERY_S)
+    await runner.clock.sleep(after_s)
     if runner.services.healths.get(state.name) is failure:
         runner.services.health(state.name, "up", "")

@@ -200,7 +200,8 @@ class WorkerPlacement:
         workers, component = self._workers, state.spec.component
         owner = self._ownership.group_owners.get(state.route.name)
         # With a broker each worker is a node of the group, and one of them gets the lease.
-        is_shareable = not self._has_broker and state.spec.placement is None and owner is None
+        is_placed = state.spec.placement is not None or state.spec.is_sole_reader
+        is_shareable = not self._has_broker and not is_placed and owner is None
         if is_shareable and component.shares is not None and component.shares(state.spec.options):
             return workers.share(state.name)
         return workers.lease(state.name, workers.key_owner(state.name) if owner is None else owner, state.changed.set)

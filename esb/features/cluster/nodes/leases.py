@@ -12,8 +12,7 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext
 
 from esb.engine.cluster import Placement
-from esb.engine.ingress.source_runner import SourceState
-from esb.errors import EsbError
+from esb.engine.ingress.source_runner import LeaseLost, SourceState
 from esb.features.cluster.rabbitmq.interfaces import Broker
 from esb.features.cluster.rabbitmq.topology import Topology
 from esb.plugin.sources import Share
@@ -50,16 +49,17 @@ class Leases:
         self._topology = topology
 
     @asynccontextmanager
-    async def lease(self, source: str, *, can_wait: bool = False) -> AsyncIterator[Share]:
+    async def lease(self, source: str, *, can_wait: bool = False, is_strict: bool = False) -> AsyncIterator[Share]:
         """Runs the block at one node at a time, as long as the broker is connected. Raises EsbError when another node
-        has taken over. With `can_wait`, a lease that another node held is not taken while the broker is unreachable."""
+        has taken over. With `can_wait`, a lease that another node held is not taken while the broker is unreachable.
+        With `is_strict` the block never runs without the lease."""
         name = self._topology.lease_name(source)
         self._broker.exclusive_locks.request(name)
         share, end = LeasedShare(self._broker, name), asyncio.timeout(None)
         try:
-            await self._acquire(name, source, can_wait=can_wait)
+            await self._acquire(name, source, can_wait=can_wait, is_strict=is_strict)
             async with end:
-                watching = asyncio.ensure_future(self._watch(share, end))
+                watching = asyncio.ensure_future(self._watch_lock(name, end) if is_strict else self._watch(share, end))
                 try:
                     yield share
                 finally:
@@ -67,11 +67,11 @@ class Leases:
         except TimeoutError as error:
             if not end.expired():
                 raise
-            raise EsbError("another node runs it now") from error
+            raise LeaseLost("another node runs it now") from error
         finally:
             await self._broker.exclusive_locks.release(name)
 
-    async def _acquire(self, name: str, source: str, *, can_wait: bool) -> None:
+    async def _acquire(self, name: str, source: str, *, can_wait: bool, is_strict: bool) -> None:
         locks, away, refused = self._broker.exclusive_locks, 0.0, 0.0
         while not locks.holds(name):
             if self._broker.connected:
@@ -84,10 +84,15 @@ class Leases:
                 await self._broker.wait_until_ready()
                 await asyncio.sleep(BROKER_TIMEOUT_S)  # the holder connects again meanwhile, and keeps the lease
                 locks.request(name)
-            elif (away := away + CHECK_INTERVAL_S) > BROKER_TIMEOUT_S:
+            elif not is_strict and (away := away + CHECK_INTERVAL_S) > BROKER_TIMEOUT_S:
                 log.warning("%s runs without a lease: the broker is not available", source, extra={"component": source})
                 return
             await asyncio.sleep(CHECK_INTERVAL_S)
+
+    async def _watch_lock(self, name: str, end: asyncio.Timeout) -> None:
+        while self._broker.exclusive_locks.holds(name):  # noqa: ASYNC110 (locks have no event)
+            await asyncio.sleep(CHECK_INTERVAL_S)
+        end.reschedule(asyncio.get_running_loop().time())
 
     async def _watch(self, share: Share, end: asyncio.Timeout) -> None:
         lost = 0.0
@@ -118,5 +123,7 @@ class NodePlacement:
     def _lease(self, state: SourceState) -> AbstractAsyncContextManager[Share]:
         if not state.spec.runs_on_one_node:
             return nullcontext(Share())
+        if state.spec.is_sole_reader and state.spec.node is None:
+            return self._leases.lease(state.name, can_wait=True, is_strict=True)
         rereads = state.spec.component.rereads
         return self._leases.lease(state.name, can_wait=rereads is not None and rereads(state.spec.options))

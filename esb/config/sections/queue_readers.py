@@ -1,0 +1,36 @@
+"""Gives a queue one reader when its messages lead to an order. Each of several readers would keep only its own."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from esb.config.model import Config, RouteSpec, SourceSpec
+from esb.config.route_graph import ALL_EDGES, RouteGraph
+from esb.config.sections.part_keys import has_order
+from esb.config.sections.unavailable import steps_before_delivery
+
+
+def with_sole_readers(config: Config) -> Config:
+    """The configuration in which these sources have `is_sole_reader`."""
+    routes, graph = dict(config.routes), RouteGraph(config.routes, ALL_EDGES)
+    for name, route in config.routes.items():
+        if any(map(_competes, route.sources)) and any(_keeps_order(config, one) for one in graph.reached([name])):
+            sources = tuple(replace(source, is_sole_reader=_competes(source)) for source in route.sources)
+            routes[name] = replace(route, sources=sources)
+    return replace(config, routes=routes)
+
+
+def _competes(source: SourceSpec) -> bool:
+    """Whether a broker deals its messages out, and the configuration leaves the number of readers open."""
+    is_placed = source.placement is not None or "/" in (source.node or "")
+    return source.component.lag is not None and "partitions" not in source.traits and not is_placed
+
+
+def _keeps_order(config: Config, route: RouteSpec) -> bool:
+    names = [to.target or "" for to in route.recipients]
+    names += [name for step in steps_before_delivery(route, config.targets) for name in step.callees]
+    return (
+        has_order(route)
+        or any(config.targets[name].keeps_order for name in names if name in config.targets)
+        or any(config.topics[to.topic].partition_by for to in route.recipients if to.topic in config.topics)
+    )
