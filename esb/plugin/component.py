@@ -274,7 +274,7 @@ class _SourceFields(_AdapterFields[O], Generic[O], frozen=True, kw_only=True):
     shares: Callable[[O], bool] | None = None
     """With these options several processes of one machine may run the source at once, each with its `Context.share`."""
     rereads: Callable[[O], bool] | None = None
-    """With these options only the source's node knows what it has read, and another node would read all of it again. So
+    """With these options only the source's checkpoint says what it has read, and a second node would read it again. So
     no other node takes it over while the broker is away."""
     source_id_lifetime: Callable[[O], float | None] | None = None
     """Seconds after which the source cannot repeat a message with these options, so that its `source_id` is deleted.

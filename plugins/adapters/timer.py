@@ -161,6 +161,7 @@ TIMER = Component(
     check=check_options,
     source_id_lifetime=lambda options: 86400.0,  # a tick comes again only when the clock is set back
     example='from = { timer = "nightly", cron = "0 2 * * *", zone = "Europe/Berlin" }',
+    rereads=lambda options: True,
     placement="one node",
 )
 

@@ -136,6 +136,9 @@ class MemoryBroker:
     async def publish_mark(self, body: bytes) -> None:
         self._cluster.marks[self._node] = body
 
+    async def publish_position(self, source: str, body: bytes) -> None:
+        self._cluster.marks[source] = body
+
     async def run(self) -> None:
         try:
             await asyncio.Event().wait()

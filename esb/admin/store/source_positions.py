@@ -15,6 +15,7 @@ from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.sqlite import cursor_table, uid_index
 from esb.engine.store.sqlite.locations import find_stores
 from esb.engine.store.sqlite.open_checks import DATABASE_NAME, as_store_error, connect_read_only
+from esb.engine.store.sqlite.selects import select_value
 
 T = TypeVar("T")
 
@@ -38,6 +39,11 @@ def read_all_positions(data: Path, source: str) -> dict[str, int]:
 
 def read_highest_positions(folders: Iterable[Path], source: str) -> dict[str, int]:
     return positions.highest(query_each(folders, lambda db: positions.read_positions(db, source)))
+
+
+def read_store_ids(data: Path) -> list[str]:
+    """The node id of each store. Raises StoreError."""
+    return query_each(find_stores(data).values(), lambda db: select_value(db, "SELECT id FROM node"))
 
 
 def query_each(folders: Iterable[Path], query: Callable[[sqlite3.Connection], T]) -> list[T]:

@@ -168,6 +168,11 @@ def source_id_lifetimes(config: Config) -> dict[str, float]:
     }
 
 
+def is_spare_worker(worker: int, spec: SourceSpec) -> bool:
+    """Whether this worker runs a source which the first one runs too."""
+    return worker > 1 and not spec.runs_on_one_node and "/" not in (spec.node or "")
+
+
 def declared_encoding(planner: Planner | None) -> str | None:
     """The encoding that a route's first read step declares, for its sources."""
     return None if planner is None else first_read_encoding(planner.route)
@@ -309,7 +314,7 @@ async def _open_and_run(state: SourceState, runner: SourceRunner, share: Share, 
         ordered_deliveries_ended=runner.ordered_deliveries_ended,
         lack_of_room=runner.lack_of_room,
         problems=runner.problems,
-        is_spare_worker=runner.worker > 1 and not state.spec.runs_on_one_node and "/" not in (state.spec.node or ""),
+        is_spare_worker=is_spare_worker(runner.worker, state.spec),
         runs_on_other_nodes=state.spec.node is None and runner.config().bus.broker != "embedded",
     )
     async with AsyncExitStack() as stack:

@@ -64,6 +64,9 @@ def forget(name: str, reason: str | None, may_be_alive: bool, yes: bool, file: P
     response: ForgottenNode = call_api(config, "POST", "/nodes/forget", request, local=False)
     if yes:
         _print_loss(response["lost"])
+    for source, can_reset in response.get("sources", {}).items():  # an older bus names none
+        advice = f"; to read it again: esb sources reset {source}" if can_reset else ""
+        print_line(f"source {source} does not repeat what that node has read{advice}", err=True)
     print_response(response, as_json, lambda result: print_line(f"removed {result['forgotten']}"))
     print_next(response)
 

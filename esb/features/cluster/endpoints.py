@@ -13,6 +13,7 @@ from esb.admin.request_parsing import BadRequest, NodeStateUnknown, UnknownName,
 from esb.admin.request_types import Action, Named, NoParameters, TargetAction
 from esb.admin.serializers import Forgotten, LossJson, NodeJson, NodeList, WithNext, format_time
 from esb.config.toml.diagnostics import suggest_word
+from esb.engine.ingress.source_runner import sources_of
 from esb.features.cluster.status import find_membership, find_node
 
 if TYPE_CHECKING:
@@ -29,7 +30,10 @@ class ForgetNodeRequest(Named, Action, total=False):
 
 
 class ForgottenNode(Forgotten):
+    """`sources` has the sources that continue behind the lost messages, and whether each can be reset."""
+
     lost: LossJson
+    sources: dict[str, bool]
 
 
 async def list_nodes(control: ControlBus, request: NoParameters) -> NodeList:
@@ -67,15 +71,25 @@ async def forget_node(control: ControlBus, request: ForgetNodeRequest) -> Forgot
     if peers is None:
         raise BadRequest("this bus runs without a broker and has no other nodes")
     member = _find_absent(peers, request)
-    loss = await _read_loss(control, member)
+    loss, sources = await _read_loss(control, member), _continuing_sources(control)
     if request.get("dry"):
-        return {"forgotten": "", "lost": loss, "next": f"esb nodes forget {member.id} --yes"}
+        return {"forgotten": "", "lost": loss, "sources": sources, "next": f"esb nodes forget {member.id} --yes"}
     _find_absent(peers, request)  # it may have come back while its mark was read
     action, at = parse_action(request, "forget"), f" as of {loss['at']}" if loss["at"] else ""
     await control.record_action(action, f"node {member.id}")
     await control.record_action(parse_action(request, "lost"), f"with node {member.name}{at}: {loss['summary']}")
     await peers.forget(member, action.actor, msgspec.json.encode(loss).decode())
-    return {"forgotten": name, "lost": loss, "next": "esb nodes"}
+    return {"forgotten": name, "lost": loss, "sources": sources, "next": "esb nodes"}
+
+
+def _continuing_sources(control: ControlBus) -> dict[str, bool]:
+    from esb.features.cluster.nodes.shared_positions import has_shared_position, may_reread
+
+    return {
+        name.removeprefix("route."): spec.component.position is not None
+        for name, _, spec in sources_of(control.config)
+        if find_node(control.bus) and has_shared_position(spec) and may_reread(spec)
+    }
 
 
 async def _read_loss(control: ControlBus, member: "Member") -> LossJson:

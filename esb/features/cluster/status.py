@@ -43,12 +43,14 @@ def dead_node_problems(bus: Bus) -> list[ProblemJson]:
 
 
 async def mark_problems(control: ControlBus) -> list[ProblemJson]:
-    """The reason why this node has no mark at a broker that it can reach."""
+    """The reason why this node has no mark, or a source no position, at a broker that it can reach."""
     node = find_node(control.bus)
-    if node is None or not (node.mark.problem and node.broker.connected):
+    if node is None or not node.broker.connected:
         return []
-    reason = f"S722 an old snapshot of this node, or a standby beside it, would not be noticed: {node.mark.problem}"
-    return [{"component": "broker.mark", "state": "degraded", "reason": reason}]
+    causes = {"an old snapshot of this node, or a standby beside it, would not be noticed": node.mark.problem}
+    causes |= {f"another node would repeat messages of {name}": item.problem for name, item in node.positions.items()}
+    reason = "; ".join(f"{effect}: {cause}" for effect, cause in causes.items() if cause)
+    return [{"component": "broker.mark", "state": "degraded", "reason": f"S722 {reason}"}] if reason else []
 
 
 async def list_losses(control: ControlBus) -> list[LossJson]:

@@ -152,6 +152,7 @@ S3_SOURCE: Final = Component(
     warnings=lambda options: [*bucket_warnings(options), *order_warnings(options)],
     exclusive_names=s3_source.exclusive_names,
     probe=s3_source.probe,
+    rereads=lambda options: options.after == "leave",
     placement="one node",
     sample=replace(_SAMPLE, source_peer=s3_peer.source_peer),
     example=_source_example('s3 = "s3://shop/orders"', 'match = "*.json"'),

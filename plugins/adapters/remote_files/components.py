@@ -208,6 +208,7 @@ def _source(name: str, about: str, options: type[Any], library: str, server: str
         locations=lambda options: _locations(options, options.match, options.recursive),
         probe=probe,
         needs={library: name},
+        rereads=lambda options: options.after == "leave",
         placement="one node",
         sample=_sample(name),
         example=_example(f'[target.out]\nmemory = "out"\n\n[route.orders]\nfrom = {{ {keys} }}\nto = ["out"]'),

@@ -179,7 +179,7 @@ SOURCE: Final = Component(
     position=position,
     # With `growing` a restart reads again all rows above the floor, such as rows with a time in the future.
     source_id_lifetime=lambda options: 6 * 3600.0 if options.growing is None else None,
-    rereads=lambda options: options.growing is not None,
+    rereads=lambda options: options.growing is not None or options.export is not None,
     placement="one node",
     sample=Sample(body=SAMPLE_ROW, other=OTHER_ROW, source_peer=source_peer),
     example="""

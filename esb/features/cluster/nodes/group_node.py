@@ -41,6 +41,7 @@ from esb.features.cluster.nodes.membership import Membership
 from esb.features.cluster.nodes.publisher import Publisher
 from esb.features.cluster.nodes.receipts import Receipts
 from esb.features.cluster.nodes.sent_deliveries import SentDeliveries
+from esb.features.cluster.nodes.shared_positions import PositionPlacement, SharedPosition
 from esb.features.cluster.nodes.store_mark import StoreMark
 from esb.features.cluster.nodes.topic_bridge import TopicBridge, TopicSharing
 from esb.features.cluster.nodes.write_retry import write_until_done
@@ -126,11 +127,14 @@ def join_group(setup: Setup, cluster: Cluster, context: ClusterContext) -> Clust
     """The cluster of a bus with a broker."""
     node = setup.parts.add(GroupNode(setup, context))
     sharing = TopicSharing(setup.running).is_shared
+    placement = NodePlacement(cluster.placement, Leases(node.broker, node.topology, setup.running.services))
+    with_positions = PositionPlacement(placement, node.broker, node.position_of, setup.workers.number, node.positions)
+    setup.slots.wrap_source.append(with_positions.wrap_source)
     return replace(
         cluster,
         node=node,
         membership=setup.parts.add(node.membership),
-        placement=NodePlacement(cluster.placement, Leases(node.broker, node.topology)),
+        placement=with_positions,
         remote_topics=TopicBridge(node.server, node.topology, setup.running.services.health, setup.store, sharing),
         has_shared_keys=node.has_shared_keys,
         wake_key_requests=node.idempotency_keys.wake,
@@ -177,6 +181,8 @@ class GroupNode:
         )
         self.mark = StoreMark(store, self.broker, self.lost_keys.announce_restore)
         self.broker.check_mark, self.broker.write_mark = self.mark.check, self.mark.write
+        self.positions: dict[str, SharedPosition] = {}
+        self.position_of = partial(SharedPosition, store, services, self.broker)
         peers.message_handlers["keys"] = self.idempotency_keys.on_decision
         self.consumers: dict[str, DeliveryConsumer] = {}
         self.removed_targets: set[str] = set()

@@ -9,12 +9,14 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import AsyncIterator, Callable
-from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext, suppress
 
 from esb.engine.cluster import Placement
 from esb.engine.ingress.source_runner import LeaseLost, SourceState
+from esb.errors import StoreError
 from esb.features.cluster.rabbitmq.interfaces import Broker
 from esb.features.cluster.rabbitmq.topology import Topology
+from esb.plugin.context import Services
 from esb.plugin.sources import Share
 
 log = logging.getLogger("esb.cluster")
@@ -44,7 +46,8 @@ class LeasedShare(Share):
 class Leases:
     """The leases of one node."""
 
-    def __init__(self, broker: Broker, topology: Topology) -> None:
+    def __init__(self, broker: Broker, topology: Topology, services: Services) -> None:
+        self._services = services
         self._broker = broker
         self._topology = topology
 
@@ -76,7 +79,12 @@ class Leases:
         while not locks.holds(name):
             if self._broker.connected:
                 away, refused = 0.0, refused + CHECK_INTERVAL_S
-            elif can_wait and refused > CHECK_INTERVAL_S:
+                if can_wait and refused > CHECK_INTERVAL_S:
+                    await self._save_holder(source, is_elsewhere=True)
+            elif can_wait and (
+                refused > CHECK_INTERVAL_S
+                or (away + CHECK_INTERVAL_S > BROKER_TIMEOUT_S and await self._was_elsewhere(source))
+            ):
                 log.info(
                     "%s stays with another node while the broker is not available", source, extra={"component": source}
                 )
@@ -88,6 +96,16 @@ class Leases:
                 log.warning("%s runs without a lease: the broker is not available", source, extra={"component": source})
                 return
             await asyncio.sleep(CHECK_INTERVAL_S)
+        await self._save_holder(source, is_elsewhere=False)
+
+    async def _was_elsewhere(self, source: str) -> bool:
+        """Whether another node held the lease when this machine last asked, also before a restart."""
+        return await self._services.checkpoint(f"elsewhere.{source}", "") == b"1"
+
+    async def _save_holder(self, source: str, *, is_elsewhere: bool) -> None:
+        with suppress(StoreError, OSError):  # a full disk must not keep a source from its lease
+            if await self._was_elsewhere(source) != is_elsewhere:
+                await self._services.save_checkpoint(f"elsewhere.{source}", b"%d" % is_elsewhere)
 
     async def _watch_lock(self, name: str, end: asyncio.Timeout) -> None:
         while self._broker.exclusive_locks.holds(name):  # noqa: ASYNC110 (locks have no event)
@@ -125,5 +143,5 @@ class NodePlacement:
             return nullcontext(Share())
         if state.spec.is_sole_reader and state.spec.node is None:
             return self._leases.lease(state.name, can_wait=True, is_strict=True)
-        rereads = state.spec.component.rereads
+        rereads = state.spec.component.rereads if state.spec.node is None else None
         return self._leases.lease(state.name, can_wait=rereads is not None and rereads(state.spec.options))

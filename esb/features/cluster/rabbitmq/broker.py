@@ -316,6 +316,14 @@ class RabbitMQBroker:
     async def publish_mark(self, body: bytes) -> None:
         await self._send(self._topology.mark_queue(self._node), body, MARK_MEDIA_TYPE)
 
+    async def publish_position(self, source: str, body: bytes) -> None:
+        queue = self._topology.mark_queue(source)
+        try:
+            await self._send(queue, body, MARK_MEDIA_TYPE)
+        except Rejected:  # declared only now, because many sources never have a position
+            await read_mark(self._server, self._next_host, queue, may_declare=True)
+            await self._send(queue, body, MARK_MEDIA_TYPE)
+
     # Consuming
 
     def add_queues(self, queues: Sequence[str], *, fresh: bool = True) -> None:

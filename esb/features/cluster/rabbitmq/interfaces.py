@@ -111,7 +111,7 @@ class Broker(Protocol):
 
 
 class MarkBroker(Protocol):
-    """The place of one record for each node, the mark of its store."""
+    """The place of one record for each node, the mark of its store, and of one for each source, its position."""
 
     @property
     def has_node_lock(self) -> bool:
@@ -123,11 +123,15 @@ class MarkBroker(Protocol):
         ...
 
     async def read_mark(self, node: str) -> bytes | None:
-        """The mark of a node; None when it has none. Raises MarkUnavailable."""
+        """The mark of a node, or the position of a source; None when it has none. Raises MarkUnavailable."""
         ...
 
     async def publish_mark(self, body: bytes) -> None:
         """Replaces the mark of this node. Raises Rejected, Unconfirmed, Disconnected."""
+        ...
+
+    async def publish_position(self, source: str, body: bytes) -> None:
+        """Replaces the position of a source. Raises Rejected, Unconfirmed, Disconnected, MarkUnavailable."""
         ...
 
 

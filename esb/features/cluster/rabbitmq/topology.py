@@ -76,7 +76,8 @@ class Topology(Struct, frozen=True):
         return f"{self.group}.node.{node}"
 
     def mark_queue(self, node: str) -> str:
-        """The queue with the last mark of a node's store."""
+        """The queue with the last mark of a node's store, or with the position of a source: the rights that a user
+        has for marks cover both."""
         return f"{self.group}.mark.{node}"
 
     def lease_name(self, source: str) -> str:

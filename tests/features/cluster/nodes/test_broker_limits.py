@@ -140,7 +140,9 @@ async def test_a_source_that_can_wait_stays_with_its_node_while_the_broker_is_aw
         member: Any = one.bus.cluster.node
 
         async def run(source: str) -> None:
-            async with leases.Leases(member.broker, member.topology).lease(source, can_wait=source == "poll"):
+            async with leases.Leases(member.broker, member.topology, one.bus.services).lease(
+                source, can_wait=source == "poll"
+            ):
                 begun.append(source)
 
         async with channel(broker) as holder:

@@ -682,8 +682,10 @@ async def test_a_table_without_transactions_is_refused(db: Server) -> None:
         ('sql = "sqlite:///a.db"\ntable = "t"\ngrowing = "id"', True),
         ('sql = "sqlite:///a.db"\ntable = "t"\ndelete = true', False),
         ('poll = "GET http://127.0.0.1/orders"', True),
+        ('sql = "sqlite:///a.db"\nquery = "SELECT 1"\nexport = { cron = "0 2 * * *" }', True),
+        ('timer = "t"\ncron = "0 2 * * *"', True),
     ],
-    ids=["growing", "delete", "poll"],
+    ids=["growing", "delete", "poll", "export", "timer"],
 )
 async def test_a_source_whose_node_keeps_its_position_is_not_taken_over_without_the_broker(
     source: str, waits: bool, monkeypatch: pytest.MonkeyPatch

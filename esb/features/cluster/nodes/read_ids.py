@@ -1,0 +1,127 @@
+"""Recognises the messages of a source that another node has stored.
+
+Many sources begin before their checkpoint, to find late rows, and rely on the store to know their source message ids.
+So the digests of the newest ids are a part of the position.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import sys
+from array import array
+from bisect import bisect_left
+from collections import deque
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Final
+
+from msgspec import Struct
+
+from esb.engine.ingress.forwarding import KnownOutcome
+from esb.engine.ingress.ingress_context import ClosableAccept
+from esb.message.ids import uid_of_source_id
+from esb.plugin.sources import Accepted, Incoming, PlanResult
+
+DIGEST_BYTES: Final = 8
+MAX_IDS: Final = 500_000
+"""Ids that a source passes on when it stops."""
+RECENT_POSITIONS, MIN_RECENT_IDS, MAX_RECENT_IDS = 3600, 2000, 100_000
+"""A running source publishes only the ids of its last positions, within these bounds, because it does so often."""
+COMMIT_WAIT_S: Final = 2.0
+"""Seconds that a cancelled source waits for its commit, whose ids would be missing otherwise."""
+
+Results = Sequence[Accepted | Exception]
+
+
+class ReadIds:
+    """`foreign` has the digests that came from another node, and `digests` those to pass on, the oldest first. A new
+    `reset` changes all digests, so that it also brings back the messages of a lost disk."""
+
+    def __init__(self, foreign: bytes = b"", digests: bytes = b"", reset: str = "") -> None:
+        self.digests = bytearray(digests)
+        self.stored_count = 0
+        self._foreign = array("Q", sorted(array("Q", foreign)))
+        self._reset = reset
+        self._counts = deque([0], RECENT_POSITIONS)
+
+    def digest_of(self, message: Incoming) -> bytes:
+        """Empty for a message that cannot be recognised."""
+        if message.source_id is None or message.position is not None or not isinstance(message.body, bytes):
+            return b""
+        name = ascii((self._reset, message.source_id)).encode()
+        return hashlib.sha256(name if message.may_differ else name + message.body).digest()[:DIGEST_BYTES]
+
+    def is_foreign(self, digest: bytes) -> bool:
+        at = bisect_left(self._foreign, int.from_bytes(digest, sys.byteorder))
+        return bool(digest) and self._foreign[at : at + 1].tobytes() == digest
+
+    def add(self, digests: Sequence[bytes], results: Results) -> None:
+        """Notes the messages that are committed."""
+        for digest, result in zip(digests, results, strict=True):
+            if digest and isinstance(result, Accepted):
+                self.digests += digest
+                self._counts[-1] += 1
+                self.stored_count += not result.duplicate
+        del self.digests[: -MAX_IDS * DIGEST_BYTES]
+
+    def take_recent(self) -> bytes:
+        """The digests for the next position of a running source."""
+        self._counts.append(0)
+        return bytes(self.digests[-min(max(sum(self._counts), MIN_RECENT_IDS), MAX_RECENT_IDS) * DIGEST_BYTES :])
+
+
+class SkippingAccept(Struct, frozen=True):
+    """Answers a message that another node has stored as a duplicate, and passes the others on."""
+
+    accept: ClosableAccept
+    route: str
+    ids: ReadIds
+    save_checkpoint: Callable[[bytes], Awaitable[None]]
+
+    def close(self) -> None:
+        self.accept.close()
+
+    async def __call__(self, message: Incoming, /) -> Accepted:
+        async def accept_one(messages: Sequence[Incoming]) -> Results:
+            return [await self.accept(message)]
+
+        (result,) = await self._finish([message], accept_one)
+        assert isinstance(result, Accepted)
+        return result
+
+    async def many(self, messages: Sequence[Incoming], /) -> Results:
+        return await self._finish(messages, self.accept.many)
+
+    async def many_after(self, messages: Sequence[Incoming], earlier: Callable[[], Awaitable[object]], /) -> Results:
+        await earlier()
+        return await self.many(messages)
+
+    async def _finish(
+        self, messages: Sequence[Incoming], accept: Callable[[Sequence[Incoming]], Awaitable[Results]]
+    ) -> Results:
+        task = asyncio.ensure_future(self._accept_new(messages, accept))
+        try:
+            return await asyncio.shield(task)
+        except asyncio.CancelledError:
+            await asyncio.gather(asyncio.wait_for(task, COMMIT_WAIT_S), return_exceptions=True)
+            raise
+
+    async def _accept_new(
+        self, messages: Sequence[Incoming], accept: Callable[[Sequence[Incoming]], Awaitable[Results]]
+    ) -> Results:
+        digests = [self.ids.digest_of(message) for message in messages]
+        pairs = list(zip(messages, map(self.ids.is_foreign, digests), strict=True))
+        new = [message for message, is_foreign in pairs if not is_foreign]
+        stored = iter(await accept(new) if new else ())
+        results = [self._duplicate(message) if is_foreign else next(stored) for message, is_foreign in pairs]
+        self.ids.add(digests, results)
+        checkpoints = [(item.checkpoint, is_foreign) for item, is_foreign in pairs if item.checkpoint is not None]
+        if checkpoints and checkpoints[-1][1] and all(isinstance(result, Accepted) for result in results):
+            await self.save_checkpoint(checkpoints[-1][0])
+        return results
+
+    def _duplicate(self, message: Incoming) -> Accepted:
+        if message.on_stored is not None:
+            message.on_stored()
+        uid = uid_of_source_id(self.route, str(message.source_id))
+        return Accepted(id=uid, duplicate=True, planned=KnownOutcome(PlanResult(state="open")))

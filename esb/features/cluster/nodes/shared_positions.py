@@ -1,0 +1,271 @@
+"""Keeps the position of a source at the broker, for the node that runs the source next.
+
+A position is read from the store, so it counts only committed messages. The store saves its number before the broker
+gets it, so a store that is behind its own number at the broker has lost messages.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import logging
+from collections.abc import AsyncIterator, Callable
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
+from functools import partial
+from typing import Final
+
+import msgspec
+from msgspec import Struct
+from msgspec.structs import replace
+
+from esb.admin.store.source_positions import read_store_ids, save_reset
+from esb.config.locations import bus_data_folder
+from esb.config.model import SourceSpec
+from esb.engine.cluster import Placement
+from esb.engine.ingress.ingress_context import ClosableAccept, IngressContext
+from esb.engine.ingress.source_runner import SourceState, is_spare_worker
+from esb.engine.peers import Disconnected
+from esb.engine.routing.component_services import BusServices
+from esb.engine.store.store import Store
+from esb.errors import EsbError, describe
+from esb.features.cluster.nodes.read_ids import ReadIds, SkippingAccept
+from esb.features.cluster.rabbitmq.encrypted_frames import FrameCipher
+from esb.features.cluster.rabbitmq.interfaces import Broker, MarkBroker, MarkUnavailable, Rejected, Unconfirmed
+from esb.features.cluster.rabbitmq.wire_format import MAX_ANSWER_BYTES
+from esb.plugin.sources import Share
+
+log = logging.getLogger("esb.cluster")
+
+INTERVAL_S = 1.0
+"""Seconds between two positions of a source that works."""
+REPEAT_INTERVALS: Final = 30
+"""Intervals after which a failure is tried again, and an unchanged position is sent again: its queue may be purged."""
+READ_ATTEMPTS: Final = 3
+"""Attempts to read the broker's position before a source begins with its own."""
+RELEASE_TIMEOUT_S: Final = 3.0
+"""Seconds that the end of a source waits for the confirm of its last position."""
+_FAILURES: Final = (MarkUnavailable, Rejected, Unconfirmed, Disconnected, EsbError, OSError)
+
+
+class Version(Struct, frozen=True):
+    """The number of a position, which rises with each change. `readers` has, for each store that has moved the
+    position, the last number that it gave."""
+
+    number: int = 0
+    digest: bytes = b""
+    readers: dict[str, int] = {}
+
+
+class Position(Struct, frozen=True):
+    """The record at the broker. `kind` is the name of the source's component, `ids` has the digests of `ReadIds`."""
+
+    kind: str = ""
+    version: Version = Version()
+    checkpoint: bytes | None = None
+    offsets: dict[str, int] = {}
+    reset: bytes | None = None
+    ids: bytes = b""
+
+    @property
+    def digest(self) -> bytes:
+        """Empty for a source that has saved nothing."""
+        if self.checkpoint is None and not self.offsets:
+            return b""
+        return hashlib.sha256(msgspec.msgpack.encode([self.checkpoint, sorted(self.offsets.items())])).digest()
+
+
+def has_shared_position(spec: SourceSpec) -> bool:
+    """Whether a source has one position for the group. The broker of a source with `seek` keeps that itself."""
+    is_pinned = spec.node is not None and spec.component.position is not None
+    return (spec.runs_on_one_node or is_pinned) and spec.component.seek is None
+
+
+def may_reread(spec: SourceSpec) -> bool:
+    """Whether only its position keeps a source from reading its input again. A plugin need not declare that."""
+    rereads = spec.component.rereads
+    return not spec.component.trusted if rereads is None else rereads(spec.options)
+
+
+class Reset(Struct, frozen=True):
+    id: str = ""
+    at: int = 0
+
+
+def _decode_reset(saved: bytes | None) -> Reset:
+    return msgspec.json.decode(saved or b"{}", type=Reset)
+
+
+def _replaces_reset(found: bytes, own: bytes | None) -> bool:
+    """A node misses a reset while it is down. Each other node saves it with the same id, and with its own time."""
+    theirs, ours = _decode_reset(found), _decode_reset(own)
+    return found != own and (theirs.id == ours.id or theirs.at > ours.at)
+
+
+class PositionPlacement(Struct, frozen=True):
+    """Carries the position of a source while `placement` lets this process run it."""
+
+    placement: Placement
+    broker: Broker
+    position_of: Callable[[SourceState], SharedPosition]
+    worker: int
+    running: dict[str, SharedPosition]
+
+    @asynccontextmanager
+    async def __call__(self, state: SourceState) -> AsyncIterator[Share]:
+        async with self.placement(state) as share:
+            if not has_shared_position(state.spec) or is_spare_worker(self.worker, state.spec):
+                yield share
+                return
+            self.running[state.name] = position = self.position_of(state)
+            try:
+                async with position.carry(lambda: self.broker.connected and not share.is_ending()):
+                    yield share
+            finally:
+                self.running.pop(state.name, None)
+
+    def wrap_source(self, accept: ClosableAccept, state: SourceState, context: IngressContext) -> ClosableAccept:
+        """A sender that waits for a reply is not skipped: only the other node has that reply."""
+        position, spec = self.running.get(state.name), state.spec
+        is_polled = spec.component.position is not None and spec.component.lag is None
+        if position is None or spec.reply.kind != "stored" or not (is_polled or may_reread(spec)):
+            return accept
+        return SkippingAccept(accept, state.route.name, position.ids, position.save_checkpoint)
+
+    def exclusive(self, name: str, on_release: Callable[[], None]) -> AbstractAsyncContextManager[object]:
+        return self.placement.exclusive(name, on_release)
+
+
+class SharedPosition:
+    """The position of one source. `problem` is the reason why the broker lacks it. The version is saved
+    as a checkpoint, so that the workers of a machine share it, and a backup has it."""
+
+    def __init__(self, store: Store, services: BusServices, broker: MarkBroker, state: SourceState) -> None:
+        self.problem = ""
+        self.ids = ReadIds()
+        self.save_checkpoint = partial(services.save_checkpoint, state.name)
+        self._numbered_count = 0
+        self._store = store
+        self._services = services
+        self._broker = broker
+        self._state = state
+        self._source = state.name
+        self._frames = FrameCipher(store.cipher)
+        self._is_compared = False
+        self._sent: Position | None = None
+        self._send_again_at = 0.0
+
+    @asynccontextmanager
+    async def carry(self, is_holder: Callable[[], bool]) -> AsyncIterator[None]:
+        """Takes the group's position before the block, and publishes it during the block and after it."""
+        digests = b""
+        for _ in range(READ_ATTEMPTS):
+            with suppress(MarkUnavailable):  # `_publish` tries again, and reports it
+                digests = await self._take(await self._read_broker())
+            if self._is_compared or not is_holder():
+                break
+            await asyncio.sleep(INTERVAL_S)
+        foreign = await self._services.checkpoint(f"ids.{self._source}", "") or b""
+        reset = _decode_reset(await self._services.checkpoint(self._source, "reset"))
+        self.ids = ReadIds(foreign, digests or foreign, reset.id)
+        publishing = asyncio.ensure_future(self._keep_publishing(is_holder))
+        try:
+            yield
+        finally:
+            publishing.cancel()
+            try:
+                async with asyncio.timeout(RELEASE_TIMEOUT_S):
+                    await asyncio.wait([publishing])
+                    await self._store.write(lambda transaction: None)  # the source's last commit may be under way
+                    self._sent = None
+                    await self._publish(is_holder, bytes(self.ids.digests))
+            except _FAILURES as error:
+                self._warn(f"S722 the next node may repeat its last messages: {describe(error)}")
+
+    async def _take(self, found: Position) -> bytes:
+        """Continues with the position that has the higher number, unless this store has lost messages of it. Returns
+        the ids of a position that this machine has published itself."""
+        saved = (await self._read_store()).version
+        own = await self._number_change()
+        stores = await asyncio.to_thread(read_store_ids, bus_data_folder(self._store.folder))
+        if has_lost := any(found.version.readers.get(store, 0) > saved.number for store in stores):
+            self._warn("it reads again from the position in this store, which is an older copy")
+        is_usable = found.kind == own.kind
+        if is_usable and found.reset is not None and _replaces_reset(found.reset, own.reset):
+            await self._store.write(partial(save_reset, source=self._source, reset=found.reset))
+        if found.version.number >= own.version.number and found.version != saved:
+            if has_lost or not is_usable:
+                await self._save_version(replace(found.version, number=found.version.number + 1, digest=own.digest))
+            else:
+                await self._adopt(found)
+        self._is_compared = True
+        return found.ids if found.version == saved else b""
+
+    async def _adopt(self, found: Position) -> None:
+        if found.checkpoint is not None:
+            await self.save_checkpoint(found.checkpoint)
+        await self._services.save_checkpoint(f"ids.{self._source}", found.ids)
+        await self._store.sources.save_positions(self._source, found.offsets)
+        await self._save_version(replace(found.version, digest=(await self._read_store()).digest))
+
+    async def _keep_publishing(self, is_holder: Callable[[], bool]) -> None:
+        failures = 0
+        while True:
+            await asyncio.sleep(INTERVAL_S * min(failures + 1, REPEAT_INTERVALS))
+            try:
+                await self._publish(is_holder, self.ids.take_recent())
+                failures, self.problem = 0, ""
+            except _FAILURES as error:
+                if (failures := failures + 1) == 2:  # one failure may be the end of a connection
+                    self.problem = describe(error)
+                    self._warn(f"S722 its position is not kept at the broker: {describe(error)}")
+
+    async def _publish(self, is_holder: Callable[[], bool], ids: bytes) -> None:
+        own, now = replace(await self._number_change(), ids=ids), asyncio.get_running_loop().time()
+        if not is_holder():
+            self._is_compared, self._sent = False, None
+            return
+        if not self._is_compared and (await self._read_broker()).version.number > own.version.number:
+            self._state.changed.set()  # another node has run it meanwhile, and only a closed source takes a position
+            return
+        self._is_compared = True
+        if own.version.number and (own != self._sent or now >= self._send_again_at):
+            body = self._frames.seal(msgspec.msgpack.encode(own))
+            if len(body) > MAX_ANSWER_BYTES:  # the broker would close the channel of the deliveries
+                raise Rejected(f"it has more than {MAX_ANSWER_BYTES >> 20} MiB")
+            await self._broker.publish_position(self._source, body)
+            self._sent, self._send_again_at = own, now + REPEAT_INTERVALS * INTERVAL_S
+
+    async def _number_change(self) -> Position:
+        """The position in the store, with a new number if it has changed."""
+        count, own = self.ids.stored_count, await self._read_store()
+        if own.digest == own.version.digest and count == self._numbered_count:
+            return own
+        number = own.version.number + 1
+        version = Version(number, own.digest, {**own.version.readers, self._store.node: number})
+        await self._save_version(version)
+        self._numbered_count = count
+        return replace(own, version=version)
+
+    async def _save_version(self, version: Version) -> None:
+        await self._services.save_checkpoint(f"version.{self._source}", msgspec.msgpack.encode(version))
+
+    async def _read_store(self) -> Position:
+        read, source, component = self._services.checkpoint, self._source, self._state.spec.component
+        version, checkpoint = await read(f"version.{source}", ""), await read(source, "")
+        offsets = await self._store.sources.positions(source)
+        if offsets or (checkpoint and component.lag):  # with workers this opens every store
+            offsets = await self._services.positions(source)
+        saved = msgspec.msgpack.decode(version, type=Version) if version else Version()
+        return Position(component.name, saved, checkpoint, dict(offsets), await read(source, "reset"))
+
+    async def _read_broker(self) -> Position:
+        """Has the number 0 if the broker has no position. Raises MarkUnavailable."""
+        data = await self._broker.read_mark(self._source)
+        try:
+            return Position() if data is None else msgspec.msgpack.decode(self._frames.open(data).data, type=Position)
+        except (msgspec.DecodeError, UnicodeDecodeError):
+            self._warn("S722 its position at the broker is damaged or has an unknown key, so messages may be repeated")
+            return Position()
+
+    def _warn(self, text: str) -> None:
+        log.warning("%s: %s", self._source, text, extra={"component": self._source})

@@ -1,0 +1,250 @@
+"""The position of a source moves with it from node to node."""
+
+from __future__ import annotations
+
+import asyncio
+import shutil
+import sqlite3
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, closing
+from pathlib import Path
+from typing import Any
+from unittest.mock import AsyncMock
+from uuid import uuid4
+
+import msgspec
+import pytest
+from support.memory_broker import Cluster, MemoryBroker
+from support.nodes import BEGIN, Node, controlled
+from support.servers.rabbit import Rabbit
+from support.waiting import until
+
+from esb import Busy, Incoming
+from esb.features.cluster.nodes.read_ids import ReadIds, SkippingAccept
+from esb.features.cluster.nodes.shared_positions import Position
+from esb.features.cluster.rabbitmq.interfaces import MarkUnavailable
+from esb.testing.harness import Double
+
+SOURCE = "route.orders"
+TIMER = 'timer = "daily"\nevery = "24h"'
+
+
+class Shop:
+    """A table whose new rows the nodes of a group deliver."""
+
+    def __init__(self, folder: Path, url: str) -> None:
+        self.folder, self.url, self.group = folder, url, f"g{uuid4().hex[:8]}"
+        self.source = f'sql = "sqlite:///{folder}/shop.db"\ntable = "orders"\ngrowing = "id"\nevery = "50ms"'
+        self.target = Double("erp")
+        self.execute("CREATE TABLE orders (id INTEGER PRIMARY KEY)")
+
+    def execute(self, sql: str) -> None:
+        with closing(sqlite3.connect(self.folder / "shop.db")) as db, db:
+            db.execute(sql)
+
+    @property
+    def delivered(self) -> list[int]:
+        return sorted(msgspec.json.decode(body)["id"] for body in self.target.bodies)
+
+    @asynccontextmanager
+    async def node(self, name: str) -> AsyncIterator[Node]:
+        text = f'{BEGIN}[target.erp]\nmemory = "erp"\n[route.orders]\nto = ["erp"]\n[route.orders.from]\n{self.source}'
+        async with controlled(self.folder, self.url, text, self.group, name, {"erp": self.target}) as node:
+            yield node
+
+    async def sell(self, node: Node, row: int) -> None:
+        async def is_delivered() -> bool:
+            return row in self.delivered and not await node.unsettled()
+
+        self.execute(f"INSERT INTO orders VALUES ({row})")
+        await until(is_delivered)
+
+    async def take_turns(self, names: str) -> None:
+        """Each node runs alone, until it has delivered one new row."""
+        for name in names:
+            async with self.node(name) as node:
+                await self.sell(node, max(self.delivered, default=0) + 1)
+
+
+@pytest.fixture(autouse=True)
+def quick(monkeypatch: pytest.MonkeyPatch) -> None:
+    for name in ("shared_positions.INTERVAL_S", "leases.CHECK_INTERVAL_S"):
+        monkeypatch.setattr(f"esb.features.cluster.nodes.{name}", 0.02)
+
+
+@pytest.fixture
+def cluster(monkeypatch: pytest.MonkeyPatch) -> Cluster:
+    cluster = Cluster(0)
+    cluster.calm = True
+    monkeypatch.setattr("esb.features.cluster.nodes.group_node.RabbitMQBroker", cluster.node)
+    monkeypatch.setattr(
+        "esb.features.cluster.nodes.group_node.RabbitMQControlChannel.run", lambda self: asyncio.Event().wait()
+    )
+    return cluster
+
+
+@pytest.fixture
+def shop(cluster: Cluster, tmp_path: Path) -> Shop:
+    return Shop(tmp_path, "amqp://127.0.0.1:1/")
+
+
+def at_broker(cluster: Cluster) -> Position:
+    return msgspec.msgpack.decode(cluster.marks.get(SOURCE, b"\x80"), type=Position)
+
+
+async def runs_source(node: Node) -> None:
+    await until(lambda: node.bus.inbound.sources[0].is_local)
+
+
+async def test_a_clean_stop_repeats_nothing(shop: Shop, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("esb.features.cluster.nodes.shared_positions.INTERVAL_S", 3600.0)
+    await shop.take_turns("abab")
+    assert shop.delivered == [1, 2, 3, 4]
+
+
+async def test_a_stop_in_the_middle_of_a_table_repeats_and_skips_nothing(shop: Shop) -> None:
+    shop.source += "\npage = 7"
+    shop.execute("INSERT INTO orders VALUES " + ",".join(f"({row})" for row in range(1, 600)))
+    for name in "abc":
+        async with shop.node(name) as node:
+            await until(lambda: len(shop.delivered) == 599 or node.accepted())
+    async with shop.node("a") as a, shop.node("b") as b, shop.node("c") as c:
+        await shop.sell(a, 600)
+        await until(lambda: len(set(shop.delivered)) == 600)
+        assert sum([await node.accepted() for node in (a, b, c)]) == 600
+
+
+async def test_a_late_row_is_read_by_the_next_node(shop: Shop) -> None:
+    for name, row in (("a", 5), ("b", 3), ("a", 4)):
+        async with shop.node(name) as node:
+            await shop.sell(node, row)
+    assert shop.delivered == [3, 4, 5]
+
+
+async def test_a_refused_message_is_no_part_of_the_position() -> None:
+    refused, known = Incoming(body=b"1", source_id="1"), Incoming(body=b"2", source_id="2", checkpoint=b"2")
+    digest, accept, save = ReadIds().digest_of(known), AsyncMock(), AsyncMock()
+    accept.many.return_value = [Busy("full")]
+    skipping = SkippingAccept(accept, "orders", ReadIds(digest), save)
+    await skipping.many([refused, known])
+    assert (skipping.ids.digests, save.await_count) == (digest, 0)
+    assert (await skipping(known)).duplicate
+    save.assert_awaited_once_with(b"2")
+
+
+async def test_a_running_source_fills_an_emptied_broker_again(shop: Shop, cluster: Cluster) -> None:
+    async with shop.node("a") as node:
+        await shop.sell(node, 1)
+        await until(lambda: at_broker(cluster).checkpoint)
+        cluster.marks.clear()
+        await until(lambda: at_broker(cluster).checkpoint)
+
+
+async def test_a_node_keeps_a_position_that_the_broker_has_missed(shop: Shop, cluster: Cluster) -> None:
+    await shop.take_turns("a")
+    older = dict(cluster.marks)
+    await shop.take_turns("ba")
+    cluster.marks = older
+    await shop.take_turns("ab")
+    assert shop.delivered == [1, 2, 3, 4, 5]
+
+
+@pytest.mark.parametrize(("later", "rows"), [("ab", [1, 2, 2, 3, 3, 4, 5]), ("bb", [1, 2, 3, 4, 5])])
+async def test_an_older_copy_of_a_store_reads_again_only_if_it_has_lost_rows(
+    later: str, rows: list[int], shop: Shop, tmp_path: Path
+) -> None:
+    await shop.take_turns("a")
+    shutil.copytree(tmp_path / "a", tmp_path / "copy", ignore=shutil.ignore_patterns("*.sock"))
+    await shop.take_turns(later)
+    shutil.rmtree(tmp_path / "a")
+    (tmp_path / "copy").rename(tmp_path / "a")
+    await shop.take_turns("ab")
+    assert shop.delivered == rows
+
+
+async def test_a_reset_takes_effect_once_also_if_a_node_has_missed_it(shop: Shop) -> None:
+    await shop.take_turns("bb")
+    async with shop.node("a") as node:
+        await node.ask("/sources/reset", name="orders")
+        await shop.sell(node, 3)
+        reset = await node.bus.services.checkpoint(SOURCE, "reset")
+    await shop.take_turns("ba")
+    async with shop.node("b") as node:
+        assert await node.bus.services.checkpoint(SOURCE, "reset") == reset
+    assert shop.delivered == [1, 1, 2, 2, 3, 4, 5]
+
+
+async def test_another_kind_of_source_does_not_take_the_position(shop: Shop) -> None:
+    await shop.take_turns("a")
+    shop.source = TIMER
+    async with shop.node("b") as node:
+        await runs_source(node)
+        assert await node.bus.services.checkpoint(SOURCE, "") is None
+
+
+async def test_any_checkpoint_and_offsets_move_and_a_source_without_them_has_no_queue(
+    shop: Shop, cluster: Cluster
+) -> None:
+    shop.source = 'memory = "own"\nplacement = "one node"'
+    async with shop.node("b") as node:
+        await runs_source(node)
+    assert SOURCE not in cluster.marks
+    async with shop.node("a") as node:
+        await runs_source(node)
+        await node.bus.services.save_checkpoint(SOURCE, b"\xff\0")
+        await node.bus.store.sources.save_positions(SOURCE, {"p": 7})
+    async with shop.node("b") as node:
+        await runs_source(node)
+        assert await node.bus.services.checkpoint(SOURCE, "") == b"\xff\0"
+        assert await node.bus.services.positions(SOURCE) == {"p": 7}
+
+
+async def test_a_damaged_position_is_replaced(shop: Shop, cluster: Cluster, caplog: pytest.LogCaptureFixture) -> None:
+    cluster.marks[SOURCE] = b"\xc1?"
+    await shop.take_turns("ab")
+    assert shop.delivered == [1, 2]
+    assert "S722" in caplog.text
+
+
+async def test_a_refused_queue_is_a_problem_and_the_source_runs(shop: Shop, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def refuse(*_: Any) -> None:
+        raise MarkUnavailable("ACCESS_REFUSED")
+
+    async def is_reported() -> bool:
+        return "repeat messages of route.orders: ACCESS_REFUSED" in str((await node.ask("/status"))["problems"])
+
+    monkeypatch.setattr(MemoryBroker, "read_mark", refuse)
+    async with shop.node("a") as node:
+        await shop.sell(node, 1)
+        await until(is_reported)
+
+
+async def test_a_node_that_starts_without_the_broker_leaves_a_timer_to_its_holder(
+    shop: Shop, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    shop.source = TIMER
+    caplog.set_level("INFO", "esb.cluster")
+    async with shop.node("a") as holder:
+        await runs_source(holder)
+        async with shop.node("b") as other:
+            await until(lambda: other.bus.services.checkpoint(f"elsewhere.{SOURCE}", ""))
+    monkeypatch.setattr("esb.features.cluster.nodes.leases.BROKER_TIMEOUT_S", 0.02)
+    monkeypatch.setattr(MemoryBroker, "connected", False)
+    monkeypatch.setattr(MemoryBroker, "holds", lambda self, name: False)
+    async with shop.node("b") as other, shop.node("a") as holder:
+        await runs_source(holder)
+        await until(lambda: "stays with another node" in caplog.text)
+        assert not other.bus.inbound.sources[0].is_local
+
+
+async def test_a_position_moves_over_rabbitmq_and_forget_names_its_source(broker: Rabbit, tmp_path: Path) -> None:
+    shop = Shop(tmp_path, broker.url)
+    await shop.take_turns("aba")
+    async with shop.node("b") as node:
+        await shop.sell(node, 4)
+        members = node.bus.cluster.membership.member_list
+        async with shop.node("a"):
+            await until(lambda: members.find_members("a"))
+        await until(lambda: node.bus.cluster.membership.state_of(members.find_members("a")[0]) != "up")
+        assert "esb sources reset orders" in (await node.type("nodes", "forget", "a", "--yes")).output
+    assert shop.delivered == [1, 2, 3, 4]
