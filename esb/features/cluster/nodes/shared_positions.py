@@ -19,6 +19,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.admin.store.source_positions import read_store_ids, save_reset
+from esb.clock import wait_for_event
 from esb.config.locations import bus_data_folder
 from esb.config.model import SourceSpec
 from esb.engine.cluster import Placement
@@ -42,7 +43,7 @@ REPEAT_INTERVALS: Final = 30
 """Intervals after which a failure is tried again, and an unchanged position is sent again: its queue may be purged."""
 READ_ATTEMPTS: Final = 3
 """Attempts to read the broker's position before a source begins with its own."""
-RELEASE_TIMEOUT_S: Final = 3.0
+RELEASE_TIMEOUT_S: Final = 5.0
 """Seconds that the end of a source waits for the confirm of its last position."""
 _FAILURES: Final = (MarkUnavailable, Rejected, Unconfirmed, Disconnected, EsbError, OSError)
 
@@ -150,6 +151,7 @@ class SharedPosition:
         self._state = state
         self._source = state.name
         self._frames = FrameCipher(store.cipher)
+        self._has_ended = asyncio.Event()
         self._is_compared = False
         self._sent: Position | None = None
         self._send_again_at = 0.0
@@ -171,10 +173,10 @@ class SharedPosition:
         try:
             yield
         finally:
-            publishing.cancel()
+            self._has_ended.set()  # a cancelled publication would close the channel, which the last one needs
             try:
                 async with asyncio.timeout(RELEASE_TIMEOUT_S):
-                    await asyncio.wait([publishing])
+                    await publishing
                     await self._store.write(lambda transaction: None)  # the source's last commit may be under way
                     self._sent = None
                     await self._publish(is_holder, bytes(self.ids.digests))
@@ -209,8 +211,7 @@ class SharedPosition:
 
     async def _keep_publishing(self, is_holder: Callable[[], bool]) -> None:
         failures = 0
-        while True:
-            await asyncio.sleep(INTERVAL_S * min(failures + 1, REPEAT_INTERVALS))
+        while not await wait_for_event(self._has_ended, INTERVAL_S * min(failures + 1, REPEAT_INTERVALS)):
             try:
                 await self._publish(is_holder, self.ids.take_recent())
                 failures, self.problem = 0, ""
