@@ -85,6 +85,7 @@ class Aggregator:
         """Held while groups are in memory. Others take it to change a group in the store."""
         self._known_configs: Sequence[str] = ()
         self._held_routes: set[str] = set()  # a message is not ready in this run: nothing of its route may pass it
+        self._awaiting: set[GroupKey] = set()  # postponed for their failed parts in this run
         self._loop = StageLoop(
             context.clock, context.aggregation_wakeup, "messages in front of steps that keep a state"
         )
@@ -119,6 +120,7 @@ class Aggregator:
             aggregates.read_due_groups, self._context.clock.now(), PAGE_MESSAGES, LARGE_BYTES
         ):
             await self._process_isolated(due, self._end_due_groups, self._on_group_failure)
+        await self._recount_awaited_parts()
         return await self._store.read(aggregates.next_due_time)
 
     async def _process_isolated(
@@ -344,11 +346,19 @@ class Aggregator:
         """Ends a group of parts, unless a failed part may still be released."""
         counts = await self._store.read(awaited_parts.count_parts, split_uid(group.name))
         if counts.awaited:
+            self._awaiting.add(group.name)
             batch.postpone_group(group, INCOMPLETE_RECHECK_S)
         else:
             await asyncio.to_thread(
                 batch.close_whole_group, group, planner, find_step(planner, group.name.step), counts
             )
+
+    async def _recount_awaited_parts(self) -> None:
+        """The commit that postpones a group undoes the wake-up by a part that has ended since the count."""
+        for name in list(self._awaiting):
+            if not (await self._store.read(awaited_parts.count_parts, split_uid(name))).awaited:
+                await self._store.write(partial(awaited_parts.make_due, route=name.route, key=name.key))
+            self._awaiting.remove(name)
 
     # Groups whose time has come
 

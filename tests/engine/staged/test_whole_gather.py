@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+from typing import Any
 
 import pytest
 from support import held_items
@@ -12,6 +13,7 @@ from esb.admin.store.dead_letter_queries import Selection
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.engine.store.staged.aggregates import read_open_groups
+from esb.engine.store.staged.awaited_parts import count_parts
 from esb.testing.harness import Harness, open_harness
 
 ACTION = OperatorAction(what="repair", why="test")
@@ -107,3 +109,32 @@ async def test_a_held_order_keeps_its_turn() -> None:
         await sent(bus)
         await bus.advance(600)
         assert await sent(bus) == [[1, 2], [3]]
+
+
+async def test_a_line_that_is_discarded_while_the_parts_are_counted_ends_the_wait(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    async with open_harness(CONFIG) as bus:
+        store, read = bus.bus.store, bus.bus.store.read
+
+        async def read_then_discard(query: Any, *arguments: Any) -> Any:
+            found = await read(query, *arguments)
+            if query is count_parts and found.awaited:
+                await held_items.discard(store, "quarantine", Selection(), ACTION)
+            return found
+
+        monkeypatch.setattr(store, "read", read_then_discard)
+        await bus.send("r", order(1, "x"))
+        assert await sent(bus) == []
+        assert ["are missing" in item.reason for item in await held_items.found(store, "quarantine")] == [True]
+
+
+async def test_a_line_joins_its_order_after_a_step_was_added_for_it() -> None:
+    mend = """{ set = { "body.n" = "2" }, if = 'string(body.n) == "x"' }, { keep"""
+    async with open_harness(CONFIG) as bus:
+        await bus.send("r", order(1, "x", 3))
+        assert await sent(bus) == []
+        await bus.apply_config(CONFIG.replace("{ keep", mend))
+        await held_items.release(bus.bus.store, "quarantine", Selection(), ACTION)
+        assert await sent(bus) == [[1, 2, 3]]
+        await assert_nothing_is_left(bus)

@@ -35,7 +35,12 @@ def count_parts(db: sqlite3.Connection, uid: str) -> PartCounts:
 
 def wake_group(transaction: Transaction, row: int) -> None:
     """Makes the group due that waits for this message, if there is one."""
-    query = "UPDATE state SET due = ? WHERE route = ? AND key = ? AND version = 0"
     for route, uid in transaction.db.execute(_SPLIT_OF, (row,)).fetchall():
-        if transaction.db.execute(query, (transaction.now, route, index_of(transaction.db, uid))).rowcount:
-            transaction.begun_stages.add("parts")
+        make_due(transaction, route, uid)
+
+
+def make_due(transaction: Transaction, route: str, key: str) -> None:
+    """Makes the group of parts with this key due."""
+    query = "UPDATE state SET due = ? WHERE route = ? AND key = ? AND version = 0"
+    if transaction.db.execute(query, (transaction.now, route, index_of(transaction.db, key))).rowcount:
+        transaction.begun_stages.add("parts")
