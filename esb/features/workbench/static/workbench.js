@@ -447,7 +447,7 @@ function goToGap(path) {
 function goToPath(path, isMissing = true) {
   const output = chosenOutput(), map = output?.map || outline.uses.find((use) => !use.within)?.map;
   if (!outline.find("map", map)) return;
-  if (/^@(xmlns$|\{)/.test(path.at(-1))) return announce("info", 'A namespace is no field of a map. Give the step write namespaces = { default = "urn:…", PREFIX = "urn:…" }.');
+  if (/^@(xmlns$|\{)/.test(path.at(-1))) return announce("info", 'Give the step write namespaces = { default = "urn:…", PREFIX = "urn:…" }, or add "@xmlns" = { text = "urn:…" } to this element in the map.');
   showTable("");
   const { entry, rest, names = rest, hasItems } = paths.locateResult(outline, map, path);
   const isAttribute = isMissing && entry?.names.length === rest.length - 1 && /^@/.test(rest.at(-1));
