@@ -814,7 +814,7 @@ class Config(Struct, frozen=True, kw_only=True):
     known_fields: Mapping[Place, Sequence[KnownFields]] = {}
     """The fields that the body may have at each step."""
     named_columns: Mapping[Place, frozenset[str]] = {}
-    """The `Context.named_columns` of each read, by its `place_in`."""
+    """The `Context.named_columns` of each step with rows, by its `place_in`."""
     source_map: Any = field(default=None)  # esb.config.toml.diagnostics.SourceMap
 
     def locate(self, place: Place, problem: Problem, offset: int | None = None) -> Problem:

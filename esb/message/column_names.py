@@ -5,6 +5,15 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection, Sequence
 
+from esb.message.guesses import note_guess
+
+
+class SetName(str):
+    """A name that the configuration only sets. It may be meant as a new field beside a column, so it takes that column
+    only in a header whose other names differ in their letter case too."""
+
+    __slots__ = ()
+
 
 def spell_columns(header: Sequence[str], named: Collection[str]) -> list[str]:
     """The names of a header in the letter case in which `named` has them. A name stays as it is if the header or
@@ -14,4 +23,9 @@ def spell_columns(header: Sequence[str], named: Collection[str]) -> list[str]:
         return list(header)
     in_header, in_named = (Counter(map(str.casefold, names)) for names in (header, set(named)))
     certain = {folded: name for folded, name in missing.items() if in_header[folded] == in_named[folded] == 1}
-    return [certain.get(name.casefold(), name) for name in header]
+    if all(type(name) is SetName for name in certain.values()):
+        for column in (name for name in header if name.casefold() in certain):
+            meaning = f'"{certain[column.casefold()]}" is set as a new field, and the column "{column}" stays'
+            note_guess(meaning, "list the spelling that the column shall have in columns or types", is_information=True)
+        return list(header)
+    return [str(certain.get(name.casefold(), name)) for name in header]

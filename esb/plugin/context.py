@@ -13,7 +13,7 @@ from msgspec import UNSET, Struct, UnsetType, field
 from msgspec.structs import force_setattr
 
 from esb.clock import Clock
-from esb.errors import MessageError, Problem, ScopeMissing
+from esb.errors import MessageError, MissingField, Problem, ScopeMissing
 from esb.keys import Keys, parse_keys
 from esb.message.config_format import ConfigFormat
 from esb.message.element_text import element_text
@@ -40,6 +40,14 @@ class Program(Protocol):
         """Evaluates a condition. In format 2 a field may spell true or false. Over plain variables a test that is false
         for lack of a value raises MissingField."""
         return element_text(self.evaluate(scope))
+
+    def matches(self, message: Message, /) -> bool:
+        """Evaluates the condition of a case. A missing field makes it false, unless the route has `missing`: then it
+        raises MessageError with that outcome."""
+        try:
+            return self.truth(message) is True
+        except MissingField:
+            return False
 
     def reads(self, variable: str, /) -> bool:
         """Whether the expression has this variable."""
@@ -186,9 +194,9 @@ class Services(Protocol):
 
     def mapping(self, name: str, each: str | None = None, by: str | Sequence[str] = (), /) -> Any: ...
 
-    def lookup(self, name: str, /) -> Any: ...
+    def lookup(self, name: str, /, *columns: str) -> Any: ...
 
-    def decision(self, name: str, /) -> Any: ...
+    def decision(self, name: str, /, *columns: str) -> Any: ...
 
     def resource(self, path: str, /) -> Path: ...
 
@@ -369,11 +377,11 @@ class Context(Struct, frozen=True, kw_only=True):
 
     def lookup(self, name: str) -> Any:
         """The rows of `[lookup.NAME]` (esb.config.tables.lookup.Lookup)."""
-        return self.services.lookup(name)
+        return self.services.lookup(name, *self.named_columns)
 
     def decision(self, name: str) -> Any:
         """The decision table `[decision.NAME]` (esb.engine.routing.component_services.ScopedDecision)."""
-        return with_new_names(self.services.decision(name), DecisionTable)
+        return with_new_names(self.services.decision(name, *self.named_columns), DecisionTable)
 
     def resource(self, path: str) -> Path:
         """A file beside the configuration, such as a stylesheet. It is stored with the configuration's version. Raises

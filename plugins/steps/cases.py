@@ -15,7 +15,6 @@ from esb import (
     Inner,
     Message,
     MessageError,
-    MissingField,
     OptionError,
     Program,
     Run,
@@ -58,16 +57,8 @@ class Cases:
         return "no case fits" if place is None else f"case {self._names[place]}"
 
     def _matching_index(self, message: Message) -> int | None:
-        indexes = (at for at, program in enumerate(self._programs) if program is None or is_true(program, message))
+        indexes = (at for at, program in enumerate(self._programs) if program is None or program.matches(message))
         return next(indexes, None)
-
-
-def is_true(program: Program, message: Message) -> bool:
-    """Whether a condition is true for a message. A missing field makes it false."""
-    try:
-        return program.truth(message) is True
-    except MissingField:
-        return False
 
 
 def _check(options: CasesOptions) -> None:

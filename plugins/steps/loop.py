@@ -7,7 +7,6 @@ from collections.abc import Iterable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext
 from typing import Annotated, Any
 
-from esb_plugins.steps.cases import is_true
 from esb_plugins.steps.promises import CallPromises
 from esb_plugins.steps.whole_answers import check_whole
 from msgspec import Meta, Struct, field
@@ -21,6 +20,7 @@ from esb import (
     Inner,
     Message,
     MessageError,
+    MissingField,
     OptionError,
     Parked,
     Program,
@@ -59,11 +59,11 @@ class LoopLimit(Struct, frozen=True):
     left: LimitAction
 
     def is_over(self, message: Message, rounds: int) -> bool:
-        return rounds >= self.most or not is_true(self.again, message)
+        return rounds >= self.most or not _is_true(self.again, message)
 
     def finish(self, message: Message) -> Sequence[Message]:
         """Returns the message. Raises Parked or MessageError when the condition is still true, as `left` says."""
-        if self.left != "go on" and is_true(self.again, message):
+        if self.left != "go on" and _is_true(self.again, message):
             text = f"{self.again.text:.60} is still true after {self.most} rounds"
             if self.left == "park":
                 raise Parked(text)
@@ -134,6 +134,14 @@ class RepeatedRequest:
         """Whether `while` tests that there is a result, and not only one of its fields."""
         into = re.escape(self._into.text)
         return re.search(rf"has\({into}\b|{into}(?![\w.\[])", self._limit.again.text) is not None
+
+
+def _is_true(program: Program, message: Message) -> bool:
+    """Whether a condition is true for a message. A missing field makes it false."""
+    try:
+        return program.truth(message) is True
+    except MissingField:
+        return False
 
 
 def _check(options: LoopOptions) -> None:

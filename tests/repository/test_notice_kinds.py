@@ -47,6 +47,7 @@ CAUSES = {
     "the number `2.0`": ["keeps its .0"],
     "`<`, `min`": ["digits are compared with a word"],
     "XML that is written": ["a list of arrays"],
+    "a route sets": ["is set as a new field"],
     "`default` gets": ["default takes an element"],
     "an element for": ["the schema does not declare"],
     "a string is made": ["has removed a zero"],

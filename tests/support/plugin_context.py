@@ -93,10 +93,10 @@ class FakeServices:
     def mapping(self, name: str, each: str | None = None, by: Any = (), /) -> Any:
         raise OptionError("", f"no map {name}")
 
-    def lookup(self, name: str, /) -> Any:
+    def lookup(self, name: str, /, *columns: str) -> Any:
         raise OptionError("", f"no lookup {name}")
 
-    def decision(self, name: str, /) -> Any:
+    def decision(self, name: str, /, *columns: str) -> Any:
         raise OptionError("", f"no decision table {name}")
 
     def resource(self, path: str, /) -> Path:

@@ -28,6 +28,7 @@ from esb.expressions.syntax_tree import (
     Selector,
     children,
 )
+from esb.message.column_names import SetName
 from esb.message.shapes.shape import Shape
 
 _CONVERTING: Final = {*LOOP_FORMS, "bind"} - {"filter"}
@@ -41,18 +42,24 @@ class Origin(Struct, frozen=True):
 
     tables: frozenset[Place] = frozenset()
     fields: Mapping[str, Origin] = {}
+    uncertain: frozenset[str] = frozenset()
+    """The `fields` that only some messages get. In the others they are still columns."""
 
     def with_field(self, keys: Sequence[str], value: Origin) -> Origin:
         """The origin with a value at this path."""
         if not keys:
             return value
         inner = self.fields.get(keys[0], NO_ROW).with_field(keys[1:], value)
-        return Origin(self.tables, {**self.fields, keys[0]: inner})
+        return Origin(self.tables, {**self.fields, keys[0]: inner}, self.uncertain - {keys[0]})
 
     def with_item(self, item: Origin) -> Origin:
         """The scope within an `each`."""
         outer = self.fields.get("item") or self.fields.get("body", NO_ROW)
         return Origin(fields={**self.fields, "item": item, "group": item, "outer": outer})
+
+    def tables_of(self, name: str) -> frozenset[Place]:
+        """The tables of which this field may be a column."""
+        return frozenset() if name in self.fields and name not in self.uncertain else self.tables
 
     @property
     def has_rows(self) -> bool:
@@ -62,15 +69,16 @@ class Origin(Struct, frozen=True):
 NO_ROW: Final = Origin()
 
 
-def row_of(table: Place) -> Origin:
-    return Origin(frozenset([table]))
+def row_of(*tables: Place) -> Origin:
+    return Origin(frozenset(tables))
 
 
 def any_of(*origins: Origin) -> Origin:
     """The origin of a value that has one of these origins."""
     names = {name for origin in origins for name in origin.fields}
     fields = {name: any_of(*(origin.fields[name] for origin in origins if name in origin.fields)) for name in names}
-    return Origin(frozenset(table for origin in origins for table in origin.tables), fields)
+    uncertain = frozenset(name for name in names if any(origin.tables_of(name) for origin in origins))
+    return Origin(frozenset(table for origin in origins for table in origin.tables), fields, uncertain)
 
 
 def _item_variable(node: Any) -> str:
@@ -93,7 +101,9 @@ class ColumnCollector:
 
     def add_field(self, owner: Origin, name: str) -> Origin:
         """Returns the origin of the field."""
-        for table in () if name in owner.fields else owner.tables:
+        for table in owner.tables_of(name):
+            if type(name) is not SetName:
+                self.named[table].discard(name)  # an equal SetName would stay
             self.named[table].add(name)
         return owner.fields.get(name, NO_ROW)
 
@@ -126,6 +136,15 @@ class ColumnCollector:
             if text and (scope.has_rows or "lookup" in text):
                 return self._add_node(parse(text), scope)
         return NO_ROW
+
+    def add_set_path(self, path: str, scope: Origin) -> None:
+        """Adds the names of a path that gets a value."""
+        with suppress(ExpressionProblems):
+            match parse(path):
+                case Select(operand=owner, field=name) | Index(operand=owner, index=Constant(value=str(name))):
+                    self.add_field(self._add_node(owner, scope), SetName(name))
+                case other:
+                    self._add_node(other, scope)
 
     def _add_node(self, node: Any, scope: Origin) -> Origin:
         if variable := _item_variable(node):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from functools import cache
 from pathlib import Path
@@ -16,10 +16,8 @@ from esb.config.map_fields import Computed, Each, Fixed
 from esb.config.model import ComponentSpec, Config, Place, RecipientSpec, RouteSpec, StepSpec
 from esb.config.sections.option_values import leaves
 from esb.config.sections.unavailable import each_of_step, steps_before_delivery
-from esb.config.tables.decision import Decision
-from esb.config.tables.lookup import Lookup
 from esb.errors import OptionError
-from esb.message.column_names import spell_columns
+from esb.message.column_names import SetName
 from esb.message.tree_path import TreePath
 from esb.plugin.option_types import Expression, RequestMap, Template
 from esb.plugin.remote_steps import requested_route
@@ -42,25 +40,9 @@ def with_named_columns(config: Config, folder: Path) -> Config:
     return replace(
         config,
         named_columns={place: frozenset(names) for place, names in named.items()},
-        lookups={name: _spell_lookup(table, named["lookup", name]) for name, table in config.lookups.items()},
-        decisions={name: _spell_decision(table, named["decision", name]) for name, table in config.decisions.items()},
+        lookups={name: table.with_columns(named["lookup", name]) for name, table in config.lookups.items()},
+        decisions={name: table.with_columns(named["decision", name]) for name, table in config.decisions.items()},
     )
-
-
-def _spell_lookup(table: Lookup, named: Collection[str]) -> Lookup:
-    columns = tuple(spell_columns(table.columns, {*named, *table.key}))
-    if columns == table.columns:
-        return table
-    return replace(table, columns=columns, rows={key: _renamed(row, columns) for key, row in table.rows.items()})
-
-
-def _spell_decision(table: Decision, named: Collection[str]) -> Decision:
-    columns = spell_columns(list(table.rules[0].gives), named) if table.rules else []
-    return replace(table, rules=tuple(replace(rule, gives=_renamed(rule.gives, columns)) for rule in table.rules))
-
-
-def _renamed(row: Mapping[str, Any], columns: Sequence[str]) -> dict[str, Any]:
-    return dict(zip(columns, row.values(), strict=True))
 
 
 def _has_columns(step: StepSpec) -> bool:
@@ -162,7 +144,7 @@ class _Flow:
             part = self.columns.add_path(scope, _keys_of(f"body.{step.main_value.removeprefix('body.')}"))
             scope = scope.with_field(_BODY, part).with_field(["parent"], Origin(fields=values))
             self._add_options(step.options, scope)
-        result = self._result_of(step, scope)
+        result = self._result_of(step, scope, step.place_in(owner))
         for path in effect.sets:
             scope = scope.with_field(_keys_of(path), values.get(path, result))
         # Code that declares no effect may rely on the header as it came, and the fields of its result are its own.
@@ -177,23 +159,25 @@ class _Flow:
         self._add_contract(effect.contract or effect.shape, scope)
         self.columns.add_template(self._text_template(step), scope)
         for path in effect.edits:
-            if path in values or path not in effect.sets:  # `into` makes a new field
+            if path not in effect.sets:
                 self.columns.add_expression(path, scope)
+            elif path in values:  # `into` always makes a new field
+                self.columns.add_set_path(path, scope)
         for key in _COLUMN_OPTIONS if _has_columns(step) else ():
             self.columns.add_columns(body, step.option("codec_options", {}).get(key, ()))
         for name in (*step.callees, *step.target_names):
             self._deliver(name, scope, values.get("with"))
         return values
 
-    def _result_of(self, step: StepSpec, scope: Origin) -> Origin:
+    def _result_of(self, step: StepSpec, scope: Origin, place: Place) -> Origin:
         """The origin of the value that a step takes from its map or its table."""
         effect = step.effect
         if (decision := self._config.decisions.get(effect.decision or "")) is not None:
             for text in decision.when.values():
                 self.columns.add_expression(text, scope)
-            return row_of(("decision", decision.name))
+            return row_of(("decision", decision.name), place)
         if effect.lookup in self._config.lookups:
-            return row_of(("lookup", str(effect.lookup)))
+            return row_of(("lookup", str(effect.lookup)), place)
         each = each_of_step(step)
         return self._add_map(effect.map or "", scope) if each is None else self._add_value(each, scope)
 
@@ -221,9 +205,11 @@ class _Flow:
             value = self._add_value(entry.value, scope)
             if entry.role == "let":
                 scope = scope.with_field(entry.path, value)
-            else:
-                self.columns.add_path(result, entry.path)  # it replaces a copied column
+            elif entry.role == "copy":
                 result = any_of(result, NO_ROW.with_field(entry.path, value))
+            else:
+                self.columns.add_path(result, map(SetName, entry.path))
+                result = result.with_field(entry.path, value)
         self._within.pop()
         return result
 

@@ -53,6 +53,8 @@ def parse_or_report(parse: Callable[[], T], place: Place, diagnostics: Diagnosti
 
 def parse_outcome(value: Any, allowed: tuple[str, ...] = OUTCOME_WORDS) -> OutcomeSpec:
     """Parses `"park"`, `"reply 422 why"`, `{ drop = "why" }` or `{ reply = "422 why" }`, as far as `allowed` here."""
+    if isinstance(value, OutcomeSpec):
+        return value
     if isinstance(value, str):
         return _parse_outcome_text(value, allowed)
     if isinstance(value, Mapping) and len(value) == 1:

@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from decimal import Decimal
 from typing import Any, Final, Literal
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from esb.errors import MessageError
+from esb.message.column_names import spell_columns
 
 _ISO_DATE: Final = re.compile(r"\d{4}-\d{2}-\d{2}.*")
 _LOCAL_DATE: Final = re.compile(r"\d{1,2}([./-])\d{1,2}\1\d{2,4}\b.*")
@@ -142,6 +144,21 @@ class Decision(Struct, frozen=True):
     rules: tuple[Rule, ...]
     text_columns: frozenset[str] = frozenset()
     """The columns that `types` calls texts. Their cells have no other spelling."""
+    header: tuple[str, ...] = ()
+    """The columns of a result as the file spells them, once `with_columns` has changed one."""
+
+    @property
+    def columns(self) -> tuple[str, ...]:
+        """The columns of results."""
+        return tuple(self.rules[0].gives) if self.rules else ()
+
+    def with_columns(self, named: Collection[str]) -> Decision:
+        """The table with these spellings of columns. The others are spelled as in the file."""
+        header = self.header or self.columns
+        if (columns := tuple(spell_columns(header, named))) == self.columns:
+            return self
+        rules = (replace(rule, gives=dict(zip(columns, rule.gives.values(), strict=True))) for rule in self.rules)
+        return replace(self, header=header, rules=tuple(rules))
 
 
 ActiveRule = tuple[Rule, tuple[tuple[int, Condition], ...]]

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from datetime import date
 from decimal import Decimal
 from functools import cached_property
@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from esb.errors import ExpressionError, MessageError, MissingField
 from esb.expressions.key_functions import is_other_text
 from esb.expressions.spellings import mark_of_scope
+from esb.message.column_names import spell_columns
 from esb.message.config_format import ConfigFormat
 from esb.message.element_text import element_text
 from esb.message.guesses import note_guess
@@ -56,6 +57,16 @@ class Lookup(Struct, frozen=True, dict=True):
     format: ConfigFormat = _UNBOUND
     text_columns: frozenset[str] = frozenset()
     """The columns that `types` calls texts. Their cells have no other spelling."""
+    header: tuple[str, ...] = ()
+    """The columns of a result as the file spells them, once `with_columns` has changed one."""
+
+    def with_columns(self, named: Collection[str]) -> Lookup:
+        """The lookup with these spellings of columns. The others are spelled as in the file."""
+        header = self.header or self.columns
+        if (columns := tuple(spell_columns(header, {*self.key, *named}))) == self.columns:
+            return self
+        rows = {key: dict(zip(columns, row.values(), strict=True)) for key, row in self.rows.items()}
+        return replace(self, header=header, columns=columns, rows=rows)
 
     def with_format(self, format: ConfigFormat) -> Lookup:
         """The lookup that follows the rules of this format, unless it has a format already."""

@@ -45,6 +45,7 @@ from esb.engine.store import claim_check
 from esb.errors import MessageError, MissingField, OptionError, Problem, Unavailable
 from esb.expressions import Environment, ExpressionProblems, TemplateProgram
 from esb.expressions import Program as Compiled
+from esb.expressions.case_list import Cases
 from esb.expressions.key_template import KeyTemplate, value_or_null
 from esb.expressions.missing_fields import refuse_misspelt
 from esb.expressions.secret_references import SecretWriter
@@ -63,7 +64,7 @@ from esb.network.schema_registry import SchemaRegistry
 from esb.network.tls import Tls
 from esb.plugin.callers import Caller, Credentials
 from esb.plugin.codecs import Codec
-from esb.plugin.context import Auth, Context, DecisionTable, Services, TextFormat
+from esb.plugin.context import Auth, Context, DecisionTable, Program, Services, TextFormat
 from esb.plugin.loop_affinity import require_loop
 from esb.plugin.members import CodecMembers
 from esb.plugin.numbering import Acknowledgement, Numbering
@@ -89,7 +90,7 @@ class Health(msgspec.Struct, frozen=True):
     since: float
 
 
-class ScopedProgram:
+class ScopedProgram(Program):
     """A compiled expression over a message, or over plain variables for options such as `ok`."""
 
     def __init__(self, program: Compiled, services: BusServices) -> None:
@@ -112,6 +113,21 @@ class ScopedProgram:
         except MissingField as error:
             refuse_misspelt(error)
             raise
+
+    def matches(self, message: Message, /) -> bool:
+        route = self._services.config.routes.get(message.route)
+        if route is None or route.missing is None:
+            return super().matches(message)
+        choice = self._strict_case.choose(self._services.scope(message))
+        if choice.lacks:
+            error = MissingField(f"a case needs {choice.lacks}, which has no value", place=choice.lacks)
+            error.outcome = route.missing
+            raise error
+        return bool(choice.cases)
+
+    @cached_property
+    def _strict_case(self) -> Cases:
+        return Cases([self.program], is_strict=True)
 
     def reads(self, variable: str, /) -> bool:
         return self.program.reads(variable)
@@ -201,7 +217,7 @@ class ScopedDecision(DecisionTable):
     def __init__(self, decision: Decision, services: BusServices) -> None:
         self.name = decision.name
         self.every = decision.match == "all"
-        self.columns = tuple(decision.rules[0].gives) if decision.rules else ()
+        self.columns = decision.columns
         self._finder = RuleFinder(decision, services.format, services.zone)
         self._columns = tuple(decision.when)
         self._uses = services.row_counters[f"decision.{decision.name}"]
@@ -489,11 +505,11 @@ class BusServices(Services):
             return ScopedMapping(self._maps.compile(name), self)
         return ScopedMapping(self._maps.compile_list(Each.of_options(each, by, name, ())), self)
 
-    def lookup(self, name: str, /) -> Lookup:
-        return _require(name, self._lookups, "lookup")
+    def lookup(self, name: str, /, *columns: str) -> Lookup:
+        return _require(name, self._lookups, "lookup").with_columns(columns)
 
-    def decision(self, name: str, /) -> ScopedDecision:
-        return ScopedDecision(_require(name, self._decisions, "decision table"), self)
+    def decision(self, name: str, /, *columns: str) -> ScopedDecision:
+        return ScopedDecision(_require(name, self._decisions, "decision table").with_columns(columns), self)
 
     def resource(self, path: str, /) -> Path:
         folder = self.config.folder.resolve()

@@ -15,6 +15,8 @@ from support.waiting import until
 from support.workbooks import workbook, xlsx_codec
 
 from esb import spell_columns
+from esb.admin.control_bus import create_control_bus
+from esb.admin.monitoring.notice_entries import list_notices
 from esb.errors import ConfigError
 from esb.testing.harness import open_harness
 
@@ -57,7 +59,10 @@ PLACES = {
     "remove": route(f'{SPLIT}, {{ remove = ["body.total"] }}, {JSON}'),
     "remove in rows": route(f'{{ remove = ["body.rows[*].total"] }}, {JSON}'),
     "without": route(f"{SPLIT}, {{ set = {{ body = 'body.without([\"total\"])' }} }}, {JSON}"),
-    "set": route(f'{SPLIT}, {{ set = {{ "body.total" = "0" }} }}, {JSON}'),
+    "set": route(f'{SPLIT}, {{ set = {{ "body.total" = "body.total * 2" }} }}, {JSON}'),
+    "behind a set that is skipped": route(
+        f'{SPLIT}, {{ set = {{ "body.total" = "0" }}, if = "body.id == 2" }}, {KEEP}, {JSON}'
+    ),
     "item": route(f'{{ set = {{ "body.rows[*].n" = "item.total" }} }}, {JSON}'),
     "choice": route(f'{{ set = {{ "body.rows[total=9000].n" = "1" }} }}, {JSON}'),
     "reduce": route(f'{{ keep = "body.rows.reduce(s, x, 0, s + int(x.total)) > 0" }}, {JSON}'),
@@ -117,6 +122,35 @@ def test_a_stored_row_of_a_workbook_gets_the_names_of_the_present_configuration(
 )
 def test_several_spellings_stay_apart(header: list[str], named: list[str]) -> None:
     assert spell_columns(header, named) == header
+
+
+@pytest.mark.parametrize(
+    "step",
+    ['{ set = { "body.state" = "0" } }', '{ set = { "body.state" = "0" }, if = "body.id == 1" }', '{ map = "m" }'],
+)
+async def test_a_new_field_replaces_a_column_only_if_other_columns_differ_in_case_too(step: str) -> None:
+    text = route(f'{SPLIT}, {{ keep = "body.id > 0" }}, {step}, {JSON}', f'{TO}[map.m]\n"..." = "body"\nstate = "0"')
+    clean, capitals, own = await sent(text, "id,state\n1,NY\n", "ID,STATE\n1,NY\n", "id,State\n1,NY\n")
+    assert capitals == clean
+    assert json.loads(own) == {"id": "1", "State": "NY", "state": 0}
+
+
+async def test_a_new_field_beside_its_column_is_reported() -> None:
+    async with open_harness(route(f'{SPLIT}, {{ set = {{ "body.iban" = "0" }} }}, {JSON}')) as bus:
+        await bus.send("r", "id,IBAN\n1,DE02\n")
+        await bus.settled()
+        [notice] = list_notices(create_control_bus(bus.bus), is_information=True)
+        assert "IBAN" in notice["reason"]
+
+
+@pytest.mark.parametrize("step", ['enrich = "t", with = "x"', 'decide = "t"'])
+async def test_another_route_does_not_rename_the_columns_of_a_table(step: str) -> None:
+    added = f'{{ {step}, into = "body.t" }}'
+    other = called(f'{{ read = "json" }}, {added}, {{ set = {{ body = "[body.t.name]" }} }}, {JSON}')
+    tables = "[lookup.t]\ncsv = 't.csv'\nkey = 'k'\n[decision.t]\ncsv = 't.csv'\nwhen = { k = '\"x\"' }"
+    text = route(f"{added}, {JSON}", f'to = ["out", "route:next"]\n{other}{tables}', '"json"')
+    named, whole = map(json.loads, sorted(await sent(text, "{}", files={"lookups/t.csv": "k,Name\nx,Bolt\n"})))
+    assert named == [whole["t"]["Name"]] == ["Bolt"]
 
 
 async def test_an_unchanged_file_keeps_its_header() -> None:

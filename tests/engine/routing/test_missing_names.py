@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import random
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Any
@@ -172,9 +173,9 @@ async def test_a_route_may_name_both_spellings(construct: Construct) -> None:
 
 
 @pytest.mark.parametrize("version", [1, 2])
-@pytest.mark.parametrize("name", CASES)
+@pytest.mark.parametrize("name", [*CASES, "step cases"])
 async def test_missing_gives_the_outcome_for_an_absent_or_empty_field(name: str, version: int) -> None:
-    async with running(CASES[name], defaults=HOLD, version=version) as route:
+    async with running(WATCHED[name], defaults=HOLD, version=version) as route:
         assert not await route.held(USUAL)
         assert not await route.held({"total": 0})
         for fields in ({}, {"total": " "}, {"total": None})[: 1 if (name, version) == ("converted", 1) else 3]:
@@ -194,6 +195,9 @@ async def test_missing_gives_the_outcome_for_an_absent_or_empty_field(name: str,
         case('body.o.total == ""'),
         case("size(body.o.line) > 1"),
         case("body.o.id == 2 && body.o.total > 10"),
+        step(
+            "{ cases = [{ when = 'has(body.o.total) && body.o.total > 1', do = [] }, { otherwise = true, do = [] }] }"
+        ),
         table("empty.csv"),
         table("short.csv", 'default(body.o.total, "")'),
         table("long.csv", 'default(body.o.total, "")'),
@@ -288,3 +292,20 @@ async def test_an_ordinary_message_is_not_searched_after_a_long_run(monkeypatch:
         monkeypatch.delattr(NameRun, "see")
         await route.send(USUAL)
         assert route.count_delivered() == LONG_RUN + 1
+
+
+async def test_missing_wins_over_bad_in_the_step_cases() -> None:
+    async with running(WATCHED["step cases"], defaults=f"{HOLD}\nbad = 'note'") as route:
+        assert "body.o.total" in await route.held({})
+
+
+@pytest.mark.parametrize("share", [0.3, 0.7, 0.95])
+async def test_a_field_and_a_list_that_come_at_random_are_never_a_problem(share: float) -> None:
+    chance = random.Random(1)
+    lines = f"[map.m]\n'...' = 'body'\nl = {{ each = 'body.line', map = 'line' }}\n{LINE}"
+    cases = "cases = [{ when = 'body.total > 10', drop = 'large' }, { otherwise = true, drop = 'small' }]"
+    async with running(("{ split = 'body.o.all' }, { map = 'm' }", f"{cases}\n{lines}")) as route:
+        await route.send({"all": [{"id": 1, **(USUAL if chance.random() < share else {})} for _ in range(2000)]})
+        assert route.notices() == []
+        [information] = route.notices(is_information=True)  # a problem that has ended would be here
+        assert "makes < and > false" in information
