@@ -137,6 +137,10 @@ class Inbound:
             context = replace(context, choose_planner=partial(self._slots.planner_choice.choose_planner, compared=True))
         return self._make_acceptor(route, replies.get(source, ReplySpec()), context, source)
 
+    def acceptor_for_node(self, route: str, source: str, reply: ReplySpec) -> ClosableAccept:
+        """Accepts messages that another node received."""
+        return self._make_acceptor(route, reply, replace(self._context, is_from_node=True), source)
+
     def acceptor_for_bus(self, route: str, name: str) -> ClosableAccept:
         """Accepts the messages that the bus itself sends to a route."""
         return self._make_acceptor(route, ReplySpec(), self._context, name)

@@ -29,6 +29,7 @@ class Acceptor:
         self.route = route
         self.name = name or source_name(route, 0)
         self.context = context
+        self.reply = reply
         self.preparer = Preparer(route, self.name, find_planner, context, waiter is not None)
         self.committer = Committer(route, self.name, self.preparer, context, waiter)
         self._find_planner = find_planner

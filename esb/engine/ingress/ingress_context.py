@@ -70,6 +70,8 @@ class IngressContext(Struct, frozen=True, kw_only=True):
     """Limits the time of planning."""
     forwarding: Forwarding = NoForwarding()
     """Leads to the other workers of this machine."""
+    is_from_node: bool = False
+    """Another node has sent the messages here."""
     mark: ProbeMark | None = None
     """Marks probe messages."""
     has_shared_keys: Callable[[str], bool] = lambda route: False

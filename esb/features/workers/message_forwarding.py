@@ -10,7 +10,7 @@ from functools import partial
 from hashlib import sha256
 from pathlib import Path
 from time import monotonic
-from typing import Any, Final, cast
+from typing import Final, cast
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -20,20 +20,19 @@ from esb.engine.ingress.forwarding import KnownOutcome, Repeats
 from esb.engine.store.outbox import positions
 from esb.engine.store.outbox.idempotency import has_other_body, key_scope, stored_payload
 from esb.engine.store.records import SAVED_ELSEWHERE, Acceptance, NewBody, Stored
-from esb.engine.store.sqlite.body_file import BodyFile, StoredBody
+from esb.engine.store.sqlite.body_file import StoredBody
 from esb.engine.store.sqlite.body_files import MAX_INLINE_BYTES
 from esb.engine.store.sqlite.locations import find_stores
 from esb.engine.store.staged.released_keys import may_repeat
 from esb.engine.store.staged.stages import KeyClaim, KeyHolder, Progress
 from esb.engine.store.store import Store
-from esb.errors import Busy, Closing, Conflict, EsbError, Invalid, MessageError, Problem, StoreError, describe
+from esb.errors import Busy, Problem, StoreError
+from esb.features.cluster.forwarded_messages import AcceptResult, ForwardedMessage, to_error, to_forwarded
 from esb.features.workers.ownership import Ownership
-from esb.features.workers.rpc import RETRY_AFTER_S
 from esb.features.workers.worker_group import WorkerGroup
 from esb.message.ids import uid_of_source_id
 from esb.message.value_rules import SharedKey
-from esb.plugin.sources import Accepted, Incoming, PlanResult, Position, Version
-from esb.plugin.targets import Reply
+from esb.plugin.sources import Accepted, Incoming, PlanResult
 
 HELD_S: Final = 1.0
 """Seconds after its last message in which a partition is taken to be still with this worker."""
@@ -106,51 +105,12 @@ def _unless_reused(db: sqlite3.Connection, first: Stored, message: Incoming) -> 
     return replace(message, source_id=f"{message.source_id}/{sha256(body).hexdigest()}", problem=problem)
 
 
-class ForwardedMessage(Struct, frozen=True, kw_only=True):
-    """A message on its way to another worker. A large body stays in its `file`, which the accepting worker copies."""
-
-    body: bytes = b""
-    file: str = ""
-    is_stored: bool = False
-    """Whether `file` is a body of a store, and not the file of a source."""
-    headers: Mapping[str, str] = {}
-    about: Mapping[str, Any] = {}
-    once: str | None = None
-    claim: str | None = None
-    caller: str = ""
-    media_type: str = ""
-    can_reject: bool = True
-    problem: Problem | None = None
-    position: Position | None = None
-    in_order: bool = False
-    only_repeat: bool = False
-    may_differ: bool = False
-    urgent: bool = False
-
-
 class AcceptRequest(Struct, frozen=True, tag="take"):
     """Messages of one source, to be accepted in their order."""
 
     route: str
     source: str
     messages: Sequence[ForwardedMessage]
-
-
-class AcceptResult(Struct, frozen=True, kw_only=True):
-    """The result for one message: accepted, with its `outcome` if that is known already; or refused, with the `kind` of
-    the error."""
-
-    id: str = ""
-    duplicate: bool = False
-    reply: Reply | None = None
-    outcome: PlanResult | None = None
-    version: Version | None = None
-    kind: str = ""
-    code: str = ""
-    text: str = ""
-    errors: Sequence[Problem] = ()
-    status: int = 422
-    retry_after: float = RETRY_AFTER_S
 
 
 class OutcomeRequest(Struct, frozen=True, tag="planned"):
@@ -286,24 +246,7 @@ class MessageForwarding:
             if stored.file is not None:
                 files.append(stored.file)
                 file = str(self._store.bodies.folder.absolute() / stored.file)
-        return ForwardedMessage(
-            body=body,
-            file=file,
-            is_stored=bool(file) and not isinstance(message.body, Path),
-            headers=dict(message.headers),
-            about=message.about,
-            once=message.once,
-            claim=message.source_id,
-            caller=message.caller,
-            media_type=message.media_type,
-            can_reject=message.can_reject,
-            problem=message.problem,
-            position=message.position,
-            in_order=message.in_order,
-            only_repeat=message.only_repeat,
-            may_differ=message.may_differ,
-            urgent=message.urgent,
-        )
+        return to_forwarded(message, body, file)
 
     def _to_accepted(self, owner: int, message: Incoming, result: AcceptResult) -> Accepted | Exception:
         if result.kind:
@@ -316,61 +259,3 @@ class MessageForwarding:
         return Accepted(
             id=result.id, duplicate=result.duplicate, reply=result.reply, planned=planned, version=result.version
         )
-
-
-def to_incoming(item: ForwardedMessage) -> Incoming:
-    """The message as it was received by the other worker."""
-    file = Path(item.file)
-    return Incoming(
-        body=StoredBody(BodyFile(file.parent, file.name)) if item.is_stored else file if item.file else item.body,
-        headers=item.headers,
-        about=item.about,
-        once=item.once,
-        source_id=item.claim,
-        caller=item.caller,
-        media_type=item.media_type,
-        can_reject=item.can_reject,
-        problem=item.problem,
-        position=item.position,
-        in_order=item.in_order,
-        only_repeat=item.only_repeat,
-        may_differ=item.may_differ,
-        urgent=item.urgent,
-    )
-
-
-_ERROR_KINDS = (Busy, Closing, Conflict, Invalid, MessageError)
-
-
-def to_result(result: Accepted | Exception) -> AcceptResult:
-    """The result that is returned to the worker that forwarded the message."""
-    if isinstance(result, Exception):
-        return AcceptResult(
-            kind=next((kind.__name__ for kind in _ERROR_KINDS if isinstance(result, kind)), "StoreError"),
-            code=result.code if isinstance(result, EsbError) else "",
-            text=describe(result),
-            errors=getattr(result, "errors", ()),
-            status=getattr(result, "status", 422),
-            retry_after=getattr(result, "retry_after", RETRY_AFTER_S),
-        )
-    outcome = result.planned.outcome if isinstance(result.planned, KnownOutcome) else None
-    return AcceptResult(
-        id=result.id, duplicate=result.duplicate, reply=result.reply, outcome=outcome, version=result.version
-    )
-
-
-def to_error(result: AcceptResult) -> EsbError:
-    """The owner's refusal as an exception of this worker."""
-    match result.kind:
-        case "Busy":
-            return Busy(result.text, retry_after=result.retry_after)
-        case "Closing":
-            return Busy(f"the worker that has this message is stopping: {result.text}", retry_after=RETRY_AFTER_S)
-        case "Conflict":
-            return Conflict(result.text, code=result.code, errors=result.errors)
-        case "Invalid":
-            return Invalid(result.text, code=result.code, errors=result.errors, status=result.status)
-        case "MessageError":
-            return MessageError(result.text, code=result.code, errors=result.errors)
-        case _:
-            return StoreError(result.text, code=result.code or None)

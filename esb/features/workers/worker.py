@@ -24,6 +24,7 @@ from esb.engine.store.staged.released_keys import claim_key
 from esb.engine.store.staged.stages import KeyClaim
 from esb.engine.store.store import Store
 from esb.errors import Busy, StoreError
+from esb.features.cluster.forwarded_messages import to_incoming, to_result
 from esb.features.cluster.nodes.member_list import local_member
 from esb.features.cluster.nodes.membership import Membership
 from esb.features.workers.message_forwarding import (
@@ -33,8 +34,6 @@ from esb.features.workers.message_forwarding import (
     OutcomeRequest,
     StatusRequest,
     WorkerRequest,
-    to_incoming,
-    to_result,
 )
 from esb.features.workers.news_socket import NewsSocket
 from esb.features.workers.ownership import Ownership

@@ -340,6 +340,16 @@ class RabbitMQBroker:
     def is_empty(self, queue: str) -> bool:
         return self.connected and queue in self._queues.empty
 
+    async def count(self, queue: str) -> tuple[int, int]:
+        """The frames that wait in a queue, and its consumers. Raises Disconnected."""
+        if not self.connected or not self._queues.is_usable(queue):
+            raise Disconnected("not connected")
+        try:
+            with keeping_cancellation(), naming_closure():
+                return await self._queues.count(queue)
+        except (*CONNECTION_ERRORS, TimeoutError) as error:
+            raise Disconnected(describe(error)) from error
+
     def consume(self, queue: str, handler: FrameHandler, *, prefetch: int) -> None:
         self._queues.recheck(queue)
         self._consumers.consume(queue, handler, prefetch=prefetch)

@@ -80,6 +80,11 @@ class RabbitMQControlChannel:
     def connected(self) -> bool:
         return self._exchange is not None and not self._lost.is_set() and not self._was_blocked
 
+    @property
+    def address(self) -> str:
+        """The `reply_to` of this node, until the connection ends."""
+        return self._queue
+
     def reconnect(self) -> None:
         """Closes the connection and opens a new one."""
         self._lost.set()

@@ -137,6 +137,7 @@ class DeclaredQueues:
         self._on_lost = on_lost
         self._identity = QueueIdentity(topology, node)
         self._channel = ReopenedChannel()
+        self._counting_channel, self._counting_turn = ReopenedChannel(), asyncio.Lock()
         self.refused: dict[str, str] = {}
         """The reason for each queue that cannot be used."""
         self.empty: set[str] = set()
@@ -148,7 +149,7 @@ class DeclaredQueues:
     async def on_connected(self, publishing: AbstractConnection, other: AbstractConnection) -> None:
         """Declares every queue with its arguments. A queue that exists with other arguments is refused; the other
         queues still work."""
-        self._channel = ReopenedChannel(other)
+        self._channel, self._counting_channel = ReopenedChannel(other), ReopenedChannel(other)
         self._identity_due = asyncio.get_running_loop().time() + IDENTITY_INTERVAL_S
         await self._identity.on_connected(publishing)
         queues = self._all()
@@ -229,6 +230,13 @@ class DeclaredQueues:
         checked = [queue for queue in (*lost, *unchecked) if queue not in self.refused]
         await self._identity.remember(checked, await self._channel.get())
         self.unchecked.difference_update(queues)
+
+    async def count(self, queue: str) -> tuple[int, int]:
+        """The waiting frames and the consumers of a queue. It has its own channel, since a refusal closes that."""
+        async with self._counting_turn:
+            channel = await self._counting_channel.get()
+            found = (await channel.declare_queue(queue, passive=True, timeout=CONNECT_TIMEOUT_S)).declaration_result
+        return found.message_count or 0, found.consumer_count or 0
 
     def _all(self) -> list[str]:
         return [self._topology.dead_frame_queue, *self._queues]

@@ -80,6 +80,10 @@ class Topology(Struct, frozen=True):
         has for marks cover both."""
         return f"{self.group}.mark.{node}"
 
+    def inbox_queue(self, name: str) -> str:
+        """The queue for the messages that other nodes have received for a group of routes with a home."""
+        return f"{self.group}.inbox.{name}"
+
     def lease_name(self, source: str) -> str:
         """The lock of the node that runs a source which only one node may run."""
         return f"{self.group}.lease.{source}"
@@ -116,6 +120,6 @@ class Topology(Struct, frozen=True):
             # If a policy limits the length of the dead letter queue, further frames stay in their own queue.
             return {"x-queue-type": "quorum", "x-delivery-limit": 1_000_000, "x-overflow": "reject-publish"}
         arguments = {**QUEUE_ARGUMENTS, "x-dead-letter-routing-key": self.dead_frame_queue}
-        # One node at a time consumes a partition or a subscription; another takes over when it disconnects.
-        alone = _PARTITION.search(queue) or queue.startswith(self.subscription_queue(""))
+        # One node at a time consumes a partition, a subscription or an inbox; another takes over when it disconnects.
+        alone = _PARTITION.search(queue) or queue.startswith((self.subscription_queue(""), self.inbox_queue("")))
         return {**arguments, "x-single-active-consumer": True} if alone else arguments
