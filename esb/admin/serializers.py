@@ -46,8 +46,18 @@ class NodeJson(TypedDict):
     why: str
 
 
+class HomeJson(TypedDict):
+    """Routes with one home. `node` is "" while they have none, and `waiting` is None without the broker."""
+
+    routes: list[str]
+    node: str
+    state: str
+    waiting: int | None
+
+
 class NodeList(WithNext):
     nodes: list[NodeJson]
+    homes: NotRequired[list[HomeJson]]
 
 
 class CounterJson(TypedDict):

@@ -23,6 +23,7 @@ from esb.engine.running_config import RunningConfig
 from esb.engine.slots import Slots
 from esb.engine.staged.topic_subscriptions import Subscriptions
 from esb.engine.store.outbox import ordering, turns
+from esb.engine.store.records import Acceptance
 from esb.engine.store.staged import step_requests
 from esb.engine.tasks import Tasks
 from esb.errors import Closing
@@ -140,6 +141,12 @@ class Inbound:
     def acceptor_for_node(self, route: str, source: str, reply: ReplySpec) -> ClosableAccept:
         """Accepts messages that another node received."""
         return self._make_acceptor(route, reply, replace(self._context, is_from_node=True), source)
+
+    async def preview(self, route: str, source: str, message: Incoming) -> Acceptance | None:
+        """The plan that a message of this source would get; None if it would be refused."""
+        return await Acceptor(route, self._planners.current, ReplySpec(), self._context, source).preparer.preview(
+            message
+        )
 
     def acceptor_for_bus(self, route: str, name: str) -> ClosableAccept:
         """Accepts the messages that the bus itself sends to a route."""

@@ -283,14 +283,19 @@ class Committer:
 
     # Other workers
 
+    def check_open(self, messages: Sequence[Incoming]) -> None:
+        """Raises Closing if this process may not pass the messages on to another one."""
+        if self._preparer.is_closed:
+            raise Closing(GIVEN_UP)
+        if self._store.is_draining and not all(message.urgent for message in messages):
+            raise Closing("the bus is stopping or was drained: it accepts no messages until it is restarted")
+
     async def forward(self, worker: int, messages: Sequence[Incoming]) -> Sequence[Accepted | Exception]:
         """Lets another worker accept the messages."""
-        if self._preparer.is_closed:
-            return [Closing(GIVEN_UP)] * len(messages)
-        if self._store.is_draining and not all(message.urgent for message in messages):
-            return [Closing("the bus is stopping or was drained: it accepts no messages until it is restarted")] * len(
-                messages
-            )
+        try:
+            self.check_open(messages)
+        except Closing as error:
+            return [error] * len(messages)
         results = await self._context.forwarding.forward(worker, self._route, self._name, messages)
         for message, result in zip(messages, results, strict=True):
             if isinstance(result, Accepted):

@@ -17,6 +17,7 @@ from esb.engine.ingress.ingress_context import IngressContext
 from esb.engine.routing.plan_registry import warn_of_blocked_loop
 from esb.engine.routing.planner import Plan, Planner
 from esb.engine.routing.step_runner import DecisionLog, with_first_notes
+from esb.engine.store.body_rows import body_files
 from esb.engine.store.outbox.handed_over import KEY_PENDING
 from esb.engine.store.records import Acceptance, MessageOrigin, NewBody, Original
 from esb.engine.store.sqlite.body_files import MAX_INLINE_BYTES
@@ -107,6 +108,15 @@ class Preparer:
             if body.file is not None:  # no row will name it, and a sender that tries again would fill the disk
                 self._store.bodies.remove([body.file])
             raise
+
+    async def preview(self, incoming: Incoming) -> Acceptance | None:
+        """A plan that will not be committed; None for a message that would be refused."""
+        try:
+            planned = await self.prepare(replace(incoming, urgent=True), self._context.clock.now())
+        except EsbError:
+            return None
+        self._store.bodies.remove(body_files(planned.message))
+        return planned
 
     async def prepare_all(self, messages: Sequence[Incoming], now: float) -> list[Prepared]:
         """Prepares messages: concurrently where that needs threads or files, else several together. An error is the

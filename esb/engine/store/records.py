@@ -195,6 +195,9 @@ def has_unplanned(messages: Sequence[NewMessage]) -> bool:
     return any(new.stage or (new.made_messages and has_unplanned(new.made_messages)) for new in messages)
 
 
+HOP_ID_PREFIX = "esb-hop/"
+"""Begins the source message id that a message without one gets for its way to another node."""
+
 SAVED_ELSEWHERE = Position("", -1)
 """Replaces the position of a message whose batch is spread over workers. The worker that has received the batch saves
 the position after the commits."""

@@ -16,6 +16,8 @@ from msgspec.structs import replace
 from esb.hooks import hook
 
 if TYPE_CHECKING:
+    from contextlib import AbstractAsyncContextManager
+
     from esb.admin.endpoints import Endpoint
     from esb.admin.monitoring.status_part import StatusPart
     from esb.cli.cli_part import CliPart, DoctorChecks
@@ -41,6 +43,15 @@ def esb_slots(setup: Setup) -> None:
 
 
 @hook
+def esb_open(bus: Bus) -> AbstractAsyncContextManager[None] | None:
+    if not bus.cluster.node.is_clustered:
+        return None
+    from esb.features.cluster.inbox.inboxes import open_inboxes
+
+    return open_inboxes(bus)
+
+
+@hook
 def esb_change(bus: Bus, change: Change) -> ChangeSteps | None:
     if not bus.cluster.node.is_clustered:
         return None
@@ -60,9 +71,9 @@ def esb_endpoints() -> Sequence[Endpoint]:
 @hook
 def esb_status() -> StatusPart:
     from esb.admin.monitoring.status_part import StatusPart
-    from esb.features.cluster.status import dead_node_problems, list_losses, mark_problems, read_fields
+    from esb.features.cluster.status import dead_node_problems, list_losses, list_problems, read_fields
 
-    return StatusPart(fields=read_fields, peer_faults=dead_node_problems, problems=mark_problems, losses=list_losses)
+    return StatusPart(fields=read_fields, peer_faults=dead_node_problems, problems=list_problems, losses=list_losses)
 
 
 @hook

@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 @click.pass_context
 def nodes(context: click.Context, file: Path | None, as_json: bool) -> None:
     """List the nodes of the group, as this node knows them: whether each is up, silent (it died or hangs) or stopped,
-    since when, and its configuration."""
+    since when, and its configuration. Then the home of each route that has one, and the messages that wait for it."""
     if context.invoked_subcommand is not None:
         return
     response: NodeList = call_api(file, "GET", "/nodes", local=False)
@@ -39,6 +39,10 @@ def nodes(context: click.Context, file: Path | None, as_json: bool) -> None:
     print_response(
         response, as_json, lambda result: print_table(rows, ["node", "state", "last seen", "configuration", "id"])
     )
+    if "homes" in response and not as_json:
+        homes = [[", ".join(it["routes"]), it["node"], it["state"], it["waiting"]] for it in response["homes"]]
+        print_line("")
+        print_table(homes, ["routes", "home", "state", "waiting"])
     print_next(response)
 
 

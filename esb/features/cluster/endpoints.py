@@ -14,7 +14,7 @@ from esb.admin.request_types import Action, Named, NoParameters, TargetAction
 from esb.admin.serializers import Forgotten, LossJson, NodeJson, NodeList, WithNext, format_time
 from esb.config.toml.diagnostics import suggest_word
 from esb.engine.ingress.source_runner import sources_of
-from esb.features.cluster.status import find_membership, find_node
+from esb.features.cluster.status import find_membership, find_node, list_homes
 
 if TYPE_CHECKING:
     from esb.features.cluster.nodes.member_list import Member
@@ -44,6 +44,8 @@ async def list_nodes(control: ControlBus, request: NoParameters) -> NodeList:
     if (peers := find_membership(bus)) is not None:
         others = sorted(peers.member_list.members.values(), key=lambda item: (item.name, item.id))
         nodes += [_peer_row(peers, item) for item in others]
+    if homes := await list_homes(bus):
+        return {"nodes": nodes, "homes": homes, "next": "esb status"}
     return {"nodes": nodes, "next": "esb status"}
 
 

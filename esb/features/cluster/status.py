@@ -5,8 +5,9 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from esb.admin.control_bus import ControlBus
-from esb.admin.serializers import LossJson, ProblemJson
+from esb.admin.serializers import HomeJson, LossJson, ProblemJson
 from esb.engine.bus import Bus
+from esb.errors import counted
 
 if TYPE_CHECKING:
     from esb.admin.monitoring.status import NodeStatus
@@ -40,6 +41,50 @@ def dead_node_problems(bus: Bus) -> list[ProblemJson]:
     reason = "the node does not respond and was not stopped: start it or its standby; esb nodes shows since when"
     called = [peers.member_list.display_name(item) for item in peers.silent_members]
     return [{"component": f"node {name}", "state": "down", "reason": reason} for name in called]
+
+
+async def list_homes(bus: Bus | None) -> list[HomeJson]:
+    """Each group of routes with its home, and the messages in its inbox."""
+    if bus is None or (node := find_node(bus)) is None:
+        return []
+    from esb.features.cluster.inbox.inboxes import Inboxes
+
+    found: list[HomeJson] = []
+    for routes in sorted(sorted(group.routes) for group in set(node.homes.groups.values())):
+        home = node.homes.home_of(routes[0]) or ""
+        member = node.membership.member_list.members.get(home)
+        state = "here" if node.homes.is_here(routes[0]) else node.membership.state_of(member) if member else "unknown"
+        waiting = await bus.parts[Inboxes].count_waiting(routes)
+        found.append({"routes": routes, "node": node.homes.name_of(home), "state": state, "waiting": waiting})
+    return found
+
+
+async def list_problems(control: ControlBus) -> list[ProblemJson]:
+    """The problems of the group with which this node stays ready."""
+    if control.bus is None or find_node(control.bus) is None:
+        return []
+    from esb.features.cluster.inbox.inboxes import Inboxes
+
+    return [
+        *await mark_problems(control),
+        *[_absent_home(home) for home in await list_homes(control.bus) if home["state"] in ("stopped", "silent")],
+        *[
+            ProblemJson(component=f"inbox.{name}", state="down", reason=f"its messages wait: {inbox.problem}")
+            for name, inbox in control.bus.parts[Inboxes].by_name.items()
+            if inbox.problem
+        ],
+    ]
+
+
+def _absent_home(home: HomeJson) -> ProblemJson:
+    waiting = counted(home["waiting"], "message waits", "messages wait") if home["waiting"] else "new messages wait"
+    return {
+        "component": f"home.{home['routes'][0]}",
+        "state": "down",
+        "title": f"The home of {', '.join(home['routes'])} is down",
+        "reason": f'{waiting} for node {home["node"]}: start it, or move the home with node = "NAME" in the source',
+        "command": "esb nodes",
+    }
 
 
 async def mark_problems(control: ControlBus) -> list[ProblemJson]:

@@ -91,6 +91,7 @@ async def show_system(visit: Visit) -> web.Response:
         system=system,
         problems=await read_problems_of(visit, "/ui/system"),
         nodes=nodes["nodes"],
+        homes=nodes.get("homes", []),
         counters=counters["counters"],
         running=config["running"],
         own=[item for item in plugins if not is_shipped_file(item["file"])],

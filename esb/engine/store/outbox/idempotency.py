@@ -24,7 +24,7 @@ from esb.engine.store.encryption.key_names import stored_name, stored_names
 from esb.engine.store.encryption.sealing import cipher_of, read_stored
 from esb.engine.store.outbox.rows import DELIVERY_CELLS, HELD_STATES, MESSAGE_CELLS, Draft, fingerprint
 from esb.engine.store.outbox.transaction import Transaction
-from esb.engine.store.records import Acceptance, MessageState, NewBody, Original, Stored
+from esb.engine.store.records import HOP_ID_PREFIX, Acceptance, MessageState, NewBody, Original, Stored
 from esb.engine.store.sqlite import body_table, cursor_table, uid_index
 from esb.engine.store.sqlite.bulk_insert import MAX_STATEMENT_ROWS, BulkInsert, padded_values, values_clause
 from esb.engine.store.sqlite.selects import Columns, select_value
@@ -316,7 +316,8 @@ def save_checkpoints(transaction: Transaction, drafts: Sequence[Draft]) -> None:
 def _binds_body(acceptance: Acceptance, scope: str) -> bool:
     """Whether another body under a key of this scope is a conflict. It is none under the id of an event."""
     is_senders = acceptance.sender_key is None or scope.startswith(_SENDER_SCOPE)
-    return scope != SOURCE_ID_SCOPE and not (acceptance.may_differ and acceptance.source_id is None and is_senders)
+    is_event = acceptance.may_differ and (acceptance.source_id or HOP_ID_PREFIX).startswith(HOP_ID_PREFIX)
+    return scope != SOURCE_ID_SCOPE and not (is_event and is_senders)
 
 
 def _find_first(

@@ -184,6 +184,7 @@ class GroupNode:
         self.positions: dict[str, SharedPosition] = {}
         self.position_of = partial(SharedPosition, store, services, self.broker)
         peers.message_handlers["keys"] = self.idempotency_keys.on_decision
+        self.on_config: list[Callable[[], None]] = []
         self.consumers: dict[str, DeliveryConsumer] = {}
         self.removed_targets: set[str] = set()
         """Removed targets that still have deliveries at the broker."""
@@ -231,6 +232,8 @@ class GroupNode:
         self.membership.apply_config(config)
         self.lost_keys.apply_config(config)
         self.homes.apply_config(config)
+        for notify in self.on_config:
+            notify()
 
     def consumer(self, spec: TargetSpec) -> DeliveryConsumer:
         """A new consumer, which provides the deliveries for the lane of a target."""

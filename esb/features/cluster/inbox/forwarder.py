@@ -1,0 +1,215 @@
+"""Takes the messages of a source to the home of their route, and returns the home's answer."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from time import monotonic
+from typing import Final
+from uuid import uuid4
+
+from msgspec.structs import replace
+
+from esb.engine.ingress.acceptor import Acceptor
+from esb.engine.ingress.committer import must_keep_order, notify_stored, refuse_rest
+from esb.engine.ingress.forwarding import KnownOutcome
+from esb.engine.ingress.ingress_context import ClosableAccept
+from esb.engine.routing.reply_correlation import open_reply
+from esb.engine.store.records import HOP_ID_PREFIX
+from esb.engine.store.sqlite.body_file import StoredBody
+from esb.errors import Busy, EsbError, Invalid, OutcomeUnknown, Problem, Refusal, StoreError, describe
+from esb.features.cluster.forwarded_messages import AcceptResult, ForwardedMessage, to_error, to_forwarded, to_incoming
+from esb.features.cluster.inbox.frames import PUBLISH_ERRORS, InboxAnswer, InboxChannel, InboxFrame, next_answer
+from esb.features.cluster.inbox.reader import Inbox
+from esb.features.cluster.rabbitmq.interfaces import Unconfirmed
+from esb.features.cluster.rabbitmq.wire_format import MAX_ANSWER_BYTES, MAX_FRAME_DELIVERIES
+from esb.message.ids import uid_of_source_id
+from esb.plugin.sources import Accepted, Incoming
+
+MAX_BODY_BYTES = MAX_ANSWER_BYTES
+WAIT_S = 10.0
+"""Seconds for which a caller waits for a connection, or for the home to empty its inbox."""
+POLL_S: Final = 0.02
+
+Results = Sequence[Accepted | Exception]
+
+
+class HomeForwarder:
+    """Stands in front of `local`, the way into this node's store, and has its methods."""
+
+    def __init__(
+        self, acceptor: Acceptor, local: ClosableAccept, channel: InboxChannel, inboxes: Mapping[str, Inbox]
+    ) -> None:
+        self._acceptor = acceptor
+        self._route = acceptor.route
+        self._store = acceptor.context.store
+        self._local = local
+        self._channel = channel
+        self._homes = channel.node.homes
+        self._inboxes = inboxes
+
+    def close(self) -> None:
+        self._local.close()
+
+    async def __call__(self, message: Incoming, /) -> Accepted:
+        if self._is_direct():
+            return await self._local(message)
+        [result] = await self.many([replace(message, can_reject=True)])
+        if isinstance(result, Exception):
+            raise result
+        return result
+
+    async def many_after(self, messages: Sequence[Incoming], earlier: Callable[[], Awaitable[object]], /) -> Results:
+        if self._is_direct():
+            return await self._local.many_after(messages, earlier)
+        await earlier()
+        return await self.many(messages)
+
+    async def many(self, messages: Sequence[Incoming], /) -> Results:
+        until = monotonic() + WAIT_S
+        while messages and not self._is_direct():
+            inbox, is_home = self._inboxes[self._route], self._homes.is_here(self._route)
+            if not is_home and (has_reader := await inbox.has_reader()) is not None:
+                return await self._forward_all(inbox, messages, has_reader)
+            if inbox.is_broker_away or inbox.problem or monotonic() > until or messages[0].urgent:
+                why = "is still emptying its inbox" if is_home else "cannot be reached without the broker"
+                return await self._refuse(messages, Busy(f"the home of route {self._route} {why}"))
+            await asyncio.sleep(POLL_S)
+        return await self._local.many(messages)
+
+    def _is_direct(self) -> bool:
+        inbox = self._inboxes.get(self._route)
+        return inbox is None or (self._homes.is_here(self._route) and (inbox.is_broker_away or not inbox.is_behind))
+
+    async def _refuse(self, messages: Sequence[Incoming], error: Exception) -> Results:
+        """Urgent messages have no other copy, so they are held here."""
+        if all(message.urgent for message in messages):
+            problem = Problem(Busy.code, f"its source has ended, and {describe(error)}")
+            return await self._local.many([replace(item, problem=problem, can_reject=False) for item in messages])
+        for _ in messages if isinstance(error, EsbError) else ():
+            self._acceptor.context.counters.refused(self._route, getattr(error, "code", ""))
+        return [error] * len(messages)
+
+    async def _forward_all(self, inbox: Inbox, messages: Sequence[Incoming], has_reader: bool) -> Results:
+        """Sends as many messages together as fit a frame. No message overtakes one that was refused for now."""
+        results: list[Accepted | Exception] = []
+        while rest := messages[len(results) :]:
+            try:
+                self._acceptor.committer.check_open(rest)
+                results += await self._forward_next(inbox, rest, has_reader)
+            except Exception as error:
+                results += await self._refuse(rest if isinstance(error, Refusal | StoreError) else rest[:1], error)
+            if isinstance(results[-1], Refusal | StoreError):
+                results = refuse_rest(results, len(messages))
+        return results
+
+    async def _forward_next(self, inbox: Inbox, messages: Sequence[Incoming], has_reader: bool) -> Results:
+        """The results of the first messages."""
+        bodies = _small_bodies(messages[: MAX_FRAME_DELIVERIES if has_reader else 1])
+        if not bodies:
+            written = await self._store.bodies.write(messages[0].body)
+            try:
+                if written.file is not None and written.size > MAX_BODY_BYTES:
+                    return await self._end_large(
+                        replace(messages[0], body=StoredBody(self._store.bodies.file(written.file)))
+                    )
+                bodies = [await self._store.body_rows.read_new(written)]
+            finally:
+                self._store.bodies.remove([written.file] if written.file else [])
+        reply, unreported = self._acceptor.reply, dict(enumerate(messages[: len(bodies)]))
+        frame = InboxFrame(
+            kind="offer" if reply.kind == "stored" else "request",
+            route=self._route,
+            source=self._acceptor.name,
+            reply=reply,
+            messages=list(map(self._pack, messages, bodies)),
+        )
+        results = await self._ask(inbox, frame, unreported) if has_reader else ()
+        results = results or await self._deposit(inbox, frame)
+        for at, result in enumerate(results):
+            if isinstance(result, Accepted) and at in unreported:
+                notify_stored(messages[at])
+            if isinstance(result, Accepted) and (checkpoint := messages[at].checkpoint) is not None:
+                await self._store.sources.save_checkpoint(frame.source, checkpoint)
+        return results
+
+    async def _end_large(self, message: Incoming) -> Results:
+        """Refuses a body that fits no frame. One that cannot be left with its sender is held here."""
+        home = self._homes.name_of(self._homes.home_of(self._route) or "(none yet)")
+        text = f"the body is over {MAX_BODY_BYTES} bytes: send it to node {home}, the home of route {self._route}"
+        if self._acceptor.context.may_reject(message):
+            raise Invalid(text, code="M284", status=413)
+        return await self._local.many([replace(message, problem=Problem("M284", text))])
+
+    def _pack(self, message: Incoming, body: bytes) -> ForwardedMessage:
+        """The home recognises a second copy by its id. A request that ends with its caller's wait needs none. A
+        position belongs to this node."""
+        ends_with_wait = (self._acceptor.reply.kind, self._acceptor.reply.late) == ("from", "expire")
+        return replace(
+            to_forwarded(message, body),
+            claim=message.source_id or (None if ends_with_wait else HOP_ID_PREFIX + uuid4().hex),
+            position=None,
+            in_order=must_keep_order([message]),
+            can_reject=self._acceptor.context.may_reject(message),
+        )
+
+    async def _publish(self, inbox: Inbox, frame: InboxFrame) -> None:
+        try:
+            await self._channel.publish(inbox.queue, replace(frame, sent_at=self._acceptor.context.clock.now()))
+        except PUBLISH_ERRORS as error:
+            kind = OutcomeUnknown if isinstance(error, Unconfirmed) and frame.kind != "request" else Busy
+            raise kind(f"the home of route {self._route} cannot be reached: {error}") from error
+
+    async def _ask(self, inbox: Inbox, frame: InboxFrame, unreported: dict[int, Incoming]) -> Results:
+        """The home's results; none if it is silent or stops. Messages leave `unreported` when their source is told that
+        they are stored."""
+        with self._channel.expect() as (address, answers):
+            await self._publish(inbox, replace(frame, reply_to=address))
+            answer, has_begun = await next_answer(answers), False
+            while answer is not None and not answer.results:
+                if answer.stored is None:
+                    await self._channel.answer(answer.reply_to, InboxAnswer())
+                elif answer.stored in unreported:
+                    notify_stored(unreported.pop(answer.stored))
+                answer, has_begun = await next_answer(answers, frame.reply.timeout), True
+        if answer is not None and any(result.kind != "Closing" for result in answer.results):
+            return [_to_accepted(result) for result in answer.results]
+        if answer is not None or not has_begun:
+            return ()
+        if unreported or frame.messages[0].claim is None:
+            raise OutcomeUnknown(f"the home of route {self._route} has taken the request, and does not answer")
+        stored = [await self._foresee(item) for item in frame.messages]
+        return [replace(result, reply=open_reply(result.id)) for result in stored]
+
+    async def _deposit(self, inbox: Inbox, frame: InboxFrame) -> Results:
+        """Leaves the messages in the inbox. Raises Busy for those that need an answer of the home."""
+        if frame.kind == "request" or any(item.only_repeat for item in frame.messages):
+            raise Busy(f"the home of route {self._route} is away")
+        results = [await self._foresee(item) for item in frame.messages]
+        await self._publish(inbox, replace(frame, kind="deposit"))
+        return results
+
+    async def _foresee(self, item: ForwardedMessage) -> Accepted:
+        """The result with the id that the message has at its home, which may be made of its idempotency key."""
+        if (plan := await self._acceptor.preparer.preview(to_incoming(item))) is None:
+            return Accepted(id=uid_of_source_id(self._route, item.claim or ""))
+        return Accepted(id=plan.message.uid, version=plan.version)
+
+
+def _small_bodies(messages: Sequence[Incoming]) -> list[bytes]:
+    """The bodies of the first messages that are in memory and fit one frame."""
+    bodies, size = list[bytes](), 0
+    for message in messages:
+        if not isinstance(message.body, bytes) or (size := size + len(message.body)) > MAX_BODY_BYTES:
+            break
+        bodies.append(message.body)
+    return bodies
+
+
+def _to_accepted(result: AcceptResult) -> Accepted | Exception:
+    if result.kind:
+        return to_error(result)
+    planned = None if result.outcome is None else KnownOutcome(result.outcome)
+    return Accepted(
+        id=result.id, duplicate=result.duplicate, reply=result.reply, planned=planned, version=result.version
+    )

@@ -1,0 +1,120 @@
+"""The frames of an inbox, and the answers to them, which are control messages."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
+from typing import TYPE_CHECKING, Final, Literal
+from uuid import uuid4
+
+import msgspec
+from msgspec import Struct
+
+from esb.config.model import ReplySpec
+from esb.engine.peers import Disconnected
+from esb.engine.store.records import SenderStatus
+from esb.features.cluster.forwarded_messages import AcceptResult, ForwardedMessage
+from esb.features.cluster.rabbitmq.interfaces import ControlMessage, Rejected, Unconfirmed
+from esb.features.cluster.rabbitmq.wire_format import decode_versioned
+
+if TYPE_CHECKING:
+    from esb.features.cluster.nodes.group_node import GroupNode
+
+VERSION: Final = 1
+MEDIA_TYPE: Final = "application/vnd.esb.inbox+msgpack"
+PUBLISH_ERRORS: Final = (Disconnected, Rejected, Unconfirmed)
+ANSWER_TIMEOUT_S = 5.0
+"""Seconds after which a node that does not answer counts as away."""
+
+
+class Address(Struct, frozen=True):
+    """The control queue of a node, and the id under which that node waits for answers."""
+
+    queue: str = ""
+    id: str = ""
+
+
+class InboxFrame(Struct, frozen=True, kw_only=True):
+    """Messages of one source.
+
+    An "offer" has a caller who waits, so the home may refuse it. If no answer comes, its messages follow as a
+    "deposit", which the home must store. A "request" needs a reply, and runs only if its caller confirms that it still
+    waits. A home sends itself a "fence" to learn that it has read all earlier frames.
+    """
+
+    version: int = VERSION
+    kind: Literal["offer", "deposit", "request", "fence"]
+    reply_to: Address = Address()
+    route: str = ""
+    source: str = ""
+    reply: ReplySpec = ReplySpec()
+    sent_at: float = 0.0
+    messages: Sequence[ForwardedMessage] = ()
+
+
+class InboxAnswer(Struct, frozen=True, kw_only=True):
+    """An answer to the waiter with the id `to`. With `reply_to` it is a question too."""
+
+    version: int = VERSION
+    to: str = ""
+    reply_to: Address = Address()
+    stored: int | None = None
+    """The index of a request's message that is on disk."""
+    results: Sequence[AcceptResult] = ()
+    status: SenderStatus | None = None
+
+
+encode = msgspec.msgpack.Encoder(enc_hook=str).encode
+_decode_frame = msgspec.msgpack.Decoder(InboxFrame).decode
+_decode_answer = msgspec.msgpack.Decoder(InboxAnswer).decode
+
+
+def decode_answer(body: bytes) -> InboxAnswer:
+    """Raises DecodeError."""
+    return decode_versioned(_decode_answer, body, "answer of a home", VERSION)
+
+
+class InboxChannel:
+    """Sends sealed frames and answers, and gives each answer to its waiter."""
+
+    def __init__(self, node: GroupNode) -> None:
+        self.node = node
+        self._waiters: dict[str, asyncio.Queue[InboxAnswer]] = {}
+        node.membership.message_handlers["inbox"] = self._on_answer
+
+    async def publish(self, queue: str, frame: InboxFrame) -> None:
+        """Returns after the broker's confirm. Raises one of PUBLISH_ERRORS."""
+        await self.node.broker.publish(queue, self.node.frames.seal(encode(frame)), MEDIA_TYPE)
+
+    def decode(self, body: bytes) -> InboxFrame | None:
+        """None for a frame whose key this node lacks. Raises DecodeError."""
+        opened = self.node.frames.open(body)
+        return decode_versioned(_decode_frame, opened.data, "frame of an inbox", VERSION) if opened.is_whole else None
+
+    @contextmanager
+    def expect(self) -> Iterator[tuple[Address, asyncio.Queue[InboxAnswer]]]:
+        """A new address and its answers. Answers that come after the block are ignored."""
+        address = Address(self.node.control_channel.address, uuid4().hex)
+        try:
+            yield address, self._waiters.setdefault(address.id, asyncio.Queue())
+        finally:
+            del self._waiters[address.id]
+
+    async def answer(self, to: Address, answer: InboxAnswer) -> None:
+        """An answer may get lost: its waiter has a time limit."""
+        asked, body = ControlMessage("", b"", to.queue, ""), encode(msgspec.structs.replace(answer, to=to.id))
+        with suppress(Disconnected):
+            await self.node.control_channel.reply(asked, "inbox", body, seconds=ANSWER_TIMEOUT_S)
+
+    async def _on_answer(self, body: bytes) -> None:
+        if (answer := decode_answer(body)).to in self._waiters:
+            self._waiters[answer.to].put_nowait(answer)
+
+
+async def next_answer(answers: asyncio.Queue[InboxAnswer], more_s: float = 0.0) -> InboxAnswer | None:
+    """None if the other node stays silent."""
+    with suppress(TimeoutError):
+        async with asyncio.timeout(ANSWER_TIMEOUT_S + more_s):
+            return await answers.get()
+    return None

@@ -1,0 +1,120 @@
+"""The inboxes of a node. Each group of routes with a home has one, a quorum queue that is named after its first route.
+
+`forwarder.py` publishes there, and `reader.py` accepts at the home. The queue belongs to no node, so its messages
+follow a home that moves. Every node saves the inboxes of earlier configurations too, and goes on reading them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager, suppress
+from functools import partial
+from typing import Final
+
+import msgspec
+
+from esb.engine.bus import Bus
+from esb.engine.ingress.acceptor import Acceptor
+from esb.engine.ingress.ingress_context import ClosableAccept
+from esb.engine.peers import Disconnected
+from esb.engine.store.outbox.transaction import Transaction
+from esb.engine.store.records import SenderStatus
+from esb.engine.store.sqlite import cursor_table
+from esb.features.cluster.inbox.forwarder import HomeForwarder
+from esb.features.cluster.inbox.frames import InboxAnswer, InboxChannel, decode_answer, encode, next_answer
+from esb.features.cluster.inbox.reader import Inbox
+from esb.features.cluster.nodes.group_node import GroupNode
+from esb.features.cluster.nodes.write_retry import write_until_done
+from esb.features.cluster.rabbitmq.wire_format import MAX_ANSWER_BYTES
+
+_SAVED: Final = ("", "inboxes")
+
+
+class Inboxes:
+    """Puts a forwarder before each acceptor of a bus, and runs an `Inbox` for each group."""
+
+    def __init__(self, bus: Bus) -> None:
+        self._bus = bus
+        self._node = bus.parts[GroupNode]
+        self._channel = InboxChannel(self._node)
+        self.by_name: dict[str, Inbox] = {}
+        self.by_route: dict[str, Inbox] = {}
+        """The inbox of each route that needs a home now."""
+        self._node.on_config.append(self.apply_config)
+        bus.slots.spread = partial(self._wrap, bus.slots.spread)
+        bus.services.status_reader = partial(self._find_status, bus.services.status_reader)
+        self._node.membership.message_handlers["sender status"] = self._on_status_question
+
+    async def load(self) -> None:
+        """Opens the inboxes of earlier runs, and those of the configuration."""
+        saved = await self._bus.store.query(cursor_table.read, *_SAVED)
+        for name, routes in msgspec.json.decode(saved or b"{}").items():
+            self._open(name).routes.update(routes)
+        self.apply_config()
+
+    def apply_config(self) -> None:
+        """Gives each route the inbox of its present group."""
+        self.by_route.clear()
+        for route, group in self._node.homes.groups.items():
+            self.by_route[route] = self._open(min(group.routes))
+            self.by_route[route].routes.add(route)
+        oldest_first = sorted(self.by_name.values(), key=lambda inbox: inbox in self.by_route.values())
+        for at, inbox in enumerate(oldest_first):
+            inbox.follow([other for other in oldest_first[:at] if other.routes & inbox.routes])
+        if self.by_route:
+            write_until_done(partial(self._bus.store.write, partial(_save, self._encode())), "the list of inboxes")
+
+    def _encode(self) -> bytes:
+        return msgspec.json.encode({name: inbox.routes for name, inbox in self.by_name.items()})
+
+    def _open(self, name: str) -> Inbox:
+        if name not in self.by_name:
+            inbox = self.by_name[name] = Inbox(name, self._bus, self._channel, self.by_route)
+            self._node.broker.add_queues([inbox.queue])
+            self._bus.tasks.start(inbox.run(), f"inbox {name}")
+        return self.by_name[name]
+
+    def _wrap(self, spread: Callable[[Acceptor], ClosableAccept], acceptor: Acceptor) -> ClosableAccept:
+        stays_here = acceptor.context.is_from_node or acceptor.context.mark is not None
+        return (
+            spread(acceptor) if stays_here else HomeForwarder(acceptor, spread(acceptor), self._channel, self.by_route)
+        )
+
+    async def count_waiting(self, routes: list[str]) -> int | None:
+        """The frames that wait for the home of these routes; None without the broker."""
+        queues = [inbox.queue for inbox in self.by_name.values() if inbox.leading_route in routes]
+        with suppress(Disconnected):
+            return sum([(await self._node.broker.count(queue))[0] for queue in queues])
+        return None
+
+    async def _find_status(
+        self, read_here: Callable[[str], Awaitable[SenderStatus | None]] | None, uid: str
+    ) -> SenderStatus | None:
+        """The status of a message for its sender, who may ask at another node than the home."""
+        found, peers = None if read_here is None else await read_here(uid), self._node.membership
+        if found is not None or not self.by_route:
+            return found
+        left = 1 + sum(peers.state_of(member) == "up" for member in peers.member_list.members.values())
+        with self._channel.expect() as (address, answers), suppress(Disconnected):
+            await peers.broadcast("sender status", encode(InboxAnswer(to=uid, reply_to=address)))
+            while found is None and left and (answer := await next_answer(answers)):
+                found, left = answer.status, left - 1
+        return found
+
+    async def _on_status_question(self, body: bytes) -> None:
+        asked = decode_answer(body)
+        status = await self._bus.store.sources.sender_status(asked.to)
+        if status is not None and status.answer is not None and len(status.answer.body) > MAX_ANSWER_BYTES:
+            status = msgspec.structs.replace(status, answer=None)
+        await self._channel.answer(asked.reply_to, InboxAnswer(status=status))
+
+
+@asynccontextmanager
+async def open_inboxes(bus: Bus) -> AsyncIterator[None]:
+    """Adds the inboxes to a bus, before its sources start."""
+    await bus.parts.add(Inboxes(bus)).load()
+    yield
+
+
+def _save(encoded: bytes, transaction: Transaction) -> None:
+    cursor_table.save(transaction.db, *_SAVED, encoded)

@@ -1,0 +1,232 @@
+"""Reads one inbox while this node is its home: accepts the messages in their order, and answers their nodes."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from functools import partial
+from itertools import groupby, islice
+from time import monotonic
+from typing import Final
+from uuid import uuid4
+
+from msgspec.structs import replace
+
+from esb.clock import wait_for_event
+from esb.engine.bus import Bus
+from esb.engine.peers import Disconnected
+from esb.engine.routing.reply_correlation import final_reply
+from esb.errors import Busy, DecodeError, EsbError, describe
+from esb.features.cluster.forwarded_messages import AcceptResult, to_incoming, to_result
+from esb.features.cluster.inbox.deposits import store_deposits
+from esb.features.cluster.inbox.frames import (
+    PUBLISH_ERRORS,
+    Address,
+    InboxAnswer,
+    InboxChannel,
+    InboxFrame,
+    next_answer,
+)
+from esb.features.cluster.inbox.overtaking import Overtaking
+from esb.features.cluster.rabbitmq.interfaces import ReceivedFrame
+from esb.features.cluster.rabbitmq.wire_format import MAX_ANSWER_BYTES
+from esb.plugin.sources import Accepted, Incoming
+
+log = logging.getLogger("esb.cluster")
+
+PREFETCH_FRAMES: Final = 64
+CHECK_INTERVAL_S = 0.2
+"""Seconds between two checks whether this process has to read the inbox."""
+RETRY_DELAY_S = 2.0
+"""Seconds before an inbox is read again whose first message could not be stored."""
+COUNT_LIFETIME_S: Final = 0.02
+"""Seconds for which callers share one count of the consumers."""
+READER_GRACE_S = 2.0
+"""Seconds without a consumer after which the home counts as away. It may just be starting to read."""
+_ANY_MESSAGE: Final = Incoming(body=b"")
+
+
+class Inbox:
+    """One inbox. `routes` have used it at some time, and `by_route` has the present inbox of each route with a home."""
+
+    def __init__(self, name: str, bus: Bus, channel: InboxChannel, by_route: Mapping[str, Inbox]) -> None:
+        self.routes: set[str] = set()
+        self.queue = channel.node.topology.inbox_queue(name)
+        self.problem = ""
+        """The reason why this node cannot store the first message."""
+        self._bus = bus
+        self._overtaking: dict[int, Overtaking] = {}
+        """By the number of the connection, until the inbox is empty."""
+        self._channel = channel
+        self._broker = channel.node.broker
+        self._by_route = by_route
+        self._earlier: Sequence[Inbox] = ()
+        self._received: list[tuple[ReceivedFrame, InboxFrame | None]] = []
+        self._arrived = asyncio.Event()
+        self._fence, self._fence_due = "", 0.0
+        self._emptied_on: int | None = None
+        """The number of the connection on which the last fence came back."""
+        self._counting = asyncio.Lock()
+        self._counted_at = 0.0
+        self._unread_since: float | None = None
+
+    def follow(self, earlier: Sequence[Inbox]) -> None:
+        """Lets the inboxes that its routes had before go first."""
+        self._earlier = earlier
+
+    @property
+    def leading_route(self) -> str | None:
+        """The route whose home reads this inbox. Without one, any node does."""
+        return min(self.routes & self._by_route.keys(), default=None)
+
+    @property
+    def is_broker_away(self) -> bool:
+        """False while the first connection is being made."""
+        health = self._bus.services.healths.get("broker")
+        return health is not None and health.state != "up"
+
+    @property
+    def is_behind(self) -> bool:
+        """Whether this process has still to store messages that other nodes have acknowledged."""
+        return self._emptied_on != self._connection and self._is_read_here()
+
+    async def has_reader(self) -> bool | None:
+        """Whether a home reads the inbox; None while that is uncertain."""
+        async with self._counting:
+            if monotonic() - self._counted_at > COUNT_LIFETIME_S:
+                try:
+                    _, consumers = await self._broker.count(self.queue)
+                except Disconnected:
+                    return None
+                self._counted_at = monotonic()
+                self._unread_since = None if consumers else self._unread_since or self._counted_at
+        if self._unread_since is None:
+            return self._channel.node.control_channel.connected or None
+        return False if monotonic() - self._unread_since > READER_GRACE_S else None
+
+    @property
+    def _connection(self) -> int:
+        return self._broker.permanent_locks.connection_count
+
+    def _is_read_here(self) -> bool:
+        route, find_worker = self.leading_route, self._bus.cluster.forwarding.owner_before_planning
+        is_own = route is None or (self._channel.node.homes.is_here(route) and find_worker(route, _ANY_MESSAGE) is None)
+        return is_own and not self._bus.store.is_draining
+
+    async def run(self) -> None:
+        """Runs until cancelled. Frames that cannot be stored return to the broker, which limits how long they may stay
+        unacknowledged. Other nodes then treat the home as away."""
+        await self._channel.node.membership.is_loaded.wait()
+        while True:
+            while not self._is_read_here() or any(inbox.is_behind for inbox in self._earlier):
+                self.problem = ""
+                await asyncio.sleep(CHECK_INTERVAL_S)
+            self._received.clear()
+            self._broker.consume(self.queue, self._on_frame, prefetch=PREFETCH_FRAMES)
+            try:
+                while self._is_read_here():
+                    await self._read_next()
+            except (EsbError, *PUBLISH_ERRORS) as error:
+                self.problem = describe(error)
+            self._fence, self._emptied_on = "", None
+            await self._broker.cancel(self.queue)
+            await asyncio.sleep(RETRY_DELAY_S if self.problem else 0.0)
+
+    async def _on_frame(self, received: ReceivedFrame) -> None:
+        try:
+            frame = self._channel.decode(received.body)
+        except DecodeError as error:
+            log.error("a frame of %s cannot be read and is set aside: %s", self.queue, error)
+            return await self._broker.discard(received)
+        if frame is None or frame.kind == "deposit":
+            self._fence, self._emptied_on = "", None
+        elif received.redelivered:  # its caller may have got a refusal; if not, a deposit follows
+            return await self._broker.acknowledge(received)
+        self._received.append((received, frame))
+        return self._arrived.set()
+
+    async def _read_next(self) -> None:
+        """Handles the frames that have arrived. Neighbours of one source share a commit."""
+        if (
+            self.is_behind
+            and self.leading_route
+            and not self.problem
+            and (not self._fence or monotonic() > self._fence_due)
+        ):
+            self._fence = self._fence or uuid4().hex
+            with suppress(*PUBLISH_ERRORS):
+                await self._channel.publish(self.queue, InboxFrame(kind="fence", reply_to=Address(id=self._fence)))
+                self._fence_due = monotonic() + RETRY_DELAY_S
+        await wait_for_event(self._arrived, RETRY_DELAY_S if self.problem else CHECK_INTERVAL_S)
+        self._arrived.clear()
+        batch, self._received = self._received, []
+        for key, group in groupby(batch, lambda pair: pair[1] and (pair[1].kind, pair[1].route, pair[1].source)):
+            if key is None:
+                raise Busy("a message is encrypted with a key that [bus] encrypt of this node lacks")
+            pairs = list(group)
+            await self._handle([frame for _, frame in pairs if frame is not None])
+            for received, _ in pairs:
+                await self._broker.acknowledge(received)
+        self.problem = ""
+
+    async def _handle(self, frames: Sequence[InboxFrame]) -> None:
+        kind, route = frames[0].kind, frames[0].route
+        if kind == "fence":
+            if any(frame.reply_to.id == self._fence for frame in frames):
+                self._fence, self._emptied_on = "", self._connection
+                self._overtaking.clear()
+        elif route in self._by_route and not self._channel.node.homes.is_here(route):
+            if self._by_route[route] is self:
+                raise Busy("the home has moved")
+            for frame in frames:
+                await self._channel.publish(self._by_route[route].queue, frame)
+        elif kind == "request":
+            for frame in frames:
+                self._bus.tasks.start(self._carry_out(frame), "request of another node")
+        elif kind == "deposit":
+            await store_deposits(self._bus, frames[0], await self._unpack(frames))
+        else:
+            results = iter(await self._accept(frames[0], await self._unpack(frames)))
+            for frame in frames:
+                await self._channel.answer(
+                    frame.reply_to, InboxAnswer(results=list(islice(results, len(frame.messages))))
+                )
+
+    async def _unpack(self, frames: Sequence[InboxFrame]) -> list[Incoming]:
+        if not self.is_behind:
+            return [to_incoming(item) for frame in frames for item in frame.messages]
+        return await self._overtaking.setdefault(self._connection, Overtaking(self._bus)).mark(frames)
+
+    async def _carry_out(self, frame: InboxFrame) -> None:
+        """Accepts a request whose caller still waits."""
+        with self._channel.expect() as (address, answers):
+            await self._channel.answer(frame.reply_to, InboxAnswer(reply_to=address))
+            if await next_answer(answers) is None:
+                return
+
+        def report_stored(index: int) -> None:
+            self._bus.tasks.start(self._channel.answer(frame.reply_to, InboxAnswer(stored=index)), "answer to a node")
+
+        messages = [
+            replace(to_incoming(it), on_stored=partial(report_stored, at)) for at, it in enumerate(frame.messages)
+        ]
+        await self._channel.answer(frame.reply_to, InboxAnswer(results=await self._accept(frame, messages)))
+
+    async def _accept(self, frame: InboxFrame, messages: Sequence[Incoming]) -> list[AcceptResult]:
+        try:
+            if frame.route in self._bus.config.routes:
+                self._bus.pauses.refuse_after_restore(frame.route)
+            results = await self._bus.inbound.acceptor_for_node(frame.route, frame.source, frame.reply).many(messages)
+        except Exception as error:
+            results = [error] * len(messages)
+        return [to_result(_within_limit(result, MAX_ANSWER_BYTES // len(results))) for result in results]
+
+
+def _within_limit(result: Accepted | Exception, limit: int) -> Accepted | Exception:
+    """A reply that is too large for the broker is replaced by the outcome."""
+    if isinstance(result, Exception) or result.reply is None or len(result.reply.body) <= limit:
+        return result
+    outcome = final_reply(result.id, "done", "the reply is too large for the broker: call the home of the route")
+    return replace(result, reply=replace(outcome, status=result.reply.status))

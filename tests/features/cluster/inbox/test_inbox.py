@@ -1,0 +1,302 @@
+"""A caller gets the same answer at every node, and nothing is lost or overtaken while the home of its route is away."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack
+from pathlib import Path
+from typing import Any
+from uuid import uuid4
+
+import aiohttp
+import pytest
+from support.encryption import NEW_KEY, OLD_KEY, encrypting
+from support.fault_proxy import Proxy
+from support.nodes import Node, controlled
+from support.ports import free_port
+from support.servers.rabbit import Rabbit
+from support.waiting import connect_when_open, record_calls, until
+
+from esb import Busy, Incoming, Reply
+from esb.features.cluster.inbox.inboxes import Inboxes
+from esb.testing.harness import Double
+
+ORDERS = """
+[route.orders]
+from = { http = "POST /orders" }
+once = "{body.id}"
+do = [{ read = "json", bad = "reply 422" }]
+to = ["erp"]
+"""
+CONFIG = f"""esb = 2
+[bus]
+name = "GROUP"
+homes = true
+[defaults]
+owner = "tests@example.org"
+[listener.default]
+bind = "127.0.0.1:HTTP_PORT"
+[target.erp]
+memory = "erp"
+order_by = "{{body.id}}"
+partitions = 1
+[route.prices]
+from = {{ http = "POST /prices" }}
+do = [{{ read = "json" }}]
+to = ["erp"]
+[route.questions]
+from = {{ http = "POST /questions", reply = "from:erp" }}
+do = [{{ read = "json" }}]
+to = ["erp"]
+{ORDERS}"""
+
+
+class Group:
+    """Nodes with listeners and one shared target. The node that starts first is the home."""
+
+    def __init__(self, folder: Path, url: str) -> None:
+        self.folder, self.url, self.name = folder, url, f"g{uuid4().hex[:8]}"
+        self.erp = Double("erp")
+        self.nodes: dict[str, Node] = {}
+        self.ports = {(name, kind): free_port() for name in "ab" for kind in ("HTTP", "MLLP", "TCP")}
+        self._running: dict[str, tuple[asyncio.Event, asyncio.Task[None]]] = {}
+
+    def fill(self, name: str, text: str) -> str:
+        for kind in ("HTTP", "MLLP", "TCP"):
+            text = text.replace(f"{kind}_PORT", str(self.ports[name, kind]))
+        return text.replace("GROUP", self.name)
+
+    async def start(self, name: str, text: str = CONFIG, url: str = "") -> Node:
+        text, stop = self.fill(name, text).replace("{", "{{").replace("}", "}}"), asyncio.Event()
+
+        async def run() -> None:
+            async with controlled(self.folder, url or self.url, text, self.name, name, {"erp": self.erp}) as node:
+                self.nodes[name] = node
+                await stop.wait()
+
+        self._running[name] = stop, (task := asyncio.create_task(run()))
+        node: Node = await until(lambda: task.result() if task.done() else self.nodes[name])
+        homes = node.bus.cluster.node.homes
+        await until(lambda: all(map(homes.home_of, homes.groups)))
+        await until(lambda: node.bus.services.healths["route.prices"].state == "up")
+        return node
+
+    async def start_both(self, text: str = CONFIG, home_url: str = "") -> tuple[Node, Node]:
+        home = await self.start("a", text, home_url)
+        await until(lambda: not home.bus.parts[Inboxes].by_route["prices"].is_behind)
+        other = await self.start("b", text)
+        await self.until_home_is("up")
+        return home, other
+
+    async def stop(self, name: str) -> None:
+        if name in self._running:
+            stop, task = self._running.pop(name)
+            self.nodes.pop(name, None)
+            stop.set()
+            await task
+
+    async def until_home_is(self, state: str) -> None:
+        async def has_state() -> bool:
+            return (await self.nodes["b"].ask("/nodes"))["homes"][0]["state"] == state
+
+        await until(has_state)
+
+    async def call(self, name: str, path: str, body: Any = None) -> tuple[int, Any]:
+        url, method = f"http://127.0.0.1:{self.ports[name, 'HTTP']}/{path}", "GET" if body is None else "POST"
+        sent = body if body is None or isinstance(body, bytes) else json.dumps(body).encode()
+        async with aiohttp.request(method, url, data=sent) as response:
+            return response.status, json.loads(await response.read())
+
+    async def delivered(self, count: int) -> list[Any]:
+        """The field `n` of the first deliveries. One that is repeated with its id counts once."""
+        await until(lambda: len({item.id for item in self.erp.taken}) >= count)
+        return [json.loads(body).get("n") for body in {item.id: item.body for item in self.erp.taken}.values()]
+
+
+async def held(node: Node) -> list[str]:
+    query = "SELECT reason FROM message WHERE state = 'quarantined' ORDER BY id"
+    return await node.bus.store.query(lambda db: [reason for (reason,) in db.execute(query)])
+
+
+@pytest.fixture
+async def group(tmp_path: Path, broker: Rabbit, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Group]:
+    monkeypatch.setattr("esb.features.cluster.inbox.reader.READER_GRACE_S", 0.0)
+    monkeypatch.setattr("esb.features.cluster.inbox.frames.ANSWER_TIMEOUT_S", 60.0)
+    monkeypatch.setattr("esb.features.cluster.inbox.forwarder.WAIT_S", 60.0)
+    made = Group(tmp_path, broker.url)
+    async with AsyncExitStack() as stack:
+        for name in "ab":
+            stack.push_async_callback(made.stop, name)
+        yield made
+
+
+async def test_a_caller_gets_the_same_answer_at_every_node(group: Group, monkeypatch: pytest.MonkeyPatch) -> None:
+    home, other = await group.start_both()
+    group.erp.answer(*[Reply(status=201, body=b'{"stock": 7}')] * 2)
+    assert [await group.call(name, "questions", {"id": 0}) for name in "ab"] == [(201, {"stock": 7})] * 2
+    status, first = await group.call("b", "orders", {"id": 1})
+    assert (status, first["duplicate"]) == (202, False)
+    for body, status in (({"id": 1}, 202), ({"id": 1, "n": 2}, 409), (b"{", 422)):
+        answer = await group.call("b", "orders", body)
+        assert (answer[0], answer) == (status, await group.call("a", "orders", body))
+    assert (await other.send('{"id": 1}')).duplicate
+    assert (await group.call("b", f"messages/{first['id']}"))[0] == 200
+    assert (await group.call("b", f"messages/{uuid4()}"))[0] == 404
+
+    events = [Incoming(body=b'{"id": 2, "try": %d}' % n, once="event", may_differ=True) for n in (1, 2)]
+    assert [(await other.bus.inbound.inject("prices", event)).duplicate for event in events] == [False, True]
+
+    monkeypatch.setattr("esb.features.cluster.inbox.forwarder.MAX_BODY_BYTES", 600_000)
+    assert (await group.call("b", "prices", {"id": 3, "n": "x" * 500_000}))[0] == 202
+    status, refusal = await group.call("b", "prices", {"id": 4, "n": "x" * 700_000})
+    assert (status, "send it to node a" in refusal["detail"]) == (413, True)
+    assert "x" * 500_000 in await group.delivered(5)
+    assert (await home.accepted(), await other.accepted()) == (5, 0)
+    large = Incoming(body=b"x" * 700_000, can_reject=False)
+    await other.bus.inbound.acceptor_for_bus("prices", "").many([large])
+    assert ["send it to node a" in reason for reason in await held(other)] == [True]
+
+
+async def test_mllp_and_tcp_reach_the_home(group: Group) -> None:
+    home, other = await group.start_both(
+        CONFIG.replace('order_by = "{body.id}"', 'order_by = "{source.peer}"')
+        + '[route.lab]\nfrom = { mllp = "127.0.0.1:MLLP_PORT", reply = "200 after delivered" }\nto = ["erp"]\n'
+        + '[route.scale]\nfrom = { tcp = "127.0.0.1:TCP_PORT", frame = "crlf" }\nto = ["erp"]\n'
+    )
+    _, writer = await connect_when_open(group.ports["b", "TCP"])
+    writer.write(b"".join(b'{"n": %d}\r\n' % n for n in range(300)))
+    assert await group.delivered(300) == list(range(300))
+    writer.close()
+    for name in "bab":
+        reader, writer = await connect_when_open(group.ports[name, "MLLP"])
+        writer.write(b"\x0bMSH|^~\\&|A|B|C|D|20260101||ADT^A01|7|P|2.5|||AL|AL\r\x1c\r")
+        assert b"MSA|CA|7" in await reader.readuntil(b"\x1c\r")
+        assert b"MSA|AA|7" in await reader.readuntil(b"\x1c\r")
+        writer.close()
+    assert (await home.accepted(), await other.accepted()) == (301, 0)
+
+
+async def test_messages_wait_visibly_for_a_home_that_is_away_and_go_first_when_it_returns(group: Group) -> None:
+    _, other = await group.start_both()
+    await group.stop("a")
+    await group.until_home_is("stopped")
+    sent = [("prices", {"id": 1, "n": n}) for n in range(100)]
+    sent[50:51] = [("orders", body) for body in ({"id": 1, "n": 50}, {"id": 1, "n": 50}, {"id": 1}, b"{")]
+    answers = [await group.call("b", path, body) for path, body in sent]
+    assert {status for status, _ in answers} == {202}
+    assert (await group.call("b", "questions", {"id": 1}))[0] == 503
+
+    assert "orders, prices, questions\ta\tstopped\t103" in (await other.type("nodes")).output
+    assert "103 messages wait for node a" in (await other.type("status")).output
+    assert (await other.ask("/ready"))["state"] == "ready"
+
+    home = await group.start("a")
+    assert (await group.call("a", "prices", {"id": 1, "n": 100}))[0] == 202
+    assert await group.delivered(101) == list(range(101))
+    assert (len(await held(home)), await home.accepted()) == (2, 103)
+    assert all([await home.state(answer["id"]) for _, answer in answers])
+
+
+async def test_a_home_that_hung_stores_each_message_once_and_carries_out_no_refused_request(
+    group: Group, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    home, _ = await group.start_both()
+    inbox, awake = home.bus.parts[Inboxes].by_route["prices"], asyncio.Event()
+    handle = inbox._handle
+
+    async def handle_later(frames: Any) -> None:
+        await awake.wait()
+        await handle(frames)
+
+    async def lose(frame: Any) -> None:
+        """The broker gets no acknowledgement, so every frame comes again."""
+
+    monkeypatch.setattr(inbox, "_handle", handle_later)
+    monkeypatch.setattr(home.bus.cluster.node.broker, "acknowledge", lose)
+    monkeypatch.setattr("esb.features.cluster.inbox.frames.ANSWER_TIMEOUT_S", 0.2)
+    sent = (("questions", {"id": 1}), ("prices", {"id": 1, "n": 1}), ("orders", b"{"))
+    assert [(await group.call("b", *call))[0] for call in sent] == [503, 202, 202]
+    with record_calls(inbox, "_carry_out") as requests:
+        awake.set()
+        await until(lambda: requests.ended and held(home))
+    await group.stop("a")
+    home = await group.start("a")
+    await home.send('{"id": 1, "n": 2}', "prices")
+    assert await group.delivered(2) == [1, 2]
+    assert (len(await held(home)), await home.accepted()) == (1, 3)
+
+
+async def test_an_older_value_from_the_inbox_is_held_after_the_home_was_cut_off(group: Group, broker: Rabbit) -> None:
+    async with Proxy(broker.port).serving() as proxy:
+        home, other = await group.start_both(home_url=proxy.url)
+        proxy.refuse(True)
+        proxy.cut()
+
+        async def is_unread() -> bool:
+            return await other.bus.parts[Inboxes].by_route["prices"].has_reader() is False
+
+        await until(is_unread)
+        for name, key, n in (("b", 1, 1), ("b", 2, 2), ("a", 1, 3), ("a", 3, 4), ("b", 3, 5)):
+            assert (await group.call(name, "prices", {"id": key, "n": n}))[0] == 202
+        proxy.refuse(False)
+        assert sorted(await group.delivered(4)) == [2, 3, 4, 5]
+        assert ["may overwrite a newer value" in reason for reason in await held(home)] == [True]
+        await group.stop("a")
+
+
+async def test_another_node_refuses_without_the_broker(group: Group, broker: Rabbit) -> None:
+    await group.start("a")
+    async with Proxy(broker.port).serving() as proxy:
+        other = await group.start("b", url=proxy.url)
+    await until(lambda: not other.bus.cluster.node.broker.connected)
+    assert (await group.call("b", "prices", {"id": 1}))[0] == 503
+    assert await other.accepted() == 0
+
+
+MOVED = CONFIG.replace('"POST /prices"', '"POST /prices", node = "b"')
+CHANGES = {
+    "moved": MOVED,
+    "forgotten": "",
+    "without the key": CONFIG.replace("homes = true", ""),
+    "without a route": MOVED.replace(ORDERS, ""),
+}
+
+
+@pytest.mark.parametrize("change", CHANGES)
+async def test_no_change_strands_the_messages_of_an_inbox(group: Group, change: str) -> None:
+    _, other = await group.start_both()
+    await group.stop("a")
+    await group.until_home_is("stopped")
+    for n, route in enumerate(("prices", "prices", "orders")):
+        await other.send(json.dumps({"id": 1, "n": n}), route)
+    if change == "forgotten":
+        await other.ask("/nodes/forget", name="a")
+    elif change == "without the key":
+        await group.stop("b")
+        other = await group.start("b", CHANGES[change])
+    else:
+        await other.take(group.fill("b", CHANGES[change]))
+    if change == "without a route":
+        await other.send('{"id": 1, "n": 2}', "prices")
+        await until(lambda: held(other))
+        assert "there is no route orders" in (await other.type("quarantine", "list")).output
+    assert await group.delivered(3) == [0, 1, 2]
+    assert await other.balanced()
+
+
+async def test_frames_are_sealed_and_wait_for_a_home_that_lacks_their_key(group: Group) -> None:
+    await group.start("a", encrypting(CONFIG, group.folder / "a", OLD_KEY))
+    other = await group.start("b", encrypting(CONFIG, group.folder / "b", NEW_KEY, OLD_KEY))
+    await group.stop("a")
+    with record_calls(other.bus.cluster.node.broker, "publish") as published:
+        await other.send('{"id": 1, "n": "confidential"}')
+    assert {b"confidential" in body for _, body, _ in published.ended} == {False}
+    home = await group.start("a", encrypting(CONFIG, group.folder / "a", OLD_KEY))
+    with pytest.raises(Busy):
+        await home.send('{"id": 2}')
+    assert "encrypted with a key" in (await home.type("status")).output
+    await group.stop("a")
+    await group.start("a", encrypting(CONFIG, group.folder / "a", NEW_KEY, OLD_KEY))
+    assert await group.delivered(1) == ["confidential"]
