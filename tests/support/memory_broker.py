@@ -127,6 +127,9 @@ class MemoryBroker:
     async def wait_until_ready(self) -> None:
         pass
 
+    async def is_away(self) -> bool:
+        return not self.connected
+
     async def wait_until_unique(self) -> None:
         pass
 

@@ -35,10 +35,12 @@ async def read_health(control: ControlBus, request: NoParameters) -> Health:
 
 
 async def read_readiness(control: ControlBus, request: NoParameters) -> Readiness:
-    """Whether everything in the configuration runs; "degraded" with the reasons when something does not. A dead
-    node is reported too, but leaves this one ready."""
-    problems = _component_problems(control)
-    return {"state": "degraded" if problems else "ready", "problems": [*problems, *_peer_problems(control)]}
+    """Whether this node should get messages; "degraded" with the reasons when one of its parts does not run. Problems
+    of the broker and of other nodes are reported too, but leave this one ready."""
+    bus, problems = control.bus, _component_problems(control)
+    shared = () if bus is None else {name for part in call_hook(esb_status) for name in part.group_components(bus)}
+    is_ready = all(problem["component"] in shared for problem in problems)
+    return {"state": "ready" if is_ready else "degraded", "problems": [*problems, *_peer_problems(control)]}
 
 
 def _peer_problems(control: ControlBus) -> list[ProblemJson]:

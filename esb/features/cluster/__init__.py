@@ -71,9 +71,16 @@ def esb_endpoints() -> Sequence[Endpoint]:
 @hook
 def esb_status() -> StatusPart:
     from esb.admin.monitoring.status_part import StatusPart
+    from esb.features.cluster.readiness import list_group_components
     from esb.features.cluster.status import dead_node_problems, list_losses, list_problems, read_fields
 
-    return StatusPart(fields=read_fields, peer_faults=dead_node_problems, problems=list_problems, losses=list_losses)
+    return StatusPart(
+        fields=read_fields,
+        group_components=list_group_components,
+        peer_faults=dead_node_problems,
+        problems=list_problems,
+        losses=list_losses,
+    )
 
 
 @hook

@@ -35,6 +35,7 @@ from esb.features.cluster.nodes.idempotency_keys import IdempotencyKeys
 from esb.features.cluster.nodes.key_partitions import KeyPartitions
 from esb.features.cluster.nodes.key_routing import PartitionedConsumer, delivery_to_key_owner
 from esb.features.cluster.nodes.leases import Leases, NodePlacement
+from esb.features.cluster.nodes.local_deliveries import LocalDeliveries
 from esb.features.cluster.nodes.lost_keys import LostKeys
 from esb.features.cluster.nodes.member_list import local_member
 from esb.features.cluster.nodes.membership import Membership
@@ -188,6 +189,8 @@ class GroupNode:
         self.consumers: dict[str, DeliveryConsumer] = {}
         self.removed_targets: set[str] = set()
         """Removed targets that still have deliveries at the broker."""
+        self._local_deliveries = LocalDeliveries(config, clock)
+        self.broker.on_outage = self._local_deliveries.begin_outage
         self._publishers: dict[str, Publisher] = {}
         self._tasks: dict[str, asyncio.Task[None]] = {}
         self._queue_drain = QueueDrain(self.queues, self.sent_deliveries, self._make_consumer, self.broker.forget_queue)
@@ -229,6 +232,7 @@ class GroupNode:
         """Applies changed routes and targets to the messages and outcomes that arrive from now on."""
         self._grouped_routes = group_routes(config, by_overwrites=False)
         self.sent_deliveries.targets = config.targets
+        self._local_deliveries.apply_config(config)
         self.membership.apply_config(config)
         self.lost_keys.apply_config(config)
         self.homes.apply_config(config)
@@ -292,6 +296,7 @@ class GroupNode:
                 self._batch_collector(lane),
                 lane.outcomes.policy.needs_begin_record,
                 self.frames,
+                self._local_deliveries,
                 MAX_ANSWER_BYTES if is_owner_target(lane.name) else MAX_FRAME_BYTES,
             )
 

@@ -1,7 +1,7 @@
 """Publishes the due deliveries of one target to the broker, in frames.
 
 Deliveries with an order key go to the partition queue of their key, which one node at a time consumes, so that they
-keep their order.
+keep their order. While the broker is away, deliveries that need no other node go straight to the lane.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ from functools import partial
 
 from msgspec import Struct
 
+from esb.clock import wait_for_event
 from esb.engine.delivery.batch_body import batch_id
 from esb.engine.delivery.batch_collector import BatchCollector
 from esb.engine.delivery.flow_control import FlowControl, Pause
@@ -25,6 +26,7 @@ from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import StoredDelivery
 from esb.engine.store.store import Store
 from esb.errors import StoreError, describe
+from esb.features.cluster.nodes.local_deliveries import LocalDeliveries, take_local
 from esb.features.cluster.nodes.sent_deliveries import SentDeliveries
 from esb.features.cluster.nodes.write_retry import write_until_done
 from esb.features.cluster.rabbitmq.encrypted_frames import FrameCipher
@@ -46,6 +48,8 @@ log = logging.getLogger("esb.cluster")
 
 RETRY_DELAY_S = 0.5
 """Seconds before a frame that the broker refused is published again."""
+CONNECT_POLL_S = 0.05
+"""Seconds between two checks of whether an attempt to connect has ended."""
 MAX_KEY_RUN = 32
 """The most consecutive deliveries of one order key that are published together."""
 MAX_SINGLE_FRAMES = 8
@@ -103,9 +107,13 @@ class Publisher:
         collector: BatchCollector | None,
         needs_begin_record: Callable[[StoredDelivery], bool],
         frames: FrameCipher,
+        local: LocalDeliveries,
         max_bytes: int = MAX_FRAME_BYTES,
     ) -> None:
         self._frames = frames
+        self._local = local
+        self._unconfirmed: set[int] = set()
+        """Rows that the broker may have. They wait for it, because another node may deliver them."""
         self._max_bytes = max_bytes
         self._target = target
         self._window = window
@@ -145,20 +153,39 @@ class Publisher:
     async def run(self) -> None:
         """Runs until cancelled."""
         while True:
-            await self._broker.wait_until_ready()
             await self._flow_control.wait_until_resumed()
-            rows = (
-                self._take_similar(await self._window.next()) if self._collector is None else await self._take_batch()
-            )
-            if self._flow_control.is_paused:
-                self._requeue(rows)
-                continue
-            self._is_idle.clear()
-            frames = await self._make_frames(rows)
-            results = await asyncio.gather(*(self._send(frame) for frame in frames))
-            self._is_idle.set()
-            if not all(results):
-                await asyncio.sleep(RETRY_DELAY_S)
+            if await self._broker.is_away():
+                await self._bypass_broker()
+            elif self._broker.connected:
+                await self._publish_next()
+            else:
+                await asyncio.sleep(CONNECT_POLL_S)
+
+    async def _publish_next(self) -> None:
+        rows = self._take_similar(await self._window.next()) if self._collector is None else await self._take_batch()
+        if self._flow_control.is_paused or not self._broker.connected:
+            self._requeue(rows)
+            return
+        self._is_idle.clear()
+        frames = await self._make_frames(rows)
+        results = await asyncio.gather(*(self._send(frame) for frame in frames))
+        self._is_idle.set()
+        if not all(results):
+            await asyncio.sleep(RETRY_DELAY_S)
+
+    async def _bypass_broker(self) -> None:
+        """Gives the lane the deliveries that need no broker, and waits a moment for more."""
+        if self._flow_control.is_paused:
+            return
+        self._is_idle.clear()
+        for row in await take_local(self._window, self._is_local):
+            self._deliver_locally(row)
+        self._is_idle.set()
+        await wait_for_event(self._window.arrival(), RETRY_DELAY_S)
+
+    def _is_local(self, row: StoredDelivery) -> bool:
+        may_repeat = not self._needs_begin_record(row)
+        return row.row not in self._unconfirmed and self._local.includes(row, may_repeat=may_repeat)
 
     async def _take_batch(self) -> Sequence[StoredDelivery]:
         """The next batch, which fills one frame. Its id is stored before it is sent, so that a repeat has the same
@@ -295,6 +322,8 @@ class Publisher:
             await self._restore(frame, unsure=isinstance(error, Unconfirmed))
             inflight.leave_all(slots)
             return False
+        if self._unconfirmed:
+            self._unconfirmed -= {row.row for row in frame.rows}
         self._mark_forwarded(frame, slots)
         return True
 
@@ -336,6 +365,8 @@ class Publisher:
 
     async def _restore(self, frame: OutgoingFrame, *, unsure: bool) -> None:
         heads = {row.row for row in frame.heads}
+        if unsure:
+            self._unconfirmed = heads | self._unconfirmed.intersection(self._window.rows)
         for row in reversed(frame.rows):
             if not self._sent_deliveries.unmark_sent(row):
                 continue  # the broker had it after all, and its outcome has arrived

@@ -225,13 +225,14 @@ class RabbitMQBroker:
         self._up = asyncio.Event()
         self._changed = asyncio.Event()
         self._started_at: float | None = asyncio.get_running_loop().time()
-        self._has_duplicate = False
+        self._has_duplicate = self._has_failed = False
         self._is_checked = asyncio.Event()
         self.exclusive_locks = ExclusiveLocks(self._changed.set)
         self.permanent_locks = PermanentLocks()
         self._consumers = Consumers(self._queues.is_usable, health, self._changed.set)
         self._next_host = random.randrange(max(1, len(server.hosts)))
         self.on_queues_lost: LostQueuesHandler = _ignore_queues
+        self.on_outage: Callable[[], None] = lambda: None
         self.check_mark: Callable[[], Awaitable[None]] = _do_nothing
         self.write_mark: Callable[[], Awaitable[None]] = _do_nothing
 
@@ -251,6 +252,9 @@ class RabbitMQBroker:
         while await self._is_blocked():
             await asyncio.sleep(BLOCKED_POLL_S)
             await self._up.wait()
+
+    async def is_away(self) -> bool:
+        return await self._is_blocked() if self.connected else self._has_failed and not self._has_duplicate
 
     async def publish(self, queue: str, body: bytes, media_type: str) -> None:
         if queue in self._queues.refused:
@@ -393,12 +397,18 @@ class RabbitMQBroker:
                 self._has_duplicate = isinstance(error, DuplicateNode)
             await self._close()
             raise_if_cancelled()
-            self._health("broker", "degraded", f"{reason}: deliveries wait in the outbox")
+            self._report_failure(reason)
             if not self._has_duplicate:
                 self._is_checked.set()
             log.warning("the broker %r is not available: %s", self._server, reason)
             await asyncio.sleep(pause * random.uniform(0.5, 1.0))
             pause = min(pause * 2, MAX_RECONNECT_DELAY_S)
+
+    def _report_failure(self, reason: str) -> None:
+        if not self._has_failed:
+            self.on_outage()
+        self._has_failed = True
+        self._health("broker", "degraded", f"{reason}: some deliveries wait in the outbox")
 
     async def _lock_node_name(self) -> None:
         """Makes sure, before anything else, that no other process has this node's name. Only the first connection needs
@@ -412,7 +422,7 @@ class RabbitMQBroker:
     async def wait_until_unique(self) -> None:
         while not self._is_checked.is_set():
             if not await wait_for_event(self._is_checked, START_TIMEOUT_S) and not self._has_duplicate:
-                self._health("broker", "degraded", "no response yet: deliveries wait in the outbox")
+                self._report_failure("no response yet")
                 return
 
     def _is_duplicate_too_long(self) -> bool:
@@ -435,6 +445,7 @@ class RabbitMQBroker:
         await self._queues.on_connected(publishing, consuming)
         await self.write_mark()
         self._consumers.on_connected(consuming)
+        self._has_duplicate = self._has_failed = False
         self._up.set()
         await self.exclusive_locks.update()
         await self._consumers.start_missing()

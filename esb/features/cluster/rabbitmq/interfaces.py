@@ -75,6 +75,11 @@ class Broker(Protocol):
         """Returns when frames can be published."""
         ...
 
+    async def is_away(self) -> bool:
+        """Whether the broker is unreachable or accepts nothing. False during the first attempt to connect, and while
+        another process has this node's name."""
+        ...
+
     async def wait_until_unique(self) -> None:
         """Returns when no other process runs this node's store, or when the broker does not reply. Blocks as long as
         another process does."""

@@ -141,9 +141,9 @@ async def test_deliveries_in_the_broker_or_waiting_for_it_show_that_as_their_rea
 ) -> None:
     async with AsyncExitStack() as stack:
         way = await stack.enter_async_context(Proxy(broker.port).serving())
-        (one,) = await group(stack, tmp_path, way.url, "a")
+        (one,) = await group(stack, tmp_path, way.url, "a", text=PLAIN.replace("[route", "concurrency = 7\n[route"))
         assert one.bus.cluster.node is not None
-        queue = f"{one.bus.config.bus.name}.target.erp"
+        queue = f"{one.bus.config.bus.name}.target.erp.0"
         await settled(one, "{}")
         await one.bus.cluster.node.broker.cancel(queue)
         await one.send("{}")

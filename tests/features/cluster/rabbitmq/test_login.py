@@ -38,7 +38,7 @@ async def test_deliveries_go_over_tls_with_a_certificate_of_ours_and_a_virtual_h
 
 
 @pytest.mark.parametrize(("ca", "cert"), [("stranger", "client"), ("ca", "unknown")])
-async def test_without_a_trusted_certificate_deliveries_wait_in_the_outbox(
+async def test_without_a_trusted_certificate_a_node_delivers_by_itself(
     ca: str, cert: str, guarded: Guarded, tmp_path: Path
 ) -> None:
     url = f"amqps://127.0.0.1:{guarded.port}/{QUOTED}"
@@ -47,4 +47,5 @@ async def test_without_a_trusted_certificate_deliveries_wait_in_the_outbox(
         await until(lambda: "no response yet" not in one.bus.services.healths["broker"].reason)
         assert one.bus.services.healths["broker"].state == "degraded"
         assert PASSWORD not in one.bus.services.healths["broker"].reason
-        assert await one.state(sent) == "open"
+        await until(lambda: one.targets["erp"].taken)
+        assert one.targets["erp"].taken[0].id.startswith(sent)

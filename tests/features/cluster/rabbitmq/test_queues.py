@@ -72,7 +72,8 @@ async def test_deliveries_that_a_full_queue_refuses_wait_in_the_outbox(
 async def test_ready_deliveries_share_a_frame_up_to_256_or_a_mebibyte_r24(broker: Rabbit, tmp_path: Path) -> None:
     proxy = Proxy(broker.port)
     proxy.refuse(True)
-    async with proxy.serving(), node(tmp_path, proxy.url, PLAIN, group()) as one:
+    limited = PLAIN.replace("[route", "concurrency = 7\n[route")
+    async with proxy.serving(), node(tmp_path, proxy.url, limited, group()) as one:
         assert one.bus.cluster.node is not None
         transported = one.bus.cluster.node.broker
         publish, frames = transported.publish, []

@@ -108,12 +108,13 @@ async def test_a_node_that_wakes_beside_its_standby_ends_and_the_standby_goes_on
         async with node(tmp_path, broker.url, PLAIN, group, "new") as new:
             await new.is_up()
             await old.send("{}")
+            await until(lambda: len(old.targets["erp"].taken) == 2)
             way.refuse(False)
             with pytest.raises(StoreError, match="a standby has taken over") as ended:
                 await running
             assert ended.value.code == "S563" and old.bus.store.refusal is ended.value
             await work(new)
-            assert len(old.targets["erp"].taken) == len(new.targets["erp"].taken) == 1
+            assert (len(old.targets["erp"].taken), len(new.targets["erp"].taken)) == (2, 1)
 
 
 @pytest.mark.parametrize("arrives", [False, True], ids=["the mark is not published", "the confirm is lost"])
