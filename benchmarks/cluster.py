@@ -1,10 +1,13 @@
 """Two nodes on RabbitMQ, as ratios within one run: the bus as it is against the same bus with one delivery a frame.
 
-    python benchmarks/cluster.py [--count 20000] [--runs 3]
+    python benchmarks/cluster.py [--count 20000] [--runs 3] [--hop]
 
 XML in, content route, JSON out, fsynced outbox, quorum queue with confirms, delivered by another process to a memory
 target, settled at home by receipts. It starts its own RabbitMQ (Debian's package). One process accepts and forwards,
-the other one delivers. Latency is from acceptance to the target, at half of the rate that was reached."""
+the other one delivers. Latency is from acceptance to the target, at half of the rate that was reached.
+
+--hop measures a route with `once` and a home instead: callers at the home against callers at the other node. It gives
+the time that a single caller waits for its answer, and the rate at which many callers get theirs."""
 
 from __future__ import annotations
 
@@ -18,7 +21,7 @@ import sys
 import tempfile
 import time
 from collections.abc import Sequence
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, ExitStack
 from pathlib import Path
 from typing import Any
 
@@ -41,10 +44,13 @@ sys.path.insert(0, str(HERE.parent / "tests"))
 from support.servers.rabbit import rabbit  # noqa: E402
 
 PRODUCERS = 256
+SINGLE_CALLS = 200
+PLAIN = CONFIG.format(routes=ROUTE.format(name="r0"), paused="concurrency = 64")
+WITH_HOME = PLAIN.replace("[bus]", "[bus]\nhomes = true").replace("do = [", 'once = "{header.key}"\ndo = [')
 
 
-async def opened(stack: AsyncExitStack, folder: Path, url: str) -> Bus:
-    (folder / "routes.toml").write_text(CONFIG.format(routes=ROUTE.format(name="r0"), paused="concurrency = 64"))
+async def opened(stack: AsyncExitStack, folder: Path, url: str, text: str = PLAIN) -> Bus:
+    (folder / "routes.toml").write_text(text)
     registry = load_plugins()
     table = load(folder / "routes.toml", registry)
     table = replace(table, bus=replace(table.bus, broker=url))
@@ -163,6 +169,63 @@ def main(runs: int, count: int) -> None:
         print(f"    at {rate / 2:,.0f}/s: p50 {taker['p50'] * 1000:.0f} ms, p99 {taker['p99'] * 1000:.0f} ms (bar 250)")
 
 
+async def call(count: int, callers: int) -> list[float]:
+    """The seconds that each of `count` new messages waited for its answer."""
+    numbers, waits = iter(range(count)), list[float]()
+
+    async def caller() -> None:
+        for number in numbers:
+            body, began = ORDER.replace("{id}", str(number)).encode(), time.perf_counter()
+            await acceptors["r0"](Incoming(body=body, headers={"key": os.urandom(8).hex()}))
+            waits.append(time.perf_counter() - began)
+
+    await asyncio.gather(*(caller() for _ in range(callers)))
+    return waits
+
+
+async def serve_callers(folder: Path, url: str, count: int) -> None:
+    """A node of a group with homes. For each line of its input it measures if the line asks for that, waits for its
+    deliveries, and prints a line."""
+    async with AsyncExitStack() as stack:
+        bus = await opened(stack, folder, url, WITH_HOME)
+        await call(1, 1)
+        while line := await asyncio.to_thread(sys.stdin.readline):
+            found = {}
+            if line.strip() == "measure":
+                wait, began = statistics.median(await call(min(count, SINGLE_CALLS), 1)), time.perf_counter()
+                await call(count, PRODUCERS)
+                found = {"wait": wait, "rate": count / (time.perf_counter() - began)}
+            while bus.store.backlog.count_waiting():
+                await asyncio.sleep(0.01)
+            print(json.dumps(found), flush=True)
+
+
+def ask(node: subprocess.Popen[str], line: str) -> Any:
+    assert node.stdout is not None
+    print(line, file=node.stdin, flush=True)
+    return json.loads(node.stdout.readline())
+
+
+def hop(runs: int, count: int) -> None:
+    """The node that starts first is the home."""
+    with ExitStack() as stack:
+        url = stack.enter_context(rabbit(Path(stack.enter_context(tempfile.TemporaryDirectory())))).url
+        nodes = {}
+        for name in ("home", "other node"):
+            folder = stack.enter_context(tempfile.TemporaryDirectory(dir=HERE))
+            words = [sys.executable, str(HERE / "cluster.py"), "callers", folder, url, str(count)]
+            process = subprocess.Popen(words, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+            nodes[name] = stack.enter_context(process)
+            ask(process, "wait")
+        found: dict[str, list[Any]] = {name: [] for name in nodes}
+        for name in [*nodes] * runs:
+            found[name].append(ask(nodes[name], "measure"))
+            ask(nodes["home"], "wait")
+    for name, items in found.items():
+        wait, rate = (statistics.median(item[key] for item in items) for key in ("wait", "rate"))
+        print(f"at the {name}: one caller waits {wait * 1000:.1f} ms, {PRODUCERS} callers reach {rate:,.0f}/s")
+
+
 def part(words: Sequence[str]) -> None:
     if words[1] == "single":
         single()
@@ -178,9 +241,12 @@ def part(words: Sequence[str]) -> None:
 if __name__ == "__main__":
     if sys.argv[1:2] and sys.argv[1] in ("deliver", "accept"):
         part(sys.argv[1:])
+    elif sys.argv[1:2] == ["callers"]:
+        uvloop.run(serve_callers(Path(sys.argv[2]), sys.argv[3], int(sys.argv[4])))
     else:
         parser = argparse.ArgumentParser(description=__doc__)
         parser.add_argument("--count", type=int, default=20_000)
         parser.add_argument("--runs", type=int, default=3)
+        parser.add_argument("--hop", action="store_true")
         given = parser.parse_args()
-        main(given.runs, given.count)
+        (hop if given.hop else main)(given.runs, given.count)

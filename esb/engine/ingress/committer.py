@@ -187,7 +187,7 @@ class Committer:
         except Exception as error:
             if batch.keeps_order:
                 raise  # the messages behind it are stored, so they cannot be refused
-            return self._count_refusal(error)
+            return self.count_refusal(error)
 
     def _note_failure(self, batch: _Batch, at: int, acceptance: Acceptance, error: Exception) -> None:
         """Replaces a message by the error of its commit. Where order is kept, the store refuses those behind it."""
@@ -204,7 +204,7 @@ class Committer:
         if not isinstance(results[-1], OutcomeUnknown):
             unstored = [item.message for item in batch.prepared[len(results) :] if isinstance(item, Acceptance)]
             self._store.bodies.remove([file for message in unstored for file in body_files(message)])
-        return [*results, *map(self._count_refusal, refuse_rest(results, len(batch.messages))[len(results) :])]
+        return [*results, *map(self.count_refusal, refuse_rest(results, len(batch.messages))[len(results) :])]
 
     async def count_delivered(
         self, messages: Sequence[Incoming], prepared: Sequence[Acceptance], started: float
@@ -215,7 +215,7 @@ class Committer:
         try:
             await self._store.write(partial(unsaved_counts.count_unsaved, messages=[item.message for item in prepared]))
         except EsbError as error:
-            return [self._count_refusal(error) for _ in messages]
+            return [self.count_refusal(error) for _ in messages]
         results: list[Accepted | Exception] = []
         seconds = self._context.clock.now() - started
         for message, item in zip(messages, prepared, strict=True):
@@ -237,7 +237,7 @@ class Committer:
         try:
             return await self._commit_or_quarantine(message, prepared, started)
         except Exception as error:
-            return self._count_refusal(error)
+            return self.count_refusal(error)
 
     async def _commit_or_quarantine(self, message: Incoming, prepared: Prepared, started: float) -> Accepted:
         try:
@@ -276,7 +276,7 @@ class Committer:
             return _OPEN
         return KnownOutcome(PlanResult(state=stored.state, reason=message.reason))
 
-    def _count_refusal(self, result: Accepted | Exception) -> Accepted | Exception:
+    def count_refusal(self, result: Accepted | Exception) -> Accepted | Exception:
         if isinstance(result, EsbError):
             self._context.counters.refused(self._route, result.code)
         return result

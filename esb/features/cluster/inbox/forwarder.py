@@ -17,7 +17,7 @@ from esb.engine.ingress.ingress_context import ClosableAccept
 from esb.engine.routing.reply_correlation import open_reply
 from esb.engine.store.records import HOP_ID_PREFIX
 from esb.engine.store.sqlite.body_file import StoredBody
-from esb.errors import Busy, EsbError, Invalid, OutcomeUnknown, Problem, Refusal, StoreError, describe
+from esb.errors import Busy, Invalid, OutcomeUnknown, Problem, Refusal, StoreError, describe
 from esb.features.cluster.forwarded_messages import AcceptResult, ForwardedMessage, to_error, to_forwarded, to_incoming
 from esb.features.cluster.inbox.frames import PUBLISH_ERRORS, InboxAnswer, InboxChannel, InboxFrame, next_answer
 from esb.features.cluster.inbox.reader import Inbox
@@ -71,7 +71,8 @@ class HomeForwarder:
             inbox, is_home = self._inboxes[self._route], self._homes.is_here(self._route)
             if not is_home and (has_reader := await inbox.has_reader()) is not None:
                 return await self._forward_all(inbox, messages, has_reader)
-            if inbox.is_broker_away or inbox.problem or monotonic() > until or messages[0].urgent:
+            is_hopeless = inbox.problem if is_home else inbox.is_broker_away
+            if is_hopeless or monotonic() > until or messages[0].urgent:
                 why = "is still emptying its inbox" if is_home else "cannot be reached without the broker"
                 return await self._refuse(messages, Busy(f"the home of route {self._route} {why}"))
             await asyncio.sleep(POLL_S)
@@ -79,16 +80,14 @@ class HomeForwarder:
 
     def _is_direct(self) -> bool:
         inbox = self._inboxes.get(self._route)
-        return inbox is None or (self._homes.is_here(self._route) and (inbox.is_broker_away or not inbox.is_behind))
+        return inbox is None or (self._homes.is_here(self._route) and not inbox.blocks_callers)
 
     async def _refuse(self, messages: Sequence[Incoming], error: Exception) -> Results:
         """Urgent messages have no other copy, so they are held here."""
         if all(message.urgent for message in messages):
             problem = Problem(Busy.code, f"its source has ended, and {describe(error)}")
             return await self._local.many([replace(item, problem=problem, can_reject=False) for item in messages])
-        for _ in messages if isinstance(error, EsbError) else ():
-            self._acceptor.context.counters.refused(self._route, getattr(error, "code", ""))
-        return [error] * len(messages)
+        return [self._acceptor.committer.count_refusal(error) for _ in messages]
 
     async def _forward_all(self, inbox: Inbox, messages: Sequence[Incoming], has_reader: bool) -> Results:
         """Sends as many messages together as fit a frame. No message overtakes one that was refused for now."""
@@ -131,6 +130,7 @@ class HomeForwarder:
                 notify_stored(messages[at])
             if isinstance(result, Accepted) and (checkpoint := messages[at].checkpoint) is not None:
                 await self._store.sources.save_checkpoint(frame.source, checkpoint)
+                self._acceptor.context.forwarding.save_checkpoint(frame.source, messages[at])
         return results
 
     async def _end_large(self, message: Incoming) -> Results:
@@ -163,6 +163,7 @@ class HomeForwarder:
     async def _ask(self, inbox: Inbox, frame: InboxFrame, unreported: dict[int, Incoming]) -> Results:
         """The home's results; none if it is silent or stops. Messages leave `unreported` when their source is told that
         they are stored."""
+        reply_s = frame.reply.timeout if frame.kind == "request" else 0.0
         with self._channel.expect() as (address, answers):
             await self._publish(inbox, replace(frame, reply_to=address))
             answer, has_begun = await next_answer(answers), False
@@ -171,10 +172,10 @@ class HomeForwarder:
                     await self._channel.answer(answer.reply_to, InboxAnswer())
                 elif answer.stored in unreported:
                     notify_stored(unreported.pop(answer.stored))
-                answer, has_begun = await next_answer(answers, frame.reply.timeout), True
+                answer, has_begun = await next_answer(answers, reply_s), True
         if answer is not None and any(result.kind != "Closing" for result in answer.results):
             return [_to_accepted(result) for result in answer.results]
-        if answer is not None or not has_begun:
+        if answer is not None or not has_begun or frame.kind == "offer":
             return ()
         if unreported or frame.messages[0].claim is None:
             raise OutcomeUnknown(f"the home of route {self._route} has taken the request, and does not answer")

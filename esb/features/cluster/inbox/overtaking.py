@@ -15,7 +15,7 @@ from esb.engine.bus import Bus
 from esb.engine.store.records import NewMessage
 from esb.errors import MessageError, Problem
 from esb.features.cluster.forwarded_messages import to_incoming
-from esb.features.cluster.inbox.frames import ANSWER_TIMEOUT_S, InboxFrame
+from esb.features.cluster.inbox.frames import InboxFrame
 from esb.message.joined_rows import ANY_KEY
 from esb.plugin.sources import Incoming
 
@@ -24,12 +24,13 @@ SELECT id, accepted_at, uid FROM message m WHERE accepted_at > ? AND made = 'sou
 AND NOT EXISTS (SELECT 1 FROM ledger WHERE message_row = m.id)
 UNION ALL SELECT m.id, f.at, f.uid FROM family f JOIN message m ON m.parent = f.id)
 SELECT d.target, d.order_key, f.at, f.uid FROM family f JOIN delivery d ON d.message = f.id
-WHERE d.order_key IS NOT NULL ORDER BY f.at"""
+WHERE d.order_key IS NOT NULL
+UNION ALL SELECT 'route ' || t.line, t.key, f.at, f.uid FROM family f JOIN turn t ON t.message = f.id ORDER BY at"""
 """The keys of the messages that callers have sent to this node itself: those of an inbox have a source message id."""
 _EVERY_KEY: Final = None
 
 NewestKeys = dict[tuple[str, str | None], tuple[float, str]]
-"""The time and the id of the newest message, by target and key."""
+"""The time and the id of the newest message, by its target or ordered route, and its key."""
 
 
 class Overtaking:
@@ -48,11 +49,10 @@ class Overtaking:
     async def _judge(self, frame: InboxFrame, message: Incoming) -> Incoming:
         if not self._newest or (plan := await self._bus.inbound.preview(frame.route, frame.source, message)) is None:
             return message
-        answered_at = frame.sent_at + (ANSWER_TIMEOUT_S if frame.kind == "offer" else 0.0)
         at, newer = max(
             (self._newest[key] for key in self._rivals(plan.message) if key in self._newest), default=(0.0, "")
         )
-        if at <= answered_at or await self._bus.store.sources.sender_status(plan.message.uid):
+        if at <= frame.sent_at or await self._bus.store.sources.sender_status(plan.message.uid):
             return message
         reason = f"outdated: it waited for its home, and may overwrite a newer value, that of {newer}"
         return replace(message, problem=Problem(MessageError.code, reason), can_reject=False)
@@ -61,6 +61,8 @@ class Overtaking:
         """The keys that a message may write. Those of a message with further steps are not known."""
         if planned.stage and (planner := self._bus.planners.current(planned.route)):
             yield from ((target, _EVERY_KEY) for target in planner.route.targets)
+        if planned.turn is not None:
+            yield f"route {planned.turn.line}", planned.turn.key
         for item in planned.deliveries:
             if item.order_key is not None:
                 yield item.target, _EVERY_KEY if item.order_key == ANY_KEY else item.order_key

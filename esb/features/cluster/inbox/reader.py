@@ -92,6 +92,11 @@ class Inbox:
         """Whether this process has still to store messages that other nodes have acknowledged."""
         return self._emptied_on != self._connection and self._is_read_here()
 
+    @property
+    def blocks_callers(self) -> bool:
+        """Whether the home's own callers must wait. Without the broker they wait only for frames that are here."""
+        return self.is_behind and (bool(self._received) or not self.is_broker_away)
+
     async def has_reader(self) -> bool | None:
         """Whether a home reads the inbox; None while that is uncertain."""
         async with self._counting:
@@ -123,7 +128,6 @@ class Inbox:
             while not self._is_read_here() or any(inbox.is_behind for inbox in self._earlier):
                 self.problem = ""
                 await asyncio.sleep(CHECK_INTERVAL_S)
-            self._received.clear()
             self._broker.consume(self.queue, self._on_frame, prefetch=PREFETCH_FRAMES)
             try:
                 while self._is_read_here():
@@ -132,6 +136,8 @@ class Inbox:
                 self.problem = describe(error)
             self._fence, self._emptied_on = "", None
             await self._broker.cancel(self.queue)
+            self._received.clear()
+            self._overtaking.clear()
             await asyncio.sleep(RETRY_DELAY_S if self.problem else 0.0)
 
     async def _on_frame(self, received: ReceivedFrame) -> None:
@@ -161,12 +167,16 @@ class Inbox:
                 self._fence_due = monotonic() + RETRY_DELAY_S
         await wait_for_event(self._arrived, RETRY_DELAY_S if self.problem else CHECK_INTERVAL_S)
         self._arrived.clear()
-        batch, self._received = self._received, []
-        for key, group in groupby(batch, lambda pair: pair[1] and (pair[1].kind, pair[1].route, pair[1].source)):
+        if self.is_broker_away:
+            self._overtaking.clear()
+        for key, group in groupby(
+            list(self._received), lambda pair: pair[1] and (pair[1].kind, pair[1].route, pair[1].source)
+        ):
             if key is None:
                 raise Busy("a message is encrypted with a key that [bus] encrypt of this node lacks")
             pairs = list(group)
             await self._handle([frame for _, frame in pairs if frame is not None])
+            del self._received[: len(pairs)]
             for received, _ in pairs:
                 await self._broker.acknowledge(received)
         self.problem = ""
@@ -182,25 +192,22 @@ class Inbox:
                 raise Busy("the home has moved")
             for frame in frames:
                 await self._channel.publish(self._by_route[route].queue, frame)
-        elif kind == "request":
+        elif kind == "request" or (kind == "offer" and self.is_behind):
             for frame in frames:
                 self._bus.tasks.start(self._carry_out(frame), "request of another node")
         elif kind == "deposit":
-            await store_deposits(self._bus, frames[0], await self._unpack(frames))
+            overtaking = self._overtaking.setdefault(self._connection, Overtaking(self._bus))
+            await store_deposits(self._bus, frames[0], await overtaking.mark(frames))
         else:
-            results = iter(await self._accept(frames[0], await self._unpack(frames)))
+            messages = [to_incoming(item) for frame in frames for item in frame.messages]
+            results = iter(await self._accept(frames[0], messages))
             for frame in frames:
                 await self._channel.answer(
                     frame.reply_to, InboxAnswer(results=list(islice(results, len(frame.messages))))
                 )
 
-    async def _unpack(self, frames: Sequence[InboxFrame]) -> list[Incoming]:
-        if not self.is_behind:
-            return [to_incoming(item) for frame in frames for item in frame.messages]
-        return await self._overtaking.setdefault(self._connection, Overtaking(self._bus)).mark(frames)
-
     async def _carry_out(self, frame: InboxFrame) -> None:
-        """Accepts a request whose caller still waits."""
+        """Accepts a request, or an offer that may be old, if its caller still waits."""
         with self._channel.expect() as (address, answers):
             await self._channel.answer(frame.reply_to, InboxAnswer(reply_to=address))
             if await next_answer(answers) is None:
@@ -228,5 +235,5 @@ def _within_limit(result: Accepted | Exception, limit: int) -> Accepted | Except
     """A reply that is too large for the broker is replaced by the outcome."""
     if isinstance(result, Exception) or result.reply is None or len(result.reply.body) <= limit:
         return result
-    outcome = final_reply(result.id, "done", "the reply is too large for the broker: call the home of the route")
+    outcome = final_reply(result.id, "done", "")
     return replace(result, reply=replace(outcome, status=result.reply.status))

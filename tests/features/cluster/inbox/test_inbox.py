@@ -8,10 +8,12 @@ from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack
 from pathlib import Path
 from typing import Any
+from unittest.mock import AsyncMock
 from uuid import uuid4
 
 import aiohttp
 import pytest
+from aiohttp.test_utils import TestClient, TestServer
 from support.encryption import NEW_KEY, OLD_KEY, encrypting
 from support.fault_proxy import Proxy
 from support.nodes import Node, controlled
@@ -20,7 +22,10 @@ from support.servers.rabbit import Rabbit
 from support.waiting import connect_when_open, record_calls, until
 
 from esb import Busy, Incoming, Reply
+from esb.admin.api.http_api import AdminApi
+from esb.admin.monitoring.metrics import Metrics
 from esb.features.cluster.inbox.inboxes import Inboxes
+from esb.features.cluster.rabbitmq.interfaces import Unconfirmed
 from esb.testing.harness import Double
 
 ORDERS = """
@@ -190,6 +195,8 @@ async def test_messages_wait_visibly_for_a_home_that_is_away_and_go_first_when_i
 
     assert "orders, prices, questions\ta\tstopped\t103" in (await other.type("nodes")).output
     assert "103 messages wait for node a" in (await other.type("status")).output
+    async with TestClient(TestServer(AdminApi(other.bus, Metrics()).build_application(), port=free_port())) as client:
+        assert "<td>103 messages</td>" in await (await client.get("/ui/system")).text()
     assert (await other.ask("/ready"))["state"] == "ready"
 
     home = await group.start("a")
@@ -229,8 +236,10 @@ async def test_a_home_that_hung_stores_each_message_once_and_carries_out_no_refu
 
 
 async def test_an_older_value_from_the_inbox_is_held_after_the_home_was_cut_off(group: Group, broker: Rabbit) -> None:
+    for name in "ab":
+        text = encrypting(CONFIG, group.folder / name)
     async with Proxy(broker.port).serving() as proxy:
-        home, other = await group.start_both(home_url=proxy.url)
+        home, other = await group.start_both(text, home_url=proxy.url)
         proxy.refuse(True)
         proxy.cut()
 
@@ -244,6 +253,39 @@ async def test_an_older_value_from_the_inbox_is_held_after_the_home_was_cut_off(
         assert sorted(await group.delivered(4)) == [2, 3, 4, 5]
         assert ["may overwrite a newer value" in reason for reason in await held(home)] == [True]
         await group.stop("a")
+
+
+async def test_an_offer_whose_caller_got_503_is_not_stored_later(group: Group, monkeypatch: pytest.MonkeyPatch) -> None:
+    _, other = await group.start_both()
+    await group.stop("a")
+    broker = other.bus.cluster.node.broker
+    publish = broker.publish
+
+    async def lose_confirm(*arguments: Any) -> None:
+        await publish(*arguments)
+        raise Unconfirmed("the connection was lost")
+
+    with monkeypatch.context() as patch:
+        patch.setattr(broker, "publish", lose_confirm)
+        patch.setattr(broker, "count", AsyncMock(return_value=(0, 1)))
+        assert (await group.call("b", "prices", {"id": 1, "n": 1}))[0] == 503
+    home = await group.start("a")
+    await home.send('{"id": 1, "n": 2}', "prices")
+    assert (await group.delivered(1), await home.accepted()) == ([2], 1)
+
+
+async def test_a_stored_request_gets_202_when_its_home_falls_silent(
+    group: Group, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    home, _ = await group.start_both(CONFIG.replace("from:erp", "200 after delivered"))
+
+    async def lose_results(answers: Any, more_s: float = 0.0) -> Any:
+        answer = await answers.get()
+        return None if answer.results else answer
+
+    monkeypatch.setattr("esb.features.cluster.inbox.forwarder.next_answer", lose_results)
+    status, answer = await group.call("b", "questions", {"id": 1})
+    assert (status, await home.state(answer["id"])) == (202, "done")
 
 
 async def test_another_node_refuses_without_the_broker(group: Group, broker: Rabbit) -> None:
