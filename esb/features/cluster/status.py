@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from typing import TYPE_CHECKING
 
 from esb.admin.control_bus import ControlBus
@@ -43,7 +44,7 @@ def dead_node_problems(bus: Bus) -> list[ProblemJson]:
     return [{"component": f"node {name}", "state": "down", "reason": reason} for name in called]
 
 
-async def list_homes(bus: Bus | None) -> list[HomeJson]:
+async def list_homes(bus: Bus | None, *, only_down: bool = False) -> list[HomeJson]:
     """Each group of routes with its home, and the messages in its inbox."""
     if bus is None or (node := find_node(bus)) is None:
         return []
@@ -54,9 +55,10 @@ async def list_homes(bus: Bus | None) -> list[HomeJson]:
         home = node.homes.home_of(routes[0]) or ""
         member = node.membership.member_list.members.get(home)
         state = "here" if node.homes.is_here(routes[0]) else node.membership.state_of(member) if member else "unknown"
-        waiting = await bus.parts[Inboxes].count_waiting(routes)
-        found.append({"routes": routes, "node": node.homes.name_of(home), "state": state, "waiting": waiting})
-    return found
+        if state in ("stopped", "silent") or not only_down:
+            found.append({"routes": routes, "node": node.homes.name_of(home), "state": state, "waiting": None})
+    counts = await asyncio.gather(*(bus.parts[Inboxes].count_waiting(item["routes"]) for item in found))
+    return [{**item, "waiting": count} for item, count in zip(found, counts, strict=True)]
 
 
 async def list_problems(control: ControlBus) -> list[ProblemJson]:
@@ -67,7 +69,7 @@ async def list_problems(control: ControlBus) -> list[ProblemJson]:
 
     return [
         *await mark_problems(control),
-        *[_absent_home(home) for home in await list_homes(control.bus) if home["state"] in ("stopped", "silent")],
+        *[_absent_home(home) for home in await list_homes(control.bus, only_down=True)],
         *[
             ProblemJson(component=f"inbox.{name}", state="down", reason=f"its messages wait: {inbox.problem}")
             for name, inbox in control.bus.parts[Inboxes].by_name.items()

@@ -70,6 +70,7 @@ class Inbox:
         """The number of the connection on which the last fence came back."""
         self._counting = asyncio.Lock()
         self._counted_at = 0.0
+        self._consumers: int | None = None
         self._unread_since: float | None = None
 
     def follow(self, earlier: Sequence[Inbox]) -> None:
@@ -101,14 +102,13 @@ class Inbox:
         """Whether a home reads the inbox; None while that is uncertain."""
         async with self._counting:
             if monotonic() - self._counted_at > COUNT_LIFETIME_S:
-                try:
-                    _, consumers = await self._broker.count(self.queue)
-                except Disconnected:
-                    return None
+                self._consumers = None
+                with suppress(Disconnected):
+                    _, self._consumers = await self._broker.count(self.queue)
                 self._counted_at = monotonic()
-                self._unread_since = None if consumers else self._unread_since or self._counted_at
+                self._unread_since = self._unread_since or self._counted_at if self._consumers == 0 else None
         if self._unread_since is None:
-            return self._channel.node.control_channel.connected or None
+            return True if self._consumers and self._channel.node.control_channel.connected else None
         return False if monotonic() - self._unread_since > READER_GRACE_S else None
 
     @property

@@ -57,6 +57,8 @@ log = logging.getLogger("esb.cluster")
 CONFIRM_TIMEOUT_S = 15.0
 """Seconds without a confirm after which it is unknown whether the broker has a frame. Time during which the broker
 reads nothing does not count."""
+COUNT_TIMEOUT_S = 2.0
+"""Seconds for counting a queue. A caller or a command waits meanwhile."""
 BLOCKED_POLL_S = 0.5
 """Seconds between two checks of whether the broker reads again."""
 MIN_RECONNECT_DELAY_S, MAX_RECONNECT_DELAY_S = 0.2, 3.0
@@ -349,9 +351,11 @@ class RabbitMQBroker:
         if not self.connected or not self._queues.is_usable(queue):
             raise Disconnected("not connected")
         try:
-            with keeping_cancellation(), naming_closure():
-                return await self._queues.count(queue)
-        except (*CONNECTION_ERRORS, TimeoutError) as error:
+            async with asyncio.timeout(COUNT_TIMEOUT_S):
+                with keeping_cancellation(), naming_closure():
+                    return await self._queues.count(queue)
+        except (*CONNECTION_ERRORS, TimeoutError, asyncio.CancelledError) as error:
+            raise_if_cancelled()
             raise Disconnected(describe(error)) from error
 
     def consume(self, queue: str, handler: FrameHandler, *, prefetch: int) -> None:
