@@ -6,14 +6,14 @@ import os
 import sys
 from contextlib import redirect_stdout
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Literal
 
 import click
 
 from esb.admin.messages.message_words import release_command
 from esb.cli.client import call_api
 from esb.cli.local_time import with_local_times
-from esb.cli.options import config_option, json_option, table_options
+from esb.cli.options import config_option, json_option, nodes_options, table_options
 from esb.cli.output import CommandError, format_next, print_next, print_response, print_table, print_with_next
 from esb.cli.terminal import print_line, print_lines
 from esb.cli.waiting_update import can_ask, offer_update, update_option
@@ -21,6 +21,7 @@ from esb.errors import counted
 
 if TYPE_CHECKING:
     from esb.admin.changes.config_versions import Applied, Approved, History, RolledBack
+    from esb.cli.all_nodes import GroupChange
     from esb.cli.plan import ShownPlan
 
 
@@ -36,6 +37,7 @@ if TYPE_CHECKING:
 )
 @click.option("--break-glass", metavar="REASON", help="Apply without the required signatures; this raises an alarm.")
 @update_option
+@nodes_options
 @config_option
 @json_option
 def apply(
@@ -48,28 +50,52 @@ def apply(
     as_json: bool,
     yes: bool,
     update: bool | None,
+    all_nodes: bool,
+    without: tuple[str, ...],
 ) -> None:
     """Apply your changed files to the running bus, without a restart. The command first shows the plan and asks for
     confirmation.
 
     If you pass the hash that `esb plan` has printed, it applies that plan without asking, unless something has
     changed since then."""
+    why, update = break_glass or why, bool(update) if yes else update
+    request = {"reason": why, "break_glass": break_glass is not None, "probe": probe}
+    if all_nodes:
+        group, moved = _open_group("apply", file, without, as_json), _parse_moves(moves)
+        _agree_on_plan(group, plan, moves, yes)
+        if applied := group.carry_out({**request, "moved": moved}):
+            _finish_change(file, applied, update, why)
+        return
     if not plan:
         shown = _show_plan(file, moves, as_json)
         if shown["hash"] is None:
             print_response({"table": shown["running"], "before": shown["running"]}, as_json, lambda _: None)
             return
-        _confirm(shown, yes)
+        _confirm(shown["next"], yes)
         plan = shown["hash"]
-    request = {
-        "plan": plan,
-        "moved": _parse_moves(moves),
-        "reason": break_glass or why,
-        "break_glass": break_glass is not None,
-        "probe": probe,
-    }
-    response: Applied = call_api(file, "POST", "/apply", request, local=False)
-    _finish_change(file, response, as_json, bool(update) if yes else update, break_glass or why)
+    fields = {**request, "plan": plan, "moved": _parse_moves(moves)}
+    response: Applied = call_api(file, "POST", "/apply", fields, local=False)
+    print_response(response, as_json, _print_config)
+    _finish_change(file, response, update, why)
+
+
+def _open_group(
+    command: Literal["apply", "approve", "rollback"], file: Path | None, without: tuple[str, ...], as_json: bool
+) -> GroupChange:
+    from esb.cli.all_nodes import GroupChange
+
+    return GroupChange(command, file, without, as_json)
+
+
+def _agree_on_plan(group: GroupChange, plan: str, moves: tuple[str, ...], yes: bool) -> None:
+    """Returns when the nodes have the plan with this hash, or else a plan that the person accepts."""
+    if plan:
+        group.find_plan(plan, moves)
+        return
+    group.plan(moves)
+    group.print_plans()
+    if group.hash is not None:
+        _confirm(group.next_command, yes)
 
 
 def _show_plan(file: Path | None, moves: tuple[str, ...], as_json: bool) -> ShownPlan:
@@ -84,15 +110,15 @@ def _show_plan(file: Path | None, moves: tuple[str, ...], as_json: bool) -> Show
     return plan
 
 
-def _confirm(plan: ShownPlan, yes: bool) -> None:
+def _confirm(next_command: str, yes: bool) -> None:
     """Returns when the plan can be applied and the person agrees."""
-    if not plan["next"].startswith("esb apply"):
-        raise CommandError(f"nothing was applied\n{format_next(plan['next'])}", 1)
+    if not next_command.startswith("esb apply"):
+        raise CommandError(f"nothing was applied\n{format_next(next_command)}", 1)
     if yes:
         return
     if not can_ask():
         text = "nothing was applied: there is no terminal to ask on; --yes applies without a question"
-        raise CommandError(f"{text}\n{format_next(plan['next'])}", 2)
+        raise CommandError(f"{text}\n{format_next(next_command)}", 2)
     if not click.confirm("Apply this change?", err=True):
         raise CommandError("nothing was applied", 1)
 
@@ -107,16 +133,31 @@ def _parse_moves(moves: tuple[str, ...]) -> dict[str, str]:
 @click.argument("plan", metavar="HASH")
 @click.option("--move", "moves", multiple=True, metavar="OLD=NEW", help="The same --move options as for esb plan.")
 @click.option("--why", "--reason", "why", help="The reason, which the audit log records.")
+@nodes_options
 @config_option
 @json_option
-def approve(plan: str, moves: tuple[str, ...], why: str | None, file: Path | None, as_json: bool) -> None:
+def approve(
+    plan: str,
+    moves: tuple[str, ...],
+    why: str | None,
+    all_nodes: bool,
+    without: tuple[str, ...],
+    file: Path | None,
+    as_json: bool,
+) -> None:
     """Sign a plan with your key, from ESB_KEY or typed in. `[bus] approve` is the number of signatures that a plan
     needs before it is applied."""
     key = os.environ.get("ESB_KEY") or (click.prompt("key", hide_input=True) if os.isatty(0) else "")
     if not key:
         raise CommandError("the key is missing: set ESB_KEY", 2)
-    request = {"plan": plan, "moved": _parse_moves(moves), "key": key, "reason": why, "actor": None}
-    response: Approved = call_api(file, "POST", "/approve", request, local=False)
+    request = {"moved": _parse_moves(moves), "key": key, "reason": why, "actor": None}
+    if all_nodes:
+        group = _open_group("approve", file, without, as_json)
+        group.find_plan(plan, moves)
+        group.carry_out(request)
+        print_next({"next": group.next_command})
+        return
+    response: Approved = call_api(file, "POST", "/approve", {**request, "plan": plan}, local=False)
     print_with_next(response, as_json, lambda result: print_line(f"signed by {', '.join(result['signed'])}"))
 
 
@@ -125,28 +166,47 @@ def approve(plan: str, moves: tuple[str, ...], why: str | None, file: Path | Non
 @click.option("--why", "--reason", "why", help="The reason, which `esb history` shows.")
 @click.option("--restore", multiple=True, metavar="NAME", help="Restore this access setting as well, such as user.ann.")
 @update_option
+@nodes_options
 @config_option
 @json_option
 def rollback(
-    config_hash: str, why: str | None, restore: tuple[str, ...], update: bool | None, file: Path | None, as_json: bool
+    config_hash: str,
+    why: str | None,
+    restore: tuple[str, ...],
+    update: bool | None,
+    all_nodes: bool,
+    without: tuple[str, ...],
+    file: Path | None,
+    as_json: bool,
 ) -> None:
     """Return to the previous configuration at once, or to a hash from `esb history`. Users, keys and access limits
     keep their current values.
 
     Your files stay as they are. esb ignores them until you change them again, even after a restart, and the status
     reports that."""
-    request = {"table": config_hash, "reason": why, **({"restore": list(restore)} if restore else {})}
-    response: RolledBack = call_api(file, "POST", "/rollback", request, local=False)
+    request = {"reason": why, **({"restore": list(restore)} if restore else {})}
+    if all_nodes:
+        group = _open_group("rollback", file, without, as_json)
+        group.plan_rollback(config_hash, restore)
+        if applied := group.carry_out(request):
+            _warn_of_rollback(applied, " --all-nodes")
+            _finish_change(file, applied, update, why)
+        return
+    response: RolledBack = call_api(file, "POST", "/rollback", {**request, "table": config_hash}, local=False)
+    _warn_of_rollback(response)
+    print_response(response, as_json, _print_config)
+    _finish_change(file, response, update, why)
+
+
+def _warn_of_rollback(response: RolledBack, options: str = "") -> None:
     if kept := response.get("kept"):  # a bus of 0.4 may still run
         print_line(f"! access is not rolled back, and what was removed stays removed: {', '.join(kept)}", err=True)
-        print_line(f"! to take one back: esb rollback {response['earlier'][:12]} --restore NAME", err=True)
+        print_line(f"! to take one back: esb rollback {response['earlier'][:12]} --restore NAME{options}", err=True)
     print_lines(response.get("warnings", ()), prefix="! ", err=True)
-    _finish_change(file, response, as_json, update, why)
 
 
-def _finish_change(file: Path | None, response: Applied, as_json: bool, update: bool | None, why: str | None) -> None:
-    """Prints the result of a change, and offers to update the deliveries that wait."""
-    print_response(response, as_json, _print_config)
+def _finish_change(file: Path | None, response: Applied, update: bool | None, why: str | None) -> None:
+    """Prints the consequences of a change, and offers to update the deliveries that wait."""
     if response["disk"]:
         print_line(f"! {response['disk']}", err=True)
         print_line('! until then esb status says "degraded"; messages are processed as usual', err=True)

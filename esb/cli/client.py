@@ -50,11 +50,13 @@ def call_api(
     *,
     local: bool = True,
     start_timeout: float = 0.0,
+    quiet: bool = False,
 ) -> Any:
     """Sends one request to the bus. With `local` a stopped bus answers from its store. A bus that is starting is waited
     for up to `start_timeout` seconds. A command that asks often passes the result of `find_bus` as `file`.
 
-    A POST gets the user as `actor`, unless that field is None because the endpoint lacks it.
+    A POST gets the user as `actor`, unless that field is None because the endpoint lacks it. With `quiet` the
+    caller names the absent nodes itself.
 
     The caller annotates the result with the type of the endpoint's response, and a test compares the two. The type is
     no argument, because importing it would import the engine.
@@ -70,9 +72,9 @@ def call_api(
         check_unicode(request)
         if isinstance(config, ConfigHead):
             with suppress(NotConnected, SecretMissing):
-                return _print_absent(request_any_address(config, method, path, request))
+                return _print_absent(request_any_address(config, method, path, request), quiet)
             config, printed = load_reachable_config(config.file)
-        return _print_absent(_call(config, method, path, request, local, start_timeout))
+        return _print_absent(_call(config, method, path, request, local, start_timeout), quiet)
     except NoResponse as error:
         raise CommandError(str(error), 3) from error
     except (ConnectionError, FileNotFoundError) as error:
@@ -90,8 +92,8 @@ def call_api(
         raise CommandError(f"{error.code} {text}", 2 if error.code in USAGE_CODES else 1) from error
 
 
-def _print_absent(response: Any) -> Any:
-    if isinstance(response, dict):
+def _print_absent(response: Any, quiet: bool) -> Any:
+    if isinstance(response, dict) and not quiet:
         print_lines(describe_absent(response), prefix="! ", err=True)
     return response
 

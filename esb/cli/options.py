@@ -1,4 +1,4 @@
-"""Options that several commands share: `-f --env --json --headers --unmask --header`."""
+"""Options that several commands share: `-f --env --json --headers --all-nodes --unmask --header`."""
 
 from __future__ import annotations
 
@@ -87,6 +87,25 @@ def table_options(command: F) -> F:
 def _store_headers(context: click.Context, _: click.Parameter, wanted: bool) -> None:
     if wanted:
         context.meta["esb.headers"] = True
+
+
+def nodes_options(command: F) -> F:
+    """Adds `--all-nodes --without NODE`."""
+    without = click.option(
+        "--without",
+        multiple=True,
+        metavar="NODE",
+        callback=_require_all_nodes,
+        help="With --all-nodes: leave out this node, for example because it is down.",
+    )
+    about = "Do this on every node of the group, if all have the same files and pass their checks."
+    return click.option("--all-nodes", is_flag=True, is_eager=True, help=about)(without(command))
+
+
+def _require_all_nodes(context: click.Context, _: click.Parameter, names: tuple[str, ...]) -> tuple[str, ...]:
+    if names and context.params.get("all_nodes") is not True:
+        raise click.UsageError("--without needs --all-nodes")
+    return names
 
 
 def unmask_option(command: F) -> F:

@@ -14,11 +14,9 @@ import click
 
 from esb.admin.changes.config_plan import (
     DEFAULT_LAST,
-    EFFECT_WORDS,
     BadMove,
     PlanJson,
     build_plan,
-    describe_warnings,
     impact_json,
     parse_moves,
 )
@@ -31,15 +29,15 @@ from esb.cli.client import record_view
 from esb.cli.config_files import load_config
 from esb.cli.message_names import print_impact
 from esb.cli.offline_store import read_other_nodes
-from esb.cli.options import config_option, table_options
+from esb.cli.options import config_option, nodes_options, table_options
 from esb.cli.output import (
     CommandError,
+    print_next,
     print_other_nodes,
-    print_outdated,
     print_response,
-    print_table,
     print_with_next,
 )
+from esb.cli.plan_output import print_changes
 from esb.cli.running_config import open_running_config
 from esb.cli.terminal import print_line, print_lines
 from esb.config.durable_write import LEAVES_NO_FILES
@@ -82,15 +80,34 @@ class UpgradePlan(TypedDict):
     is_flag=True,
     help="Compare the results of this version of esb with what the previous version has sent.",
 )
+@nodes_options
 @config_option
 @table_options
-def plan(last: int, moves: tuple[str, ...], upgrade: bool, file: Path | None, as_json: bool) -> None:
+def plan(
+    last: int,
+    moves: tuple[str, ...],
+    upgrade: bool,
+    all_nodes: bool,
+    without: tuple[str, ...],
+    file: Path | None,
+    as_json: bool,
+) -> None:
     """Show what your changed files would do, before you apply them. The plan lists each difference from the running
     configuration, and the recent messages whose results would change. Nothing is stored or sent."""
     if upgrade:
-        if moves:
-            raise click.UsageError("--move belongs to a change of the configuration; leave it out with --upgrade")
+        if moves or all_nodes:
+            option = "--move" if moves else "--all-nodes"
+            raise click.UsageError(f"{option} belongs to a change of the configuration; leave it out with --upgrade")
         print_response(make_upgrade_plan(file, last), as_json, print_upgrade_plan)
+        return
+    if all_nodes:
+        from esb.cli.all_nodes import GroupChange
+
+        group = GroupChange("apply", file, without, as_json)
+        group.plan(moves, max(last, 1))
+        group.print_plans()
+        group.print_nodes()
+        print_next({"next": group.next_command})
         return
     response = make_plan(file, moves, last)
     print_with_next(response, as_json, print_plan)
@@ -168,20 +185,7 @@ def silence_logging() -> Iterator[None]:
 
 
 def print_plan(response: ShownPlan) -> None:
-    """Prints the changes, the warnings and the effect on messages."""
-    if response["hash"] is None:
-        print_line("nothing changes: this configuration is running", err=True)
-        return
-    if not response["changes"]:
-        print_line("only the text of the configuration changes, not its effect", err=True)
-    print_table(
-        [
-            [EFFECT_WORDS.get(item["how"], item["how"]), item["kind"], item["name"], item["said"]]
-            for item in response["changes"]
-        ],
-        ["how", "what", "name", "change"],
-    )
-    print_lines(describe_warnings(response))
-    print_impact(response["impact"])
-    print_outdated(response["as_planned"], when=" after esb apply")
-    print_other_nodes(response["others"], "esb plan")
+    """Prints the plan of this node, and names the nodes that it leaves out."""
+    print_changes(response)
+    if response["hash"] is not None:
+        print_other_nodes(response["others"], "esb plan")

@@ -63,9 +63,10 @@ def esb_change(bus: Bus, change: Change) -> ChangeSteps | None:
 
 @hook
 def esb_endpoints() -> Sequence[Endpoint]:
+    from esb.features.cluster.change_endpoints import CHANGE_ENDPOINTS
     from esb.features.cluster.endpoints import NODE_ENDPOINTS
 
-    return NODE_ENDPOINTS
+    return (*NODE_ENDPOINTS, *CHANGE_ENDPOINTS)
 
 
 @hook

@@ -1,0 +1,83 @@
+"""One change for all nodes: the response of each node, and the state of the group after each step. Pure functions."""
+
+from __future__ import annotations
+
+import hashlib
+import re
+from collections.abc import Collection, Sequence
+from typing import Literal, TypedDict
+
+from esb.admin.api.merge_rules import AbsentJson, gaps_of
+from esb.admin.changes.config_plan import PlanJson
+from esb.admin.changes.config_versions import RolledBack
+
+NodeState = Literal["ready", "unchanged", "left out", "absent", "refused", "applied", "signed", "unknown"]
+"""An "absent" node has changed nothing. An "unknown" node was asked to change, and may have done so."""
+
+
+class NodeChange(TypedDict, total=False):
+    """One node with all its workers. Each entry has `name` and `state`."""
+
+    name: str
+    state: NodeState
+    reason: str
+    code: str
+    wanted: str
+    """The hash of the configuration after the change, without rows from databases, which each node reads itself."""
+    hash: str
+    """The argument of the command at this node: a plan, or for a rollback an earlier configuration."""
+    plan: PlanJson
+    result: RolledBack
+    """After an apply it has only the fields of `Applied`."""
+
+
+class NodeChanges(TypedDict):
+    nodes: list[NodeChange]
+
+
+def without_worker(name: str) -> str:
+    """The node HOST for the worker HOST/2."""
+    return re.sub(r"/\d+$", "", name)
+
+
+def list_planned(response: NodeChanges, left_out: Collection[str]) -> list[NodeChange]:
+    """Every node of the group by name. A node that has responded speaks for all its workers."""
+    absent = map(_describe_absent, gaps_of(response).get("absent", ()))
+    nodes = {node["name"]: node for node in (*absent, *response["nodes"])}
+    return [{"name": name, "state": "left out"} if name in left_out else nodes[name] for name in sorted(nodes)]
+
+
+def _describe_absent(member: AbsentJson) -> NodeChange:
+    reasons = {"stopped": "it is stopped", "silent": "no reply"}
+    reason = reasons.get(member["state"], f"{member['reason']}; it may run an older esb")
+    return {"name": without_worker(member["name"].removeprefix("node ")), "state": "absent", "reason": reason}
+
+
+def with_responses(nodes: Sequence[NodeChange], response: NodeChanges, silent: NodeState) -> list[NodeChange]:
+    """The nodes after a request to those that were ready. A node without a response gets the state `silent`."""
+    found, missing = {node["name"]: node for node in response["nodes"]}, NodeChange(state=silent, reason="no reply")
+    return [node | found.get(node["name"], missing) if node["state"] == "ready" else node for node in nodes]
+
+
+def names_in(nodes: Sequence[NodeChange], *states: NodeState) -> str:
+    return ", ".join(node["name"] for node in nodes if node["state"] in states)
+
+
+def find_obstacle(nodes: Sequence[NodeChange], *, is_rollback: bool) -> str:
+    """The reason why no node may change; "" if all may."""
+    if refused := names_in(nodes, "refused"):
+        return f"the check failed on {refused}"
+    if absent := names_in(nodes, "absent"):
+        return f"{absent} cannot take part; --without NODE leaves a node out"
+    if len({node["wanted"] for node in nodes if "wanted" in node}) < 2:
+        return ""
+    if is_rollback:
+        return "the nodes would return to different configurations; name a hash from esb history"
+    return "the nodes have different files; copy the same files to each node"
+
+
+def group_hash(nodes: Sequence[NodeChange]) -> str | None:
+    """The name of the whole change; None if no node changes. Nodes that run one configuration have one plan, whose hash
+    it is. So the same command completes a change that has reached only some of them."""
+    hashes = sorted({node["hash"] for node in nodes if "hash" in node})
+    return hashlib.sha256("".join(hashes).encode()).hexdigest() if len(hashes) > 1 else next(iter(hashes), None)

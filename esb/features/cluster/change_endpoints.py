@@ -1,0 +1,156 @@
+"""The share of each node in a command with `--all-nodes`. It plans and changes as if the command were typed there.
+
+The first worker speaks for its node, and the supervisor changes all workers or none."""
+
+# No postponed annotations: a TypedDict would not see `Required` and `NotRequired` in them.
+import asyncio
+import json
+from collections.abc import Awaitable, Callable, Mapping
+from functools import partial
+from typing import Any, Final, Literal, Required, TypedDict, cast
+
+import aiohttp
+
+from esb.admin.api.addresses import SOCKET_NAME
+from esb.admin.api.members import encode_request, send_request
+from esb.admin.api.problem_responses import error_response, problem
+from esb.admin.changes.applying import roll_back
+from esb.admin.changes.node_changes import NodeChange, NodeChanges, without_worker
+from esb.admin.changes.plan_process import SignedPlan, show_plan
+from esb.admin.control_bus import ControlBus
+from esb.admin.endpoints import Endpoint, find_endpoint
+from esb.admin.request_parsing import parse_action
+from esb.admin.request_types import ChangeRequest, PlanRequest
+from esb.engine.bus import Bus
+from esb.errors import EsbError, describe
+
+
+class EarlierOfNodesRequest(TypedDict, total=False):
+    table: str
+    restore: list[str]
+
+
+class ChangeNodesRequest(ChangeRequest, total=False):
+    """Only the nodes in `hashes` change, each by the hash that it has planned. Other fields belong to `command`."""
+
+    command: Required[Literal["apply", "approve", "rollback"]]
+    hashes: Required[dict[str, str]]
+    moved: dict[str, str]
+    break_glass: bool
+    probe: bool
+    restore: list[str]
+    key: str
+
+
+async def plan_nodes(control: ControlBus, request: PlanRequest) -> NodeChanges:
+    """The plan for the files of this node."""
+    return await _respond(control.require_bus(), partial(_plan, control, request))
+
+
+async def plan_rollbacks(control: ControlBus, request: EarlierOfNodesRequest) -> NodeChanges:
+    """The configuration that this node would return to."""
+    return await _respond(control.require_bus(), partial(_plan_rollback, control.require_bus(), request))
+
+
+async def change_nodes(control: ControlBus, request: ChangeNodesRequest) -> NodeChanges:
+    """Carries out the command, if it names this node. A change goes on when the connection to the broker is lost."""
+    bus = control.require_bus()
+    if (planned := request["hashes"].get(_node_name(bus))) is None:
+        return {"nodes": []}
+    return await asyncio.shield(_respond(bus, partial(_change, control, request, planned)))
+
+
+def _node_name(bus: Bus) -> str:
+    name = bus.cluster.membership.name_of(bus.cluster.membership.local_id)
+    return name if bus.cluster.workers.own_folder is None else without_worker(name)
+
+
+async def _respond(bus: Bus, work: Callable[[], Awaitable[NodeChange]]) -> NodeChanges:
+    if bus.cluster.workers.number != 1:
+        return {"nodes": []}
+    node = NodeChange(name=_node_name(bus))
+    try:
+        node |= await work()
+    except EsbError as error:
+        node |= {"state": "refused", "reason": str(error), "code": error_response(error)[1]["code"]}
+    return {"nodes": [node]}
+
+
+async def _plan(control: ControlBus, request: PlanRequest) -> NodeChange:
+    response = await show_plan(control, request)
+    if "hash" not in response:
+        return {"state": "refused", "reason": "\n".join(response["errors"])}
+    if response["hash"] is None:
+        return {"state": "unchanged", "wanted": control.config.stable_hash}
+    plan = cast(SignedPlan, response)
+    node = NodeChange(state="ready", wanted=plan["stable"][1], hash=response["hash"], plan=plan)
+    return node | {"state": "refused", "reason": "this change needs a restart"} if plan["refused"] else node
+
+
+async def _plan_rollback(bus: Bus, request: EarlierOfNodesRequest) -> NodeChange:
+    action = parse_action({}, "rollback")
+    tried = await roll_back(bus, request.get("table", ""), action, dry=True, restore=request.get("restore", ()))
+    if tried.plan.after == tried.plan.before:
+        return {"state": "unchanged", "wanted": tried.stable_hash}
+    return {"state": "ready", "wanted": tried.stable_hash, "hash": tried.plan.origin}
+
+
+async def _change(control: ControlBus, request: ChangeNodesRequest, planned: str) -> NodeChange:
+    bus, endpoint = control.require_bus(), find_endpoint("POST", f"/{request['command']}")
+    fields = endpoint.parse({"body": {**request, "plan": planned, "table": planned}})
+    if request.get("dry") and "dry" not in fields:  # a signature has no dry run
+        return {"state": "ready"}
+    is_alone = bus.cluster.workers.own_folder is None
+    result: Any = await (endpoint.run(control, fields) if is_alone else _ask_supervisor(bus, endpoint, fields))
+    if "title" in result:
+        may_have_changed = result["status"] == 503 and not request.get("dry")
+        reason = result.get("detail", result["title"])
+        return {"state": "unknown" if may_have_changed else "refused", "reason": reason, "code": result["code"]}
+    if "signed" in result:
+        return {"state": "signed", "reason": f"by {', '.join(result['signed'])}"}
+    return {"state": "ready"} if request.get("dry") else {"state": "applied", "result": result}
+
+
+async def _ask_supervisor(bus: Bus, endpoint: Endpoint, fields: Mapping[str, object]) -> Any:
+    """The response of all workers, or the details of a problem."""
+    key = bus.config.raw_values.get("bus", {}).get("admin_key")  # the settings of a worker have none
+    headers = {} if key is None else {"Authorization": f"Bearer {bus.services.secret(key)}"}
+    socket = bus.cluster.workers.folder / SOCKET_NAME
+    try:
+        _, text = await send_request(socket, "POST", *encode_request(endpoint, fields), headers=headers, timeout_s=None)
+    except (OSError, aiohttp.ClientError) as error:
+        return problem(503, "C503", f"its supervisor does not respond: {describe(error)}")
+    return json.loads(text)
+
+
+CHANGE_ENDPOINTS: Final = (
+    Endpoint(
+        method="GET",
+        path="/nodes/plan",
+        role="admin",
+        payloads="partly",
+        payload_field="details",
+        about="What the configuration on the disk of each node would change there",
+        handler=plan_nodes,
+        request=PlanRequest,
+        is_slow=True,
+    ),
+    Endpoint(
+        method="GET",
+        path="/nodes/earlier",
+        role="admin",
+        about="The configuration that a rollback would return to on each node",
+        handler=plan_rollbacks,
+        request=EarlierOfNodesRequest,
+        is_slow=True,
+    ),
+    Endpoint(
+        method="POST",
+        path="/nodes/change",
+        role="admin",
+        about="Applies, signs or rolls back on the named nodes, each for itself; ask with dry first",
+        handler=change_nodes,
+        request=ChangeNodesRequest,
+        is_slow=True,
+    ),
+)
