@@ -36,9 +36,15 @@ file = "out"
 from = {{ timer = "new year", cron = "0 0 1 1 *" }}
 to = ["out"]
 """
-SIGNED = (
-    'admin_key = "env:ADMIN"\napprove = 1\napprovers = "approvers"\n[auth.approvers]\napi-key = "file:../approvers"'
-)
+SIGNED = """
+admin_key = "secret:admin"
+approve = 1
+approvers = "approvers"
+[auth.approvers]
+api-key = "file:../approvers"
+[secrets]
+admin = "env:ADMIN"
+"""
 NEW = '[target.copy]\nfile = "copy"\n'
 
 
