@@ -101,6 +101,6 @@ def test_the_entries_of_several_members_with_one_name_become_one_entry() -> None
         kind for kind in lists if {"name", "id"} & set(getattr(get_args(kind)[0], "__annotations__", ())) == {"name"}
     ]
     apart = [get_args(kind)[0] for kind in named if len(merge_values([[{"name": "a"}]] * 2, kind)) == 2]
-    assert {kind.__name__ for kind in apart} == {"SourceLag", "LineJson", "LostCount"}, (
+    assert {kind.__name__ for kind in apart} == {"SourceLag", "LineJson", "LostCount", "NodeChange", "ChangeJson"}, (
         "the lists of these have their own marks"
     )

@@ -5,9 +5,9 @@ from __future__ import annotations
 import hashlib
 import re
 from collections.abc import Collection, Sequence
-from typing import Literal, TypedDict
+from typing import Annotated, Literal, TypedDict
 
-from esb.admin.api.merge_rules import AbsentJson, gaps_of
+from esb.admin.api.merge_rules import AbsentJson, SortedBy, gaps_of
 from esb.admin.changes.config_plan import PlanJson
 from esb.admin.changes.config_versions import RolledBack
 
@@ -32,7 +32,7 @@ class NodeChange(TypedDict, total=False):
 
 
 class NodeChanges(TypedDict):
-    nodes: list[NodeChange]
+    nodes: Annotated[list[NodeChange], SortedBy(("name",), is_limited=False)]
 
 
 def without_worker(name: str) -> str:
