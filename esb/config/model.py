@@ -148,6 +148,18 @@ class SourceSpec(ComponentSpec, frozen=True, kw_only=True):
         return self.is_sole_reader or (self.placement or self.component.placement) == "one node"
 
     @property
+    def has_shared_position(self) -> bool:
+        """Whether it has one position for the group. The broker of a source with `seek` keeps that itself."""
+        is_pinned = self.node is not None and self.component.position is not None
+        return (self.runs_on_one_node or is_pinned) and self.component.seek is None
+
+    @property
+    def may_reread(self) -> bool:
+        """Whether only its position keeps it from reading its input again. A plugin need not declare that."""
+        rereads = self.component.rereads
+        return not self.component.trusted if rereads is None else rereads(self.options)
+
+    @property
     def version(self) -> Version | None:
         """The days of its end; None when it has none."""
         return dated_version("", self.deprecated, self.sunset) if self.deprecated or self.sunset else None

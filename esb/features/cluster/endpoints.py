@@ -85,12 +85,10 @@ async def forget_node(control: ControlBus, request: ForgetNodeRequest) -> Forgot
 
 
 def _continuing_sources(control: ControlBus) -> dict[str, bool]:
-    from esb.features.cluster.nodes.shared_positions import has_shared_position, may_reread
-
     return {
         name.removeprefix("route."): spec.component.position is not None
         for name, _, spec in sources_of(control.config)
-        if find_node(control.bus) and has_shared_position(spec) and may_reread(spec)
+        if find_node(control.bus) and spec.has_shared_position and spec.may_reread
     }
 
 

@@ -21,7 +21,6 @@ from msgspec.structs import replace
 from esb.admin.store.source_positions import read_store_ids, save_reset
 from esb.clock import wait_for_event
 from esb.config.locations import bus_data_folder
-from esb.config.model import SourceSpec
 from esb.engine.cluster import Placement
 from esb.engine.ingress.ingress_context import ClosableAccept, IngressContext
 from esb.engine.ingress.source_runner import SourceState, is_spare_worker
@@ -75,18 +74,6 @@ class Position(Struct, frozen=True):
         return hashlib.sha256(msgspec.msgpack.encode([self.checkpoint, sorted(self.offsets.items())])).digest()
 
 
-def has_shared_position(spec: SourceSpec) -> bool:
-    """Whether a source has one position for the group. The broker of a source with `seek` keeps that itself."""
-    is_pinned = spec.node is not None and spec.component.position is not None
-    return (spec.runs_on_one_node or is_pinned) and spec.component.seek is None
-
-
-def may_reread(spec: SourceSpec) -> bool:
-    """Whether only its position keeps a source from reading its input again. A plugin need not declare that."""
-    rereads = spec.component.rereads
-    return not spec.component.trusted if rereads is None else rereads(spec.options)
-
-
 class Reset(Struct, frozen=True):
     id: str = ""
     at: int = 0
@@ -114,7 +101,7 @@ class PositionPlacement(Struct, frozen=True):
     @asynccontextmanager
     async def __call__(self, state: SourceState) -> AsyncIterator[Share]:
         async with self.placement(state) as share:
-            if not has_shared_position(state.spec) or is_spare_worker(self.worker, state.spec):
+            if not state.spec.has_shared_position or is_spare_worker(self.worker, state.spec):
                 yield share
                 return
             self.running[state.name] = position = self.position_of(state)
@@ -128,7 +115,7 @@ class PositionPlacement(Struct, frozen=True):
         """A sender that waits for a reply is not skipped: only the other node has that reply."""
         position, spec = self.running.get(state.name), state.spec
         is_polled = spec.component.position is not None and spec.component.lag is None
-        if position is None or spec.reply.kind != "stored" or not (is_polled or may_reread(spec)):
+        if position is None or spec.reply.kind != "stored" or not (is_polled or spec.may_reread):
             return accept
         return SkippingAccept(accept, state.route.name, position.ids, position.save_checkpoint)
 
