@@ -1,6 +1,6 @@
 # esb on RabbitMQ and the demo's two targets: `docker compose up --build`. docs/tasks/deployment.md says what it needs first.
 # More by profile: embedded (a bus without a broker), rabbit-cluster (a bus on three RabbitMQ nodes), prometheus (with our
-# alerts).
+# alerts). deploy/compose/routes.toml has `homes = true`, which a group of several nodes needs.
 x-bus: &bus
   image: esb:local
   pull_policy: never

@@ -610,6 +610,11 @@ class BusSettings(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
         """Whether each route that remembers has a home node."""
         return bool(self.homes) and self.broker != "embedded"
 
+    @property
+    def spreads_routes(self) -> bool:
+        """Whether the messages of a route that remembers can be in the stores of several nodes."""
+        return not self.homes and self.broker != "embedded"
+
 
 class Defaults(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     """`[defaults]`: values for routes and targets that set none themselves."""

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 
 from msgspec import Struct
 
-from esb.config.model import Config, RouteSpec, TargetSpec, TopicSpec
+from esb.config.model import Config, RouteSpec, SourceSpec, TargetSpec, TopicSpec
 from esb.config.route_graph import ALL_EDGES, DIRECT_EDGES, RouteGraph
 from esb.config.sections.callable_routes import has_answers_step
 from esb.config.sections.overwrites import find_overwritten
@@ -45,6 +45,18 @@ def find_remembering(config: Config) -> Mapping[str, RouteGroup]:
     return _join(config, lambda route: _remembered_resources(config, route))
 
 
+def chosen_node(source: SourceSpec) -> str | None:
+    """The machine that a source chooses as the home of its route."""
+    return None if source.node is None or source.placement == "every node" else source.node.partition("/")[0]
+
+
+def is_read_at_home(source: SourceSpec) -> bool:
+    """Whether a source fetches its messages, so that they can wait for the home. Other sources pass theirs on."""
+    if "subscription" in source.traits:
+        return source.options.bus is not None
+    return source.runs_on_one_node or (source.placement is None and source.component.lag is not None)
+
+
 def _join(config: Config, resources_of: Callable[[RouteSpec], Iterable[str]]) -> Mapping[str, RouteGroup]:
     resources = {name: set(resources_of(route)) for name, route in config.routes.items()}
     for name in {thing for things in resources.values() for thing in things if thing.startswith("route ")}:
@@ -58,7 +70,7 @@ def _join(config: Config, resources_of: Callable[[RouteSpec], Iterable[str]]) ->
             members |= joined
             shared = shared.union(*(ungrouped.pop(name) for name in joined))
         routes = tuple(sorted(members))
-        nodes = (it.node.partition("/")[0] for name in routes for it in config.routes[name].sources if it.node)
+        nodes = filter(None, (chosen_node(source) for name in routes for source in config.routes[name].sources))
         groups_by_route |= dict.fromkeys(routes, RouteGroup(routes, tuple(sorted(shared)), next(nodes, None)))
     return groups_by_route
 

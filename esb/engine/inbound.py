@@ -9,6 +9,7 @@ from functools import partial
 from msgspec.structs import replace
 
 from esb.config.model import Config, ReplySpec, RouteSpec, SourceSpec
+from esb.config.route_groups import chosen_node, find_home_groups, is_read_at_home
 from esb.engine.cluster import Cluster
 from esb.engine.ingress.acceptor import Acceptor
 from esb.engine.ingress.forwarding import NoForwarding
@@ -62,13 +63,15 @@ class Inbound:
         self._end_pause = end_pause
 
     def local_sources(self, config: Config) -> dict[str, tuple[RouteSpec, SourceSpec]]:
-        """The sources of a configuration that this node runs, by name."""
-        local = self._cluster.membership.local_name
+        """The sources of a configuration that this node runs, by name. In a route with a home, the `node` of a
+        listener only chooses that home."""
+        local, with_home = self._cluster.membership.local_name, find_home_groups(config)
         names = (None, local, local.rpartition("/")[0])  # a worker has the name of its machine too
         return {
             name: (route, source)
             for name, route, source in sources_of(config)
-            if route.name not in config.stopped_routes and source.node in names
+            if route.name not in config.stopped_routes
+            if source.node in names or (route.name in with_home and chosen_node(source) and not is_read_at_home(source))
         }
 
     def start_source(self, name: str, route: RouteSpec, source: SourceSpec, pause: PauseState) -> None:

@@ -11,6 +11,7 @@ from typing import TypedDict
 
 from msgspec import Struct, to_builtins
 
+from esb.admin.changes.home_moves import describe_home_moves
 from esb.admin.changes.impact_view import ChangeJson, ImpactJson
 from esb.admin.changes.lost_protection import describe_lost_protection
 from esb.admin.changes.new_routes import RouteNote, describe_moved_logins, describe_new_routes
@@ -166,7 +167,7 @@ def build_plan(
         "begins": begins,
         "events": [{"subscription": name, "events": number} for name, number in unread.items()],
         "as_planned": others,
-        "leftovers": describe_leftovers(running.config, config),
+        "leftovers": [*describe_leftovers(running.config, config), *describe_home_moves(running.config, config)],
         "notes": [*notes, *asyncio.run(describe_moved_logins(*sides)), *describe_lost_protection(*sides)],
         "impact": impact_json(impact),
         "hash": None if is_same else name,

@@ -17,6 +17,7 @@ from esb.config.lint.escaped_values import check_escaped_values
 from esb.config.lint.exclusive_names import ExclusiveNames
 from esb.config.lint.feedback import check_feedback
 from esb.config.lint.given_fields import check_given_fields
+from esb.config.lint.homes import check_homes
 from esb.config.lint.idle_braces import check_idle_braces
 from esb.config.lint.idle_spellings import check_idle_spellings
 from esb.config.lint.loops import RouteLoops
@@ -236,6 +237,7 @@ class Linter:
         check_send_times(self._config, self._diagnostics)
         check_shared_lines(self._config, self._diagnostics)
         check_target_order(self._config, self._diagnostics)
+        check_homes(self._config, self._diagnostics)
         check_route_order(self._config, self._diagnostics)
         check_row_parts(self._config, self._diagnostics)
         check_whole_lists(self._config, self._diagnostics)

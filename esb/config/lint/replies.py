@@ -94,7 +94,7 @@ class ReplyRules:
             if "repeats" in source.traits and not has_once:
                 message = f"{self._prefix}the ID of an event is not known, so a retry of the sender is delivered again"
                 self._diagnostics.warn(place[:-1], "W313", message, 'write id = "body.NAME" in verify, or once')
-            asks = has_once and self._config.bus.broker != "embedded" and not is_stateful(route)
+            asks = has_once and self._config.bus.spreads_routes and not is_stateful(route)
             if asks and ordered:
                 message = f"{self._prefix}a duplicate that arrives at another node is delivered again, with the same id"
                 self._diagnostics.warn(place[:-1], "W310", message, "with order_by the nodes do not ask each other")
@@ -147,7 +147,7 @@ class ReplyRules:
         steps = list(steps_before_delivery(route, self._config.targets))
         if has_answers_step(steps):
             nodes = {source.node for source in (*self._route.sources, *route.sources)}
-            if self._config.bus.broker != "embedded" and (None in nodes or len(nodes) > 1):
+            if self._config.bus.spreads_routes and (None in nodes or len(nodes) > 1):
                 message = f"{self._prefix}an answer that arrives at another node does not reach the waiting sender"
                 self._diagnostics.warn(
                     place, "W624", message, 'run both routes on one node, with node = "NAME" at their sources'

@@ -119,7 +119,7 @@ def meet_at_one_node(config: Config, routes: Iterable[str], key: str = "") -> bo
     """The messages of a key meet when one node accepts them all, or when the key is that of the source's partitions."""
     sources = [source for name in routes for source in config.routes[name].sources]
     nodes = {source.node for source in sources}
-    if config.bus.broker == "embedded" or (len(nodes) == 1 and None not in nodes):
+    if not config.bus.spreads_routes or (len(nodes) == 1 and None not in nodes):
         return True
     return len(sources) == 1 and (sources[0].runs_on_one_node or _source_key(sources[0]) == key)
 
@@ -160,7 +160,7 @@ def _check_ways(config: Config, route: RouteSpec, diagnostics: Diagnostics) -> N
 def _waits_for_nodes(config: Config, route: RouteSpec, targets: Iterable[str]) -> bool:
     """Whether the nodes of a group decide on its `once` keys. They do not where a target has an `order_by`."""
     has_order_by = any(config.targets[name].order_by is not None for name in targets if name in config.targets)
-    return route.once is not None and config.bus.broker != "embedded" and not has_order_by
+    return route.once is not None and config.bus.spreads_routes and not has_order_by
 
 
 def _check_shared_places(config: Config, diagnostics: Diagnostics) -> None:

@@ -83,7 +83,7 @@ def check_calls(config: Config, diagnostics: Diagnostics) -> None:
 def _first_stateful_route(config: Config, name: str) -> str:
     """The name of the first route on the way of a called message that keeps state; "" when there is none, or the bus
     runs on one node."""
-    routes = () if config.bus.broker == "embedded" else RouteGraph(config.routes, ("handover",)).reached([name])
+    routes = RouteGraph(config.routes, ("handover",)).reached([name]) if config.bus.spreads_routes else ()
     return next((route.name for route in routes if is_stateful(route)), "")
 
 

@@ -18,7 +18,7 @@ from esb.errors import counted
 from esb.message.config_format import ConfigFormat
 
 if TYPE_CHECKING:
-    from esb.admin.serializers import LossJson, NodeList
+    from esb.admin.serializers import NodeList
     from esb.features.cluster.endpoints import ForgottenNode, Reclaimed
 
 
@@ -62,12 +62,12 @@ def forget(name: str, reason: str | None, may_be_alive: bool, yes: bool, file: P
     config, _ = find_bus(file)
     if not yes:
         preview: ForgottenNode = call_api(config, "POST", "/nodes/forget", {**request, "dry": True}, local=False)
-        _print_loss(preview["lost"])
-        if preview["lost"]["counts"]:
+        _print_loss(preview)
+        if preview["lost"]["counts"] or preview.get("homes"):
             _confirm_loss(needs_yes=ConfigFormat(config.format).applies("forget without a terminal"))
     response: ForgottenNode = call_api(config, "POST", "/nodes/forget", request, local=False)
     if yes:
-        _print_loss(response["lost"])
+        _print_loss(response)
     for source, can_reset in response.get("sources", {}).items():  # an older bus names none
         advice = f"; to read it again: esb sources reset {source}" if can_reset else ""
         print_line(f"source {source} does not repeat what that node has read{advice}", err=True)
@@ -75,7 +75,8 @@ def forget(name: str, reason: str | None, may_be_alive: bool, yes: bool, file: P
     print_next(response)
 
 
-def _print_loss(loss: LossJson) -> None:
+def _print_loss(node: ForgottenNode) -> None:
+    loss = node["lost"]
     if loss["at"] is None:
         print_line(f"what node {loss['node']} held is not known: no mark of it can be read at the broker", err=True)
         lost = "Its messages and its audit log"
@@ -83,6 +84,8 @@ def _print_loss(loss: LossJson) -> None:
         print_line(f"node {loss['node']} held at {with_local_times(loss)['at']}: {loss['summary']}", err=True)
         lost = "These, and what it accepted later,"
     print_line(f"{lost} are lost, unless its disk or its mirror comes back.", err=True)
+    if routes := ", ".join(node.get("homes", ())):  # an older bus has none
+        print_line(f"It is the home of {routes}: the next home lacks its once keys and newest values.", err=True)
 
 
 def _confirm_loss(*, needs_yes: bool) -> None:

@@ -30,10 +30,12 @@ class ForgetNodeRequest(Named, Action, total=False):
 
 
 class ForgottenNode(Forgotten):
-    """`sources` has the sources that continue behind the lost messages, and whether each can be reset."""
+    """`sources` has the sources that continue behind the lost messages, and whether each can be reset. `homes` has
+    the routes that lose their home."""
 
     lost: LossJson
     sources: dict[str, bool]
+    homes: list[str]
 
 
 async def list_nodes(control: ControlBus, request: NoParameters) -> NodeList:
@@ -74,14 +76,17 @@ async def forget_node(control: ControlBus, request: ForgetNodeRequest) -> Forgot
         raise BadRequest("this bus runs without a broker and has no other nodes")
     member = _find_absent(peers, request)
     loss, sources = await _read_loss(control, member), _continuing_sources(control)
+    node = find_node(control.bus)
+    homes = [] if node is None else sorted(it for it in node.homes.groups if node.homes.home_of(it) == member.id)
     if request.get("dry"):
-        return {"forgotten": "", "lost": loss, "sources": sources, "next": f"esb nodes forget {member.id} --yes"}
+        command = f"esb nodes forget {member.id} --yes"
+        return {"forgotten": "", "lost": loss, "sources": sources, "homes": homes, "next": command}
     _find_absent(peers, request)  # it may have come back while its mark was read
     action, at = parse_action(request, "forget"), f" as of {loss['at']}" if loss["at"] else ""
     await control.record_action(action, f"node {member.id}")
     await control.record_action(parse_action(request, "lost"), f"with node {member.name}{at}: {loss['summary']}")
     await peers.forget(member, action.actor, msgspec.json.encode(loss).decode())
-    return {"forgotten": name, "lost": loss, "sources": sources, "next": "esb nodes"}
+    return {"forgotten": name, "lost": loss, "sources": sources, "homes": homes, "next": "esb nodes"}
 
 
 def _continuing_sources(control: ControlBus) -> dict[str, bool]:

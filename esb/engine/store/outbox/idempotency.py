@@ -22,6 +22,7 @@ from msgspec.structs import replace
 from esb.engine.store.encryption import key_names
 from esb.engine.store.encryption.key_names import stored_name, stored_names
 from esb.engine.store.encryption.sealing import cipher_of, read_stored
+from esb.engine.store.outbox.home_records import read_key_nodes
 from esb.engine.store.outbox.rows import DELIVERY_CELLS, HELD_STATES, MESSAGE_CELLS, Draft, fingerprint
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import HOP_ID_PREFIX, Acceptance, MessageState, NewBody, Original, Stored
@@ -59,6 +60,7 @@ coalesce(m.id, 0) AS row""")
 _FIND = f"""SELECT {_ENTRY} FROM ledger l LEFT JOIN message m ON m.id = {row_of("l.message")}
 WHERE l.scope = ? AND l.key = ?"""
 _EXPIRY = "SELECT expires FROM ledger WHERE scope = ? AND key = ? AND message = ?"
+_GROUP_KEY = "SELECT node, sha256, expires FROM keyring WHERE scope = ? AND key = ?"
 _KNOWN = "SELECT l.scope, l.key FROM {} CROSS JOIN ledger l ON l.scope = column1 AND l.key = column2"
 _WRITE = BulkInsert(
     "ledger (scope, key, sha256, message, message_row, expires, state)",
@@ -150,6 +152,7 @@ def behind_refused() -> Busy:
 def register(transaction: Transaction, drafts: Sequence[Draft]) -> list[Draft]:
     """Returns the drafts that are new, with their keys written. The others have their outcome: Stored or an error."""
     _use_stored_spellings(transaction, drafts)
+    _adopt_group_keys(transaction, drafts)
     drafts = [item for item in drafts if not _is_refused_as_new(transaction, item)]
     all_keys = [[] if item.acceptance is None else keys_of(item.acceptance) for item in drafts]
     names: Sequence[ScopedKey] = list(chain.from_iterable(all_keys))
@@ -222,6 +225,26 @@ def _is_refused_as_new(transaction: Transaction, item: Draft) -> bool:
         return False
     item.outcome = OverLimit("only a repeat is answered now", retry_after=1.0, code="A631")
     return True
+
+
+def _adopt_group_keys(transaction: Transaction, drafts: Sequence[Draft]) -> None:
+    keyed = [(it.message, it.key) for draft in drafts if (it := draft.acceptance) and it.key is not None]
+    nodes = find_key_nodes(transaction.db) if keyed else ()
+    for message, key in keyed if nodes else ():
+        adopt_key(transaction, (key_scope(message.route, message.caller), key), message.uid, nodes)
+
+
+def find_key_nodes(db: sqlite3.Connection) -> Sequence[str]:
+    """The nodes for `adopt_key`; none once the keys of the group have expired."""
+    return read_key_nodes(db) if select_value(db, "SELECT 1 FROM keyring LIMIT 1") else ()
+
+
+def adopt_key(transaction: Transaction, name: ScopedKey, uid: str, nodes: Sequence[str]) -> None:
+    """Copies a key that one of these nodes has accepted before the group had homes, so that the home knows it too."""
+    db = transaction.db
+    for node, payload, expires in db.execute(_GROUP_KEY, stored_name(db, name, "keyring")).fetchall():
+        if node in nodes and find_entry(transaction, name) is None:
+            _WRITE.insert(db, [(*stored_name(db, name), payload, uid, None, expires, "done")])
 
 
 def _use_stored_spellings(transaction: Transaction, drafts: Sequence[Draft]) -> None:

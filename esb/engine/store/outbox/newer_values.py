@@ -24,6 +24,7 @@ from esb.engine.store.encryption.sealing import cipher_of
 from esb.engine.store.journeys import delivery_id
 from esb.engine.store.outbox import ordering, transitions
 from esb.engine.store.outbox.facts import IS_NO_SLIP, IS_TO_RECIPIENT
+from esb.engine.store.outbox.home_records import read_claims
 from esb.engine.store.outbox.outdated_marks import has_mark
 from esb.engine.store.outbox.transaction import Transaction, read_deliveries
 from esb.engine.store.records import StoredDelivery
@@ -37,6 +38,7 @@ from esb.plugin.registry import is_shipped_file
 LATE_ROWS: Final = 2000
 """Deliveries before the newest that are read again: numbers are given out before the commit, so a lower one may come
 later."""
+HOME_MOVED: Final = "the home of its route has moved to another node"
 _EVERY_KEY: Final = ""
 _NO_KEY: Final = "\0"
 """The key of a write that overwrites nothing: no delivery has it."""
@@ -69,7 +71,8 @@ class Value(NamedTuple):
 
 class Outdated(NamedTuple):
     """An item, and the delivery of a newer value. Without `is_sure` a key is not known. With `is_needless` all values
-    of a held item are outdated. `newer` is empty if only the mark of the item is left to tell of that delivery."""
+    of a held item are outdated. `newer` is empty if only the mark of the item is left to tell of that delivery, or
+    if another node may have it."""
 
     id: str
     newer: str
@@ -79,7 +82,8 @@ class Outdated(NamedTuple):
     @property
     def warning(self) -> str:
         if not self.is_sure:
-            return f"sending {self.id} may overwrite a newer value: later rows were sent, whose keys are not known"
+            cause = "later rows were sent, whose keys are not known" if self.newer else HOME_MOVED
+            return f"sending {self.id} may overwrite a newer value: {cause}"
         advice = f"; to keep the newer value, discard {self.id}" if self.is_needless else ""
         origin = f", that of {self.newer}" if self.newer else ""
         return f"sending {self.id} overwrites a newer value of its key{origin}{advice}"
@@ -142,7 +146,19 @@ class NewerValues:
                 self._note(item.id, values[item.id])
             elif new_keys.get(item.id) in (None, item.order_key) and has_mark(db, item.id, is_message=False):
                 outdated[item.id] = Outdated.of_mark(_name(item))
-        return outdated
+        return outdated if are_new else self.find_left_behind(db, rows) | outdated
+
+    def find_left_behind(self, db: sqlite3.Connection, rows: Sequence[int]) -> dict[int, Outdated]:
+        """The ones among these deliveries whose messages were here when their target's home moved away. Only the new
+        home knows the later values."""
+        ends = {resource: it.departure.last_message for resource, it in read_claims(db).items() if it.departure}
+        found = db.execute(_OLD, (json.dumps(rows), json.dumps(self.targets), True)).fetchall() if ends else ()
+        age_of = age_reader(db)
+        return {
+            item.id: Outdated(_name(item), "", is_sure=False, is_needless=False)
+            for item in map(_CELLS.read, found)
+            if age_of(item.message)[0] <= ends.get(f"target {item.target}", 0)
+        }
 
     def find_planned(
         self, db: sqlite3.Connection, plans: Mapping[int, tuple[str, Sequence[tuple[str, str | None, bytes]]]]

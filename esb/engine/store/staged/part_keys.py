@@ -20,6 +20,8 @@ from esb.engine.store.outbox.idempotency import (
     IS_KEY,
     SOURCE_ID_LIFETIME_S,
     ScopedKey,
+    adopt_key,
+    find_key_nodes,
     key_scope,
     save_key,
     stored_payload,
@@ -32,6 +34,7 @@ from esb.engine.store.sqlite.uid_index import ROW_OF_UID, row_of
 from esb.engine.store.staged.corrections import has_pruned_writes, mark_pruned_writes
 from esb.engine.store.staged.stages import Progress
 from esb.message.causes import Cause
+from esb.message.ids import derived_uid
 from esb.message.value_rules import SharedKey
 
 HELD_SCOPE = "held repeat"
@@ -114,6 +117,7 @@ class PartKeys:
         self._scope = key_scope(f"{progress.message.route}/part", progress.message.caller)
         self._is_file = bool(file_name(progress.message.source))
         self._unsent: set[str] = set()
+        self._key_nodes = find_key_nodes(transaction.db)
 
     def apply_to_new(self, new: NewMessage) -> NewMessage | None:
         """The part as it is stored; None for a duplicate that is not stored."""
@@ -122,6 +126,8 @@ class PartKeys:
             return new
         is_unsent = new.state in UNSENT_STATES and not (new.deliveries or new.made_messages)
         key = self._as_stored(key)
+        if self._key_nodes:
+            adopt_key(self._transaction, (self._scope, key.key), derived_uid(new.uid, "elsewhere"), self._key_nodes)
         holder = self._find((self._scope, key.key))
         if holder is not None and holder.payload != key.payload and key.had(holder.payload):
             key = replace(key, payload=holder.payload)  # the other format has stored it

@@ -30,6 +30,7 @@ from esb.engine.store.outbox.handed_over import MAX_FRAME_BYTES, list_queues
 from esb.engine.store.staged.key_owners import is_owner_target
 from esb.errors import DecodeError, StoreError, describe
 from esb.features.cluster.nodes.consumer import MAX_HOLD_S, DeliveryConsumer
+from esb.features.cluster.nodes.home_placement import HomePlacement
 from esb.features.cluster.nodes.homes import Homes
 from esb.features.cluster.nodes.idempotency_keys import IdempotencyKeys
 from esb.features.cluster.nodes.key_partitions import KeyPartitions
@@ -135,12 +136,12 @@ def join_group(setup: Setup, cluster: Cluster, context: ClusterContext) -> Clust
         cluster,
         node=node,
         membership=setup.parts.add(node.membership),
-        placement=with_positions,
+        placement=HomePlacement(with_positions, node.homes),
         remote_topics=TopicBridge(node.server, node.topology, setup.running.services.health, setup.store, sharing),
         has_shared_keys=node.has_shared_keys,
         wake_key_requests=node.idempotency_keys.wake,
         owns_state=lambda route, group: group is None or node.partitions.may_own(group),
-        delivery_to_key_owner=delivery_to_key_owner,
+        delivery_to_key_owner=lambda arrival: None if node.homes.groups else delivery_to_key_owner(arrival),
     )
 
 
@@ -168,6 +169,7 @@ class GroupNode:
         self.membership = peers = Membership(member, self.control_channel, store, clock, context.on_notice)
         self.partitions = KeyPartitions(store, self.broker, self.topology, peers, services.health, context.staged.set)
         self.homes = Homes(setup, self.broker, self.topology, peers)
+        self.partitions.apply_homes(config.bus.has_homes)
         broadcast = partial(peers.broadcast, "keys")
         self.lost_keys = LostKeys(store, peers, config)
         self.idempotency_keys = IdempotencyKeys(
@@ -181,7 +183,7 @@ class GroupNode:
             self.lost_keys,
         )
         self.mark = StoreMark(store, self.broker, self.lost_keys.announce_restore)
-        self.broker.check_mark, self.broker.write_mark = self.mark.check, self.mark.write
+        self.broker.check_mark, self.broker.write_mark = self._check_connection, self.mark.write
         self.positions: dict[str, SharedPosition] = {}
         self.position_of = partial(SharedPosition, store, services, self.broker)
         peers.message_handlers["keys"] = self.idempotency_keys.on_decision
@@ -238,6 +240,7 @@ class GroupNode:
         self.homes.apply_config(config)
         for notify in self.on_config:
             notify()
+        self.partitions.apply_homes(config.bus.has_homes)
 
     def consumer(self, spec: TargetSpec) -> DeliveryConsumer:
         """A new consumer, which provides the deliveries for the lane of a target."""
@@ -291,6 +294,7 @@ class GroupNode:
                 self.sent_deliveries,
                 self._store,
                 self.broker,
+                self.homes,
                 lane.flow,
                 consumer.add_local,
                 self._batch_collector(lane),
@@ -401,6 +405,10 @@ class GroupNode:
     async def _drain_queue(self, target: str, queue: str) -> None:
         await self._queue_drain.drain(target, queue)
         self._forget_if_empty(target)
+
+    async def _check_connection(self) -> None:
+        await self.mark.check()
+        await self.homes.update()
 
     async def wait_until_unique(self) -> None:
         """Returns when no other process runs this node's store, or when the broker does not reply."""

@@ -8,25 +8,26 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
-from pathlib import Path
-from typing import Final
 
-import msgspec
-from msgspec import Struct
 from msgspec.structs import replace
 
-from esb.clock import wait_for_event
+from esb.admin.store.source_positions import read_store_ids
+from esb.config.lint.homes import HOMES_HINT, describe_missing_homes
 from esb.config.model import Config
 from esb.config.route_groups import RouteGroup, find_home_groups
 from esb.engine.peers import Disconnected
 from esb.engine.slots import Setup
-from esb.engine.store.reader import open_reader
-from esb.engine.store.sqlite import cursor_table
-from esb.engine.store.sqlite.locations import find_stores
-from esb.errors import EsbError, StoreError, describe
+from esb.engine.store.outbox import transitions
+from esb.engine.store.outbox.home_records import Claim, Departure, read_claims, read_key_nodes, save_homes
+from esb.engine.store.outbox.newer_values import HOME_MOVED, NewerValues
+from esb.engine.store.outbox.transaction import Transaction
+from esb.engine.store.records import StoredDelivery
+from esb.engine.store.sqlite.selects import select_value
+from esb.engine.store.staged.step_requests import last_message_row
+from esb.errors import StoreError, describe
 from esb.features.cluster.nodes.membership import Membership
 from esb.features.cluster.rabbitmq.broker import RabbitMQBroker
 from esb.features.cluster.rabbitmq.connect import CONNECTION_ERRORS, raise_if_cancelled
@@ -34,23 +35,14 @@ from esb.features.cluster.rabbitmq.topology import Topology
 
 log = logging.getLogger("esb.cluster")
 
-CHECK_INTERVAL_S = 0.5
+CHECK_INTERVAL_S = 0.25
 """Seconds between two checks whether a home is free or must move."""
 READ_INTERVAL_S = 30.0
 """Seconds between two readings of the locks, for the case that the news of a move was lost."""
-_SAVED: Final = ("group", "homes")
-
-
-class Claim(Struct, frozen=True):
-    """The homes of one resource, the present one last. `obeyed` is the `node` of the configuration that this node has
-    seen fulfilled. Only another value moves the home, so a node with old files does not take it back."""
-
-    holders: tuple[str, ...] = ()
-    obeyed: str | None = None
-
-    @property
-    def home(self) -> str | None:
-        return self.holders[-1] if self.holders else None
+REPORT_AFTER_S = 10.0
+"""Seconds for which a home may differ from the configuration, as at a start or during a change on all nodes."""
+FROZEN_AFTER_S = 4.0
+"""Seconds without a check after which this process may have missed such news."""
 
 
 class Homes:
@@ -61,16 +53,18 @@ class Homes:
         self.groups = find_home_groups(setup.running.config)
         self._store = setup.store
         self._workers = setup.workers
-        self._health = setup.running.services.health
+        self._running = setup.running
         self._broker = broker
         self._topology = topology
         self._membership = membership
         self._members = membership.member_list
         self._claims: dict[str, Claim] = {}
         self._own_stores = {setup.store.node}
-        self._connection_count = 0
-        self._read_at = 0.0
-        self._has_news = asyncio.Event()
+        self._key_nodes: list[str] = []
+        self._seen: object = None
+        self._read_at = self._checked_at = 0.0
+        self._faulty_since: float | None = None
+        self._updating = asyncio.Lock()
         self._changed = asyncio.Event()
         membership.message_handlers["homes"] = self._on_news
 
@@ -93,7 +87,8 @@ class Homes:
 
     def name_of(self, home: str) -> str:
         """The name of a home, without the number of a worker."""
-        return self._members.name_of(self._store.node if self._is_own(home) else home).partition("/")[0]
+        member = self._members.local if self._is_own(home) else self._members.members.get(home)
+        return home if member is None else member.name.partition("/")[0]
 
     async def wait_until(self, condition: Callable[[], bool]) -> None:
         """Returns when a condition on the homes holds."""
@@ -103,32 +98,61 @@ class Homes:
     def apply_config(self, config: Config) -> None:
         """Finds homes for the groups of a new configuration, and obeys its `node`."""
         self.groups = find_home_groups(config)
-        self._has_news.set()
+        self._seen = None
         self._notify()
 
     async def load(self) -> None:
         """Reads the homes that an earlier run has saved."""
-        saved = await self._store.query(cursor_table.read, *_SAVED)
-        self._claims = {} if saved is None else msgspec.json.decode(saved, type=dict[str, Claim])
-        if self.groups:
-            self._own_stores |= await asyncio.to_thread(_read_store_ids, self._workers.folder)
+        self._claims, self._key_nodes = await self._store.query(read_claims), await self._store.query(read_key_nodes)
+        if self.groups or self._claims:
+            self._own_stores.update(await asyncio.to_thread(read_store_ids, self._workers.folder))
+        if self._workers.number == 1 and (risk := describe_missing_homes(self._running.config)):
+            log.warning("W318 %s; %s", risk, HOMES_HINT)  # `esb check` does not know a broker of `--broker`
 
     async def run(self) -> None:
         """Follows the locks, takes free homes and moves homes, until cancelled."""
         await self._membership.is_loaded.wait()
         while True:
-            await self.wait_until(lambda: bool(self.groups))
-            await self._broker.wait_until_ready()
+            try:
+                if self._broker.connected:
+                    await self.update()
+            except ConnectionError as error:
+                log.info("%s", error)
+            raise_if_cancelled()
+            self._report_health()
+            if self.groups or self._key_nodes:
+                await asyncio.sleep(CHECK_INTERVAL_S)
+            else:
+                await self.wait_until(lambda: bool(self.groups))
+
+    async def update(self) -> None:
+        """Compares the homes with the locks. A new connection awaits this first, so that a former home neither accepts
+        nor publishes anything. Raises ConnectionError."""
+        await self._membership.is_loaded.wait()
+        async with self._updating:
             try:
                 await self._update()
             except (*CONNECTION_ERRORS, TimeoutError, StoreError) as error:
-                self._connection_count = 0
-                log.info("the homes cannot be requested now: %s", describe(error))
-            raise_if_cancelled()
-            await wait_for_event(self._has_news, CHECK_INTERVAL_S)
+                self._seen = None
+                raise ConnectionError(f"the homes cannot be requested now: {describe(error)}") from error
+
+    async def hold_left_behind(self, rows: Sequence[StoredDelivery]) -> set[int]:
+        """Makes dead letters of those deliveries of one target that may overwrite a value of its new home, and returns
+        their rows. One that an operator has released since the move goes on. Raises ConnectionError, StoreError."""
+        if (resource := f"target {rows[0].target}") not in self._claims:
+            return set()
+        if self._broker.connected and self._may_be_outdated():
+            await self.update()
+        if (departure := self._claims[resource].departure) is None:
+            return set()
+        unasked = [row.row for row in rows if not _is_resent_since(row, departure.at)]
+        if left := set(await self._store.query(NewerValues(self._running.config).find_left_behind, unasked)):
+            await self._store.write(partial(_hold_back, rows=left))
+            log.warning("%s: %d deliveries are held as dead letters: %s", resource, len(left), HOME_MOVED)
+        return left
 
     async def _on_news(self, body: bytes) -> None:
-        self._has_news.set()
+        self._seen = None
 
     def _notify(self) -> None:
         self._changed.set()
@@ -138,16 +162,22 @@ class Homes:
         member, machine = self._members.members.get(node or ""), self._members.local.machine_id
         return node in self._own_stores or (member is not None and machine != "" and member.machine_id == machine)
 
+    def _may_be_outdated(self) -> bool:
+        return self._seen is None or asyncio.get_running_loop().time() > self._checked_at + FROZEN_AFTER_S
+
     async def _update(self) -> None:
-        count, now = self._broker.permanent_locks.connection_count, asyncio.get_running_loop().time()
-        must_read = self._has_news.is_set() or count != self._connection_count or now > self._read_at + READ_INTERVAL_S
-        self._has_news.clear()
+        loop, hashes = asyncio.get_running_loop(), {it.id: it.config_hash for it in self._members.members.values()}
+        seen = self.groups and (self._broker.permanent_locks.connection_count, self._membership.connected, hashes)
+        must_read = self._may_be_outdated() or seen != self._seen or loop.time() > self._read_at + READ_INTERVAL_S
+        if must_read:
+            self._seen, self._read_at, self._checked_at = seen, loop.time(), 0.0
         for group in dict.fromkeys(self.groups.values()):
             if must_read:
                 await self._save({resource: await self._read_claim(resource) for resource in group.resources})
             for resource in group.resources:
                 await self._settle(group, resource)
-        self._connection_count, self._read_at = count, now if must_read else self._read_at
+        await self._save({})
+        self._checked_at = loop.time()
         self._notify()
 
     async def _read_claim(self, resource: str) -> Claim:
@@ -167,18 +197,19 @@ class Homes:
             log.info("the home of %s is node %s", resource, self.name_of(holder))
             with suppress(Disconnected):
                 await self._membership.broadcast("homes", b"")
-        if claim.home is not None and group.node in (None, self.name_of(claim.home)):
-            claim = replace(claim, obeyed=group.node or "")
+        if claim.home is not None:
+            name = self.name_of(claim.home) if not self._members.is_forgotten(claim.home) else ""
+            claim = replace(claim, name=name, obeyed=group.node or "" if group.node in (None, name) else claim.obeyed)
         await self._save({resource: claim})
 
     def _choose(self, group: RouteGroup, claim: Claim) -> str | None:
         """The node that should be the home of a resource; None while this node cannot tell."""
-        first_worker = self._store.node if self._workers.number <= 1 else None
+        first_worker = self._store.node if self._workers.number == 1 else None
         homes, named = self.find_homes(group), self._find_node(group.node)
         if claim.home not in homes:
             return next(iter(homes), first_worker if group.node is None else named)
         # A new node may have old files, so it moves a home only to itself.
-        is_asked = claim.obeyed != group.node and (claim.obeyed is not None or self._is_own(named))
+        is_asked = claim.obeyed != group.node and (claim.obeyed is not None or named == first_worker)
         if named is not None and is_asked:
             return named
         return first_worker if self._is_own(claim.home) else claim.home
@@ -195,19 +226,50 @@ class Homes:
 
     async def _save(self, claims: dict[str, Claim]) -> None:
         """Commits changed claims, and then lets them take effect."""
-        if claims.items() <= self._claims.items():
+        key_nodes = sorted(self._members.members) if self.groups else []
+        if claims.items() <= self._claims.items() and key_nodes == self._key_nodes:
             return
-        encoded = msgspec.json.encode(self._claims | claims)
-        await self._store.write(lambda transaction: cursor_table.save(transaction.db, *_SAVED, encoded))
-        self._claims |= claims
+        left = [resource for resource, claim in claims.items() if self._has_left(resource, claim)]
+
+        def save(transaction: Transaction) -> dict[str, Claim]:
+            departure = Departure(transaction.now, last_message_row(transaction.db))
+            saved = self._claims | claims | {it: replace(claims[it], departure=departure) for it in left}
+            save_homes(transaction.db, saved, key_nodes)
+            return saved
+
+        self._claims, self._key_nodes = await self._store.write(save), key_nodes
         for home in {claim.home for claim in claims.values() if claim.home} - self._own_stores:
             self._members.add_missing(home)
 
+    def _has_left(self, resource: str, claim: Claim) -> bool:
+        """Whether another machine has been the home since this one, also if the home has come back."""
+        before = self._claims.get(resource, Claim())
+        return self._is_own(before.home) and not all(map(self._is_own, claim.holders[len(before.holders) - 1 :]))
 
-def _read_store_ids(data: Path) -> set[str]:
-    """The ids of the stores of this machine, which include those of a run with another number of workers."""
-    found = set()
-    for folder in find_stores(data).values():
-        with suppress(EsbError), open_reader(folder) as reader:  # another worker may be creating its store
-            found.add(reader.node())
-    return found
+    def _report_health(self) -> None:
+        reason = "; ".join(fault for group in dict.fromkeys(self.groups.values()) for fault in self._list_faults(group))
+        now, services = asyncio.get_running_loop().time(), self._running.services
+        self._faulty_since = (self._faulty_since or now) if reason else None
+        if self._faulty_since is not None and now - self._faulty_since >= REPORT_AFTER_S:
+            services.health("homes", "degraded", reason)
+        elif "homes" in services.healths:
+            services.health("homes", "up", "")
+
+    def _list_faults(self, group: RouteGroup) -> Iterator[str]:
+        names, routes = list(dict.fromkeys(map(self.name_of, self.find_homes(group)))), ", ".join(group.routes)
+        if group.node is not None and names != [group.node] and (names or self._broker.connected):
+            found = f"it is {' and '.join(names)}" if names else "that node is not in the group"
+            yield f'node = "{group.node}" names the home of {routes}, but {found}: start that node, or correct the file'
+        elif len(names) > 1:
+            yield f'the memory of {routes} is at {" and ".join(names)}: choose their home with node = "{names[0]}"'
+
+
+def _is_resent_since(row: StoredDelivery, at: float) -> bool:
+    """Whether an operator has released or replayed it. A delay sets `since` too, before the first attempt."""
+    return row.since > at and (row.is_released or row.attempts > 0 or row.round > 0)
+
+
+def _hold_back(transaction: Transaction, rows: set[int]) -> None:
+    for row in sorted(rows):
+        if select_value(transaction.db, "SELECT state FROM delivery WHERE id = ?", (row,)) == "due":
+            transitions.hold_back(transaction, row, f"outdated: it may overwrite a newer value: {HOME_MOVED}")

@@ -63,6 +63,7 @@ class KeyPartitions:
         self.needed = asyncio.Event()
         """Set when a route keeps state."""
         self.consumers: WeakSet[PartitionConsumer] = WeakSet()
+        self._has_homes = False
         self._releasing: int | None = None
         self._released: set[tuple[int, str]] = set()
         self._rebalanced_at = 0.0
@@ -78,6 +79,11 @@ class KeyPartitions:
         self._groups: Mapping[int, Sequence[GroupKey]] = {}
         self._unowned_since: dict[int, float] = {}
 
+    def apply_homes(self, has_homes: bool) -> None:
+        """With homes the partitions only carry messages from the time before, and own no aggregation group."""
+        if has_homes != self._has_homes:
+            self._has_homes, self._connection_count = has_homes, 0
+
     def owns(self, queue: str) -> bool:
         """Whether this node owns the partition of a queue."""
         return self.owners.get(int(queue.rpartition(".")[2])) == self._membership.member_list.local.id
@@ -92,7 +98,7 @@ class KeyPartitions:
 
     def may_own(self, name: GroupKey) -> bool:
         """Whether this node may continue an aggregation group: no other node is known to own its key."""
-        return self.owners.get(partition_of(order_key(name), PARTITION_COUNT)) in (
+        return self._has_homes or self.owners.get(partition_of(order_key(name), PARTITION_COUNT)) in (
             None,
             self._membership.member_list.local.id,
         )
@@ -149,7 +155,7 @@ class KeyPartitions:
         own_id = self._membership.member_list.local.id
         lost = {number for number in self._groups if self.owners.get(number, own_id) != own_id}
         ended = [name for number in lost for name in self._groups[number]]
-        if ended:
+        if ended and not self._has_homes:
             log.error(
                 "%d groups are finished incomplete: another node has their keys, because this node was removed"
                 " from the group or started without a broker",
@@ -253,7 +259,7 @@ class KeyPartitions:
             for item in self._membership.member_list.members.values()
             if self._membership.state_of(item) in ("silent", "stopped")
         ]
-        waiting = {item.id: item for item in absent if item.id in self.owners.values()}
+        waiting = {item.id: item for item in absent if item.id in self.owners.values() and not self._has_homes}
         reason = "; ".join(self._describe_absent(item) for item in waiting.values())
         self._health("keys", "degraded" if reason else "up", reason)
 

@@ -26,6 +26,7 @@ from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import StoredDelivery
 from esb.engine.store.store import Store
 from esb.errors import StoreError, describe
+from esb.features.cluster.nodes.homes import Homes
 from esb.features.cluster.nodes.local_deliveries import LocalDeliveries, take_local
 from esb.features.cluster.nodes.sent_deliveries import SentDeliveries
 from esb.features.cluster.nodes.write_retry import write_until_done
@@ -102,6 +103,7 @@ class Publisher:
         sent_deliveries: SentDeliveries,
         store: Store,
         broker: Broker,
+        homes: Homes,
         flow_control: FlowControl,
         deliver_locally: Callable[[StoredDelivery], None],
         collector: BatchCollector | None,
@@ -120,6 +122,7 @@ class Publisher:
         self._sent_deliveries = sent_deliveries
         self._store = store
         self._broker = broker
+        self._homes = homes
         self._queues = queues
         self._flow_control = flow_control
         self._deliver_locally = deliver_locally
@@ -230,6 +233,7 @@ class Publisher:
         remaining: list[StoredDelivery] = []
         uncertain: list[StoredDelivery] = []
         is_single = self._collector is None and self._needs_begin_record(rows[0])
+        rows = await self._without_left_behind(rows)
         followers = {} if is_single else await self._read_followers(rows)
         for row in rows:
             if not self._window.contains(row):
@@ -256,6 +260,21 @@ class Publisher:
         self._requeue(remaining)
         await asyncio.gather(*map(self._park, uncertain))
         return [load for load in frames.values() if load.rows]
+
+    async def _without_left_behind(self, rows: Sequence[StoredDelivery]) -> Sequence[StoredDelivery]:
+        """The rows that cannot overwrite a value of their route's new home."""
+        try:
+            held = await self._homes.hold_left_behind(rows)
+        except (ConnectionError, StoreError) as error:
+            log.warning("target %s waits: %s", self._target, describe(error))
+            self._requeue(rows)
+            await asyncio.sleep(RETRY_DELAY_S)
+            return ()
+        if not held:
+            return rows
+        self._window.release_all([row for row in rows if row.row in held])
+        self._window.refresh()
+        return [row for row in rows if row.row not in held]
 
     def _parks_unsure(self, row: StoredDelivery) -> bool:
         return self._needs_begin_record(row) and not self._sent_deliveries.asks_first(row.target)

@@ -1,0 +1,59 @@
+"""Says which memory stays behind when a change of the configuration moves a home."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from esb.config.model import Config
+from esb.config.route_groups import RouteGroup, find_remembering
+from esb.engine.store.outbox.home_records import Claim, read_claims
+from esb.engine.store.reader import open_reader
+from esb.engine.store.sqlite.locations import find_stores
+from esb.errors import ConfigError, Problem
+
+_MEMORY = {
+    "route": "the once keys, order, open groups and known files",
+    "target": "the order and the newest values",
+    "topic": "the order",
+    "line": "the order",
+}
+
+
+def describe_home_moves(before: Config, after: Config) -> list[str]:
+    """One line for each home that is left. Raises ConfigError if the change joins routes with different homes, and no
+    `node` chooses."""
+    groups = find_remembering(after) if after.bus.homes else {}
+    claims, lines = _read_saved_claims(after) if groups else {}, []
+    if groups and after.bus.has_homes and not before.bus.homes:
+        lines.append(
+            f"the routes {', '.join(sorted(groups))} get a home. The memory of the other nodes stays behind: they still"
+            " deliver what waits there, their open aggregation groups end incomplete, and the home lacks the once keys"
+            " that they did not share"
+        )
+    for group in sorted(set(groups.values()), key=lambda group: group.routes):
+        lines += _describe_group(after, group, {it: claims[it] for it in group.resources if it in claims})
+    return lines
+
+
+def _describe_group(config: Config, group: RouteGroup, claims: dict[str, Claim]) -> Iterator[str]:
+    homes, routes = sorted({claim.name for claim in claims.values() if claim.name}), ", ".join(group.routes)
+    if group.node is None and len(homes) > 1:
+        message = f"the routes {routes} belong together, but their homes are {' and '.join(homes)}"
+        problem = Problem("E265", message, f'choose one, with node = "{homes[0]}" in one of their sources')
+        raise ConfigError([config.locate(("route", group.routes[0]), problem)])
+    for home in (home for home in homes if group.node not in (None, home)):
+        left = [resource for resource, claim in claims.items() if claim.name == home and claim.obeyed != group.node]
+        if memory := "; ".join(f"{_MEMORY[resource.split()[0]]} of {resource}" for resource in left):
+            yield (
+                f"the home of {routes} moves from node {home} to {group.node}. This memory stays behind: {memory}."
+                f" Deliveries that wait at {home} become dead letters if their target overwrites"
+            )
+
+
+def _read_saved_claims(config: Config) -> dict[str, Claim]:
+    """The newest claims among the stores of this machine."""
+    found: list[tuple[str, Claim]] = []
+    for folder in find_stores(config.data_folder).values():
+        with open_reader(folder) as reader:
+            found += reader.query(read_claims).items()
+    return dict(sorted(found, key=lambda item: len(item[1].holders)))
