@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from esb.config.model import Config, RouteSpec, SourceSpec
+from esb.config.model import Config, RouteSpec, SourceSpec, TopicSpec
 from esb.config.route_graph import ALL_EDGES, RouteGraph
 from esb.config.sections.part_keys import has_order
 from esb.config.sections.unavailable import steps_before_delivery
@@ -32,5 +32,5 @@ def _keeps_order(config: Config, route: RouteSpec) -> bool:
     return (
         has_order(route)
         or any(config.targets[name].keeps_order for name in names if name in config.targets)
-        or any(config.topics[to.topic].partition_by for to in route.recipients if to.topic in config.topics)
+        or any(config.topics.get(to.topic or "", TopicSpec()).partition_by for to in route.recipients)
     )
