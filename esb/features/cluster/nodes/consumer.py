@@ -326,7 +326,7 @@ class DeliveryConsumer:
         origin node."""
         row = item.delivery
         if row.row > 0:
-            return self._store.settle(item)
+            return self._sent_deliveries.settle_local(item)
         entry = self._frames.get(row.row)
         if entry is None:
             return settled_future("open")  # the frame was dropped: the broker sends it again

@@ -188,9 +188,21 @@ class SentDeliveries:
                 window.reschedule()
         if settled.promoted:
             self._enqueue(settled.promoted)
-        if self._replies:
-            reply = None if receipt.reply is None else decode_reply(receipt.reply)
-            self._pending_replies.on_outcome(self._replies, row, reply, settled.state)
+        self._answer_sender(row, receipt.reply, done)
+
+    def settle_local(self, item: Settlement) -> asyncio.Future[SettlementResult]:
+        """Commits the outcome of a delivery that has not left this node, and answers a sender that waits for it."""
+        future = self._store.settle(item)
+        if not item.delivery.is_request:
+            future.add_done_callback(lambda done: self._answer_sender(item.delivery, item.reply, done))
+        return future
+
+    def _answer_sender(
+        self, row: StoredDelivery, encoded: bytes | None, done: asyncio.Future[SettlementResult]
+    ) -> None:
+        if self._replies and not done.cancelled() and done.exception() is None:
+            reply = None if encoded is None else decode_reply(encoded)
+            self._pending_replies.on_outcome(self._replies, row, reply, done.result().state)
 
     async def reclaim(self, targets: Collection[str] | None = None, *, confirmed: bool = False) -> int:
         """Makes the deliveries of these targets (None: of all) due again, and returns how many there were. `confirmed`:

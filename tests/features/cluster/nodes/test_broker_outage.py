@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -16,6 +17,7 @@ from support.nodes import BEGIN, PLAIN, Node, controlled, node
 from support.servers.rabbit import Rabbit
 from support.waiting import until
 
+from esb import Reply
 from esb.engine.ingress import source_runner
 from esb.features.cluster.nodes import leases, publisher
 from esb.features.cluster.rabbitmq import broker as broker_module
@@ -91,6 +93,16 @@ async def test_a_node_that_starts_without_the_broker_repeats_a_whole_batch(
         await until(lambda: erp.taken)
         first, second = erp.received
         assert (first.id, first.body) == (second.id, second.body)
+
+
+@pytest.mark.parametrize("reply", ["from:erp", "200 after delivered"])
+async def test_a_sender_that_waits_gets_its_reply(reply: str, proxy: Proxy, name: str, tmp_path: Path) -> None:
+    proxy.refuse(True)
+    text = BEGIN + route_to("erp", source=f'memory = "erp", reply = "{reply}"')
+    async with node(tmp_path, proxy.url, text, name) as one:
+        one.targets["erp"].answer(Reply(status=200, body=b"{}"))
+        accepted = await asyncio.wait_for(one.send("{}", "erp"), 25)
+        assert accepted.reply is not None and accepted.reply.status == 200
 
 
 async def test_a_delivery_that_the_broker_may_have_waits_for_it(proxy: Proxy, name: str, tmp_path: Path) -> None:
