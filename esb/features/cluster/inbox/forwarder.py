@@ -35,7 +35,7 @@ Results = Sequence[Accepted | Exception]
 
 
 class HomeForwarder:
-    """Stands in front of `local`, the way into this node's store, and has its methods."""
+    """Wraps `local`, the way into this node's store, and has its methods."""
 
     def __init__(
         self, acceptor: Acceptor, local: ClosableAccept, channel: InboxChannel, inboxes: Mapping[str, Inbox]

@@ -58,7 +58,7 @@ class Overtaking:
         return replace(message, problem=Problem(MessageError.code, reason), can_reject=False)
 
     def _rivals(self, planned: NewMessage) -> Iterator[tuple[str, str | None]]:
-        """The keys that a message may write. Those of a message with further steps are not known."""
+        """The keys that a message may write. With further steps it may write any key."""
         if planned.stage and (planner := self._bus.planners.current(planned.route)):
             yield from ((target, _EVERY_KEY) for target in planner.route.targets)
         if planned.turn is not None:

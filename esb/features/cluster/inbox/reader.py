@@ -68,7 +68,7 @@ class Inbox:
         self._fence, self._fence_due = "", 0.0
         self._emptied_on: int | None = None
         """The number of the connection on which the last fence came back."""
-        self._counting = asyncio.Lock()
+        self._counting: asyncio.Task[None] | None = None
         self._counted_at = 0.0
         self._consumers: int | None = None
         self._unread_since: float | None = None
@@ -100,16 +100,20 @@ class Inbox:
 
     async def has_reader(self) -> bool | None:
         """Whether a home reads the inbox; None while that is uncertain."""
-        async with self._counting:
-            if monotonic() - self._counted_at > COUNT_LIFETIME_S:
-                self._consumers = None
-                with suppress(Disconnected):
-                    _, self._consumers = await self._broker.count(self.queue)
-                self._counted_at = monotonic()
-                self._unread_since = self._unread_since or self._counted_at if self._consumers == 0 else None
+        if monotonic() - self._counted_at > COUNT_LIFETIME_S:
+            self._counting = self._counting or self._bus.tasks.start(self._count_consumers(), "count of an inbox")
+            await asyncio.wait([self._counting])
         if self._unread_since is None:
             return True if self._consumers and self._channel.node.control_channel.connected else None
         return False if monotonic() - self._unread_since > READER_GRACE_S else None
+
+    async def _count_consumers(self) -> None:
+        try:
+            _, self._consumers = await self._broker.count(self.queue)
+        except Disconnected:
+            self._consumers = None
+        self._counting, self._counted_at = None, monotonic()
+        self._unread_since = (self._unread_since or self._counted_at) if self._consumers == 0 else None
 
     @property
     def _connection(self) -> int:
@@ -177,8 +181,7 @@ class Inbox:
             pairs = list(group)
             await self._handle([frame for _, frame in pairs if frame is not None])
             del self._received[: len(pairs)]
-            for received, _ in pairs:
-                await self._broker.acknowledge(received)
+            await asyncio.gather(*(self._broker.acknowledge(received) for received, _ in pairs))
         self.problem = ""
 
     async def _handle(self, frames: Sequence[InboxFrame]) -> None:
@@ -201,10 +204,8 @@ class Inbox:
         else:
             messages = [to_incoming(item) for frame in frames for item in frame.messages]
             results = iter(await self._accept(frames[0], messages))
-            for frame in frames:
-                await self._channel.answer(
-                    frame.reply_to, InboxAnswer(results=list(islice(results, len(frame.messages))))
-                )
+            answers = [InboxAnswer(results=list(islice(results, len(frame.messages)))) for frame in frames]
+            await asyncio.gather(*map(self._channel.answer, [frame.reply_to for frame in frames], answers))
 
     async def _carry_out(self, frame: InboxFrame) -> None:
         """Accepts a request, or an offer that may be old, if its caller still waits."""

@@ -328,6 +328,17 @@ async def test_no_change_strands_the_messages_of_an_inbox(group: Group, change: 
     assert await other.balanced()
 
 
+async def test_messages_follow_a_route_that_leaves_its_group_for_another_home(group: Group) -> None:
+    _, other = await group.start_both()
+    await group.stop("a")
+    await other.send('{"id": 1, "n": 1}', "prices")
+    apart = MOVED.replace('order_by = "{body.id}"\npartitions = 1\n', "").replace('"b" }', '"b" }\nonce = "{body.id}"')
+    await other.take(group.fill("b", apart))
+    await until(lambda: other.bus.cluster.node.homes.is_here("prices"))
+    home = await group.start("a", apart)
+    assert (await group.delivered(1), await home.accepted(), await other.accepted()) == ([1], 0, 1)
+
+
 async def test_frames_are_sealed_and_wait_for_a_home_that_lacks_their_key(group: Group) -> None:
     await group.start("a", encrypting(CONFIG, group.folder / "a", OLD_KEY))
     other = await group.start("b", encrypting(CONFIG, group.folder / "b", NEW_KEY, OLD_KEY))
