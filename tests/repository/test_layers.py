@@ -53,6 +53,7 @@ IMPORTED_LATE = (
     "esb.features.workers.workers_api",
     "esb.admin.messages.live_tests",
     "esb.features.counters.node_owner",
+    "esb.features.cluster.inbox.inboxes",
     "esb.features.cluster.losses",
     "esb.features.cluster.rabbitmq.encrypted_frames",
     "esb.features.cluster.rabbitmq.interfaces",

@@ -30,6 +30,7 @@ from esb.features.cluster.inbox.frames import (
     next_answer,
 )
 from esb.features.cluster.inbox.overtaking import Overtaking
+from esb.features.cluster.rabbitmq.connect import raise_if_cancelled
 from esb.features.cluster.rabbitmq.interfaces import ReceivedFrame
 from esb.features.cluster.rabbitmq.wire_format import MAX_ANSWER_BYTES
 from esb.plugin.sources import Accepted, Incoming
@@ -136,10 +137,12 @@ class Inbox:
             try:
                 while self._is_read_here():
                     await self._read_next()
+                    raise_if_cancelled()
             except (EsbError, *PUBLISH_ERRORS) as error:
                 self.problem = describe(error)
             self._fence, self._emptied_on = "", None
             await self._broker.cancel(self.queue)
+            raise_if_cancelled()
             self._received.clear()
             self._overtaking.clear()
             await asyncio.sleep(RETRY_DELAY_S if self.problem else 0.0)

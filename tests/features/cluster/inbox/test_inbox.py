@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 from collections.abc import AsyncIterator
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, suppress
 from pathlib import Path
 from typing import Any
 from unittest.mock import AsyncMock
@@ -19,7 +19,7 @@ from support.fault_proxy import Proxy
 from support.nodes import Node, controlled
 from support.ports import free_port
 from support.servers.rabbit import Rabbit
-from support.waiting import connect_when_open, record_calls, until
+from support.waiting import connect_when_open, hang, record_calls, until
 
 from esb import Busy, Incoming, Reply
 from esb.admin.api.http_api import AdminApi
@@ -286,6 +286,27 @@ async def test_a_stored_request_gets_202_when_its_home_falls_silent(
     monkeypatch.setattr("esb.features.cluster.inbox.forwarder.next_answer", lose_results)
     status, answer = await group.call("b", "questions", {"id": 1})
     assert (status, await home.state(answer["id"])) == (202, "done")
+
+
+async def test_a_home_stops_although_the_client_swallows_a_cancellation(
+    group: Group, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    home = await group.start("a")
+    await home.send('{"id": 1}')
+    broker, is_closing = home.bus.cluster.node.broker, asyncio.Event()
+    cancel = broker.cancel
+
+    async def swallow(queue: str) -> None:
+        await cancel(queue)
+        if ".inbox." in queue:
+            is_closing.set()
+            with suppress(asyncio.CancelledError):
+                await hang()
+
+    monkeypatch.setattr(broker, "cancel", swallow)
+    await home.bus.drain()
+    await is_closing.wait()
+    await until(asyncio.create_task(group.stop("a")).done)
 
 
 async def test_another_node_refuses_without_the_broker(group: Group, broker: Rabbit) -> None:
