@@ -26,7 +26,7 @@ OLD_MAIN = "import os, esb.cli; assert esb.cli.__file__.startswith(os.environ['P
 CONFIG = """esb = 1
 [bus]
 name = "{group}"
-broker = "{broker}"
+broker = "amqp://127.0.0.1:{broker}"
 http = "127.0.0.1:{port}"
 drain = "5s"
 [defaults]
@@ -46,6 +46,11 @@ from = {{ http = "POST /prices" }}
 do = [{{ read = "json" }}]
 to = ["shop"]
 """
+
+
+@pytest.fixture(scope="module")
+def old_source(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    return unpack_source(OLD_COMMIT, tmp_path_factory.mktemp("source"))
 
 
 class Sender:
@@ -90,9 +95,10 @@ async def turn_homes_on(node: BusProcess) -> None:
 @pytest.mark.soak
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("workers", [[], ["--workers", "2"]], ids=["one process", "workers"])
-async def test_nothing_is_lost_and_earlier_keys_stay_known(broker: Rabbit, tmp_path: Path, workers: list[str]) -> None:
-    (tmp_path / "source").mkdir()
-    old_env = {"PYTHONPATH": str(unpack_source(OLD_COMMIT, tmp_path / "source")), "PYTHONDONTWRITEBYTECODE": ""}
+async def test_nothing_is_lost_and_earlier_keys_stay_known(
+    broker: Rabbit, old_source: Path, tmp_path: Path, workers: list[str]
+) -> None:
+    old_env = {"PYTHONPATH": str(old_source), "PYTHONDONTWRITEBYTECODE": ""}
     ports, group, nodes = {"one": free_port(), "two": free_port()}, f"g{uuid4().hex[:8]}", dict[str, BusProcess]()
     async with peer(*[answer()] * 100_000) as target, aiohttp.ClientSession() as session, AsyncExitStack() as stack:
 
@@ -109,7 +115,7 @@ async def test_nothing_is_lost_and_earlier_keys_stay_known(broker: Rabbit, tmp_p
 
         for name, port in ports.items():
             (tmp_path / name).mkdir()
-            config = CONFIG.format(group=group, broker=broker.url, port=port, url=target.url("/"))
+            config = CONFIG.format(group=group, broker=broker.port, port=port, url=target.url("/"))
             (tmp_path / name / "routes.toml").write_text(config)
             await start(name, [sys.executable, "-c", OLD_MAIN], old_env)
         await until(have_met, pause=0.1)
