@@ -81,7 +81,7 @@ def _remembered_resources(config: Config, route: RouteSpec) -> Iterator[str]:
         yield from _shared_resources(config, here, by_overwrites=True, with_state=True)
         if here.once is not None or any(source.once is not None for source in here.sources):
             yield f"route {here.name}"
-        targets = (config.targets[to.target] for to in here.recipients if to.target in config.targets)
+        targets = (config.targets[to.target or ""] for to in here.recipients if to.target in config.targets)
         yield from (f"target {it.name}" for it in targets if not it.is_unordered and find_overwritten(config, it))
 
 
