@@ -439,7 +439,7 @@ def exported() -> dict[str, set[str]]:
     problem = {"component": "store", "state": "down", "reason": "full"}
     status = {
         **WELL,
-        "routes": [{"name": "r", "open": 0, "last": "2020-01-01T00:00:00+00:00"}],
+        "routes": [{"name": "r", "to": ["t"], "open": 0, "last": "2020-01-01T00:00:00+00:00"}],
         "targets": [target],
         "problems": [problem],
         "nodes": [{"name": "b", "silent": True}],
