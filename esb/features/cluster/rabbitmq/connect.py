@@ -125,19 +125,22 @@ async def open_connection(server: Server, number: int, name: str) -> AbstractCon
         check_egress(host, port)
     except Unavailable as error:
         raise ConnectionError(f"{error.code} {error}") from None
-    return await aio_pika.connect(
-        host=host,
-        port=port,
-        login=server.user,
-        password=server.password,
-        virtualhost=server.vhost,
-        ssl=server.tls is not None,
-        ssl_context=server.tls,
-        timeout=CONNECT_TIMEOUT_S,
-        heartbeat=server.heartbeat,
-        client_properties={"connection_name": name},
-        connection_class=BrokerConnection,
-    )
+    try:
+        return await aio_pika.connect(
+            host=host,
+            port=port,
+            login=server.user,
+            password=server.password,
+            virtualhost=server.vhost,
+            ssl=server.tls is not None,
+            ssl_context=server.tls,
+            timeout=CONNECT_TIMEOUT_S,
+            heartbeat=server.heartbeat,
+            client_properties={"connection_name": name},
+            connection_class=BrokerConnection,
+        )
+    except StopAsyncIteration:  # aiormq raises it when the stream has ended before its next read
+        raise ConnectionError("the server closed the connection before the login") from None
 
 
 async def is_blocked(connection: AbstractConnection) -> bool:

@@ -15,7 +15,7 @@ from esb.engine.peers import Disconnected
 from esb.features.cluster.nodes.topic_bridge import TopicBridge
 from esb.features.cluster.rabbitmq import topic_exchange
 from esb.features.cluster.rabbitmq.broker import ExclusiveLocks, PermanentLocks, RabbitMQBroker
-from esb.features.cluster.rabbitmq.connect import Server
+from esb.features.cluster.rabbitmq.connect import Server, open_connection
 from esb.features.cluster.rabbitmq.consumers import Consumers
 from esb.features.cluster.rabbitmq.control_channel import RabbitMQControlChannel
 from esb.features.cluster.rabbitmq.interfaces import Unconfirmed
@@ -182,3 +182,20 @@ async def test_a_connection_that_closes_during_a_request_is_a_lost_connection(mo
     broker._up.set()
     with pytest.raises(Unconfirmed):
         await broker.publish("q", b"", "")
+
+
+async def test_a_connection_that_is_closed_before_the_greeting_is_a_connection_error(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """A load balancer without a broker behind it does that."""
+    open_stream = asyncio.open_connection
+
+    async def open_late(*arguments: Any, **options: Any) -> Any:
+        reader, writer = await open_stream(*arguments, **options)
+        await reader.read()
+        return reader, writer
+
+    monkeypatch.setattr(asyncio, "open_connection", open_late)
+    async with await asyncio.start_server(lambda _, writer: writer.close(), "127.0.0.1", 0) as balancer:
+        with pytest.raises(ConnectionError, match="closed the connection"):
+            await open_connection(Server(hosts=[balancer.sockets[0].getsockname()], heartbeat=10), 0, "test")
