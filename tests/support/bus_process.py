@@ -51,6 +51,8 @@ class Peer:
         self.unanswered = 0
         self.bodies: dict[str, list[bytes]] = {}
         self.taken: Counter[str] = Counter()
+        self.arrivals: list[bytes] = []
+        """All bodies in their order, with repeats."""
         self.port = free_port()
         self._random = random.Random(seed)
 
@@ -77,6 +79,7 @@ class Peer:
     def _note(self, request: web.BaseRequest, body: bytes) -> None:
         name = request.headers.get("Idempotency-Key", "none")
         self.taken[name] += 1
+        self.arrivals.append(body)
         self.bodies.setdefault(name, []).append(body)
 
     @asynccontextmanager

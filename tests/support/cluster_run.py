@@ -7,7 +7,7 @@ import json
 import random
 import sqlite3
 import time
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import closing
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -15,6 +15,7 @@ from pathlib import Path
 import aiohttp
 from support.bus_process import ESB, BusProcess, Peer, typed
 from support.encryption import encrypting
+from support.fault_proxy import Proxy
 from support.ports import free_port
 from support.servers.rabbit import Rabbit
 from support.waiting import delay_fault, pace, prolong_fault, until
@@ -25,6 +26,7 @@ esb = 1
 name = "{group}"
 http = "127.0.0.1:{http}"
 drain = "2s"
+{homes}
 [defaults]
 owner = "tests@example.org"
 [retry.patient]
@@ -50,13 +52,17 @@ to = ["one", "two"]
 PAUSE = 0.02
 """Seconds between two messages of a sender: what a broker that is away leaves waiting must drain in time."""
 
+VALUES_PER_KEY = 4
+HEARTBEAT_S = 2
+"""Behind a proxy, so that a node and the broker soon notice a cut."""
+
 Event = Callable[["ClusterRun"], Awaitable[None]]
 
 
 @dataclass
 class ClusterRun:
     """One run in one folder: `names` are its nodes. After `enough` acknowledged messages the senders slow down, so that
-    a slow machine does not get more to drain."""
+    a slow machine does not get more to drain. A node in `proxies` reaches the broker through that proxy."""
 
     folder: Path
     url: str
@@ -66,6 +72,8 @@ class ClusterRun:
     enough: int = 10_000
     program: Sequence[str] = (*ESB, "run")
     is_encrypted: bool = False
+    has_homes: bool = False
+    proxies: Mapping[str, Proxy] = field(default_factory=dict)
     acknowledged: dict[str, float] = field(default_factory=dict)
     unbalanced: list[str] = field(default_factory=list)
     events: int = 0
@@ -77,15 +85,19 @@ class ClusterRun:
         self.ports = {name: free_port() for name in self.names}
         self.buses: dict[str, BusProcess] = {}
         self.down: set[str] = set()
+        self.overtaken: list[bytes] = []
+        """The messages that a home has quarantined, because it accepted a newer value while it was cut off."""
         self._stop = False
         group = f"crash{self.random.randrange(1 << 30)}"
         for name in self.names:
             place = self.folder / name
             place.mkdir(parents=True)
             one, two = (self.peers[peer].address for peer in ("one", "two"))
-            text = CONFIG.format(group=group, http=self.ports[name], one=one, two=two)
+            homes = "homes = true" if self.has_homes else ""
+            text = CONFIG.format(group=group, homes=homes, http=self.ports[name], one=one, two=two)
             (place / "routes.toml").write_text(encrypting(text, place) if self.is_encrypted else text)
-            command = [*self.program, "-f", str(place / "routes.toml"), "--broker", self.url]
+            url = f"{self.proxies[name].url}?heartbeat={HEARTBEAT_S}" if name in self.proxies else self.url
+            command = [*self.program, "-f", str(place / "routes.toml"), "--broker", url]
             self.buses[name] = BusProcess(place, command)
 
     async def run(self, events: Sequence[Event], patience: float = 300) -> None:
@@ -132,6 +144,19 @@ class ClusterRun:
                 self.unbalanced.append(name)
         self.down -= set(names)
 
+    async def lacks_broker(self, name: str) -> bool:
+        _, listed = await self.buses[name].ask("/nodes")
+        return any(node["state"] == "unknown" for node in listed["nodes"])
+
+    async def wait_for_broker(self) -> None:
+        """Returns when all nodes are connected, and messages flow again."""
+
+        async def are_connected() -> bool:
+            return not any([await self.lacks_broker(name) for name in self.names])
+
+        await until(are_connected, pause=0.2)
+        await self.acknowledging(len(self.acknowledged) + 40)
+
     async def acknowledging(self, count: int) -> None:
         """Returns when so many messages are acknowledged."""
         await until(lambda: len(self.acknowledged) >= count, seconds=600)
@@ -143,13 +168,20 @@ class ClusterRun:
             while not self._stop:
                 count += 1
                 name = f"s{sender}-{count}"
-                place = self.names[sender % len(self.names)]
-                body = json.dumps({"id": name, "key": f"s{sender}.{count % 13}", "n": count, "pad": "x" * 100}).encode()
+                place, key = self._choose_node_and_key(sender, count)
+                body = json.dumps({"id": name, "key": key, "n": count, "pad": "x" * 100}).encode()
                 if await self._post(session, place, body):
                     self.acknowledged[name] = time.monotonic()
                     await pace(self.pause * (1 if len(self.acknowledged) < self.enough else 15))
                 else:
                     await pace(0.1)
+
+    def _choose_node_and_key(self, sender: int, count: int) -> tuple[str, str]:
+        """With homes, the values of a key go to the nodes in turn. Each key gets only a few, so that no later value hides
+        a wrong one. Without homes, the order holds only for the messages of one node."""
+        if self.has_homes:
+            return self.names[(sender + count) % len(self.names)], f"s{sender}.{count // VALUES_PER_KEY}"
+        return self.names[sender % len(self.names)], f"s{sender}.{count % 13}"
 
     async def _post(self, session: aiohttp.ClientSession, place: str, body: bytes) -> bool:
         try:
@@ -172,6 +204,7 @@ class ClusterRun:
             elif time.monotonic() > deadline:
                 break
             await self._let_go_on()
+            await self._discard_overtaken()
             await asyncio.sleep(0.5)
         for name, running_bus in self.buses.items():
             print(
@@ -191,6 +224,18 @@ class ClusterRun:
                 self.set_aside += parked
                 await typed(running_bus.folder, "parked", "release", "--all")
 
+    async def _discard_overtaken(self) -> None:
+        """Keeps their bodies for `outdated`, which fails if one of them was the newest value."""
+        bus, folder = self.buses[self.names[0]], self.folder / "overtaken"
+        if not self.has_homes or not (held := (await bus.ask("/held/quarantine?limit=1000"))[1]["messages"]):
+            return
+        assert all(item["reason"].startswith("outdated") for item in held), held
+        folder.mkdir(exist_ok=True)
+        for words in (("export", "-o", str(folder)), ("discard", "--reason", "outdated")):
+            code, output = await typed(bus.folder, "held", *words, *(item["id"] for item in held))
+            assert code == 0, output
+        self.overtaken = [path.read_bytes() for path in folder.iterdir()]
+
     async def _left(self) -> int:
         left = 0
         for running_bus in self.buses.values():
@@ -199,10 +244,11 @@ class ClusterRun:
         return left
 
     def lost(self) -> set[str]:
-        """Acknowledged, and not at both targets."""
+        """Acknowledged, and neither at both targets nor overtaken."""
         found = [{json.loads(body)["id"] for bodies in peer.bodies.values() for body in bodies} for peer in
                  self.peers.values()]  # fmt: skip
-        return {name for name in self.acknowledged if not all(name in arrived for arrived in found)}
+        expected = self.acknowledged.keys() - {json.loads(body)["id"] for body in self.overtaken}
+        return {name for name in expected if not all(name in arrived for arrived in found)}
 
     def disorder(self) -> dict[str, list[int]]:
         """Keys whose messages first arrived at the ordered target in another order than they were acknowledged, with that
@@ -214,10 +260,21 @@ class ClusterRun:
                 first.setdefault(body["key"], {}).setdefault(body["n"])
         return {key: list(numbers) for key, numbers in first.items() if list(numbers) != sorted(numbers)}
 
+    def outdated(self) -> dict[str, list[int]]:
+        """Keys that end with an older value than an acknowledged one, with all their arrivals at the ordered target."""
+        arrivals: dict[str, list[int]] = {}
+        newest: dict[str, int] = {}
+        for body in map(json.loads, self.peers["two"].arrivals):
+            arrivals.setdefault(body["key"], []).append(body["n"])
+        for body in map(json.loads, [*self.peers["two"].arrivals, *self.overtaken]):
+            if body["id"] in self.acknowledged:
+                newest[body["key"]] = max(body["n"], newest.get(body["key"], 0))
+        return {key: arrivals.get(key, []) for key, number in newest.items() if arrivals.get(key, [0])[-1] < number}
+
     def judge(self, least: int) -> None:
         """Nothing is lost, nothing out of order, the accounting balances."""
         assert self.lost() == set(), f"{len(self.lost())} of {len(self.acknowledged)} acknowledged are lost"
-        assert self.disorder() == {}
+        assert self.disorder() == {}, self.disorder()
         assert self.set_aside <= 2 * self.events, "a death sets aside one delivery a target at most"
         assert self.unbalanced == []
         assert len(self.acknowledged) >= least, len(self.acknowledged)
@@ -234,6 +291,25 @@ def _waiting(folder: Path) -> list[tuple]:
 def killing(*names: str) -> Event:
     async def event(run: ClusterRun) -> None:
         await run.kill(*names)
+
+    return event
+
+
+def cutting_off(name: str, seconds: float) -> Event:
+    """The network between a node and the broker drops everything. Senders and targets still reach the node. The
+    seconds begin when the node has noticed it."""
+
+    async def event(run: ClusterRun) -> None:
+        proxy = run.proxies[name]
+        await run.wait_for_broker()
+        proxy.black_hole = True
+        proxy.refuse(True)
+        await until(lambda: run.lacks_broker(name), pause=0.2)
+        await prolong_fault(seconds)
+        proxy.cut()
+        proxy.black_hole = False
+        proxy.refuse(False)
+        await run.wait_for_broker()
 
     return event
 

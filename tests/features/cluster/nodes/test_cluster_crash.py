@@ -8,7 +8,8 @@ import sys
 from pathlib import Path
 
 import pytest
-from support.cluster_run import ClusterRun, broker_dies, killing
+from support.cluster_run import ClusterRun, broker_dies, cutting_off, killing
+from support.fault_proxy import Proxy
 from support.servers.rabbit import Rabbit, rabbit
 from support.waiting import until
 
@@ -62,6 +63,31 @@ async def test_kills_of_nodes_and_crashes_of_the_broker_lose_nothing_and_keep_th
         print(f"acknowledged {len(run.acknowledged)}, events {run.events}")
         run.judge(count)
         assert len({json.loads(bodies[0])["key"] for bodies in run.peers["two"].bodies.values()}) >= 100
+
+
+@pytest.mark.parametrize(
+    ("rounds", "count"),
+    [
+        pytest.param([("kill", 8)], 400, id="short", marks=pytest.mark.timeout(1500)),
+        pytest.param([("kill", 0), ("stop", 8), ("kill", 30)] * 2, 10_000, id="long", marks=pytest.mark.soak),
+    ],
+)
+async def test_with_homes_nothing_is_lost_and_no_key_ends_with_an_older_value_r25(
+    broker: Rabbit, tmp_path: Path, rounds: list[tuple[str, int]], count: int
+) -> None:
+    """Each fault hits both nodes, so once the home and once the other. A round names the broker's end, and the seconds
+    for which a node is cut off."""
+    async with Proxy(broker.port).serving() as first, Proxy(broker.port).serving() as second:
+        proxies = {"a": first, "b": second}
+        run = ClusterRun(tmp_path, broker.url, enough=count, is_encrypted=True, has_homes=True, proxies=proxies)
+        events = []
+        for by, seconds in rounds:
+            events += [cutting_off("a", seconds), cutting_off("b", seconds), killing("a"), killing("b")]
+            events += [broker_dies(broker, by=by, meanwhile=killing("a", "b")), ClusterRun.wait_for_broker]
+        await run.run([*events, lambda run: run.acknowledging(count)])
+    print(f"acknowledged {len(run.acknowledged)}, overtaken {len(run.overtaken)}, events {run.events}")
+    run.judge(count)
+    assert run.outdated() == {}
 
 
 @pytest.mark.timeout(600)
