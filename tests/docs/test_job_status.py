@@ -7,32 +7,9 @@ from pathlib import Path
 import pytest
 from support.jobs.catalog import JOBS
 from support.jobs.samples import PAGE_NAMES
-from support.jobs.site import Job, Site, open_site
-from support.waiting import until
+from support.jobs.site import GREEN, RED, open_site
 
-GREEN, RED = 0, 1
 CASES = [pytest.param(name, marks=[getattr(pytest.mark, mark) for mark in job.servers]) for name, job in JOBS.items()]
-
-
-async def verdict(site: Site) -> int:
-    return (await site.try_command("status", "--fail-if-any")).exit_code
-
-
-async def expect_verdict(site: Site, expected: int, when: str) -> None:
-    async def has_verdict() -> bool:
-        return await verdict(site) == expected
-
-    await until(has_verdict, f"exit code {expected} {when}", pause=0.1)
-
-
-async def expect_deliveries(site: Site, job: Job, count: int) -> None:
-    """A bus that has done nothing is green too."""
-
-    async def has_delivered() -> bool:
-        return await site.count_delivered(job.counted) >= count
-
-    await until(has_delivered, f"{count} deliveries", pause=0.05)
-    assert await site.count_delivered(job.counted) == count
 
 
 def test_each_page_of_a_job_has_good_data_bad_data_and_a_repair() -> None:
@@ -49,16 +26,16 @@ async def test_a_job_is_green_after_good_data_and_again_after_a_repair(
     servers = {server: request.getfixturevalue(server) for server in job.servers}
     async with open_site(name, job, tmp_path, servers) as site:
         await site.perform(job.good)
-        await expect_deliveries(site, job, after_good)
-        assert await verdict(site) == GREEN, "after good data"
+        await site.expect_deliveries(job.counted, after_good)
+        assert await site.verdict() == GREEN, "after good data"
 
         await site.perform(job.bad)
         if job.refuses_sender:
-            assert await verdict(site) == GREEN, "after a refusal"
+            assert await site.verdict() == GREEN, "after a refusal"
         else:
-            await expect_verdict(site, RED, "after bad data")
+            await site.expect_verdict(RED, "after bad data")
 
         await site.perform(job.repair)
-        await expect_deliveries(site, job, after_repair)
-        await expect_verdict(site, GREEN, "after the repair")
+        await site.expect_deliveries(job.counted, after_repair)
+        await site.expect_verdict(GREEN, "after the repair")
         assert await site.bus.balanced()

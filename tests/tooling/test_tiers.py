@@ -63,7 +63,7 @@ def test_the_tests_of_a_named_folder_include_its_slow_ones() -> None:
 
 
 def test_soak_has_the_tests_that_ci_leaves_out() -> None:
-    assert tiers_of("soak") == [["soak"], ["quick"]]
+    assert tiers_of("soak") == [["soak"], ["quick"], ["soak"]]
 
 
 def test_ci_checks_then_runs_the_quick_tier_then_the_rest() -> None:

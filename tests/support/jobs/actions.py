@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import io
 import shutil
 import zipfile
@@ -9,6 +10,7 @@ from collections.abc import Callable
 from dataclasses import KW_ONLY, dataclass
 
 from support.analyser import analyser_to
+from support.bus_process import is_open
 from support.http_peer import ask
 from support.jobs.samples import Sample, replace_present
 from support.jobs.site import LISTENER, Action, Site
@@ -28,6 +30,7 @@ class Send:
     call: str = ""
     encode: Callable[[str], bytes] = str.encode
     is_refused: bool = False
+    has_idempotency_key: bool = False
 
     async def __call__(self, site: Site) -> None:
         body = self.encode(self.sample.read(site.page))
@@ -35,11 +38,14 @@ class Send:
             case {"file": _}:
                 await self._drop_file(site, body)
             case {"mllp": address}:
-                async with line_to(site.ports[address]) as line:
+                async with line_to(site.next_node().ports[address]) as line:
                     answer = (await line.ask(body.replace(b"\n", b"\r"))).segment("MSA")
+                site.answers.append(str(answer[1]))
                 assert (str(answer[1]) not in ("AA", "CA")) == self.is_refused, answer
             case {"tcp": address, "frame": "astm"}:
-                async with analyser_to(site.ports[address]) as analyser:
+                ports = [node.ports[address] for node in site.nodes]
+                (port,) = await until(lambda: [*filter(is_open, ports)], "one node has the analyser's line")
+                async with analyser_to(port) as analyser:
                     await analyser.send([record + b"\r" for record in body.splitlines()])
             case {"timer": _}:
                 await site.command("send", self.route, str(site.write("tick", body)))
@@ -48,7 +54,10 @@ class Send:
 
     async def _request(self, site: Site, call: str, body: bytes) -> None:
         media_type = "text/xml" if body.startswith(b"<") else "application/json"
-        status, _, answer = await ask(site.ports[LISTENER], call, body, content_type=media_type, **site.headers)
+        key = {"idempotency_key": hashlib.sha256(body).hexdigest()} if self.has_idempotency_key else {}
+        port = site.next_node().ports[LISTENER]
+        status, _, answer = await ask(port, call, body, content_type=media_type, **site.headers, **key)
+        site.answers.append((status, answer))
         assert (status >= 400) == self.is_refused, (status, answer)
 
     async def _drop_file(self, site: Site, body: bytes) -> None:
@@ -76,6 +85,11 @@ def command(*words: str) -> Action:
         await site.command(*words)
 
     return run
+
+
+async def apply(site: Site) -> None:
+    for node in site.nodes:
+        await site.command("apply", "--yes", node=node)
 
 
 release_all = command("held", "release", "--all")
@@ -122,6 +136,15 @@ def sql(database: str, statements: Sample | str) -> Action:
     async def run(site: Site) -> None:
         text = statements if isinstance(statements, str) else statements.read(site.page)
         sqlite_file(site.folder / database).run(text)
+
+    return run
+
+
+def compare_by(database: str, query: str) -> Action:
+    """For a database that numbers rows which have no order: the query leaves these numbers out."""
+
+    async def run(site: Site) -> None:
+        site.queries[database] = query
 
     return run
 

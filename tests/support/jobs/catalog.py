@@ -9,9 +9,11 @@ from typing import Any
 from support.jobs import partners
 from support.jobs.actions import (
     Send,
+    apply,
     as_ebcdic,
     as_zip,
     command,
+    compare_by,
     discard_all,
     edit_and_release,
     release_all,
@@ -20,10 +22,9 @@ from support.jobs.actions import (
     wait_for_incident,
     write,
 )
-from support.jobs.partners import UNKNOWN, api, hl7_receiver, mail_server, receiver, soap_service
+from support.jobs.partners import UNKNOWN, hl7_receiver, mail_server, receiver, soap_service
 from support.jobs.samples import Sample, file, given, literal
 from support.jobs.site import Action, Job
-from support.list_apis import LogPlatform
 
 Change = tuple[str, str]
 
@@ -104,7 +105,7 @@ FILES = {
         bad=[_tuesday("orders", file("2.json"))],
         repair=[
             write("lookups/prices.csv", file("lookups/prices.csv").but("B-2", "C-3,Nut,0.40\nB-2")),
-            command("apply", "--yes"),
+            apply,
             release_all,
         ],
     ),
@@ -138,7 +139,7 @@ DATABASES = {
         setup=[
             sql("orders.db", "CREATE TABLE orders (number TEXT PRIMARY KEY, amount NUMERIC, day TEXT)"),
             receiver(9001),
-            receiver(9002),
+            partners.alert_channel,
         ],
         good=[Send("orders", VALID_ORDERS.but("A-", "B-"))],
         bad=[_tuesday("orders", file("orders.csv")), wait_for_incident],
@@ -157,7 +158,7 @@ DATABASES = {
         setup=[sql("shop.db", file("stock.sql"))],
         good=[EXPORT],
         bad=[sql("shop.db", "INSERT INTO stock VALUES ('5 \N{GREEK CAPITAL LETTER OMEGA}', 1, 0.5)"), EXPORT],
-        repair=[sql("shop.db", "UPDATE stock SET sku = '5 Ohm' WHERE quantity = 1"), EXPORT],
+        repair=[sql("shop.db", "UPDATE stock SET sku = '5 Ohm' WHERE quantity = 1")],
     ),
     "head-and-lines": Job(
         setup=[sql("shop.db", file("tables.sql"))],
@@ -225,7 +226,7 @@ APIS = {
         setup=[write("lookups/holidays.txt", file("lookups/holidays.txt").but("202", "201"))],
     ),
     "crm-pages-and-upsert": Job(
-        setup=[api(9012, partners.make_crm), write("secrets/crm", literal("the consumer secret"))],
+        setup=[partners.crm, write("secrets/crm", literal("the consumer secret"))],
         good=[Send("leads", file("leads.csv").but(",,", ",Roe,").but("L-", "K-"))],
         bad=[_tuesday("leads", file("leads.csv"))],
         repair=[edit_and_release('"LastName":""', '"LastName":"Roe"')],
@@ -247,7 +248,7 @@ APIS = {
         Send("orders", file("order.json")),
         ("-", "-1"),
         ("Ada", UNKNOWN),
-        setup=[api(9001, partners.make_customer_api)],
+        setup=[partners.customer_api],
         counted=["orders"],
     ),
     "http-request-reply": refused(Send("stock", file("ask.json")), ("A1", "B2"), CUT_JSON, setup=[receiver(9003)]),
@@ -266,7 +267,7 @@ APIS = {
         Send("events", file("events.json").but('"unknown"', "7")),
         ("A-", "B-"),
         ("7", '"unknown"'),
-        setup=[api(9012, LogPlatform)],
+        setup=[partners.log_platform],
         delivered=(3, 6),
     ),
     "look-up-by-soap": looked_up(
@@ -294,7 +295,10 @@ APIS = {
         delivered=(11, 15),
     ),
     "partner-keys-and-dedupe": refused(
-        Send("orders", file("order.json")), NEXT_ORDER, CUT_JSON, setup=[partners.partner_with_key]
+        Send("orders", file("order.json"), has_idempotency_key=True),
+        NEXT_ORDER,
+        CUT_JSON,
+        setup=[partners.partner_with_key],
     ),
     "pass-a-request-on": looked_up("old", "PUT /old/articles/A1", setup=[receiver(9003)], delivered=(1, 3)),
     "sap-odata": edited(
@@ -372,6 +376,8 @@ EDI = {
     "edi-control-numbers": edited(Send("shipments", file("shipment.json")), ("S1", "S2"), ("id", "number")),
     "edi-totals": edited(Send("invoices", given()), ("88", "89"), ("19.99", '"free"'), delivered=(2, 4)),
 }
+
+RESULTS = "SELECT patient, taken, code, value, unit FROM report LEFT JOIN result ON result.report = report.id"
 
 HL7 = {
     "hl7-add-a-segment": edited(Send("results", given()), NEXT_CONTROL_ID, UNKNOWN_PATIENT, setup=EHR),
@@ -451,7 +457,7 @@ HL7 = {
         delivered=(2, 4),
     ),
     "mirth-results-to-a-database": Job(
-        setup=[sql("clinic.db", file("schema.sql"))],
+        setup=[sql("clinic.db", file("schema.sql")), compare_by("clinic.db", RESULTS)],
         good=[Send("results", file("tests/batch.hl7"))],
         bad=[_tuesday("results", file("tests/batch.hl7").but("R01|4", "R01|5").but("PID|1||8", "PID|1||9"))],
         repair=[sql("clinic.db", "INSERT INTO patient VALUES (3, '9')"), release_all],

@@ -10,7 +10,7 @@ from unittest import mock
 
 from support import debezium, scripted_registry
 from support.jobs.site import LISTENER, Action, Site
-from support.list_apis import Crm, Request, Response, serving
+from support.list_apis import Api, Crm, LogPlatform, Request, Response, serving
 from support.logins import SapGateway
 from support.mllp_peers import ack, raw_receiver
 from support.order_to_cash.messages import ARTICLES
@@ -29,9 +29,16 @@ def _port_of(address: str) -> int:
     return int(address.rpartition(":")[2])
 
 
-def api(port: int, make_habit: Callable[[], Habit]) -> Action:
+def _serve(site: Site, port: int, habit: Habit) -> Api:
+    server = site.stack.enter_context(serving(habit))
+    site.ports[f"127.0.0.1:{port}"] = server.port
+    return server
+
+
+def api(port: int, habit: Habit) -> Action:
     async def start(site: Site) -> None:
-        site.ports[f"127.0.0.1:{port}"] = site.stack.enter_context(serving(make_habit())).port
+        requests = _serve(site, port, habit).requests
+        site.receivers[f"port {port}"] = lambda: [(item.method, item.target, item.body) for item in requests]
 
     return start
 
@@ -41,7 +48,12 @@ def receiver(port: int, response: Any = b"{}") -> Action:
         is_unknown = UNKNOWN in request.target + request.body.decode()
         return Response({"error": "unknown"}, 422) if is_unknown else response
 
-    return api(port, lambda: respond)
+    return api(port, respond)
+
+
+async def alert_channel(site: Site) -> None:
+    """Alerts name their bus and node, so they are not among the `receivers`."""
+    _serve(site, 9002, lambda _: {})
 
 
 def soap_service(element: str, fault: str) -> Action:
@@ -53,7 +65,7 @@ def soap_service(element: str, fault: str) -> Action:
         text = f'<e:Envelope xmlns:e="http://schemas.xmlsoap.org/soap/envelope/"><e:Body>{body}</e:Body></e:Envelope>'
         return Response(text.encode(), 500 if is_unknown else 200, {"Content-Type": "text/xml"})
 
-    return api(9001, lambda: respond)
+    return api(9001, respond)
 
 
 def hl7_receiver(host: str, segments: bytes = b"") -> Action:
@@ -62,24 +74,40 @@ def hl7_receiver(host: str, segments: bytes = b"") -> Action:
         return ack("AE", control_id) if UNKNOWN.encode() in message else ack("AA", control_id, segments)
 
     async def start(site: Site) -> None:
-        site.ports[f"{host}.local:2575"] = _port_of(await site.stack.enter_async_context(raw_receiver(respond, [])))
+        seen: list[bytes] = []
+        site.receivers[host] = lambda: [*enumerate(seen)]
+        site.ports[f"{host}.local:2575"] = _port_of(await site.stack.enter_async_context(raw_receiver(respond, seen)))
 
     return start
+
+
+def _read_mail(mail: Any) -> object:
+    parts = [(part.get_filename(), part.get_payload(decode=True)) for part in mail.walk()]
+    return mail["To"], mail["Subject"], parts
 
 
 def mail_server(port: int) -> Action:
     async def start(site: Site) -> None:
         postbox = await site.stack.enter_async_context(smtp_server())
         site.ports[f"127.0.0.1:{port}"] = postbox.port
+        site.receivers["mail"] = lambda: [_read_mail(postbox.mail(number)) for number in range(len(postbox.envelopes))]
 
     return start
 
 
-def make_crm() -> Habit:
-    return Crm([{"LastName": name, "SystemModstamp": "2021-05-01T10:00:00Z"} for name in ("Adams", "Baker", "Clark")])
+async def crm(site: Site) -> None:
+    habit = Crm([{"LastName": name, "SystemModstamp": "2021-05-01T10:00:00Z"} for name in ("Adams", "Baker", "Clark")])
+    _serve(site, 9012, habit)
+    site.receivers["crm"] = lambda: habit.leads
 
 
-def make_customer_api() -> Habit:
+async def log_platform(site: Site) -> None:
+    platform = LogPlatform()
+    _serve(site, 9012, platform)
+    site.receivers["logs"] = lambda: [*platform.documents.values()]
+
+
+async def customer_api(site: Site) -> None:
     customers: list[dict[str, Any]] = []
 
     def respond(request: Request) -> Any:
@@ -90,7 +118,8 @@ def make_customer_api() -> Habit:
         customers.append({"id": len(customers) + 1, **request.json})
         return customers[-1]
 
-    return respond
+    _serve(site, 9001, respond)
+    site.receivers["customers"] = lambda: customers
 
 
 async def paged_shop(site: Site) -> None:
@@ -101,7 +130,7 @@ async def paged_shop(site: Site) -> None:
         following = {"next": f"/orders?since={newer[1]['updated']}"} if len(newer) > 2 else {}
         return {"data": newer[:2], **following}
 
-    await api(9007, lambda: respond)(site)
+    _serve(site, 9007, respond)
 
 
 def add_to_shop(*orders: dict[str, Any]) -> Action:
@@ -114,6 +143,7 @@ def add_to_shop(*orders: dict[str, Any]) -> Action:
 async def sap_gateway(site: Site) -> None:
     gateway = SapGateway(site.page.files["sap.password"].strip())
     site.ports["127.0.0.1:9001"] = site.stack.enter_context(gateway.serving()).server_port
+    site.receivers["sap"] = lambda: gateway.created
 
 
 async def partner_with_key(site: Site) -> None:
@@ -130,7 +160,9 @@ async def erp_and_gateway(site: Site) -> None:
     """The changes of prices and stock come by HTTP, so that the job needs no Kafka."""
     partners = await site.stack.enter_async_context(Partners(MockErp(ARTICLES).call, {}, site.bus).serving())
     site.ports.update({f"127.0.0.1:{port}": partners.port for port in (8000, 9001, 9200)})
-    site.ports[LISTENER] = partners.hook_port
+    site.nodes[-1].ports[LISTENER] = partners.hook_port
+    site.receivers["charges"] = lambda: [*partners.charges.values()]
+    site.receivers["logs"] = lambda: [*partners.logs.values()]
     site.settings += [f'route.{name}.from = {{ http = "POST /{name}" }}' for name in ("prices", "stock")]
 
 

@@ -1,0 +1,86 @@
+"""Each job of the manual gives the same result on one box, with two workers, and on two nodes with homes."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from pathlib import Path
+
+import pytest
+from support.jobs.actions import Send
+from support.jobs.catalog import JOBS
+from support.jobs.results import Results, read_results
+from support.jobs.site import GREEN, RED, Job, Layout, Site, open_site
+from support.servers.rabbit import Rabbit
+
+SAMPLE = {
+    "api-page-by-page",
+    "hl7-own-acknowledgement",
+    "keep-a-table-equal",
+    "lines-to-one-order",
+    "xml-orders-by-content",
+}
+"""The jobs of CI: a position, an order with replies, a corrected file, an aggregation and `once`."""
+OTHER_ANSWERS = {
+    "partner-keys-and-dedupe": "a route without `once` has no home, so the other node answers a repeated "
+    "`Idempotency-Key` with duplicate = false; the target still gets the message once",
+}
+"""The jobs whose senders get another answer from two nodes, with the reason. A line without a difference fails."""
+
+
+def marks_of(name: str) -> list[pytest.MarkDecorator]:
+    servers = [getattr(pytest.mark, server) for server in JOBS[name].servers]
+    return servers if name in SAMPLE else [*servers, pytest.mark.soak]
+
+
+async def run_three_days(site: Site, job: Job) -> AsyncIterator[Results]:
+    """Yields the results of each day. The days are separated by restarts; the clock is not moved. The nights restart the
+    nodes in opposite orders, so that a source without a home is on another node each day."""
+    after_good, after_repair = job.delivered
+    first_turn = site.turn
+    await site.perform(job.good)
+    await site.expect_deliveries(job.counted, after_good)
+    await site.expect_verdict(GREEN, "after good data")
+    await site.restart(site.nodes[::-1])
+    yield read_results(site)
+
+    await site.perform(job.bad)
+    await site.expect_verdict(GREEN if job.refuses_sender else RED, "after bad data")
+    await site.restart(site.nodes)
+    yield read_results(site)
+
+    await site.perform(job.repair)
+    await site.expect_deliveries(job.counted, after_repair)
+    await site.expect_verdict(GREEN, "after the repair")
+    yield read_results(site)
+
+    site.turn = first_turn + 1  # the messages of the first day come again, each to the other node
+    await site.perform([action for action in job.good if isinstance(action, Send)])
+    assert await site.bus.balanced()
+    for node in site.nodes:
+        await node.stop()
+    yield read_results(site)
+
+
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("name", [pytest.param(name, marks=marks_of(name)) for name in JOBS])
+async def test_workers_and_nodes_give_the_result_of_one_box(
+    name: str, broker: Rabbit, tmp_path: Path, request: pytest.FixtureRequest
+) -> None:
+    job = JOBS[name]
+    servers = {server: request.getfixturevalue(server) for server in job.servers}
+    request.addfinalizer(broker.delete_queues)
+    async with open_site(name, job, tmp_path / "box", servers) as site:
+        expected = [results async for results in run_three_days(site, job)]
+    assert expected[0] != expected[2], "no target of this job is read"
+
+    for folder, layout in {
+        "workers": Layout(workers=2),
+        "nodes": Layout(broker=f"amqp://127.0.0.1:{broker.port}"),
+    }.items():
+        async with open_site(name, job, tmp_path / folder, servers, layout) as site:
+            found = [results async for results in run_three_days(site, job)]
+        if layout.broker and name in OTHER_ANSWERS:
+            assert found[-1]["answers"] != expected[-1]["answers"], OTHER_ANSWERS[name]
+            found[-1]["answers"] = expected[-1]["answers"]
+        for results, of_one_box in zip(found, expected, strict=True):
+            assert results == of_one_box, folder
