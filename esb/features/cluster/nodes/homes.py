@@ -136,6 +136,10 @@ class Homes:
                 self._seen = None
                 raise ConnectionError(f"the homes cannot be requested now: {describe(error)}") from error
 
+    def has_home(self, target: str) -> bool:
+        """Whether all deliveries of a target come from one home, because it keeps an order."""
+        return any(f"target {target}" in group.resources for group in self.groups.values())
+
     async def hold_left_behind(self, rows: Sequence[StoredDelivery]) -> set[int]:
         """Makes dead letters of those deliveries of one target that may overwrite a value of its new home, and returns
         their rows. One that an operator has released since the move goes on. Raises ConnectionError, StoreError."""

@@ -234,7 +234,9 @@ class Publisher:
         uncertain: list[StoredDelivery] = []
         is_single = self._collector is None and self._needs_begin_record(rows[0])
         rows = await self._without_left_behind(rows)
-        followers = {} if is_single else await self._read_followers(rows)
+        # The broker may hand out an old frame again after a newer one, to a node that does not know its outcome.
+        stays_home = self._homes.has_home(self._target)
+        followers = {} if is_single or stays_home else await self._read_followers(rows)
         for row in rows:
             if not self._window.contains(row):
                 continue
@@ -249,7 +251,7 @@ class Publisher:
             if frame.is_full:
                 remaining.append(row)
                 continue
-            body = await self._read_body(row)
+            body = None if stays_home else await self._read_body(row)
             if body is None:
                 self._deliver_locally(row)
                 continue
