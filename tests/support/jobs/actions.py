@@ -149,6 +149,22 @@ def compare_by(database: str, query: str) -> Action:
     return run
 
 
+def wait_for_file(name: str) -> Action:
+    async def run(site: Site) -> None:
+        await until((site.folder / name).exists, name)
+
+    return run
+
+
+async def wait_for_all_outcomes(site: Site) -> None:
+    """Between two steps of a message no delivery waits, but the account has it as open."""
+
+    async def has_ended() -> bool:
+        return not any(book["left"] for book in (await site.bus.ask("/account"))[1]["books"])
+
+    await until(has_ended, pause=0.1)
+
+
 async def wait_for_incident(site: Site) -> None:
     async def has_incident() -> bool:
         return bool((await site.bus.ask("/status"))[1]["alerts"])

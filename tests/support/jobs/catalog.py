@@ -19,6 +19,7 @@ from support.jobs.actions import (
     release_all,
     return_rejected_rows,
     sql,
+    wait_for_file,
     wait_for_incident,
     write,
 )
@@ -285,7 +286,9 @@ APIS = {
         ("A-1", "A-3"),
         ("BOLT", "GEAR"),
         also=[
+            wait_for_file("out/A-1-paid.json"),
             Send("csv_orders", given(1)),
+            wait_for_file("out/A-2-paid.json"),
             Send("prices", given(5), call="POST /prices"),
             Send("stock", given(6), call="POST /stock"),
             Send("report", given(7)),
