@@ -260,7 +260,7 @@ class HttpPoller:
             progress = replace(
                 progress, url=next_url, tagged=tagged, tag=tag, tagged_items=items, last_page=last_page, last_url=url
             )
-            progress = replace(progress, count=progress.count + bool(page.items), state=self._state_after(page, scope))
+            progress = replace(progress, count=self._count_after(page, next_url), state=self._state_after(page, scope))
             await self._commit_page(accept, page, response, progress)
             scope["state"] = progress.state
             if page.problem is not None:
@@ -275,6 +275,14 @@ class HttpPoller:
             "%s: more than %d pages; the next round goes on", self._context.name, self._options.pages
         )
 
+    def _count_after(self, page: Page, next_url: str) -> int:
+        """A position from another node may be below the counts that this store knows. So a complete poll moves on to a
+        number that no node has used."""
+        count = self._progress.count + bool(page.items)
+        is_complete = count > self._progress.first and not next_url and page.problem is None
+        unused = int(self._context.clock.now() * 1e6) if is_complete and self._context.runs_on_other_nodes else 0
+        return max(count, unused)
+
     def _state_after(self, page: Page, scope: Mapping[str, Any]) -> Mapping[str, Any]:
         before = self._progress
         if page.items:
@@ -284,15 +292,16 @@ class HttpPoller:
         return state_after_empty_page(self._state, scope, self._items, has_had_items=before.count > 0)
 
     async def _commit_page(self, accept: Accept, page: Page, response: Response, progress: Progress) -> None:
-        """Stores the items of a page and the position behind it. An empty page is saved only for a new state."""
+        """Stores the items of a page and the position behind it. An empty page saves only a new state or count."""
         # Without the next page the following poll begins where this one did, so that no page is omitted.
         position = progress if page.problem is None else progress.restarted()
         if not progress.url and page.problem is None:
             position = self._with_closed_window(position)
         if page.items:
-            await self._accept_all(accept, self._messages(page, progress.last_url, response, progress.count, position))
+            count = self._progress.count + 1
+            await self._accept_all(accept, self._messages(page, progress.last_url, response, count, position))
             self._warn_of_going_back(progress)
-        elif progress.state != self._progress.state:
+        elif (progress.state, progress.count) != (self._progress.state, self._progress.count):
             await self._context.save_checkpoint(self._checkpoint(position))
 
     def _begin_poll(self) -> int:

@@ -63,9 +63,15 @@ class MarkedRows:
                 raise Unavailable(f"the database takes a value of {', '.join(pages.order)} for higher than itself")
             self._last, has_more = page.rows[-1] if page.rows else self._last, page.has_more
         if self._is_round_used:
-            await self._context.save_checkpoint(msgspec.json.encode(Progress(self._round + 1)))
-            self._round, self._is_round_used, self._last = self._round + 1, False, None
+            following = self._next_round()
+            await self._context.save_checkpoint(msgspec.json.encode(Progress(following)))
+            self._round, self._is_round_used, self._last = following, False, None
         return self._problem
+
+    def _next_round(self) -> int:
+        """A position from another node may be below the rounds that this store knows. Counting on would meet them."""
+        unused = int(self._context.clock.now() * 1e6) if self._context.runs_on_other_nodes else 0
+        return max(self._round + 1, unused)
 
     async def _take(self, database: Database, pages: Pages, accept: Accept, after: Row | None, count: int) -> Page:
         """Takes the page that follows a row. If the database refuses to mark one of its rows, only the first half is

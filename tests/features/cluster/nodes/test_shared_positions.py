@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import shutil
 import sqlite3
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, closing
 from pathlib import Path
 from typing import Any
@@ -14,6 +14,9 @@ from uuid import uuid4
 
 import msgspec
 import pytest
+from aiohttp import web
+from aiohttp.test_utils import RawTestServer
+from msgspec.structs import replace
 from support.memory_broker import Cluster, MemoryBroker
 from support.nodes import BEGIN, Node, controlled
 from support.servers.rabbit import Rabbit
@@ -21,7 +24,7 @@ from support.waiting import until
 
 from esb import Busy, Incoming
 from esb.features.cluster.nodes.read_ids import ReadIds, SkippingAccept
-from esb.features.cluster.nodes.shared_positions import Position
+from esb.features.cluster.nodes.shared_positions import Position, Version
 from esb.features.cluster.rabbitmq.interfaces import MarkUnavailable
 from esb.testing.harness import Double
 
@@ -35,7 +38,7 @@ class Shop:
     def __init__(self, folder: Path, url: str) -> None:
         self.folder, self.url, self.group = folder, url, f"g{uuid4().hex[:8]}"
         self.source = f'sql = "sqlite:///{folder}/shop.db"\ntable = "orders"\ngrowing = "id"\nevery = "50ms"'
-        self.target = Double("erp")
+        self.begin, self.target = BEGIN, Double("erp")
         self.execute("CREATE TABLE orders (id INTEGER PRIMARY KEY)")
 
     def execute(self, sql: str) -> None:
@@ -48,7 +51,8 @@ class Shop:
 
     @asynccontextmanager
     async def node(self, name: str) -> AsyncIterator[Node]:
-        text = f'{BEGIN}[target.erp]\nmemory = "erp"\n[route.orders]\nto = ["erp"]\n[route.orders.from]\n{self.source}'
+        route = f'[route.orders]\nto = ["erp"]\n[route.orders.from]\n{self.source}'
+        text = f'{self.begin}[target.erp]\nmemory = "erp"\n{route}'
         async with controlled(self.folder, self.url, text, self.group, name, {"erp": self.target}) as node:
             yield node
 
@@ -119,6 +123,64 @@ async def test_a_late_row_is_read_by_the_next_node(shop: Shop) -> None:
         async with shop.node(name) as node:
             await shop.sell(node, row)
     assert shop.delivered == [3, 4, 5]
+
+
+async def read_after_parting(shop: Shop, cluster: Cluster, offer: Callable[[], Awaitable[None]]) -> None:
+    """Node b reads three equal messages, and node a one from a position of its own, as in version 0.6. Then b continues
+    from the position of a."""
+    for name, count in (("b", 3), ("a", 1), ("b", 2)):
+        async with shop.node(name) as node:
+            for _ in range(count):
+                await offer()
+            accepted = await node.accepted()
+        position = at_broker(cluster)
+        cluster.marks[SOURCE] = msgspec.msgpack.encode(replace(position, version=Version(number=1000)))
+        if name == "b":
+            del cluster.marks[SOURCE]
+    assert accepted == 5
+
+
+async def test_an_equal_row_of_an_outbox_is_new_at_a_position_from_another_node(shop: Shop, cluster: Cluster) -> None:
+    async def offer() -> None:
+        shop.execute("INSERT INTO orders VALUES (1)")
+        with closing(sqlite3.connect(shop.folder / "shop.db")) as db:
+            await until(lambda: not db.execute("SELECT * FROM orders").fetchall())
+
+    shop.source = shop.source.replace('growing = "id"', 'key = "id"\ndelete = true')
+    await read_after_parting(shop, cluster, offer)
+
+
+async def test_an_equal_polled_item_is_new_at_a_position_from_another_node(shop: Shop, cluster: Cluster) -> None:
+    pages: list[list[str]] = []
+
+    async def respond(request: web.BaseRequest) -> web.Response:
+        return web.json_response(pages.pop(0) if pages else [])
+
+    async def offer() -> None:
+        pages.extend([["open"], []])
+        await until(lambda: not pages)
+
+    async with RawTestServer(respond) as server:
+        shop.source = f'poll = "GET {server.make_url("/")}"\nitems = "body"\nevery = "50ms"'
+        await read_after_parting(shop, cluster, offer)
+
+
+async def test_a_position_moves_encrypted(shop: Shop, cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("STORE_KEY", "0123456789abcdef" * 4)
+    shop.begin = BEGIN.replace("[bus]", '[secrets]\nstore = "env:STORE_KEY"\n[bus]\nencrypt = "secret:store"')
+    await shop.take_turns("aba")
+    assert shop.delivered == [1, 2, 3]
+    assert b"checkpoint" not in cluster.marks[SOURCE]
+
+
+async def test_another_table_under_the_same_route_needs_a_reset_as_on_one_box(shop: Shop) -> None:
+    await shop.take_turns("a")
+    shop.execute("CREATE TABLE returns AS SELECT * FROM orders")
+    shop.source = shop.source.replace('"orders"', '"returns"')
+    async with shop.node("b") as node:
+        await until(lambda: "belongs to orders.id" in str(node.bus.services.healths.get(SOURCE)))
+        await node.ask("/sources/reset", name="orders")
+        await until(lambda: shop.delivered == [1, 1])
 
 
 async def test_a_refused_message_is_no_part_of_the_position() -> None:
