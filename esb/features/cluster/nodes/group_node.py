@@ -408,6 +408,7 @@ class GroupNode:
 
     async def _check_connection(self) -> None:
         await self.mark.check()
+        self._local_deliveries.on_mark_checked()
         await self.homes.update()
 
     async def wait_until_unique(self) -> None:

@@ -22,7 +22,7 @@ class LocalDeliveries:
 
     def __init__(self, config: Config, clock: Clock) -> None:
         self._clock = clock
-        self._outage_at = clock.now()
+        self._outage_at = self._unchecked_before = clock.now()
         self.apply_config(config)
 
     def apply_config(self, config: Config) -> None:
@@ -33,9 +33,15 @@ class LocalDeliveries:
     def begin_outage(self) -> None:
         self._outage_at = self._clock.now()
 
+    def on_mark_checked(self) -> None:
+        """Until then this store may be an old snapshot, whose deliveries have all been sent."""
+        self._unchecked_before = 0.0
+
     def includes(self, row: StoredDelivery, *, may_repeat: bool) -> bool:
         """Requests never leave their node. A delivery from before the outage may have been sent from another copy of
         this store, such as a standby. Only the mark at the broker shows that."""
+        if row.accepted_at < self._unchecked_before:
+            return False
         is_free = row.target in self._free_targets and row.route not in self._ordered_routes
         return row.is_request or (is_free and (may_repeat or row.accepted_at >= self._outage_at))
 

@@ -121,16 +121,18 @@ async def test_a_delivery_that_the_broker_may_have_waits_for_it(proxy: Proxy, na
         assert one.targets["erp"].bodies == [b"1", b"3", b"2"]
 
 
-async def test_a_delivery_of_an_earlier_run_that_must_not_repeat_waits_for_the_check_of_the_mark(
-    proxy: Proxy, name: str, tmp_path: Path
+@pytest.mark.parametrize("retry", ["", '[retry.patient]\nunknown = {{ as = "park" }}\n'], ids=["plain", "never twice"])
+async def test_a_delivery_of_an_earlier_run_waits_for_the_check_of_the_mark(
+    retry: str, proxy: Proxy, name: str, tmp_path: Path
 ) -> None:
     proxy.refuse(True)
-    begin = BEGIN + '[retry.patient]\nunknown = {{ as = "park" }}\n'
+    begin = BEGIN + retry
     async with node(tmp_path, proxy.url, begin + route_to("erp", 'limit = "9/s"'), name) as one:
         await one.send("old", "erp")
     async with node(tmp_path, proxy.url, begin + route_to("erp"), name) as one:
         await one.send("new", "erp")
         await until(lambda: one.targets["erp"].bodies)
+        assert one.targets["erp"].bodies == [b"new"]
         proxy.refuse(False)
         await until(lambda: one.targets["erp"].bodies == [b"new", b"old"])
 
