@@ -59,11 +59,12 @@ class RouteGraph(Struct, frozen=True):
             if "dead" in self.edges and to.dead_letters is not None:
                 yield to.dead_letters
             if "topic" in self.edges and to.topic is not None:
-                yield from self._subscribers(to.topic)
+                yield from self.subscribers(to.topic)
         if "call" in self.edges:
             yield from route.called_routes
 
-    def _subscribers(self, topic: str) -> Iterator[str]:
+    def subscribers(self, topic: str) -> Iterator[str]:
+        """The routes that read this topic of their own bus."""
         for name, route in self.routes.items():
             subscriptions = (source.options for source in route.sources if "subscription" in source.traits)
             if any(item.bus is None and topic_matches(item.topic, topic) for item in subscriptions):

@@ -16,7 +16,7 @@ import pytest
 from aiohttp.test_utils import TestClient, TestServer
 from support.encryption import NEW_KEY, OLD_KEY, encrypting
 from support.fault_proxy import Proxy
-from support.nodes import Node, controlled
+from support.nodes import BEGIN, Node, controlled
 from support.ports import free_port
 from support.servers.rabbit import Rabbit
 from support.waiting import connect_when_open, hang, record_calls, until
@@ -24,7 +24,10 @@ from support.waiting import connect_when_open, hang, record_calls, until
 from esb import Busy, Incoming, Reply
 from esb.admin.api.http_api import AdminApi
 from esb.admin.monitoring.metrics import Metrics
+from esb.features.cluster.forwarded_messages import to_forwarded
+from esb.features.cluster.inbox.frames import InboxFrame
 from esb.features.cluster.inbox.inboxes import Inboxes
+from esb.features.cluster.inbox.overtaking import Overtaking
 from esb.features.cluster.rabbitmq.interfaces import Unconfirmed
 from esb.testing.harness import Double
 
@@ -253,6 +256,30 @@ async def test_an_older_value_from_the_inbox_is_held_after_the_home_was_cut_off(
         assert sorted(await group.delivered(4)) == [2, 3, 4, 5]
         assert ["may overwrite a newer value" in reason for reason in await held(home)] == [True]
         await group.stop("a")
+
+
+@pytest.mark.parametrize(
+    ("older", "newer", "is_held"),
+    [("news", "news", True), ("news", "prices", True), ("prices", "news", True), ("logs", "logs", False)],
+)
+async def test_an_older_value_is_also_held_behind_a_topic(
+    older: str, newer: str, is_held: bool, tmp_path: Path
+) -> None:
+    text = BEGIN + '[target.erp]\nmemory = "erp"\norder_by = "all"\n[target.log]\nmemory = "log"\n'
+    for name, source, to in (
+        ("prices", 'memory = "prices"', "erp"),
+        ("news", 'memory = "news"', "topic:price"),
+        ("logs", 'memory = "logs"', "topic:log"),
+        ("writer", 'topic = "price"', "erp"),
+        ("logger", 'topic = "log"', "log"),
+    ):
+        text += f'[route.{name}]\nto = ["{to}"]\n[route.{name}.from]\n{source}\n'
+    async with controlled(tmp_path, "embedded", text, "shop") as home:
+        await home.send("2", newer)
+        waiting = [to_forwarded(Incoming(body=b"1", source_id="1"), b"1")]
+        frame = InboxFrame(kind="deposit", route=older, source=f"route.{older}", messages=waiting, sent_at=1.0)
+        [message] = await Overtaking(home.bus).mark([frame])
+        assert (message.problem is not None) == is_held
 
 
 async def test_an_offer_whose_caller_got_503_is_not_stored_later(group: Group, monkeypatch: pytest.MonkeyPatch) -> None:
