@@ -35,7 +35,7 @@ class GroupChange:
     """The steps of one command. A step that fails prints the state of each node, and ends the command with 1."""
 
     def __init__(
-        self, command: Literal["apply", "approve", "rollback"], file: Path | None, without: Sequence[str], as_json: bool
+        self, command: Literal["apply", "rollback"], file: Path | None, without: Sequence[str], as_json: bool
     ) -> None:
         self._command, self._without, self._as_json = command, without, as_json
         self._config = find_bus(file)[0]
@@ -49,10 +49,7 @@ class GroupChange:
     @property
     def next_command(self) -> str:
         """The command that applies the plan."""
-        return self._format_command("apply")
-
-    def _format_command(self, command: str) -> str:
-        return "esb status" if self.hash is None else shlex.join(["esb", command, self.hash[:12], *self._options])
+        return "esb status" if self.hash is None else shlex.join(["esb", "apply", self.hash[:12], *self._options])
 
     def plan(self, moves: Sequence[str], last: int | None = None) -> None:
         """Lets each node plan its files, with so many of its newest messages."""
@@ -94,6 +91,8 @@ class GroupChange:
             # Without a hash a second rollback would go back further.
             hashes = [node["hash"][:12] for node in self._nodes if "hash" in node and self._command == "rollback"]
             again = shlex.join(["esb", "rollback" if hashes else "plan", *hashes[:1], *self._options])
+            if len(set(hashes)) > 1:  # no hash is known to all nodes
+                again = f"esb history, then esb rollback HASH, on {failed}"
             self._fail(f"the change is not confirmed on {failed}; correct the cause, and complete it", again)
         self.print_nodes()
         results = [node["result"] for node in self._nodes if "result" in node]
@@ -108,7 +107,8 @@ class GroupChange:
     def _require_no_obstacle(self) -> None:
         if obstacle := find_obstacle(self._nodes, is_rollback=self._command == "rollback"):
             is_unsigned = any(node.get("code") == NotApproved.code for node in self._nodes)
-            self._fail(f"nothing was changed: {obstacle}", self._format_command("approve") if is_unsigned else "")
+            advice = "; type that command on each of them, without --all-nodes" if is_unsigned else ""
+            self._fail(f"nothing was changed: {obstacle}{advice}")
 
     def _fail(self, problem: str, advice: str = "") -> NoReturn:
         self.print_nodes(problem)

@@ -80,7 +80,7 @@ def apply(
 
 
 def _open_group(
-    command: Literal["apply", "approve", "rollback"], file: Path | None, without: tuple[str, ...], as_json: bool
+    command: Literal["apply", "rollback"], file: Path | None, without: tuple[str, ...], as_json: bool
 ) -> GroupChange:
     from esb.cli.all_nodes import GroupChange
 
@@ -133,31 +133,16 @@ def _parse_moves(moves: tuple[str, ...]) -> dict[str, str]:
 @click.argument("plan", metavar="HASH")
 @click.option("--move", "moves", multiple=True, metavar="OLD=NEW", help="The same --move options as for esb plan.")
 @click.option("--why", "--reason", "why", help="The reason, which the audit log records.")
-@nodes_options
 @config_option
 @json_option
-def approve(
-    plan: str,
-    moves: tuple[str, ...],
-    why: str | None,
-    all_nodes: bool,
-    without: tuple[str, ...],
-    file: Path | None,
-    as_json: bool,
-) -> None:
+def approve(plan: str, moves: tuple[str, ...], why: str | None, file: Path | None, as_json: bool) -> None:
     """Sign a plan with your key, from ESB_KEY or typed in. `[bus] approve` is the number of signatures that a plan
     needs before it is applied."""
     key = os.environ.get("ESB_KEY") or (click.prompt("key", hide_input=True) if os.isatty(0) else "")
     if not key:
         raise CommandError("the key is missing: set ESB_KEY", 2)
-    request = {"moved": _parse_moves(moves), "key": key, "reason": why, "actor": None}
-    if all_nodes:
-        group = _open_group("approve", file, without, as_json)
-        group.find_plan(plan, moves)
-        group.carry_out(request)
-        print_next({"next": group.next_command})
-        return
-    response: Approved = call_api(file, "POST", "/approve", {**request, "plan": plan}, local=False)
+    request = {"plan": plan, "moved": _parse_moves(moves), "key": key, "reason": why, "actor": None}
+    response: Approved = call_api(file, "POST", "/approve", request, local=False)
     print_with_next(response, as_json, lambda result: print_line(f"signed by {', '.join(result['signed'])}"))
 
 

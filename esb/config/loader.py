@@ -218,7 +218,7 @@ class ConfigBuilder:
         routes = {name: read_route(context, name, value) for name, value in self._subsections("route")}
         channels = read_channels(self._subsections("notify"), secrets, self._diagnostics)
         files, stored = self._files, self._diagnostics.source_map.stored_tables
-        full_hash, stable_hash, contracts_hash = compute_hashes(
+        full_hash, stable_hash, contracts_hash, shared_hash = compute_hashes(
             self._file, files.folder, files.texts, self._registry, stored
         )
         config = Config(
@@ -226,6 +226,7 @@ class ConfigBuilder:
             format=files.format,
             hash=full_hash,
             stable_hash=stable_hash,
+            shared_hash=shared_hash,
             contracts_hash=contracts_hash,
             bus=bus,
             defaults=defaults,

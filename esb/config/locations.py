@@ -116,7 +116,7 @@ def differs_from_disk(config: Config, registry: Registry) -> bool:
     try:
         texts = {name: syntax.decode((folder / name).read_bytes(), name) for name in config.file_texts}
         stored = read_stored_tables(folder, bus_data_folder(config.data_folder))
-        found, _, _ = compute_hashes(config.file, folder, texts, registry, stored)
+        found, *_ = compute_hashes(config.file, folder, texts, registry, stored)
     except (OSError, ConfigError):
         return True
     return found != config.hash or any(path.resolve() not in known for path in included_files(config.file))

@@ -776,6 +776,8 @@ class Config(Struct, frozen=True, kw_only=True):
     """The SHA-256 (hex) of every file that shapes the configuration."""
     stable_hash: str = ""
     """Like `hash`, without the rows that were read from databases, which change without an edit."""
+    shared_hash: str = ""
+    """Like `stable_hash`, without the addresses and the data folder, in which the nodes of a group may differ."""
     contracts_hash: str = ""
     """The hash of the files in `contracts`."""
     snapshot_folder: Path | None = None

@@ -271,7 +271,7 @@ class Rollback(Struct, frozen=True):
     plan: Plan
     kept: list[str]
     warnings: list[str]
-    stable_hash: str
+    shared_hash: str
 
 
 async def list_rollback_warnings(bus: Bus, config: Config, registry: Registry, kept: Collection[str]) -> list[str]:
@@ -315,7 +315,7 @@ async def roll_back(
         set_files_notice(bus, "; ".join(filter(None, (ADMIN_STAYS, notice))))
     if not dry:
         await bus.parts[ChangeState].trials.on_rolled_back(config, plan, act)
-    return Rollback(plan, kept, warnings, config.stable_hash)
+    return Rollback(plan, kept, warnings, config.shared_hash)
 
 
 def with_open_admin(running: Config, earlier: Config) -> Config:

@@ -11,7 +11,7 @@ from esb.admin.api.merge_rules import AbsentJson, SortedBy, gaps_of
 from esb.admin.changes.config_plan import PlanJson
 from esb.admin.changes.config_versions import RolledBack
 
-NodeState = Literal["ready", "unchanged", "left out", "absent", "refused", "applied", "signed", "unknown"]
+NodeState = Literal["ready", "unchanged", "left out", "absent", "refused", "applied", "unknown"]
 """An "absent" node has changed nothing. An "unknown" node was asked to change, and may have done so."""
 
 
@@ -23,7 +23,7 @@ class NodeChange(TypedDict, total=False):
     reason: str
     code: str
     wanted: str
-    """The hash of the configuration after the change, without rows from databases, which each node reads itself."""
+    """The `shared_hash` of the configuration after the change."""
     hash: str
     """The argument of the command at this node: a plan, or for a rollback an earlier configuration."""
     plan: PlanJson
@@ -73,7 +73,7 @@ def find_obstacle(nodes: Sequence[NodeChange], *, is_rollback: bool) -> str:
         return ""
     if is_rollback:
         return "the nodes would return to different configurations; name a hash from esb history"
-    return "the nodes have different files; copy the same files to each node"
+    return "the nodes have different files; only http, admin and data in [bus] may differ"
 
 
 def group_hash(nodes: Sequence[NodeChange]) -> str | None:

@@ -39,6 +39,7 @@ class MadePlan(PlanJson):
     moved: dict[str, str]
     targets: list[str]
     stable: list[str]
+    shared: str
 
 
 @final
@@ -60,7 +61,13 @@ def make_plan(request: PlanJob) -> MadePlan | PlanErrors:
             moves = parse_moves(request.moves, running.config, config)
             plan = build_plan(running, config, registry, request.last, moves, is_draft=bool(request.texts))
             stable = [running.config.stable_hash, config.stable_hash]
-            return {**plan, "moved": moves, "targets": list(config.targets), "stable": stable}
+            return {
+                **plan,
+                "moved": moves,
+                "targets": list(config.targets),
+                "stable": stable,
+                "shared": config.shared_hash,
+            }
     except ConfigError as error:
         return {"errors": [str(problem) for problem in error.problems]}
     except EsbError as error:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import re
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any, Final, TypeGuard
@@ -30,6 +31,8 @@ QUERY_RESULT_SUFFIX: Final = ".sql.csv"
 TEST_FILES: Final = "tests/*.toml"
 """The files beside the main one that hold tests. Tests may also be in the configuration itself."""
 _NO_COMPONENTS: ComponentNames = {}
+_BUS_SECTION: Final = re.compile(r"^[ \t]*\[bus\].*?(?=^[ \t]*\[|\Z)", re.MULTILINE | re.DOTALL)
+_NODE_SETTING: Final = re.compile(r"^[ \t]*(?:http|admin|data)[ \t]*=.*\n?", re.MULTILINE)
 
 
 def describe_wrong_format(version: Any) -> str:
@@ -214,18 +217,26 @@ class ConfigFiles:
         self._diagnostics.add(again, "E105", f'{place[0]} "{place[1]}" is defined twice', hint, key=True)
 
 
+def _without_node_settings(text: str) -> str:
+    return _BUS_SECTION.sub(lambda section: _NODE_SETTING.sub("", section[0]), text)
+
+
 def compute_hashes(
     file: Path, folder: Path, texts: Mapping[str, str], registry: Registry, stored: Mapping[str, bytes] = {}
-) -> tuple[str, str, str]:
-    """Three SHA-256 hashes: of every file that shapes the configuration (the files themselves, local plugins, companion
-    files), of the same without the rows from databases, and of the contracts alone. `folder` has the companion files of
-    the main file; an included file has its own beside it. `stored` replaces files, or adds them."""
+) -> tuple[str, str, str, str]:
+    """Four SHA-256 hashes: of every file that shapes the configuration (the files themselves, local plugins, companion
+    files), of the same without the rows from databases, of the contracts alone, and `Config.shared_hash`. `folder` has
+    the companion files of the main file; an included file has its own beside it. `stored` replaces files, or adds them.
+    """
+    # Without the names, because each node may have an environment of its own.
+    shared_digest = hashlib.sha256("\0".join(map(_without_node_settings, texts.values())).encode())
     digest = hashlib.sha256()
     for name, text in sorted(texts.items()):
         digest.update(f"{name}\0{len(text)}\0{text}\0".encode())
     for plugin in registry.plugins:
         if plugin.hash:
             digest.update(f"{plugin.name}\0{plugin.hash}\0".encode())
+            shared_digest.update(plugin.hash.encode())
     stable_digest, contracts_digest = digest.copy(), hashlib.sha256()
     others = {(file.parent / name).parent for name in texts} - {file.parent}
     own = {*companion_files(folder), *(folder / name for name in stored)}
@@ -237,6 +248,7 @@ def compute_hashes(
         digest.update(named)
         if not path.name.endswith(QUERY_RESULT_SUFFIX):
             stable_digest.update(named)
+            shared_digest.update(named)
         if "contracts" in Path(name).parts:
             contracts_digest.update(named)
-    return digest.hexdigest(), stable_digest.hexdigest(), contracts_digest.hexdigest()
+    return digest.hexdigest(), stable_digest.hexdigest(), contracts_digest.hexdigest(), shared_digest.hexdigest()

@@ -15,6 +15,7 @@ from esb.admin.api.addresses import SOCKET_NAME
 from esb.admin.api.members import encode_request, send_request
 from esb.admin.api.problem_responses import error_response, problem
 from esb.admin.changes.applying import roll_back
+from esb.admin.changes.approvals import NotApproved
 from esb.admin.changes.node_changes import NodeChange, NodeChanges, without_worker
 from esb.admin.changes.plan_process import SignedPlan, show_plan
 from esb.admin.control_bus import ControlBus
@@ -33,13 +34,12 @@ class EarlierOfNodesRequest(TypedDict, total=False):
 class ChangeNodesRequest(ChangeRequest, total=False):
     """Only the nodes in `hashes` change, each by the hash that it has planned. Other fields belong to `command`."""
 
-    command: Required[Literal["apply", "approve", "rollback"]]
+    command: Required[Literal["apply", "rollback"]]
     hashes: Required[dict[str, str]]
     moved: dict[str, str]
     break_glass: bool
     probe: bool
     restore: list[str]
-    key: str
 
 
 async def plan_nodes(control: ControlBus, request: PlanRequest) -> NodeChanges:
@@ -81,9 +81,9 @@ async def _plan(control: ControlBus, request: PlanRequest) -> NodeChange:
     if "hash" not in response:
         return {"state": "refused", "reason": "\n".join(response["errors"])}
     if response["hash"] is None:
-        return {"state": "unchanged", "wanted": control.config.stable_hash}
+        return {"state": "unchanged", "wanted": control.config.shared_hash}
     plan = cast(SignedPlan, response)
-    node = NodeChange(state="ready", wanted=plan["stable"][1], hash=response["hash"], plan=plan)
+    node = NodeChange(state="ready", wanted=plan["shared"], hash=response["hash"], plan=plan)
     return node | {"state": "refused", "reason": "this change needs a restart"} if plan["refused"] else node
 
 
@@ -91,23 +91,22 @@ async def _plan_rollback(bus: Bus, request: EarlierOfNodesRequest) -> NodeChange
     action = parse_action({}, "rollback")
     tried = await roll_back(bus, request.get("table", ""), action, dry=True, restore=request.get("restore", ()))
     if tried.plan.after == tried.plan.before:
-        return {"state": "unchanged", "wanted": tried.stable_hash}
-    return {"state": "ready", "wanted": tried.stable_hash, "hash": tried.plan.origin}
+        return {"state": "unchanged", "wanted": tried.shared_hash}
+    return {"state": "ready", "wanted": tried.shared_hash, "hash": tried.plan.origin}
 
 
 async def _change(control: ControlBus, request: ChangeNodesRequest, planned: str) -> NodeChange:
     bus, endpoint = control.require_bus(), find_endpoint("POST", f"/{request['command']}")
     fields = endpoint.parse({"body": {**request, "plan": planned, "table": planned}})
-    if request.get("dry") and "dry" not in fields:  # a signature has no dry run
-        return {"state": "ready"}
+    if bus.config.bus.approve and (request["command"] == "rollback" or request.get("break_glass")):
+        # Every user of the broker can send this request.
+        raise NotApproved("with [bus] approve, a rollback or --break-glass must be typed on the node itself")
     is_alone = bus.cluster.workers.own_folder is None
     result: Any = await (endpoint.run(control, fields) if is_alone else _ask_supervisor(bus, endpoint, fields))
     if "title" in result:
         may_have_changed = result["status"] == 503 and not request.get("dry")
         reason = result.get("detail", result["title"])
         return {"state": "unknown" if may_have_changed else "refused", "reason": reason, "code": result["code"]}
-    if "signed" in result:
-        return {"state": "signed", "reason": f"by {', '.join(result['signed'])}"}
     return {"state": "ready"} if request.get("dry") else {"state": "applied", "result": result}
 
 
@@ -148,7 +147,7 @@ CHANGE_ENDPOINTS: Final = (
         method="POST",
         path="/nodes/change",
         role="admin",
-        about="Applies, signs or rolls back on the named nodes, each for itself; ask with dry first",
+        about="Applies or rolls back on the named nodes, each for itself; ask with dry first",
         handler=change_nodes,
         request=ChangeNodesRequest,
         is_slow=True,

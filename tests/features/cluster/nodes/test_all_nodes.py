@@ -16,11 +16,13 @@ from click.testing import CliRunner, Result
 from support.bus_process import ESB, BusProcess
 from support.releases import unpack_source
 from support.servers.rabbit import Rabbit
+from support.small_configs import registry
 from support.waiting import until
 
 from esb.admin.api.members import call_worker
 from esb.cli import esb
 from esb.cli.client import call_api
+from esb.config.sections.config_files import compute_hashes
 
 CONFIG = """
 esb = 1
@@ -54,12 +56,13 @@ class Group:
     def __init__(self, folder: Path, url: str, stack: AsyncExitStack) -> None:
         self.folder, self.url, self.stack = folder, url, stack
         self.name, self.settings = f"g{uuid4().hex[:8]}", ""
+        self.own_settings: dict[str, str] = {}
         self.nodes: dict[str, BusProcess] = {}
 
     def write(self, more: str, *names: str) -> None:
         for name in names or self.nodes:
             (self.folder / name).mkdir(exist_ok=True)
-            text = CONFIG.format(name=self.name, settings=self.settings)
+            text = CONFIG.format(name=self.name, settings=self.own_settings.get(name, "") + self.settings)
             (self.folder / name / "routes.toml").write_text(text + more)
 
     def start(self, name: str, *words: str, **env: str) -> None:
@@ -164,16 +167,39 @@ async def test_a_signed_change_reaches_every_worker_and_every_history(
     group.write(NEW)
     unsigned = await group.type("apply", "--yes", "--all-nodes")
     assert (unsigned.exit_code, unsigned.stdout.count("0 of 1 signatures")) == (1, 2), unsigned.output
-    plan = unsigned.stderr.partition("next: esb approve ")[2].split()[0]
-    await group.expect(f"approve {plan}", 0, "signed", "signed")
+    plan = unsigned.stdout.rpartition("esb approve ")[2].split()[0]
+    await group.expect(f"apply {plan} --break-glass hurry", 1, "refused", "refused")
+    assert (await group.type("approve", plan, "--all-nodes")).exit_code == 2
+    assert [(await group.type("approve", plan, at=name)).exit_code for name in "ab"] == [0, 0]
     await group.expect(f"apply {plan} --why partner", 0, "applied", "applied")
     here, there = [{**(await group.history(name))[0], "at": ""} for name in "ab"]
     assert here == there
     assert (there["why"], there["plan"][:12], bool(there["actor"])) == ("partner", plan, True)
     worker = await call_worker(group.folder / "b/var/workers/2/admin.sock", "GET", "/config", b"", 30)
     assert worker[1]["hash"] == here["table"]
+    await group.expect("rollback", 1, "refused", "refused", at="b")
+    assert await group.last_changes() == ["apply", "apply"]
+
+
+async def test_nodes_that_differ_in_their_address_change_together(group: Group) -> None:
+    group.own_settings = {"b": 'http = "127.0.0.1:0"\n'}
+    group.start("a")
+    group.start("b")
+    await group.wait_for(2)
+    group.write(NEW)
+    await group.expect("apply --yes", 0, "applied", "applied")
     await group.expect("rollback", 0, "applied", "applied", at="b")
     assert await group.last_changes() == ["rollback", "rollback"]
+
+
+def test_only_the_addresses_and_the_data_folder_of_nodes_may_differ(tmp_path: Path) -> None:
+    def shared_hash(environment: str, text: str) -> str:
+        texts = {"routes.toml": CONFIG, f"routes.{environment}.toml": f"[bus]\n{text}"}
+        return compute_hashes(tmp_path / "routes.toml", tmp_path, texts, registry())[3]
+
+    assert shared_hash("a", 'http = ":1"\n') == shared_hash("z", 'data = "z"\nadmin = ":3"\nhttp = ":2"')
+    for key in ("admin_key", "[target.erp]\nhttp"):
+        assert shared_hash("a", f'{key} = "1"') != shared_hash("a", f'{key} = "2"')
 
 
 @pytest.mark.soak
