@@ -15,6 +15,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.admin.changes.approvals import ChangeState, check_approved, set_approval_warning
+from esb.admin.changes.home_moves import describe_home_moves
 from esb.admin.changes.kept_access import keep_access
 from esb.admin.changes.lost_protection import describe_lost_protection
 from esb.admin.changes.new_routes import describe_moved_logins
@@ -275,8 +276,8 @@ class Rollback(Struct, frozen=True):
 
 
 async def list_rollback_warnings(bus: Bus, config: Config, registry: Registry, kept: Collection[str]) -> list[str]:
-    """The house rules that an earlier configuration breaks, the protection that ends with it, and the `kept` keys that
-    go to its hosts."""
+    """The house rules that an earlier configuration breaks, the protection that ends with it, the homes that move,
+    and the `kept` keys that go to its hosts."""
     running, verdict = bus.config, await asyncio.to_thread(check_rules, config, bus.clock.now())
     shown = sorted(running.field_classes.keys() - config.hidden_fields.keys())
     moved = await describe_moved_logins((running, bus.registry), (config, registry), kept) if kept else []
@@ -284,6 +285,7 @@ async def list_rollback_warnings(bus: Bus, config: Config, registry: Registry, k
     return [
         *(problem.message for problem in verdict.errors),
         *(f"route {note['route']} {note['text']}" if note["route"] else note["text"] for note in (*moved, *lost)),
+        *await asyncio.to_thread(describe_home_moves, running, config),
         *(f"the removed secret {name} comes back" for name in config.secrets if name not in running.secrets),
         *([f"the earlier contracts do not hide these fields: {', '.join(shown)}"] if shown else []),
     ]

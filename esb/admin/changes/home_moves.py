@@ -30,22 +30,27 @@ def describe_home_moves(before: Config, after: Config) -> list[str]:
             " deliver what waits there, their open aggregation groups end incomplete, and the home lacks the once keys"
             " that they did not share"
         )
+    chosen = {name for name, group in find_remembering(before).items() if group.node} if groups else set()
     for group in sorted(set(groups.values()), key=lambda group: group.routes):
-        lines += _describe_group(after, group, {it: claims[it] for it in group.resources if it in claims})
+        own = {it: claims[it] for it in group.resources if it in claims}
+        lines += _describe_group(after, group, own, was_chosen=not chosen.isdisjoint(group.routes))
     return lines
 
 
-def _describe_group(config: Config, group: RouteGroup, claims: dict[str, Claim]) -> Iterator[str]:
+def _describe_group(config: Config, group: RouteGroup, claims: dict[str, Claim], *, was_chosen: bool) -> Iterator[str]:
     homes, routes = sorted({claim.name for claim in claims.values() if claim.name}), ", ".join(group.routes)
     if group.node is None and len(homes) > 1:
         message = f"the routes {routes} belong together, but their homes are {' and '.join(homes)}"
         problem = Problem("E265", message, f'choose one, with node = "{homes[0]}" in one of their sources')
         raise ConfigError([config.locate(("route", group.routes[0]), problem)])
+    if was_chosen and group.node is None and homes:
+        yield f'the home of {routes} stays at node {homes[0]}: to move it, write node = "NAME"'
     for home in (home for home in homes if group.node not in (None, home)):
         left = [resource for resource, claim in claims.items() if claim.name == home and claim.obeyed != group.node]
         if memory := "; ".join(f"{_MEMORY[resource.split()[0]]} of {resource}" for resource in left):
             yield (
-                f"the home of {routes} moves from node {home} to {group.node}. This memory stays behind: {memory}."
+                f"the home of {routes} moves from node {home} to {group.node}, once a node of that name runs."
+                f" This memory stays behind: {memory}. So an earlier message that is sent again counts as new."
                 f" Deliveries that wait at {home} become dead letters if their target overwrites"
             )
 

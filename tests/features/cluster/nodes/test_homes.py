@@ -123,7 +123,8 @@ async def test_a_home_that_returns_with_its_old_files_overwrites_no_newer_value(
     await group.stop("a")
     if way == "apply":
         said = await group.plan(b, prices("b"))
-        assert "from node a to b. This memory stays behind: the order and the newest values of target shop" in said
+        assert "from node a to b, " in said
+        assert "This memory stays behind: the order and the newest values of target shop" in said
         await group.apply(prices("b"), b)
     else:
         await until(lambda: b.bus.parts[GroupNode].membership.member_list.members[a.bus.store.node].stopped)
