@@ -214,7 +214,8 @@ def _of_group(status: BusStatus) -> Iterator[Incident]:
     for node in status["nodes"]:
         if node.get("table"):
             nodes_of_config.setdefault(node["table"][:12], []).append(node["name"])
-    if len(nodes_of_config) > 1:
+    without_addresses = {node.get("shared") or node["table"] for node in status["nodes"] if node.get("table")}
+    if len(nodes_of_config) > 1 and len(without_addresses) > 1:
         text = "; ".join(f"{hash} on {', '.join(sorted(names))}" for hash, names in sorted(nodes_of_config.items()))
         line = f"the nodes run different configurations: {text}"
         yield Incident("attention", "nodes", "The nodes run different configurations", command="esb nodes", line=line)

@@ -145,6 +145,7 @@ class WaitingDraft(TypedDict):
 class NodeStatus(TypedDict):
     name: Identity[str]
     table: str
+    shared: NotRequired[str]
     silent: bool
 
 

@@ -31,8 +31,9 @@ QUERY_RESULT_SUFFIX: Final = ".sql.csv"
 TEST_FILES: Final = "tests/*.toml"
 """The files beside the main one that hold tests. Tests may also be in the configuration itself."""
 _NO_COMPONENTS: ComponentNames = {}
-_BUS_SECTION: Final = re.compile(r"^[ \t]*\[bus\].*?(?=^[ \t]*\[|\Z)", re.MULTILINE | re.DOTALL)
-_NODE_SETTING: Final = re.compile(r"^[ \t]*(?:http|admin|data)[ \t]*=.*\n?", re.MULTILINE)
+_BUS_SECTION: Final = re.compile(r"(?:^[ \t]*\[bus\]|\A).*?(?=^[ \t]*\[|\Z)", re.MULTILINE | re.DOTALL)
+"""The section, or the top of a file, where its keys begin with `bus.`."""
+_NODE_SETTING: Final = re.compile(r"^[ \t]*(?:bus\.)?(?:http|admin|data)[ \t]*=.*\n?", re.MULTILINE)
 
 
 def describe_wrong_format(version: Any) -> str:

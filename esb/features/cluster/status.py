@@ -118,6 +118,7 @@ def _list_node_states(bus: Bus | None) -> list[NodeStatus]:
         {
             "name": members.display_name(item),
             "table": item.config_hash if state in ("here", "up") else "",
+            "shared": item.shared_hash,
             "silent": state == "silent",
         }
         for item, state in states

@@ -139,7 +139,7 @@ def join_workers(setup: Setup, cluster: Cluster, context: ClusterContext) -> Clu
     )
     if has_broker:
         return cluster
-    member, news = local_member(store.node, config.hash, group.own_folder), NewsSocket(group.store_folder(group.number))
+    member, news = local_member(store.node, config, group.own_folder), NewsSocket(group.store_folder(group.number))
     return replace(
         cluster,
         membership=setup.parts.add(Membership(member, news, store, setup.clock, context.on_notice)),

@@ -167,10 +167,11 @@ class Site:
             await until(self._is_idle, pause=0.05)
 
     async def verdict(self) -> int:
-        """Nodes on one machine need different ports, so that problem does not count."""
+        """A source with its own port needs another one on each node of a machine, so that problem does not count."""
         result = await self.try_command("status", "--fail-if-any")
         problems = [line for line in result.output.splitlines() if line.startswith("!")]
-        differ_only = len(self.nodes) > 1 and len(problems) == 1 and "run different configurations" in problems[0]
+        has_own_ports = any(node.ports.keys() - {LISTENER} for node in self.nodes)
+        differ_only = has_own_ports and len(problems) == 1 and "run different configurations" in problems[0]
         return GREEN if differ_only else result.exit_code
 
     async def expect_verdict(self, expected: int, when: str) -> None:

@@ -165,7 +165,7 @@ class GroupNode:
             store, clock, self.windows, config.targets, context.pending_replies, context.replies, context.enqueue
         )
         self.receipts = Receipts(store, self.broker, self.topology, self.frames)
-        member = local_member(self.node, config.hash, setup.workers.own_folder)
+        member = local_member(self.node, config, setup.workers.own_folder)
         self.membership = peers = Membership(member, self.control_channel, store, clock, context.on_notice)
         self.partitions = KeyPartitions(store, self.broker, self.topology, peers, services.health, context.staged.set)
         self.homes = Homes(setup, self.broker, self.topology, peers)

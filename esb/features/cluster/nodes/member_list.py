@@ -15,6 +15,7 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from esb.config.durable_write import create_whole
+from esb.config.model import Config
 from esb.engine.peers import Notice, read_node_name
 from esb.engine.store.outbox import handed_over
 from esb.engine.store.reader import open_reader
@@ -43,6 +44,8 @@ class Member(Struct, frozen=True):
     """The time of the node's last message."""
     stopped: bool = False
     """Whether the node announced its shutdown."""
+    shared_hash: str = ""
+    """`Config.shared_hash`; empty for a node of version 0.6."""
 
 
 class StoredMemberList(Struct, frozen=True):
@@ -103,7 +106,9 @@ class MemberList:
         """Records a heartbeat of a node. Returns whether the change must be stored: the node was absent, stops, or runs
         another configuration."""
         known = self.members.get(news.node)
-        self.members[news.node] = Member(news.node, news.name, news.machine_id, news.config_hash, now, news.stopped)
+        self.members[news.node] = Member(
+            news.node, news.name, news.machine_id, news.config_hash, now, news.stopped, news.shared_hash
+        )
         if known is None or not (known.stopped or self.is_alive(known, now)):
             return True
         return (known.stopped, known.config_hash) != (news.stopped, news.config_hash)
@@ -185,13 +190,15 @@ class MemberList:
         return [item for item in self.members.values() if name in (item.id, item.name, self.display_name(item))]
 
 
-def local_member(node: str, config_hash: str, worker: Path | None) -> Member:
+def local_member(node: str, config: Config, worker: Path | None) -> Member:
     """This node, with the id of its store. Its name is ESB_NODE, or the host name. A worker (`worker` is the folder of
     its store) has its number appended, and an id that all workers of the machine share."""
     name = read_node_name()
     if worker is None:
-        return Member(node, name, config_hash=config_hash)
-    return Member(node, f"{name}/{worker.name}", _machine_id(worker.parent), config_hash)
+        return Member(node, name, config_hash=config.hash, shared_hash=config.shared_hash)
+    return Member(
+        node, f"{name}/{worker.name}", _machine_id(worker.parent), config.hash, shared_hash=config.shared_hash
+    )
 
 
 def _machine_id(folder: Path) -> str:

@@ -129,7 +129,9 @@ class Membership:
 
     def apply_config(self, config: Config) -> None:
         """Publishes the hash of a new configuration with the next heartbeat."""
-        self.member_list.local = replace(self.member_list.local, config_hash=config.hash)
+        self.member_list.local = replace(
+            self.member_list.local, config_hash=config.hash, shared_hash=config.shared_hash
+        )
 
     # Members
 
@@ -193,7 +195,9 @@ class Membership:
 
     def _make_news(self, *, stopped: bool = False, requests_news: bool = False, notices: Sequence[Notice] = ()) -> News:
         me = self.member_list.local
-        return News(VERSION, me.id, me.name, me.machine_id, me.config_hash, stopped, requests_news, notices)
+        return News(
+            VERSION, me.id, me.name, me.machine_id, me.config_hash, stopped, requests_news, notices, me.shared_hash
+        )
 
     async def broadcast(self, kind: str, body: bytes) -> None:
         """Sends a message to all nodes. A node that is away does not receive it later. Raises Disconnected."""

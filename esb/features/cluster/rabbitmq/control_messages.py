@@ -34,6 +34,8 @@ class News(Struct, frozen=True, array_like=True):
     """Asks the other nodes to send their heartbeats and notices."""
     notices: Sequence[Notice] = ()
     """New notices; all known ones when the node has just connected."""
+    shared_hash: str = ""
+    """The hash of the configuration without the node's own addresses and data folder."""
 
 
 class Request(Struct, frozen=True, array_like=True):
