@@ -24,6 +24,7 @@ ELSEWHERE = {
     "engine/staged/test_route_order.py": "split.order_by",
     "engine/staged/test_row_keys.py": "split.keys",
     "engine/staged/test_row_parts.py": "split.size",
+    "engine/staged/test_whole_gather.py": "gather.whole",
     "plugins/adapters/http/test_http_headers.py": "reply reply.status reply.headers",
     "plugins/adapters/mllp/test_source.py": "hl7_ack hl7_ack.text hl7_ack.fields",
     "plugins/steps/test_enrich_pages.py": "enrich.items enrich.next enrich.cursor enrich.next_method enrich.page "
