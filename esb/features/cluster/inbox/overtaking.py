@@ -84,7 +84,7 @@ def _orders_behind(config: Config, start: str) -> Iterator[str]:
     is_partitioned = config.topics.get(start.removeprefix(TOPIC_PREFIX), TopicSpec()).partition_by is not None
     for route in graph.reached(firsts):
         may_have_keys = is_partitioned or has_order(route) or route.name == start
-        targets = (config.targets[to.target] for to in route.recipients if to.target in config.targets)
+        targets = (config.targets[to.target] for to in route.recipients if to.target and to.target in config.targets)
         yield from (target.name for target in targets if target.keeps_order or may_have_keys)
         if has_order(route) and route.name != start:
             yield f"route {route.name}"
