@@ -16,7 +16,7 @@ from esb.engine.staged.resume import replan, stored_message
 from esb.engine.store.records import NewBody
 from esb.engine.store.staged.open_messages import message_with_answers
 from esb.engine.store.staged.stages import OpenMessage
-from esb.errors import MessageError, NotReady
+from esb.errors import MessageError, NotReady, StoreCorrupt
 from esb.message.message import Message
 from esb.message.typed_values import tree_for
 
@@ -48,7 +48,10 @@ async def replay_to_failure(bus: Bus, record: DeadLetterRecord, data: bytes) -> 
     if planner is None:
         return None
     json = bus.services.codec("json", {})
-    row = await bus.store.query(message_with_answers, journey.message.uid, bus.store.bodies.file)
+    try:
+        row = await bus.store.query(message_with_answers, journey.message.uid, bus.store.bodies.file)
+    except StoreCorrupt:  # the message is held because of that damage, and must still be shown
+        return None
     if row is None:
         return None
     message = stored_message(row, data)
