@@ -243,6 +243,8 @@ STEPS = {
     "codec.yaml": '[{{ read = "yaml", {line} }}]',
     "step": '[{{ read = "json", {line} }}, {{ write = "json" }}]',
     "step.write": '[{{ read = "json" }}, {options}]',
+    "step.gather whole": '[{{ read = "csv" }}, {{ split = "rows" }}, {{ gather = "split", {line} }}, '
+    '{{ write = "json" }}]',
     "step.read": "[{options}]",
     "step.store_body_over": "[{options}]",
     **{f"step.pgp_{verb}": "[{options}]" for verb in ("decrypt", "encrypt", "sign", "verify")},
