@@ -166,7 +166,8 @@ class SharedPosition:
                     await publishing
                     await self._store.write(lambda transaction: None)  # the source's last commit may be under way
                     self._sent = None
-                    await self._publish(is_holder, bytes(self.ids.digests))
+                    # A stop has cancelled this task, and a cancelled task cannot open a channel to declare the queue.
+                    await asyncio.create_task(self._publish(is_holder, bytes(self.ids.digests)))
             except _FAILURES as error:
                 self._warn(f"S722 the next node may repeat its last messages: {describe(error)}")
 

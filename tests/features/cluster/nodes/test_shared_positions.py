@@ -310,3 +310,12 @@ async def test_a_position_moves_over_rabbitmq_and_forget_names_its_source(broker
         await until(lambda: node.bus.cluster.membership.state_of(members.find_members("a")[0]) != "up")
         assert "esb sources reset orders" in (await node.type("nodes", "forget", "a", "--yes")).output
     assert shop.delivered == [1, 2, 3, 4]
+
+
+async def test_a_stop_before_the_first_position_declares_its_queue(
+    broker: Rabbit, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("esb.features.cluster.nodes.shared_positions.INTERVAL_S", 3600.0)
+    shop = Shop(tmp_path, broker.url)
+    await shop.take_turns("ab")
+    assert shop.delivered == [1, 2]
