@@ -12,11 +12,14 @@ from msgspec.structs import replace
 
 from esb.config.columns.routes import with_named_columns
 from esb.config.contracts.sensitive_fields import sensitive_fields
+from esb.config.file_paths import overlay_path
+from esb.config.lint.kept_addresses import warn_of_kept_addresses
 from esb.config.lint.linter import Linter
 from esb.config.lint.row_parts import with_parts_for_lists
 from esb.config.model import (
     BusSettings,
     Config,
+    ConnectionSpec,
     Defaults,
     GroupSpec,
     Listener,
@@ -34,6 +37,7 @@ from esb.config.sections.caller_logins import with_plugin
 from esb.config.sections.class_retention import with_class_retention
 from esb.config.sections.component_options import ComponentReader
 from esb.config.sections.config_files import ConfigFiles, compute_hashes, describe_wrong_format, is_format
+from esb.config.sections.connections import Connections
 from esb.config.sections.cookie_readers import routes_without_cookie
 from esb.config.sections.dead_letters import add_dead_letter_routes
 from esb.config.sections.decisions import read_decision
@@ -45,6 +49,7 @@ from esb.config.sections.inherited_keys import InheritedKeys
 from esb.config.sections.logins import read_auth, read_secrets
 from esb.config.sections.lookups import check_lookup_secrets, read_lookup
 from esb.config.sections.maps import read_maps
+from esb.config.sections.overlay import ComponentNames
 from esb.config.sections.overwrites import with_overwrite_order
 from esb.config.sections.parse_context import DefinedNames, ParseContext
 from esb.config.sections.plain_texts import with_plain_folders, with_plain_texts
@@ -148,13 +153,44 @@ def _load(
     except ConfigError as error:
         return None, [*diagnostics.sorted(), *error.problems], list(error.problems)
     _warn_about_escapes(files, diagnostics)
-    templates = RouteTemplates(merged, diagnostics, registry.components)
-    inherited = InheritedKeys(apply_policies(templates.expand_routes(), diagnostics), diagnostics, registry.components)
-    expanded = add_dead_letter_routes(inherited.apply(), diagnostics)
-    config = ConfigBuilder(file, registry, expanded, files, diagnostics).build(templates.specs, inherited.lenders)
+    expanded = expand_sections(merged, diagnostics, registry.components)
+    if files.environment:
+        _check_environment(overlay_path(file, files.environment), files, expanded, diagnostics, registry)
+    complete = add_dead_letter_routes(expanded.values, diagnostics)
+    config = ConfigBuilder(file, registry, complete, files, diagnostics).build(expanded)
     config = replace(config, snapshot_folder=snapshot_folder)
     note_store_key(config, is_on_disk=snapshot_folder is None and not text_overrides)
     return config, diagnostics.sorted(), diagnostics.errors
+
+
+class ExpandedSections(Struct, frozen=True):
+    """`values` have templates, policies, `like` and connections written out; `with_connections` all but the last."""
+
+    values: Mapping[str, Any]
+    with_connections: Mapping[str, Any]
+    templates: Mapping[str, TemplateSpec]
+    lenders: frozenset[str]
+    connections: Mapping[str, ConnectionSpec]
+
+
+def expand_sections(
+    merged: Mapping[str, Any], diagnostics: Diagnostics, components: ComponentNames
+) -> ExpandedSections:
+    """Gives each section the keys that it takes from others."""
+    templates = RouteTemplates(merged, diagnostics, components)
+    inherited = InheritedKeys(apply_policies(templates.expand_routes(), diagnostics), diagnostics, components)
+    with_connections = inherited.apply()
+    resolved, connections = Connections(with_connections, diagnostics, components).apply()
+    return ExpandedSections(resolved, with_connections, templates.specs, frozenset(inherited.lenders), connections)
+
+
+def _check_environment(
+    overlay: Path, files: ConfigFiles, expanded: ExpandedSections, diagnostics: Diagnostics, registry: Registry
+) -> None:
+    ignored = Diagnostics(SourceMap())
+    ignored.source_map.main = diagnostics.source_map.main
+    before = expand_sections(files.without_environment, ignored, registry.components).with_connections
+    warn_of_kept_addresses(before, expanded.with_connections, str(overlay), diagnostics, registry.components)
 
 
 def _data_folder(file: Path, merged: Mapping[str, Any]) -> Path:
@@ -193,7 +229,7 @@ class ConfigBuilder:
         self._format = ConfigFormat(files.format)
         self._diagnostics = diagnostics
 
-    def build(self, templates: Mapping[str, TemplateSpec], lenders: set[str]) -> Config:
+    def build(self, expanded: ExpandedSections) -> Config:
         """Reads every section, then lints the result."""
         self._check_top_level()
         bus = self._read_bus()
@@ -255,8 +291,9 @@ class ConfigBuilder:
             file_texts=self._files.texts,
             holiday_files=read_holiday_files(files.folder, files.texts, stored),
             stored_tables=stored,
-            templates=templates,
-            lending_targets=frozenset(lenders),
+            templates=expanded.templates,
+            connections=expanded.connections,
+            lending_targets=expanded.lenders,
             raw_values=self._merged,
             environment=self._files.environment,
             source_map=self._diagnostics.source_map,
@@ -295,7 +332,7 @@ class ConfigBuilder:
         )
 
     def _check_top_level(self) -> None:
-        """Checks the format version and reports unknown top-level keys."""
+        """Checks the format version and the names of connections, and reports unknown top-level keys."""
         version = self._merged.get("esb")
         if version is None:
             self._diagnostics.add(
@@ -308,6 +345,8 @@ class ConfigBuilder:
             newer = type(version) is int and version > LATEST_FORMAT
             hint = "this esb is too old for the configuration" if newer else f"write esb = {LATEST_FORMAT}"
             self._diagnostics.add(("esb",), "E106", describe_wrong_format(version), hint)
+        for name, _ in self._subsections(keys.CONNECTION):
+            values.check_name(name, (keys.CONNECTION, name), self._diagnostics)
         for key in self._merged:
             if key not in keys.TOP_LEVEL:
                 hint = explain_usual_word(key) or suggest_name(key, keys.TOP_LEVEL)

@@ -766,6 +766,16 @@ class Waiver(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     place: Place
 
 
+class ConnectionSpec(Struct, frozen=True):
+    """One `[connection.NAME]`. `address` is as written, and may have a login. `uses` has the `place` of each source,
+    target and lookup that names it."""
+
+    adapter: str
+    address: str
+    about: str
+    uses: tuple[Place, ...]
+
+
 class Config(Struct, frozen=True, kw_only=True):
     """The whole configuration."""
 
@@ -792,6 +802,7 @@ class Config(Struct, frozen=True, kw_only=True):
     retry: Mapping[str, RetryPolicy] = {}
     namespaces: Mapping[str, str] = {}
     var: Mapping[str, Any] = {}
+    connections: Mapping[str, ConnectionSpec] = {}
     targets: Mapping[str, TargetSpec] = {}
     maps: Mapping[str, MapSpec] = {}
     lookups: Mapping[str, Lookup] = {}

@@ -260,6 +260,10 @@ class _AdapterFields(_CommonFields[O], Generic[O], frozen=True, kw_only=True):
     check_files: Callable[[O, Context], object] | None = None
     """Reads the files that describe the peer, such as a WSDL, and raises OptionError; connects to nothing. The
     component is opened again when a file in `contracts` has changed."""
+    address_option: str = ""
+    """The option that gets the address of a `[connection.NAME]`, if that is not the main one."""
+    shares_connection_with: Sequence[str] = ()
+    """The other components of its kind that can use a connection which names this one."""
     secret_options: Sequence[str] | None = None
     """The options whose text may have `{secret:NAME}`; without it the `headers` of a target. A target gets its
     templates with the secrets in `Delivery.values`. A source calls `Text.with_secrets`."""

@@ -70,6 +70,7 @@ def _find_unused(config: Config) -> Iterator[Place]:
     }
     yield from (spec.place for spec in config.maps.values() if spec.place not in mapped and not spec.is_inline)
     yield from _find_unused_tables(config, steps)
+    yield from (("connection", name) for name, spec in config.connections.items() if not spec.uses)
     topics = {topic for _, _, topic in publications(config)}
     yield from (("topic", name) for name in config.topics if name not in topics)
     channels = {name for alert in config.alerts.values() for name in alert.spec.channels}

@@ -53,7 +53,7 @@ class ComponentReader:
     def read(self, kind: Kind, value: Mapping[str, Any], place: Place) -> ParsedComponent | None:
         """Reads one component: exactly one key of `value` names it, and the other keys are its options or belong to
         the bus. None when something is wrong, which is reported."""
-        component = self._select_component(kind, value, place)
+        component = None if place in self._diagnostics.unresolved else self._select_component(kind, value, place)
         if component is None:
             return None
         reserved = _bus_keys(kind, component) - {component.name}

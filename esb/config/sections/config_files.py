@@ -67,6 +67,7 @@ class ConfigFiles:
         self.folder = file.parent if snapshot_folder is None else snapshot_folder
         self.contracts = self.folder / "contracts"
         self.texts: dict[str, str] = {}
+        self.without_environment: Mapping[str, Any] = {}
         self.format = LATEST_FORMAT
         """The format of the main file, once that is read."""
         self.environment = current_environment(snapshot_folder)
@@ -97,6 +98,7 @@ class ConfigFiles:
                 problems += error.problems
         if problems:
             raise ConfigError(problems)
+        self.without_environment = merged
         return merged if self._overlay is None else self._apply_environment(merged, self._overlay, components)
 
     def _apply_environment(self, merged: dict[str, Any], path: Path, components: ComponentNames) -> dict[str, Any]:

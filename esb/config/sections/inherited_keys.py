@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
 import msgspec
 
 from esb.config.model import Place
 from esb.config.sections.overlay import ComponentNames, without_replaced_adapter
-from esb.config.toml.diagnostics import Diagnostics, Expansion, suggest_name
-from esb.config.toml.keys import struct_keys
+from esb.config.toml.diagnostics import Diagnostics, Expansion, SourceMap, suggest_name
+from esb.config.toml.keys import CONNECTION, struct_keys
 from esb.config.toml.structs import fields_of
 from esb.plugin.component import Component
 from esb.plugin.option_types import decode_option
@@ -69,42 +69,57 @@ class InheritedKeys:
         source_map = self._diagnostics.source_map
         kept = without_replaced_adapter(lent, own, "target", self._components)
         kept = {key: item for key, item in kept.items() if key not in NOT_INHERITED}
-        may_be_false = {key for adapter in self._adapters(kept) for key in _options_taking_false(adapter)}
-        removed = _taken_back(own, lent) - may_be_false
         if not self._adapters(own):  # a path means the same folder as in the lender
             source_map.set_folder(("target", name), source_map.folder(("target", lender)))
-        return self._merge(own, kept, removed, ("target", name), ("target", lender))
+        own = {key: item for key, item in own.items() if key in kept or key not in _taken_back(own, lent)}
+        merge = KeyMerge(source_map, ("target", name, KEY))
+        if kept.get(CONNECTION) and not self._adapters(kept):  # the adapter is not known yet: `false` is left for then
+            kept = {key: item for key, item in kept.items() if own.get(key) is not False}
+        return merge.apply(own, kept, ("target", name), ("target", lender), self._adapters(kept))
 
-    def _merge(
-        self, own: Mapping[str, Any], lent: Mapping[str, Any], removed: set[str], place: Place, origin: Place
+    def _adapters(self, value: Mapping[str, Any]) -> list[Component[Any]]:
+        return [self._components["target", key] for key in value if ("target", key) in self._components]
+
+
+class KeyMerge(msgspec.Struct, frozen=True):
+    """Gives a section the keys of the section that it names at `reference`."""
+
+    source_map: SourceMap
+    reference: Place
+
+    def apply(
+        self,
+        own: Mapping[str, Any],
+        lent: Mapping[str, Any],
+        place: Place,
+        origin: Place,
+        adapters: Iterable[Component[Any]] = (),
     ) -> dict[str, Any]:
-        """Tables are merged key by key; any other own value replaces the inherited one."""
+        """Tables are merged key by key; any other own value replaces the inherited one. `false` removes a key, unless
+        it is a value for one of the `adapters`."""
+        removed = _taken_back(own, lent) - {key for adapter in adapters for key in options_taking_false(adapter)}
         result = {key: item for key, item in {**lent, **own}.items() if key not in removed}
         for key in result.keys() & lent.keys():
             here, there = (*place, key), (*origin, key)
             if key not in own:
-                self._record_origin(lent[key], here, there)
+                self.record_origin(lent[key], here, there)
             elif isinstance(own[key], Mapping) and isinstance(lent[key], Mapping):
-                result[key] = self._merge(own[key], lent[key], _taken_back(own[key], lent[key]), here, there)
+                result[key] = self.apply(own[key], lent[key], here, there)
         return result
 
-    def _record_origin(self, value: Any, place: Place, origin: Place) -> None:
+    def record_origin(self, value: Any, place: Place, origin: Place) -> None:
         """Each key of a table has its own origin, since an environment may have replaced it."""
-        source_map = self._diagnostics.source_map
-        location, like = source_map.require_location(origin), source_map.require_location((*place[:2], KEY))
-        source_map.add(place, *location, Expansion(location, like, given=False, exact=True))
+        location, use = self.source_map.require_location(origin), self.source_map.require_location(self.reference)
+        self.source_map.add(place, *location, Expansion(location, use, given=False, exact=True))
         for key, item in value.items() if isinstance(value, Mapping) else ():
-            self._record_origin(item, (*place, key), (*origin, key))
-
-    def _adapters(self, value: Mapping[str, Any]) -> list[Component[Any]]:
-        return [self._components["target", key] for key in value if ("target", key) in self._components]
+            self.record_origin(item, (*place, key), (*origin, key))
 
 
 def _taken_back(own: Mapping[str, Any], lent: Mapping[str, Any]) -> set[str]:
     return {key for key, item in lent.items() if own.get(key) is False and not isinstance(item, bool)}
 
 
-def _options_taking_false(adapter: Component[Any]) -> list[str]:
+def options_taking_false(adapter: Component[Any]) -> list[str]:
     """The options for which `false` is a value, and may differ from the default."""
     found = []
     for field in fields_of(adapter.options):

@@ -107,7 +107,7 @@ def read_lookup(folder: Path, name: str, value: Mapping[str, Any], diagnostics: 
     place: Place = ("lookup", name)
     values.check_name(name, place, diagnostics)
     options = values.convert(value, LookupOptions, place, diagnostics)
-    if options is None or not _check_source(options, place, diagnostics):
+    if options is None or place in diagnostics.unresolved or not _check_source(options, place, diagnostics):
         return None
     if options.sql:
         return _load_query_result(folder, LookupQuery(name, options), diagnostics)

@@ -7,7 +7,7 @@ from typing import Any
 
 from esb.config.model import Place
 from esb.config.toml.diagnostics import Location, SourceMap
-from esb.config.toml.keys import struct_keys
+from esb.config.toml.keys import CONNECTION, struct_keys
 from esb.plugin.component import RESERVED_KEYS, YIELDING_KEYS, Component, Kind
 
 ComponentNames = Mapping[tuple[Kind, str], Component[Any]]
@@ -28,7 +28,7 @@ def overlay_values(
         here = (*place, key)
         under = result.get(key)
         if isinstance(value, Mapping) and isinstance(under, Mapping):
-            base = without_replaced_adapter(under, value, _component_kind(here), components)
+            base = without_replaced_adapter(under, value, _component_kind(here, under, components), components)
             result[key] = overlay_values(base, value, here, location_of, source_map, components)
         else:
             source_map.override(here, location_of(here))
@@ -40,23 +40,32 @@ def without_replaced_adapter(
     below: Mapping[str, Any], above: Mapping[str, Any], kind: Kind | None, components: ComponentNames
 ) -> Mapping[str, Any]:
     """The values below without the options of their adapter, when `above` names another adapter. The keys of the bus
-    stay. A key that is an option of the adapter below names no other one."""
-    if kind is None or not (named := {key for key in above if (kind, key) in components and key not in below}):
+    stay. A key that is an option of the adapter below names no other one. A new `connection` replaces the address."""
+    if kind is None:
         return below
-    if "like" in below and not any((kind, key) in components for key in below):
+    adapters = [components[kind, key] for key in below if (kind, key) in components]
+    options = {key for item in adapters for key in struct_keys(item.options) - {item.name}}
+    if not (named := {key for key in above if (kind, key) in components and key not in below} - options):
+        is_replaced = above.get(CONNECTION) and CONNECTION not in {*below, *options}
+        addresses = {item.address_option or item.name for item in adapters if is_replaced and item.name not in options}
+        return {key: value for key, value in below.items() if key not in addresses}
+    has_connection = CONNECTION in below.keys() - options and above.get(CONNECTION) is not False
+    if has_connection or ("like" in below and not adapters):
         return below  # its adapter is not known yet
-    if any((kind, key) in components and named <= struct_keys(components[kind, key].options) for key in below):
-        return below
     of_bus = RESERVED_KEYS[kind] | YIELDING_KEYS.get(kind, frozenset())
+    if CONNECTION in below.keys() - options:  # the adapter may be that of the connection
+        of_bus = of_bus.union(*(struct_keys(components[kind, key].options) for key in named))
     return {key: value for key, value in below.items() if key in of_bus}
 
 
-def _component_kind(place: Place) -> Kind | None:
+def _component_kind(place: Place, values: Mapping[str, Any], components: ComponentNames) -> Kind | None:
     """The kind of component that the keys at this place define, if any."""
     match place:
         case ("target", _):
             return "target"
         case ("route", _, "from"):
             return "source"
+        case ("connection", _):
+            return "target" if any(("target", key) in components for key in values) else "source"
         case _:
             return None

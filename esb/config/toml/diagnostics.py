@@ -18,6 +18,7 @@ from esb.redaction import mask_login
 
 _PREFIXED_SECTIONS: Final = frozenset(
     {
+        "connection",
         "route",
         "target",
         "map",
@@ -165,8 +166,9 @@ class SourceMap:
 
     def folder(self, place: Place) -> Path:
         """The folder that relative paths at a place are resolved against."""
-        if place[:2] in self._folders:
-            return self._folders[place[:2]]
+        for length in range(len(place), 1, -1):
+            if place[:length] in self._folders:
+                return self._folders[place[:length]]
         found = self.location(place)
         return Path() if found is None else found[0].folder
 
@@ -212,6 +214,7 @@ class Diagnostics:
         self.problems: list[Problem] = []
         self.unavailable: dict[Place, str] = {}
         self.folder_templates: set[Place] = set()
+        self.unresolved: set[Place] = set()  # the error in their `connection` would cause further ones
         self._machine_problems: set[Problem] = set()
 
     def add_unavailable(

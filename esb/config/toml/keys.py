@@ -13,7 +13,11 @@ from esb.config.toml.diagnostics import Diagnostics
 from esb.config.toml.positions import KeyPath, Positions
 from esb.plugin.component import RESERVED_KEYS
 
+CONNECTION: Final = "connection"
+PATH_KEYS: Final = frozenset({"method", "path"})
+"""The keys with which a source or target adds to the address of its connection."""
 NAMED_SECTIONS: Final = (
+    CONNECTION,
     "auth",
     "listener",
     "retry",

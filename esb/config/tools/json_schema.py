@@ -21,6 +21,7 @@ from esb.config.policies.retry import RetryPolicy
 from esb.config.sections import short_forms as forms
 from esb.config.sections.caller_logins import STRUCTURED_KEYS
 from esb.config.sections.case_file import CaseFileOptions
+from esb.config.sections.connections import BUS_KEYS, find_adapters
 from esb.config.sections.decisions import DecisionOptions
 from esb.config.sections.login_requests import MAPPING_KEYS
 from esb.config.sections.lookups import LookupOptions
@@ -87,7 +88,8 @@ def build_schema(registry: Registry) -> Schema:
         "namespaces": {"type": "object", "additionalProperties": _TEXT},
         "var": {"type": "object"},
         "map": {"type": "object", "additionalProperties": {"type": "object"}},
-        "lookup": {**named, "additionalProperties": type_schema(LookupOptions)},
+        "lookup": {**named, "additionalProperties": _lookup_schema()},
+        "connection": {**named, "additionalProperties": {"$ref": "#/definitions/connection"}},
         "decision": {**named, "additionalProperties": type_schema(DecisionOptions)},
         "steps": {
             "type": "object",
@@ -127,6 +129,12 @@ def build_schema(registry: Registry) -> Schema:
         **_closed_object(properties),
         "definitions": {**_short_form_definitions(), **_component_definitions(registry)},
     }
+
+
+def _lookup_schema() -> Schema:
+    schema = type_schema(LookupOptions)
+    given = _closed_object({key: {} for key in (*schema["properties"], "connection", "tls", "auth")}, ["connection"])
+    return {"anyOf": [schema, given]}
 
 
 def _cases_schema() -> Schema:
@@ -210,7 +218,12 @@ def _component_definitions(registry: Registry) -> Schema:
             )
         ]
         definitions[kind] = {"type": "object", "anyOf": choices}
-    definitions["target"]["anyOf"].append(_inheriting_target(definitions["target"]["anyOf"], common["target"]))
+    adapters = sorted({*registry.names("source"), *registry.names("target")})
+    definitions["connection"] = {
+        "anyOf": [_connection_schema(name, find_adapters([name], registry.components)) for name in adapters]
+    }
+    for kind, key in (("target", "like"), ("target", keys.CONNECTION), ("source", keys.CONNECTION)):
+        definitions[kind]["anyOf"].append(_inheriting_schema(kind, key, definitions[kind]["anyOf"]))
     definitions["source"]["anyOf"].append(_closed_object({"route": {"const": True}, "reply": _REPLY}, ["route"]))
     if timer := registry.get("source", keys.TIMER_SOURCE):
         schedule = [{"required": [key]} for key in sorted(keys.SCHEDULE)]
@@ -219,11 +232,20 @@ def _component_definitions(registry: Registry) -> Schema:
     return definitions
 
 
-def _inheriting_target(choices: list[Schema], beside: Schema) -> Schema:
-    """A target with `like`. Its adapter is not known here, and each key may be `false` or a part of a table."""
-    names = sorted({key for choice in choices for key in choice["properties"]})
-    described = _add_descriptions("target", {key: {} for key in names})
-    return {"title": "like", **_closed_object({**described, "like": beside["like"]}, ["like"])}
+def _inheriting_schema(kind: str, reference: str, choices: list[Schema]) -> Schema:
+    """A section with `like` or `connection`. Its adapter is not known here, and each key may be `false` or a part of a
+    table."""
+    names = sorted({keys.CONNECTION, *keys.PATH_KEYS}.union(*(choice["properties"] for choice in choices)))
+    described = _add_descriptions(kind, {key: _TEXT if key == "like" else {} for key in names})
+    return {"title": reference, **_closed_object(described, [reference])}
+
+
+def _connection_schema(name: str, adapters: list[Component[Any]]) -> Schema:
+    """A connection with the keys of all adapters that can use it."""
+    properties: Schema = {"about": _TEXT} | {key: {} for item in adapters for key in sorted(BUS_KEYS[item.kind])}
+    for item in reversed(adapters):
+        properties |= _add_descriptions(f"{item.kind}.{item.name}", {key: {} for key in _option_schemas(item)})
+    return {"title": name, **_closed_object(properties, [name])}
 
 
 def _component_schema(item: Component[Any], beside: Schema) -> Schema:

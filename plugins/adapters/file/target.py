@@ -166,6 +166,7 @@ def check_options(options: FileTargetOptions) -> None:
 TARGET = Component(
     kind="target",
     name="file",
+    shares_connection_with=("read_file",),
     about="Writes each delivery as a file, or as a line of a file",
     options=FileTargetOptions,
     main="folder",

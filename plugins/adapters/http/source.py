@@ -93,6 +93,7 @@ async def remove_path(options: HttpSource, context: Context) -> None:
 SOURCE: Final = Component(
     kind="source",
     name="http",
+    shares_connection_with=("poll",),
     about="Receives messages over HTTP and responds when they are stored",
     options=HttpSource,
     main="http",

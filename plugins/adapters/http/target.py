@@ -367,6 +367,7 @@ async def ping(options: HttpTarget, context: Context) -> tuple[bool, str]:
 TARGET: Final = Component(
     kind="target",
     name="http",
+    shares_connection_with=("soap",),
     about="Sends each delivery as an HTTP request",
     options=HttpTarget,
     main="http",

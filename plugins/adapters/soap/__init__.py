@@ -92,6 +92,7 @@ to = ["out"]
 TARGET: Final[Component[SoapTarget]] = Component(
     kind="target",
     name="soap",
+    address_option="url",
     about="Calls an operation of a WSDL with each delivery",
     options=SoapTarget,
     main="soap",

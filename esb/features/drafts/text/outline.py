@@ -10,22 +10,21 @@ from typing import Any
 
 from msgspec import Struct
 
+from esb.config.loader import expand_sections
 from esb.config.model import ComponentSpec, Defaults, Place
 from esb.config.sections.component_options import ComponentReader
 from esb.config.sections.config_files import ConfigFiles
-from esb.config.sections.error_policies import apply_policies
 from esb.config.sections.parse_context import DefinedNames, ExpressionText, ParseContext
 from esb.config.sections.routes import read_route
 from esb.config.sections.steps import read_steps
 from esb.config.sections.targets import read_target
-from esb.config.sections.templates import RouteTemplates
 from esb.config.toml.diagnostics import Diagnostics, SourceMap
 from esb.message.config_format import ConfigFormat
 from esb.plugin.registry import Registry
 
 
 class Outline(Struct, frozen=True):
-    """`values` are merged, with the routes of templates written out. `unreadable` are the places of components that
+    """`values` are merged, and expanded as by the loader. `unreadable` are the places of components that
     this machine lacks. `shipped` are the components of esb itself, as `target file`."""
 
     values: Mapping[str, Any]
@@ -48,7 +47,7 @@ def read_outline(file: Path, registry: Registry, texts: Mapping[str, str], *, en
     empty_snapshot = None if environment else Path(os.devnull)
     files = ConfigFiles(file, diagnostics, texts, empty_snapshot)
     merged = files.merge(known)
-    values = apply_policies(RouteTemplates(merged, diagnostics, known).expand_routes(), diagnostics)
+    values = expand_sections(merged, diagnostics, known).values
     sections = ("steps", "target", "route", "retry", "auth", "lookup", "topic")
     names = DefinedNames(*(section_of(values, key) for key in sections))
     names = names._replace(retry={"patient": {}, **names.retry})

@@ -1,0 +1,61 @@
+"""Finds an address that an environment replaces in one place and leaves in another."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+from typing import Any, Final
+
+from esb.config.model import Place
+from esb.config.sections.option_values import leaves
+from esb.config.sections.overlay import ComponentNames
+from esb.config.toml.diagnostics import Diagnostics, message_prefix
+from esb.plugin.remote import Remote
+
+Address = tuple[str, ...]
+"""A server with the parts of its path and a last "", or the parts of another name, such as a folder."""
+
+_SECTIONS: Final = ("connection", "route", "target", "lookup", "steps", "auth", "notify", "bus")
+_NOT_CALLED: Final = frozenset({"about", "why", "note", "runbook", "contact", "successor", "headers", "page_url"})
+_URL: Final = re.compile(r"(?:\S+ +)?([\w+]+://[^/?\s]+)(.*)")
+_SERVERS: Final = re.compile(r"[\w.-]+:\d+(?:, *[\w.-]+:\d+)*")
+
+
+def warn_of_kept_addresses(
+    before: Mapping[str, Any], after: Mapping[str, Any], file: str, diagnostics: Diagnostics, components: ComponentNames
+) -> None:
+    """Compares the values without and with the environment in `file`. An address that this file repeats is meant."""
+    new = list(_list_addresses(after, components))
+    by_place, replaced = dict(new), dict[Address, Place]()
+    for place, old in _list_addresses(before, components):
+        now = by_place.get(place, () if old[-1] == "" else old)  # a folder's neighbours need not become a server too
+        if (place, old) not in new:  # the address counts up to its first part that has changed
+            starts = (old[:length] for length in range(1, len(old)) if old[:length] != now[:length])
+            replaced.setdefault(next(starts, old), place)
+    for place, address in new:
+        other = next((found for start, found in replaced.items() if address[: len(start)] == start), None)
+        if other is not None and diagnostics.source_map.require_location(place).file.name != file:
+            message = f"{message_prefix(place)}the environment keeps this address, but replaces it in "
+            hint = "name it once in a [connection.NAME], or write it in the file of the environment too"
+            diagnostics.warn(place, "W277", f'{message}{other[0]} "{other[1]}"', hint)
+
+
+def _list_addresses(values: Mapping[str, Any], components: ComponentNames) -> Iterator[tuple[Place, Address]]:
+    """Each URL, and the main option of each adapter."""
+    for place, value in leaves({key: values.get(key, {}) for key in _SECTIONS}):
+        if not isinstance(value, str) or not _NOT_CALLED.isdisjoint(place[2:] or place):
+            continue
+        if url := _URL.fullmatch(value):
+            server = Remote.of_url(url[1])
+            yield place, (str(server) if server.host else url[1], *re.findall(r"[^/?&]+", url[2]), "")
+        elif _is_main_option(place, components):
+            names = re.split(", *", value) if _SERVERS.fullmatch(value) else [value.replace(":///", ":")]
+            yield from ((place, tuple(re.findall(r"^/?[^/]+|[^/]+", name))) for name in names if name.strip("/"))
+
+
+def _is_main_option(place: Place, components: ComponentNames) -> bool:
+    match place:
+        case ("target" | "connection", _, str(key)) | ("route", _, "from", str(key)) | (_, _, "from", int(), str(key)):
+            adapter = components.get(("target", key)) or components.get(("source", key))
+            return adapter is not None and bool(adapter.calls or adapter.reach or not adapter.trusted)
+    return place[::2] == ("lookup", "url")
