@@ -119,7 +119,7 @@ def _shorten_list(text: str) -> str:
 @click.pass_context
 def search_messages(context: click.Context, /, file: Path | None, as_json: bool, **criteria: Any) -> None:
     """Find messages by ID, business key, file name or error. A part of the value is enough. If exactly one message
-    matches, the command prints its history.
+    matches, the command prints its history. A text that is no key is also looked for in the bodies of held messages.
 
     The exit code is 1 if the search ran out of time, because messages may then be missing."""
     response: SearchResult = call_api(
@@ -131,11 +131,14 @@ def search_messages(context: click.Context, /, file: Path | None, as_json: bool,
         return
     print_response(response, as_json, _print_hits)
     if response.get("unsearched"):
-        count = counted(response["unsearched"], "body was", "bodies were")
+        held = "" if criteria["bodies"] else "held "
+        count = counted(response["unsearched"], f"{held}body was", f"{held}bodies were")
         print_line(f"! {count} not searched: deleted, over 1 MB, no text, or not safe to mask", err=True)
     if response["before"]:
         print_line(f"! there are more messages: add --before {response['before']}", err=True)
-    if response["incomplete"]:
+    if response.get("held_incomplete"):
+        print_line("! there was no time to look into the older held messages: add --route or --until", err=True)
+    if response["incomplete"] or (response.get("held_incomplete") and not response["found"]):
         advice = "go on with --before" if response["before"] else "add --since or --route"
         raise CommandError(f"the search ran out of time, and messages may be missing: {advice}", 1)
     if not response["found"] and not as_json:

@@ -8,7 +8,7 @@ import json
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from time import monotonic
-from typing import Any, Final, NotRequired, TypedDict, get_args
+from typing import Any, Final, NotRequired, TypedDict, cast, get_args
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -17,7 +17,7 @@ from esb.admin.access.redactor import Received, Redactor
 from esb.admin.api.merge_rules import MemberResponse
 from esb.admin.control_bus import ControlBus
 from esb.admin.messages.message_words import MAX_QUERY_CHARS
-from esb.admin.messages.search_terms import find_key_starts, name_in_search, shows_key_start
+from esb.admin.messages.search_terms import find_key_starts, name_in_search, shows_key_start, without_key_name
 from esb.admin.request_parsing import (
     WITHHELD,
     BadRequest,
@@ -134,19 +134,23 @@ class SearchPage(TypedDict):
 
 class SearchResult(SearchPage):
     by_key: bool
+    held_incomplete: NotRequired[bool]
 
 
 async def search_messages(control: ControlBus, request: SearchRequest) -> SearchResult:
     """The newest messages that meet all criteria. `q` is an id, a part of one, or a business key. Where it is none, it
     is the beginning of a key, or a part of a file name, of a reason or of the answer to a failed attempt; in double
     quotes it is no key. With `bodies` it has words of the body. `incomplete` says that time ran out; `before` is the
-    parameter for the next page; `unsearched` counts the bodies that could not be read."""
+    parameter for the next page; `unsearched` counts the bodies that could not be read. A text that is no key is
+    also looked for in the bodies of held messages; `held_incomplete` says that time ran out there."""
     search, limit = await _parse_filters(control, request), parse_limit(request, PAGE_SIZE)
     query = _parse_query(request)
     redactor = await control.redactor(request, "search")
     if request.get("bodies"):
         if request.get("withhold"):
             raise Forbidden("a search in bodies needs the right to see payloads")
+        if not _WORDS.search(query) or not search.route or search.since is None:
+            raise BadRequest("a search in bodies needs words, a route, and a time since which to search")
         return {**await _collect_bodies(control, search, query, limit, redactor), "by_key": False}
     is_quoted = len(query) > 2 and query[0] == query[-1] == '"'
     if query and not is_quoted:
@@ -157,7 +161,26 @@ async def search_messages(control: ControlBus, request: SearchRequest) -> Search
                 return {**response, "by_key": True}
         search = replace(search, key_starts=await find_key_starts(control, query, redactor))
     text = query[1:-1] if is_quoted else query
-    return {**await _collect(control, replace(search, text=text), limit, redactor), "by_key": False}
+    result: SearchResult = {**await _collect(control, replace(search, text=text), limit, redactor), "by_key": False}
+    words = without_key_name(control, query)
+    if request.get("withhold") or not _WORDS.search(words) or any(hit["exact"] for hit in result["found"]):
+        return result
+    held = await _collect_bodies(control, replace(search, key_starts=(), is_held=True), words, limit, redactor)
+    return _with_held(result, held)
+
+
+def _with_held(result: SearchResult, held: SearchPage) -> SearchResult:
+    """Adds held messages, which may have failed before they got their keys. Where time ran out among them, the other
+    hits stay on the page."""
+    known = {hit["id"] for hit in result["found"]}
+    page = {
+        **result,
+        "found": [hit for hit in held["found"] if hit["id"] not in known],
+        "before": None if held["incomplete"] else held["before"],
+        "unsearched": held["unsearched"],
+        "held_incomplete": held["incomplete"],
+    }
+    return cast(SearchResult, _join_pages([result, page]))
 
 
 async def _parse_filters(control: ControlBus, request: SearchRequest) -> Search:
@@ -224,8 +247,6 @@ async def _collect_bodies(
     """One page of messages with the words in their bodies. When time runs out, `before` says where to go on."""
     deadline = monotonic() + TIME_LIMIT_S
     scanner = BodyScanner(query, redactor, control.access.bodies, deadline)
-    if not scanner.words or not search.route or search.since is None:
-        raise BadRequest("a search in bodies needs words, a route, and a time since which to search")
     hits: list[Hit] = []
     page: SearchPage = {"found": hits, "incomplete": False, "before": None, "limit": limit, "unsearched": 0}
     while True:
@@ -311,6 +332,7 @@ def _join_pages(responses: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
         "limit": limit,
         "by_key": by_key,
         **({"unsearched": sum(unsearched)} if unsearched else {}),
+        **({"held_incomplete": True} if any(item.get("held_incomplete") for item in pages) else {}),
         **({WITHHELD: all(withheld)} if withheld else {}),
     }
 

@@ -52,6 +52,12 @@ def _list_readings(query: str) -> list[tuple[str, str]]:
     return list(dict.fromkeys(readings))
 
 
+def without_key_name(control: ControlBus, query: str) -> str:
+    """The value in a text such as `order=4711`. A body may have another name for it."""
+    names = {fold_text(name) for route in control.config.routes.values() for name in (*route.keys, *part_keys(route))}
+    return min((value for name, value in _list_readings(query) if not name or name in names), key=len)
+
+
 def _is_hidden(redactor: Redactor, route: str, name: str, value: str) -> bool:
     return redactor.redact_keys(route, {name: value})[name] != value
 

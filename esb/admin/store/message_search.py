@@ -100,6 +100,7 @@ class Search(Struct, frozen=True, kw_only=True):
     routes: tuple[str, ...] | None = None
     target: str = ""
     state: str = ""
+    is_held: bool = False
     table: str = ""
     since: float | None = None
     until: float | None = None
@@ -141,6 +142,15 @@ class Criterion(Struct, frozen=True):
     test: str
 
 
+_ANY_HELD: Final = [
+    Criterion(f"SELECT id FROM message m WHERE {IS_HELD} ORDER BY id DESC", IS_HELD),
+    Criterion(
+        "SELECT message FROM delivery WHERE state IN ('dead', 'parked')",
+        "EXISTS (SELECT 1 FROM delivery d WHERE d.message = m.id AND +d.state IN ('dead', 'parked'))",
+    ),
+]
+
+
 def find_messages(db: sqlite3.Connection, search: Search, limit: int, seconds: float) -> Found:
     """The newest messages that meet the criteria, as far as they are found within the time."""
     deadline, timed_out = time.monotonic() + seconds, False
@@ -170,6 +180,7 @@ def _select(db: sqlite3.Connection, search: Search, limit: int) -> Iterator[int]
     terms = list(_filter_terms(search))
     content, held, target = _content_criteria(search), _held_criteria(search), _target_criteria(search)
     groups = [group for group in ((held, content, target) if search.text else (content, held, target)) if group]
+    groups += [_ANY_HELD] if search.is_held else []
     if groups and not search.is_by_name:
         newest = _read_list(db, _query(by_time, terms, str(NEWEST_ROWS + 1)), values)
         tests = [_listed(newest, values), *map(_any_test, groups)]

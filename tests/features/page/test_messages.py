@@ -118,8 +118,9 @@ async def test_the_filters_find_a_dead_letter_without_javascript(browser: Browse
         await expect(tab.locator("#found li")).to_contain_text("field `plant` is required")
         await tab.get_by_role("link", name="order 4712").click()
         link = tab.get_by_role("link", name="Fix, release or discard it")
-        await expect(link).to_have_attribute("href", re.compile(r"^/ui/held/dead\?ids=[\w-]{36}$"))
         await take_screenshots(tab, "message-dead")
+        await link.click()
+        await expect(tab.get_by_role("heading", level=1)).to_contain_text("Dead letter: order 4712")
 
 
 async def test_the_playground_shows_the_chosen_case_and_why_the_others_failed(browser: Browser, tmp_path: Path) -> None:
