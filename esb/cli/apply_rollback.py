@@ -6,22 +6,24 @@ import os
 import sys
 from contextlib import redirect_stdout
 from pathlib import Path
-from typing import TYPE_CHECKING, Literal
+from typing import TYPE_CHECKING, Any, Literal
 
 import click
 
 from esb.admin.messages.message_words import release_command
+from esb.cli.bus_config import describe_other_environment
 from esb.cli.client import call_api
 from esb.cli.local_time import with_local_times
 from esb.cli.options import config_option, json_option, nodes_options, table_options
 from esb.cli.output import CommandError, format_next, print_next, print_response, print_table, print_with_next
 from esb.cli.terminal import print_line, print_lines
 from esb.cli.waiting_update import can_ask, offer_update, update_option
-from esb.errors import counted
+from esb.errors import EsbError, counted
 
 if TYPE_CHECKING:
     from esb.admin.changes.config_versions import Applied, Approved, History, RolledBack
     from esb.cli.all_nodes import GroupChange
+    from esb.cli.connection import BusConfig
     from esb.cli.plan import ShownPlan
 
 
@@ -74,9 +76,25 @@ def apply(
         _confirm(shown["next"], yes)
         plan = shown["hash"]
     fields = {**request, "plan": plan, "moved": _parse_moves(moves)}
-    response: Applied = call_api(file, "POST", "/apply", fields, local=False)
+    response = _request_apply(file, fields)
     print_response(response, as_json, _print_config)
     _finish_change(file, response, update, why)
+
+
+def _request_apply(file: Path | None, fields: dict[str, Any]) -> Applied:
+    """A matching hash names the environment too, so that `--env` matters only after a refusal."""
+    try:
+        response: Applied = call_api(file, "POST", "/apply", fields, local=False)
+    except CommandError as error:
+        if isinstance(error.__cause__, EsbError) and error.__cause__.code == "S570":
+            _require_same_environment(file)
+        raise
+    return response
+
+
+def _require_same_environment(file: Path | BusConfig | None) -> None:
+    if other := describe_other_environment(call_api(file, "GET", "/status", local=False)):
+        raise CommandError(f"S570 nothing was applied: {other}, also for esb plan", 1)
 
 
 def _open_group(
@@ -103,7 +121,7 @@ def _show_plan(file: Path | None, moves: tuple[str, ...], as_json: bool) -> Show
     from esb.cli.config_files import load_config
     from esb.cli.plan import make_plan, print_plan
 
-    call_api(load_config(file)[0], "GET", "/status", local=False)
+    _require_same_environment(load_config(file)[0])
     plan = make_plan(file, moves)
     with redirect_stdout(sys.stderr if as_json else sys.stdout):
         print_response(plan, False, print_plan)

@@ -24,6 +24,7 @@ from esb.config.head import ConfigHead, equals_snapshot, is_host_and_port, read_
 from esb.errors import ConfigError, SecretMissing
 
 if TYPE_CHECKING:
+    from esb.admin.monitoring.status import BusStatus
     from esb.config.model import Config
 
 
@@ -113,6 +114,17 @@ def load_reachable_config(file: Path | None) -> tuple[Config, list[str]]:
         if last_good is None:
             raise
         return last_good[0], _print_errors(error.message)
+
+
+def describe_other_environment(status: BusStatus) -> str:
+    """Says that the bus runs with another environment than this command; "" if both agree."""
+    typed = current_environment()
+    running = status.get("environment", typed)  # an older bus has no such field
+    if running == typed:
+        return ""
+    of_bus, of_command = (f"the environment {name}" if name else "no environment" for name in (running, typed))
+    advice = f"use --env {running}" if running else "leave out --env and ESB_ENV"
+    return f"the bus runs with {of_bus}, but this command has {of_command}: {advice}"
 
 
 def _print_errors(text: str) -> list[str]:

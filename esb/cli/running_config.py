@@ -12,8 +12,10 @@ from typing import TYPE_CHECKING
 from esb.admin.changes.plan_basis import NothingToCompare, PlanBasis, load_stored_config, open_plan_basis
 from esb.admin.store.config_history import find_applied, requested_plan
 from esb.admin.store.data_folder import check_bus_keys
+from esb.cli.bus_config import describe_other_environment
 from esb.cli.client import NoResponse, call_http
 from esb.cli.output import CommandError
+from esb.cli.terminal import print_line
 from esb.config.model import Config
 from esb.engine.store.reader import query_store
 from esb.engine.store.sqlite.locations import find_stores
@@ -40,6 +42,8 @@ def _query_running(config: Config) -> tuple[str | None, Path]:
     """The hash and the file of the running configuration. The hash is None for a stopped bus."""
     try:
         found: BusStatus = asyncio.run(call_http(config, "GET", "/status", {}))
+        if other := describe_other_environment(found):
+            print_line(f"! {other}", err=True)
         return found["hash"], Path(found["table"])
     except NoResponse as error:
         raise CommandError(str(error), 3) from error

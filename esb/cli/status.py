@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import io
+import os
+import shutil
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import redirect_stdout
 from datetime import datetime
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import click
 
@@ -38,19 +42,24 @@ if TYPE_CHECKING:
 
 HEALTH_CHECK_WAIT_S: Final = 1.0
 """How long `--running` waits while the bus checks changed files. A health check has a time limit."""
+CLOSING_ROWS: Final = 3
+"""Rows of the screen for the next command, the remark on a stopped bus, and the prompt."""
 
 
 @click.command(epilog="Example: esb status --json")
 @config_option
 @table_options
-@click.option("--all", "is_unfolded", is_flag=True, help="Also list the information, which needs no action.")
+@click.option(
+    "--all", "is_unfolded", is_flag=True, help="List every route and target, and the notes that need no action."
+)
 @click.option("--html", is_flag=True, help="Print the status page as one HTML file.")
 @click.option("--running", is_flag=True, help="Exit with 3 when the bus is not running, for a health check.")
 @click.option(
     "--fail-if-any", is_flag=True, help="Exit with 1 when there is a problem (a line with !) or the bus is stopped."
 )
 def status(file: Path | None, as_json: bool, is_unfolded: bool, html: bool, running: bool, fail_if_any: bool) -> None:
-    """Show routes, targets, waiting deliveries and problems."""
+    """Show routes, targets, waiting deliveries and problems. If they do not fit on the screen, idle routes and
+    targets are left out, and the problems come last."""
     config = find_bus(file, wait_s=HEALTH_CHECK_WAIT_S)[0] if running else file
     response: BusStatus = call_api(config, "GET", "/status", local=not running)
     if html:
@@ -72,11 +81,80 @@ def _render_html(file: Path | None, response: BusStatus) -> str:
 
 def _print_status(response: BusStatus, is_unfolded: bool) -> None:
     state = "running" if response["running"] else "stopped"
-    print_line(f"{response['bus']}: {state}, {Path(response['table']).name} {response['hash'][:12]}")
-    print_lines((*list_problems(response), *format_contacts(list_troubled_routes(response))))
-    for draft in response.get("drafts", ()):
-        print_line(f"{draft['title']}: {draft['command']}")
-    print_lines(list_information(response, is_unfolded))
+    head = f"{response['bus']}: {state}, {Path(response['table']).name} {response['hash'][:12]}"
+    environment = response.get("environment")  # an older bus has no such field
+    if environment and os.isatty(1):
+        head += f", environment {environment}"
+    elif environment:
+        print_line(f"environment {environment}", err=True)
+    problems = list_problems(response)
+    remarks = [
+        *format_contacts(list_troubled_routes(response)),
+        *(f"{draft['title']}: {draft['command']}" for draft in response.get("drafts", ())),
+        *list_information(response, is_unfolded),
+    ]
+    lines = [head, *problems, *remarks]
+    if not os.isatty(1) or _fits_screen([*lines, *_format_figures(response)]):
+        print_lines(lines)
+        _print_figures(response)
+    elif is_unfolded:
+        print_lines([*_format_figures(response), *remarks, head, *problems])
+    else:
+        details = [*remarks, *_format_figures(_without_idle_parts(response))]
+        print_lines(_cut_to_screen(head, details, [*problems, *_format_totals(response, len(problems))]))
+    print_next({"next": next_command(response)})
+
+
+def _fits_screen(lines: Sequence[str]) -> bool:
+    width, height = shutil.get_terminal_size()
+    return sum(1 + max(len(line) - 1, 0) // width for line in lines) <= height - CLOSING_ROWS
+
+
+def _cut_to_screen(head: str, details: Sequence[str], end: Sequence[str]) -> list[str]:
+    """Only details are left out."""
+    for count in range(len(details)):
+        if not _fits_screen([head, *details[: count + 1], "...", *end]):
+            return [head, *details[:count], "...", *end]
+    return [head, *details, *end]
+
+
+def _without_idle_parts(response: BusStatus) -> BusStatus:
+    """The parts that are paused or fail, or at which something waits."""
+    signs = ("paused", "stopped", "open", "waiting", "in_turn", "parked", "dead", "review_overdue")
+    held = {item["name"] for item in response.get("held", ())}
+    return {
+        **response,
+        "routes": [item for item in response["routes"] if item["name"] in held or any(map(item.get, signs))],
+        "targets": [item for item in response["targets"] if any(map(item.get, signs))],
+        "lags": [item for item in response.get("lags", ()) if item["lag"] or item["error"]],
+        "probes": [item for item in response["probes"] if not item["ok"]],
+        "connections": [],
+    }
+
+
+def _format_totals(response: BusStatus, problems: int) -> list[str]:
+    return [
+        _format_sums("route", response["routes"], "accepted", "open"),
+        _format_sums("target", response["targets"], "delivered", "waiting", "parked", "dead"),
+        f"{counted(problems, 'problem') + '; ' if problems else ''}esb status --all lists every route and target",
+    ]
+
+
+def _format_sums(noun: str, parts: Sequence[Mapping[str, Any]], *fields: str) -> str:
+    paused = sum(bool(item["paused"]) for item in parts)
+    sums = (
+        f"{sum(item.get(f'{field}_rows', item[field]) for item in map(in_rows, parts))} {field}" for field in fields
+    )
+    return f"{counted(len(parts), noun)}{f' ({paused} paused)' if paused else ''}: {', '.join(sums)}"
+
+
+def _format_figures(response: BusStatus) -> list[str]:
+    with redirect_stdout(io.StringIO()) as output:
+        _print_figures(response)
+    return output.getvalue().strip().splitlines()
+
+
+def _print_figures(response: BusStatus) -> None:
     restored = restore_reasons(response)
     routes = [
         [
@@ -90,7 +168,9 @@ def _print_status(response: BusStatus, is_unfolded: bool) -> None:
         ]
         for item in map(in_rows, response["routes"])
     ]
-    print_table(routes, ["route", "accepted", "open", "states", "paused"])
+    print_table(
+        routes, ["route", "accepted", "open", "states", "paused"], with_headers=bool(routes) or not os.isatty(1)
+    )
     print_line()
     targets = [
         [
@@ -104,7 +184,11 @@ def _print_status(response: BusStatus, is_unfolded: bool) -> None:
         ]
         for item in map(in_rows, response["targets"])
     ]
-    print_table(targets, ["target", "delivered", "waiting", "parked", "dead", "oldest", "paused"])
+    print_table(
+        targets,
+        ["target", "delivered", "waiting", "parked", "dead", "oldest", "paused"],
+        with_headers=bool(targets) or not os.isatty(1),
+    )
     for item in response["targets"]:
         if in_turn := item.get("in_turn"):
             waiting = counted(in_turn, "more message waits for its turn", "more messages wait for their turn")
@@ -125,7 +209,6 @@ def _print_status(response: BusStatus, is_unfolded: bool) -> None:
     for probe in response["probes"]:
         print_line(f"probe {probe['name']} {'passed' if probe['ok'] else 'FAILED'} at {probe['last']}")
     _print_activity(response)
-    print_next({"next": next_command(response)})
 
 
 def print_forecast(target: str, waiting: int, pace: PaceJson | None) -> None:

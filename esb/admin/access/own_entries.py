@@ -18,6 +18,7 @@ _STATUS_FIELDS: Final = (
     "accepting",
     "table",
     "hash",
+    "environment",
     "totals_balance",
     "nodes",
     "queues_gone",

@@ -171,8 +171,9 @@ async def load_planned(bus: Bus, name: str, moved: Mapping[str, str]) -> tuple[C
             if bus.config.hash == config.hash
             else "make a new one: esb plan"
         )
+        where = f" (the bus runs with the environment {config.environment})" if config.environment else ""
         raise PlanOutdated(
-            f"this plan does not match the configuration on disk, the running one or the --move options; {same}"
+            f"this plan does not match the configuration on disk, the running one or the --move options{where}; {same}"
         )
     return config, registry
 

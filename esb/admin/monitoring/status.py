@@ -156,6 +156,7 @@ class BusStatus(TypedDict):
     accepting: bool
     table: str
     hash: str
+    environment: str
     problems: list[ProblemJson]
     information: list[InformationJson]
     alerts: list[IncidentJson]
@@ -188,6 +189,7 @@ async def read_status(control: ControlBus, request: NoParameters) -> BusStatus:
         "accepting": control.bus is not None and control.bus.accepting,
         "table": str(control.config.file),
         "hash": control.config.hash,
+        "environment": control.config.environment,
         "problems": await list_problems(control),
         "information": await list_information(control),
         "alerts": [],
