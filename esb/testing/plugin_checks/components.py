@@ -30,6 +30,7 @@ from esb.testing.plugin_checks.examples import Example
 from esb.testing.plugin_checks.findings import Abandoned, NotTried, Report, Request, Stuck, Violation
 from esb.testing.plugin_checks.observer import count_resources
 from esb.testing.plugin_checks.odd_trees import with_each_field
+from esb.testing.plugin_checks.read_back import check_read_back
 from esb.testing.plugin_checks.source_session import RUNS
 from esb.testing.plugin_checks.sources import check_source
 from esb.testing.plugin_checks.targets import check_target
@@ -175,6 +176,8 @@ async def check_component(component: Component[Any], registry: Registry, request
                 await (check_source_contents if component.kind == "source" else check_target_contents)(trial)
                 check_declarations(trial)
             await _check_leaks(trial)
+            if request.server:  # last, because the threads of the source are no leak of the target
+                await check_read_back(trial)
     except Abandoned as reason:
         report.abandon(str(reason))
         return

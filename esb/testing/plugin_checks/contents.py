@@ -25,7 +25,7 @@ _LATIN_1: Final = "ü".encode("latin-1")
 _LAST_LETTER: Final = re.compile(rb"[A-Za-z](?=[^A-Za-z]*\Z)")
 
 
-def _with_letter(body: bytes, letter: bytes) -> bytes:
+def with_letter(body: bytes, letter: bytes) -> bytes:
     """The body with a further letter behind its last one, where most formats have a value."""
     found = _LAST_LETTER.search(body)
     end = len(body) if found is None else found.end()
@@ -33,8 +33,8 @@ def _with_letter(body: bytes, letter: bytes) -> bytes:
 
 
 def _require_letter(body: bytes, arrived: bytes) -> None:
-    if "\ufffd".encode() in arrived or arrived in (body, _with_letter(body, b"?")):
-        raise Violation(f"altered: {_with_letter(body, _LATIN_1)!r:.60} became {arrived!r:.60}; pass bytes, or refuse")
+    if "\ufffd".encode() in arrived or arrived in (body, with_letter(body, b"?")):
+        raise Violation(f"altered: {with_letter(body, _LATIN_1)!r:.60} became {arrived!r:.60}; pass bytes, or refuse")
 
 
 async def check_source_contents(trial: Trial) -> None:
@@ -46,7 +46,7 @@ async def check_source_contents(trial: Trial) -> None:
             await _try_strange_bodies(trial)
     with trial.report.rule(ENCODING):
         async with open_session(trial) as session:
-            await _is_acknowledged(session, _with_letter(trial.sample.body, _LATIN_1))
+            await _is_acknowledged(session, with_letter(trial.sample.body, _LATIN_1))
             for offer in session.accept.stored:
                 _require_letter(trial.sample.body, offer.body)
 
@@ -73,7 +73,7 @@ async def check_target_contents(trial: Trial) -> None:
         return
     with trial.report.rule(ENCODING):
         async with open_target_session(trial) as session:
-            body = _with_letter(trial.sample.body, _LATIN_1)
+            body = with_letter(trial.sample.body, _LATIN_1)
             if await session.deliver(replace(session.new_delivery(), content=body, size=len(body))) is None:
                 for arrived, _ in session.script.seen:
                     _require_letter(trial.sample.body, arrived)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator, Mapping
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 import msgspec
 import tomli
@@ -21,6 +21,9 @@ from esb.plugin.option_types import decode_option
 from esb.plugin.registry import Registry
 from esb.plugin.remote_steps import requested_route
 from esb.plugin.samples import Sample
+
+READ_BACK: Final = "read_back"
+"""The table of a server's file that has options for the source; false when nothing is to be read."""
 
 
 class Example:
@@ -93,6 +96,8 @@ def _parse(kind: str, example: str) -> dict[str, Any]:
 
 def _complete(kind: str, document: dict[str, Any]) -> dict[str, Any]:
     """Adds the parts that the example omits: a route around the component, an owner, and a free port for HTTP."""
+    if (own := document.pop(READ_BACK, False)) is not False and not isinstance(own, dict):
+        raise ConfigError(f"{READ_BACK} must be a table with options of the source, or false")
     if kind == "target" and "target" not in document:
         sections = {key: document.pop(key) for key in ("secrets", "auth") if isinstance(document.get(key), dict)}
         document = {**sections, "target": {"out": document}}

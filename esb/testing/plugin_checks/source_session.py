@@ -40,9 +40,11 @@ class Offer(Struct, frozen=True):
 class ScriptedAccept:
     """An `accept` that waits while `gate` is closed, then raises `error` if there is one, or stores the message. An
     offer in `invalid` is always refused. `texts` has the metadata of all messages. With `room` it is busy once that
-    many are stored. `crash` is called once after a message is stored, and that call of `accept` is cancelled."""
+    many are stored. `crash` is called once after a message is stored, and that call of `accept` is cancelled.
+    `screen` sees each message with its body, and may return an error for it."""
 
     def __init__(self) -> None:
+        self.screen: Callable[[Incoming, bytes], EsbError | None] = lambda message, body: None
         self.gate = asyncio.Event()
         self.gate.set()
         self.error: EsbError | None = None
@@ -94,7 +96,7 @@ class ScriptedAccept:
         self.source_fields.update(message.about)
         await self.gate.wait()
         await asyncio.sleep(0.001)  # a source that repeats at once must not keep the check from running
-        error = earlier or self.error or self.invalid.get(offer)
+        error = earlier or self.error or self.invalid.get(offer) or self.screen(message, offer.body)
         if self.room is not None and len(self.stored) >= self.room:
             error = Busy("check", retry_after=0.05)
         if error is not None and (can_reject or not isinstance(error, MessageError)):
@@ -127,8 +129,8 @@ class Session:
     """A running source and its peer. After an error that the bus expects, the source is opened again; `failure` is the
     last such error. `is_stopping` is set before the source is cancelled."""
 
-    def __init__(self, trial: Trial, peer: SourcePeer | None) -> None:
-        self.accept = ScriptedAccept()
+    def __init__(self, trial: Trial, peer: SourcePeer | None, accept: ScriptedAccept) -> None:
+        self.accept = accept
         self.failure: Exception | None = None
         self.violation: Violation | None = None
         self.is_stopping = False
@@ -227,7 +229,9 @@ class Session:
 
 def _check_source_fields(config: Config, component: Component[Any], given: set[str]) -> None:
     """Raises Violation for a field of `Incoming.about` that the source does not declare."""
-    sources = (spec for route in config.routes.values() for spec in route.sources if spec.component is component)
+    sources = (
+        spec for route in config.routes.values() for spec in route.sources if spec.component.name == component.name
+    )
     declared = {name.partition(".")[0] for spec in sources for name in fields_of_source(spec)}
     if ANY_FIELD not in declared and (others := sorted(given - declared)):
         raise Violation(f"it gives source.{others[0]}, which its source_fields does not name")
@@ -238,12 +242,14 @@ def _refuse_subscription(name: str) -> NoReturn:
 
 
 @asynccontextmanager
-async def open_session(trial: Trial, *, wrong_login: bool = False) -> AsyncIterator[Session]:
+async def open_session(
+    trial: Trial, *, wrong_login: bool = False, accept: ScriptedAccept | None = None
+) -> AsyncIterator[Session]:
     """The source against a new peer, or with its example when it has none."""
     trial.report.require_chosen()
     folder, start = trial.new_folder(), trial.sample.source_peer
     async with trial.peer(partial(start, folder)) if start else nullcontext() as peer:
-        session = Session(trial, peer)
+        session = Session(trial, peer, accept or ScriptedAccept())
         if wrong_login:
             trial.spoil_login(folder)
         given: tuple[Any, ...] = (None, {}) if peer is None else (peer.options, peer.sections)

@@ -76,8 +76,9 @@ class Trial:
     ) -> BusServices:
         """The services for the example, with the `options` of a peer."""
         example = Example(self.component).change(self.sample.options).change(options or {}, sections)
+        is_real = bool(self.request.server) or (self.request.connect and options is None)
         try:
-            config = example.load(folder, self.registry, own_secrets=self.request.connect and options is None)
+            config = example.load(folder, self.registry, own_secrets=is_real)
         except ConfigError as error:
             raise Stuck(describe(error), "the options of its sample are accepted") from error
         services = BusServices(config, self.registry, SkippingClock(), checkpoint=checkpoint)

@@ -70,7 +70,8 @@ async def test_a_target_is_checked_at_the_server_that_is_named(tmp_path, monkeyp
     monkeypatch.setenv("MINE", "of-the-server")
     async with serve_streams(serve) as address:
         file = tmp_path / "server.toml"
-        file.write_text(f'mine = "{address}"\nqueue = "q"\npassword = "secret:mine"\n[secrets]\nmine = "env:MINE"')
+        target = f'mine = "{address}"\nqueue = "q"\npassword = "secret:mine"\nread_back = false\n'
+        file.write_text(target + '[secrets]\nmine = "env:MINE"')
         words = ("plugin", "check", write(tmp_path, "broker"), "--server", str(file))
         code, output = await asyncio.to_thread(run_command, *words)
     assert (code, commands) == (exit_code, {"login", "put"}), output
