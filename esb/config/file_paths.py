@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from functools import lru_cache
 from pathlib import Path
 from typing import Any, Final
@@ -32,6 +32,8 @@ SYSTEM_WIDE: Final = Path("/etc/esb/routes.toml")
 LAST_GOOD_FOLDER: Final = "last-good"
 OUTSIDE_FOLDER: Final = "absolute"
 """The folder of a snapshot for included files that lie outside of the main file's folder."""
+PARENT_FOLDER: Final = "(parent)"
+"""Stands for `..` in a snapshot."""
 _DATA_KEY: Final = re.compile(r"""^\s*data\s*=\s*(?:"([^"\n]+)"|'([^'\n]+)')""", re.MULTILINE)
 
 
@@ -66,6 +68,16 @@ def companion_files(folder: Path) -> Iterator[Path]:
         found = (path for path in sorted((folder / name).rglob("*")) if path.parent.suffix != SAMPLES_SUFFIX)
         found = (path for path in found if not path.name.startswith(_LOCK_PREFIXES))
         yield from (path for path in found if path.is_file() and path.suffix != PARTIAL_SUFFIX)
+
+
+def included_companions(names: Iterable[str], folder: Path, snapshot_folder: Path) -> dict[str, Path]:
+    """The companion files beside the included files with these names. A snapshot of an earlier version lacks them, and
+    then they come from `folder`."""
+    found: dict[str, Path] = {}
+    for place in sorted({Path(name).parent for name in names} - {Path()}):
+        base = (snapshot_folder if any(companion_files(snapshot_folder / place)) else folder) / place
+        found |= {str(place / path.relative_to(base)): path for path in companion_files(base)}
+    return found
 
 
 def relative_name(path: Path, folder: Path) -> str:
@@ -142,5 +154,5 @@ def included_files(file: Path) -> list[Path]:
 
 
 def snapshot_name(name: str) -> str:
-    path = Path(name)
-    return str(Path(OUTSIDE_FOLDER, *path.parts[1:])) if path.is_absolute() else name
+    path = Path(*(PARENT_FOLDER if part == ".." else part for part in Path(name).parts))
+    return str(Path(OUTSIDE_FOLDER, *path.parts[1:]) if path.is_absolute() else path)

@@ -89,7 +89,7 @@ def read_config_head(file: Path, snapshot: Path | None = None) -> ConfigHead | N
         for head in heads:
             values = _overlay(values, msgspec.convert(head.get("bus", {}), dict[str, Any]))
         bus = msgspec.convert(values, HeadSettings)
-        secrets = {} if bus.admin_key is None else _read_secrets(files, file.parent, bus.admin_key)
+        secrets = {} if bus.admin_key is None else _read_secrets(files, bus.admin_key)
     except msgspec.ValidationError:
         return None
     return None if "\0" in bus.data + bus.admin else ConfigHead(file=file, format=version, bus=bus, secrets=secrets)
@@ -101,15 +101,14 @@ def _overlay(values: Mapping[str, Any], changes: Mapping[str, Any]) -> dict[str,
     return {**values, **changes, **{key: {**values[key], **changes[key]} for key in both}}
 
 
-def _read_secrets(files: list[Path], folder: Path, key: str) -> dict[str, str]:
-    """The reference of one secret, from the environment's file, the main one or an included one. The files may be
-    copies; the secret's own file is in `folder`."""
+def _read_secrets(files: list[Path], key: str) -> dict[str, str]:
+    """The reference of one secret, from the environment's file, the main one or an included one."""
     name = key.removeprefix("secret:")
     for path in (*reversed(files), *included_files(files[0])):
         if reference := msgspec.convert(read_head(path).get("secrets", {}), dict[str, str]).get(name):
             if reference.startswith("file:") and path not in files:
-                beside = (folder / relative_name(path, files[0].parent)).parent
-                reference = f"file:{(beside / reference.removeprefix('file:')).absolute()}"
+                beside = Path(relative_name(path, files[0].parent)).parent
+                reference = f"file:{beside / reference.removeprefix('file:')}"
             return {name: reference}
     return {}
 

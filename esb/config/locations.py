@@ -17,9 +17,11 @@ from esb.config.file_paths import (
     ENVIRONMENT_FILE,
     LAST_GOOD_FOLDER,
     OUTSIDE_FOLDER,
+    PARENT_FOLDER,
     companion_files,
     current_environment,
     data_folder,
+    included_companions,
     included_files,
     overlay_path,
     plugins_folder,
@@ -193,10 +195,6 @@ def save_last_good(config: Config) -> None:
     last_good, partial = config.data_folder / LAST_GOOD_FOLDER, config.data_folder / f".{LAST_GOOD_FOLDER}.part"
     shutil.rmtree(partial, ignore_errors=True)
     partial.mkdir(parents=True)
-    for name, text in config.file_texts.items():
-        path = partial / snapshot_name(name)
-        path.parent.mkdir(parents=True, exist_ok=True)
-        path.write_bytes(text.encode())
     (partial / ENVIRONMENT_FILE).write_text(config.environment)
     source = config.folder if config.snapshot_folder is None else config.snapshot_folder
     for folder in COMPANION_FOLDERS:
@@ -204,9 +202,22 @@ def save_last_good(config: Config) -> None:
             shutil.copytree(source / folder, partial / folder, ignore=shutil.ignore_patterns(".*.part"))
     for path in partial.rglob("*"):  # the copy of a read-only folder could not be replaced
         path.chmod(path.stat().st_mode | 0o200)
-    for name, content in config.stored_tables.items():
-        (partial / name).write_bytes(content)
+    texts = {snapshot_name(name): text.encode() for name, text in config.file_texts.items()}
+    _write_files(partial, {**_read_included_companions(config), **texts, **config.stored_tables})
     _replace_folder(last_good, partial)
+
+
+def _write_files(folder: Path, files: Mapping[str, bytes]) -> None:
+    for name, content in files.items():
+        path = folder / name
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_bytes(content)
+
+
+def _read_included_companions(config: Config) -> dict[str, bytes]:
+    """Leaves out the files outside the configuration's folder, which no step can read."""
+    files = included_companions(config.file_texts, config.folder, config.snapshot_folder or config.folder)
+    return {name: path.read_bytes() for name, path in files.items() if snapshot_name(name) == name}
 
 
 def _former(folder: Path) -> Path:
@@ -243,12 +254,18 @@ def read_companion_files(config: Config) -> dict[str, bytes]:
     """The contracts, stylesheets and lookups of a configuration, by name."""
     source = config.folder if config.snapshot_folder is None else config.snapshot_folder
     files = {str(path.relative_to(source)): path.read_bytes() for path in companion_files(source)}
-    return {**files, **config.stored_tables}
+    return {**files, **_read_included_companions(config), **config.stored_tables}
 
 
 def decode_companion_files(content: bytes) -> Mapping[str, bytes]:
     """The contracts, stylesheets and lookups of a stored configuration, by name."""
     return msgspec.msgpack.decode(content, type=StoredConfig).beside
+
+
+def lacks_included_companions(content: bytes, config: Config) -> bool:
+    """Whether an earlier version has stored this configuration without the files beside its included files."""
+    names = _read_included_companions(config).keys()
+    return bool(names) and names.isdisjoint(decode_companion_files(content))
 
 
 def restore_config(content: bytes, folder: Path) -> ConfigSnapshot:
@@ -257,10 +274,7 @@ def restore_config(content: bytes, folder: Path) -> ConfigSnapshot:
     definition = msgspec.msgpack.decode(content, type=StoredConfig)
     shutil.rmtree(folder, ignore_errors=True)
     folder.mkdir(parents=True)
-    for name, content in definition.beside.items():
-        path = folder / name
-        path.parent.mkdir(parents=True, exist_ok=True)
-        path.write_bytes(content)
+    _write_files(folder, definition.beside)
     (folder / ENVIRONMENT_FILE).write_text(definition.environment)
     return ConfigSnapshot(definition.texts, folder)
 
@@ -284,9 +298,11 @@ def read_last_good(file: Path) -> ConfigSnapshot | None:
     if not (folder / file.name).is_file():
         return None
     texts: dict[str, str] = {}
-    for path in sorted(folder.rglob("*.toml")):
-        name = path.relative_to(folder)
-        if name.parts[0] not in COMPANION_FOLDERS:
+    included = set(included_files(folder / file.name))
+    for path in sorted(filter(Path.is_file, folder.rglob("*"))):
+        name = Path(str(path.relative_to(folder)).replace(PARENT_FOLDER, ".."))
+        is_plain = name.suffix == ".toml" and set(name.parts).isdisjoint(COMPANION_FOLDERS)
+        if is_plain or path in included or name.parts[0] in (OUTSIDE_FOLDER, ".."):
             own = Path("/", *name.parts[1:]) if name.parts[0] == OUTSIDE_FOLDER else name
             texts[str(own)] = path.read_bytes().decode()
     return ConfigSnapshot(texts, folder)

@@ -75,7 +75,7 @@ class ReplySpec(Struct, frozen=True):
 
 class ComponentSpec(Struct, frozen=True, kw_only=True):
     """A component with its options at one place of the configuration. `folder` is the folder of the file that holds
-    the place, or None for the main file; relative paths start there."""
+    the place, counted from the main file's folder, or None for that folder itself (`Config.folder_of`)."""
 
     component: Component[Any]
     options: Any
@@ -877,6 +877,10 @@ class Config(Struct, frozen=True, kw_only=True):
     def folder(self) -> Path:
         """The folder of the main file. Relative paths start here."""
         return self.file.parent
+
+    def folder_of(self, spec: ComponentSpec) -> Path:
+        """The folder in which the relative paths of a component start."""
+        return self.folder / (spec.folder or "")
 
     @property
     def data_folder(self) -> Path:

@@ -113,7 +113,7 @@ def test_an_environment_changes_the_lender_and_the_borrower(tmp_path: Path, monk
 def test_an_inherited_path_means_the_folder_of_the_lender(tmp_path: Path) -> None:
     text = 'esb = 2\ninclude = ["parts/*.toml"]\n[target.b]\nlike = "a"\n'
     config = load(written(tmp_path, text, parts__a='[target.a]\nfile = "out"\n'), registry())
-    assert config.targets["b"].folder == config.targets["a"].folder == tmp_path / "parts"
+    assert config.folder_of(config.targets["b"]) == config.folder_of(config.targets["a"]) == tmp_path / "parts"
 
 
 def test_a_change_of_the_lender_is_a_change_of_the_borrower() -> None:

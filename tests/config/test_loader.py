@@ -209,9 +209,9 @@ def test_relative_paths_count_from_the_file_they_stand_in(tmp_path: Path) -> Non
     text = 'include = ["routes.d/a.toml"]\n' + BEGIN + ROUTE
     inner = '[secrets]\nx = "file:keys/x"\ny = "env:Y"\n[route.a]\nfrom = { file = "drop" }\nto = "erp"\n'
     config = load(written(tmp_path, text, routes_d__a=inner), registry())
-    assert config.routes["a"].sources[0].folder == tmp_path / "routes.d"
+    assert config.folder_of(config.routes["a"].sources[0]) == tmp_path / "routes.d"
     assert config.routes["orders"].sources[0].folder is None
-    assert config.secrets == {"x": f"file:{tmp_path}/routes.d/keys/x", "y": "env:Y"}
+    assert config.secrets == {"x": "file:routes.d/keys/x", "y": "env:Y"}
 
 
 def test_tests_of_all_files_are_joined_and_keep_their_places() -> None:

@@ -55,7 +55,7 @@ def _list_folders(config: Config, spec: ComponentSpec) -> set[Path]:
     """The folders of this machine in which a component reads or writes files."""
     locations = spec.component.locations(spec.options) if spec.component.locations else ()
     names = (item.name for item in locations if not item.server and item.separator == "/")
-    base = (spec.folder or config.folder).absolute()
+    base = config.folder_of(spec).absolute()
     return {Path(os.path.normpath(base / name.rpartition("/")[0].removesuffix("/**"))) for name in names}
 
 

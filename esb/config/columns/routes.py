@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Sequence
 from contextlib import suppress
 from functools import cache
@@ -232,9 +233,8 @@ class _Flow:
 
     def _text_template(self, step: StepSpec) -> str:
         """The template in the option `text`, or in a `file` of a folder `maps`. Its step reports a wrong file."""
-        file = Path(str(getattr(step.options, "file", "")))
+        file = Path(os.path.normpath(Path(step.folder or "", str(getattr(step.options, "file", "")))))
         if "maps" in file.parts and ".." not in file.parts and not file.is_absolute():
             with suppress(OSError, ValueError):
-                within = (step.folder or self._config.folder).relative_to(self._config.folder)
-                return (self._folder / within / file).read_text("utf-8-sig")
+                return (self._folder / file).read_text("utf-8-sig")
         return str(getattr(step.options, "text", ""))

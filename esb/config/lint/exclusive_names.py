@@ -36,7 +36,7 @@ class ExclusiveNames:
         """Adds the exclusive names of a component. Reports a name that equals or overlaps one of another place."""
         component = spec.component
         for declared in patterns:
-            pattern = declared.replace(_FOLDER_MARK, self._folder(spec))
+            pattern = self._with_folder(declared, spec)
             key = (component.kind, "" if pattern.startswith(PORT_PREFIX) else component.name, pattern)
             first = self._first.setdefault(key, spec.place)
             if first != spec.place:
@@ -47,11 +47,12 @@ class ExclusiveNames:
             elif "*" in pattern or "?" in pattern or _IN_FOLDER in pattern:
                 self._check_overlap(pattern, spec)
 
-    def _folder(self, spec: ComponentSpec) -> str:
-        """The folder where its relative paths start, relative to the main file's folder."""
-        if spec.folder is None:
-            return ""
-        return f"{os.path.relpath(spec.folder, self._config.folder)}/"
+    def _with_folder(self, name: str, spec: ComponentSpec) -> str:
+        """The name, with its path counted from the main file's folder."""
+        before, mark, path = name.partition(_FOLDER_MARK)
+        if not mark or spec.folder is None:
+            return before + path
+        return before + os.path.relpath(self._config.folder_of(spec) / path, self._config.folder)
 
     def _check_overlap(self, pattern: str, spec: ComponentSpec) -> None:
         kind = (spec.component.kind, spec.component.name)

@@ -100,7 +100,7 @@ class Readers:
         while count:
             name, count = _PLACEHOLDER.subn("*", name)
         if not location.server:
-            name = os.path.normpath((spec.folder or self._config.folder) / name)
+            name = os.path.normpath(self._config.folder_of(spec) / name)
         found = _SERVER.fullmatch(location.server.strip())
         host, port, path = found.groups("") if found else ("", "", "")
         system = (spec.component.name, "" if host.lower() in _THIS_MACHINE else host.lower(), path.strip("/"))

@@ -46,7 +46,7 @@ def _of_components(config: Config) -> Iterator[tuple[Place, Path, str]]:
             if isinstance(value, str) and value and (is_certificate or value in declared):
                 key = component.name if path[0] == component.main else path[0]
                 inner = path[1:] if key == "codec_options" else (key, *path[1:])
-                yield (*spec.place, *inner), spec.folder or config.folder, value
+                yield (*spec.place, *inner), config.folder_of(spec), value
 
 
 def _of_sections(config: Config) -> Iterator[tuple[Place, Path, str]]:
@@ -55,4 +55,5 @@ def _of_sections(config: Config) -> Iterator[tuple[Place, Path, str]]:
             key = str(place[-1]).removeprefix("broker_")
             is_file = key == "ca" or (key in CERTIFICATE_KEYS and (key != place[-1] or str(place[-2]).endswith("tls")))
             if is_file and isinstance(value, str) and not value.startswith(("secret:", "env:", "credential:")):
-                yield place, config.folder, value.removeprefix("file:")
+                folder = config.source_map.folder(place) if section == "auth" and config.source_map else config.folder
+                yield place, folder, value.removeprefix("file:")

@@ -63,9 +63,8 @@ def read_caller_check(kind: str, content: Mapping[str, Any], place: Place, diagn
             diagnostics.add((*place, key), "E112", f'{prefix}"{key}" has the wrong type', f"write {key} = {example}")
         else:
             fields[_FIELDS.get(key, key)] = (value,) if isinstance(value, str) else value
-    main, folder = diagnostics.source_map.main, diagnostics.source_map.folder(place)
-    if fields.get("ca") and main is not None and folder != main.folder:
-        fields["ca"] = str((folder / fields["ca"]).absolute())
+    if fields.get("ca") and (folder := diagnostics.source_map.relative_folder(place)):
+        fields["ca"] = str(folder / fields["ca"])
     check = CallerCheck(**fields)
     for key, fault, hint in _find_faults(kind, content, check):
         diagnostics.add((*place, key), "E610", f"{prefix}{fault}", hint)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 import re
 from collections.abc import Iterator, Mapping
+from fnmatch import fnmatchcase
 from pathlib import Path
 from typing import Any, Final, TypeGuard
 
@@ -13,6 +14,7 @@ from esb.config.file_paths import (
     companion_files,
     current_environment,
     files_matching,
+    included_companions,
     overlay_path,
     relative_name,
 )
@@ -127,12 +129,15 @@ class ConfigFiles:
             raise ConfigError(Problem("E103", f"{path} cannot be read: {error.strerror}", file=str(path))) from None
 
     def _included_files(self, main: Mapping[str, Any]) -> Iterator[Path]:
+        patterns = values.read_texts(main.get("include", []), ("include",), self._diagnostics)
         if self._overrides:
             own = {relative_name(path, self._file.parent) for path in (self._file, self._overlay) if path is not None}
-            yield from (self._file.parent / name for name in sorted(self._overrides) if name not in own)
+            names = sorted(map(Path, self._overrides.keys() - own))
+            as_on_disk = (name for pattern in patterns for name in names if _matches(name, Path(pattern)))
+            yield from (self._file.parent / name for name in dict.fromkeys((*as_on_disk, *names)))
             return
         seen = {path.resolve() for path in (self._file, self._overlay) if path is not None}
-        for index, pattern in enumerate(values.read_texts(main.get("include", []), ("include",), self._diagnostics)):
+        for index, pattern in enumerate(patterns):
             for path in self._expand_pattern(pattern, index):
                 if path.resolve() not in seen:
                     seen.add(path.resolve())
@@ -220,6 +225,11 @@ class ConfigFiles:
         self._diagnostics.add(again, "E105", f'{place[0]} "{place[1]}" is defined twice', hint, key=True)
 
 
+def _matches(name: Path, pattern: Path) -> bool:
+    has_depth = "**" in pattern.parts or len(name.parts) == len(pattern.parts)
+    return has_depth and fnmatchcase(str(name), str(pattern).replace("**/", "*"))
+
+
 def _without_node_settings(text: str) -> str:
     return _BUS_SECTION.sub(lambda section: _NODE_SETTING.sub("", section[0]), text)
 
@@ -241,11 +251,10 @@ def compute_hashes(
             digest.update(f"{plugin.name}\0{plugin.hash}\0".encode())
             shared_digest.update(plugin.hash.encode())
     stable_digest, contracts_digest = digest.copy(), hashlib.sha256()
-    others = {(file.parent / name).parent for name in texts} - {file.parent}
+    others = included_companions(texts, file.parent, folder)
     own = {*companion_files(folder), *(folder / name for name in stored)}
     ordered = sorted(own, key=lambda path: (COMPANION_FOLDERS.index(path.relative_to(folder).parts[0]), path))
-    for path in (*ordered, *(path for place in sorted(others) for path in companion_files(place))):
-        name = relative_name(path, folder if path.is_relative_to(folder) else file.parent)
+    for name, path in (*((relative_name(path, folder), path) for path in ordered), *others.items()):
         content = stored[name] if name in stored else path.read_bytes()
         named = f"{name}\0{len(content)}\0".encode() + content
         digest.update(named)

@@ -70,13 +70,11 @@ def read_secrets(
 
 
 def _resolve_file(reference: str, place: Place, diagnostics: Diagnostics) -> str:
-    """Makes a relative `file:` reference absolute when it is in an included file: it is relative to that file's
-    folder."""
-    main = diagnostics.source_map.main
-    folder = diagnostics.source_map.folder(place)
-    if not reference.startswith("file:") or main is None or folder == main.folder:
+    """Lets a `file:` reference of an included file start at the main file's folder."""
+    folder = diagnostics.source_map.relative_folder(place)
+    if not reference.startswith("file:") or folder is None:
         return reference
-    return f"file:{(folder / reference.removeprefix('file:')).absolute()}"
+    return f"file:{folder / reference.removeprefix('file:')}"
 
 
 def read_auth(value: Mapping[str, Any], secrets: Mapping[str, str], diagnostics: Diagnostics) -> Mapping[str, AuthSpec]:

@@ -60,8 +60,7 @@ class ParseContext:
 
     def folder_of(self, place: Place) -> Path | None:
         """The folder of the file that holds the place; None for the main file's folder."""
-        folder = self.diagnostics.source_map.folder(place)
-        return None if folder == self.main_folder else folder
+        return self.diagnostics.source_map.relative_folder(place)
 
     def mark_unavailable(self, owner: Place, place: Place) -> None:
         """Marks a route or target as unavailable when something at `place` (in `[steps.NAME]`) is."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+from pathlib import Path
 from typing import Final
 
 from msgspec.structs import replace
@@ -40,8 +41,11 @@ def with_plain_folders(config: Config, registry: Registry, diagnostics: Diagnost
     for name, target in config.targets.items():
         if not isinstance(text := target.main_value, FolderTemplate):
             continue
+        place = (*target.place, target.component.name)
+        if target.component.trusted and _leaves_project(config, target):
+            message = f"{message_prefix(place)}.. leads out of the folder of the configuration"
+            diagnostics.add(place, "E240", message, "write an absolute path")
         if "{" in text or "}" in text:
-            place = (*target.place, target.component.name)
             if _GUID.search(text) or not ExpressionChecker(config, registry, diagnostics).is_template(text):
                 reason, hint = "it is no valid template", "correct the expression, or write {{ and }} for braces"
             elif _ONLY_DIGITS.search(text):
@@ -50,13 +54,19 @@ def with_plain_folders(config: Config, registry: Registry, diagnostics: Diagnost
                 reason, hint = "a batch has one folder for all its messages", "use a gather step in place of batch"
             else:
                 diagnostics.folder_templates.add(place)
-                if os.path.isdir(config.folder / text):  # noqa: PTH112 - Path raises for a name that is too long
+                if os.path.isdir(config.folder_of(target) / text):  # noqa: PTH112 - Path raises for a name that is too long
                     message = f"{message_prefix(place)}the files do not go to the folder that has these braces"
                     diagnostics.warn(place, "W962", message, "double each brace to use that folder, or rename it")
                 continue
             diagnostics.warn(place, "W962", f"{message_prefix(place)}the folder keeps its braces: {reason}", hint)
         targets[name] = replace(target, options=replace(target.options, **{target.component.main: str(text)}))
     return replace(config, targets=targets)
+
+
+def _leaves_project(config: Config, target: TargetSpec) -> bool:
+    folder = Path(target.main_value.replace("\0", ""))
+    reached = Path(os.path.relpath(config.folder_of(target).resolve() / folder, config.folder.resolve()))
+    return folder.parts[:1] == reached.parts[:1] == ("..",)
 
 
 def _read(target: TargetSpec, checker: ExpressionChecker, diagnostics: Diagnostics) -> TargetSpec:

@@ -11,6 +11,7 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
+from esb.config.file_paths import relative_name
 from esb.config.model import Place
 from esb.config.toml.positions import Positions
 from esb.errors import Problem
@@ -171,6 +172,13 @@ class SourceMap:
                 return self._folders[place[:length]]
         found = self.location(place)
         return Path() if found is None else found[0].folder
+
+    def relative_folder(self, place: Place) -> Path | None:
+        """`folder`, counted from the main file's folder, so that it does not depend on where a command is typed. None
+        for the main file's folder."""
+        folder, main = self.folder(place), self.folder(())
+        name = "." if folder == main else relative_name(folder, main)
+        return None if name == "." else Path(name)
 
     def has(self, place: Place) -> bool:
         """Whether the file has a value at exactly this place."""

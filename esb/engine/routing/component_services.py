@@ -401,7 +401,7 @@ class BusServices(Services):
         auth = getattr(spec, "auth", None)
         return Context(
             name=name,
-            folder=(spec.folder or self.config.folder).absolute(),
+            folder=self.config.folder_of(spec).absolute(),
             services=self.registry.services_for(spec.component, self),
             clock=self.clock,
             every=_seconds(getattr(spec, "every", None)),

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from esb.clock import Clock
 from esb.config.loader import load
-from esb.config.locations import encode_config, restore_config
+from esb.config.locations import encode_config, lacks_included_companions, restore_config
 from esb.config.model import Config
 from esb.config.route_graph import DIRECT_EDGES, RouteGraph
 from esb.engine.routing.compiled_route import CompiledRoute, RouteCompiler, all_steps, with_inner_steps
@@ -122,7 +122,8 @@ class PlanRegistry:
 
     async def store_config(self, config: Config) -> None:
         """Stores the text of a configuration. Call this before a message refers to its hash."""
-        if await self._store.read(engine_queries.definition, config.hash) is None:
+        stored = await self._store.read(engine_queries.definition, config.hash)
+        if stored is None or await asyncio.to_thread(lacks_included_companions, stored, config):
             await self._store.write(
                 partial(
                     save_definition, name=config.hash, kind="table", body=await asyncio.to_thread(encode_config, config)

@@ -91,8 +91,9 @@ def delete_configs(transaction: Transaction, names: Sequence[str]) -> None:
 
 
 def save_definition(transaction: Transaction, name: str, kind: str, body: bytes) -> None:
-    """Saves a configuration or a plan under its hash."""
-    query = "INSERT OR IGNORE INTO definition (hash, kind, body, at) VALUES (?, ?, ?, ?)"
+    """Saves a configuration under its hash. A longer copy replaces one that lacks files."""
+    query = """INSERT INTO definition (hash, kind, body, at) VALUES (?, ?, ?, ?)
+    ON CONFLICT (hash) DO UPDATE SET body = excluded.body WHERE length(excluded.body) > length(body)"""
     transaction.db.execute(query, (name, kind, body, transaction.now))
 
 

@@ -128,7 +128,7 @@ def _certificate_files(config: Config) -> Iterator[tuple[str, bool]]:
     settings = [
         (tls, config.folder) for tls in (config.bus.admin_tls, *(item.tls for item in config.listeners.values()))
     ]
-    settings += [(item.option("tls"), item.folder or config.folder) for item in components]
+    settings += [(item.option("tls"), config.folder_of(item)) for item in components]
     for tls, folder in settings:
         for key in ("cert", "ca", "client_ca") if isinstance(tls, (Tls, TlsOptions)) else ():
             if name := getattr(tls, key, None):

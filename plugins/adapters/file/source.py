@@ -9,6 +9,7 @@ import stat
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, Mapping, Sequence
 from contextlib import aclosing, asynccontextmanager, contextmanager, nullcontext, suppress
 from functools import partial
+from itertools import takewhile
 from os import scandir
 from pathlib import Path
 from typing import TypeVar
@@ -413,11 +414,12 @@ def check_options(options: FileOptions) -> None:
         hint = f'write file = "{folder or "."}", match = "{pattern}"'
         raise OptionError("folder", f'"{options.folder}" is a pattern, but file must be a folder', hint)
     check_match(options.match)
+    way_up = Path(*takewhile(lambda level: level == "..", Path(options.folder).parts))
     for name in ("done", "bad"):
         text = getattr(options, name).replace(TODAY_PLACEHOLDER, "")
         place = Path(text)
-        itself = place == Path(options.folder) or not place.parts
-        if ".." in place.parts or "{" in text or itself:
+        levels = (place.relative_to(way_up) if place.is_relative_to(way_up) else place).parts
+        if not levels or ".." in levels or "{" in text or place == Path(options.folder):
             raise OptionError(
                 name,
                 f"{name} must be another folder than the watched one, without ..",

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
+from itertools import dropwhile
 from pathlib import Path
 from typing import Any, Final, Literal
 
@@ -147,11 +148,9 @@ async def open_target(options: FileTargetOptions, context: Context) -> AsyncIter
 
 
 def check_options(options: FileTargetOptions) -> None:
-    """Raises OptionError for a folder with `..`, an invalid `roll` or `trigger`, and what `append` cannot do."""
-    if ".." in Path(options.folder).parts:
-        raise OptionError(
-            "folder", "the folder cannot contain ..", "write its path from the folder of the configuration", code="E240"
-        )
+    """Raises OptionError for `..` within a folder, an invalid `roll` or `trigger`, and what `append` cannot do."""
+    if ".." in dropwhile(lambda level: level == "..", Path(options.folder).parts):
+        raise OptionError("folder", "the folder can have .. only at its beginning", "shorten the path", code="E240")
     if options.roll is not None:
         if not options.append:
             raise OptionError("roll", "roll needs append", "write append = true beside it")

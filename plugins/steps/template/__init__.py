@@ -84,7 +84,7 @@ def _check(options: TemplateOptions) -> None:
     if (options.text is None) == (options.file is None):
         raise OptionError("format", "template needs either text or file", 'write file = "maps/letter.txt"', code="E822")
     parts = PurePosixPath(options.file or _FOLDER).parts
-    if _FOLDER not in parts or ".." in parts:
+    if _FOLDER not in parts or ".." in parts[parts.index(_FOLDER) :]:
         hint = "move it there: only then it belongs to a version of the configuration"
         raise OptionError("file", f"the file is not in the folder {_FOLDER}", hint, code="E822")
     if options.format == "json" and options.encoding != "utf-8":

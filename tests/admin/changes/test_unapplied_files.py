@@ -142,7 +142,7 @@ async def test_a_changed_file_beside_an_included_one_is_a_problem(tmp_path: Path
     files = {TABLE: ROWS, "part/a.toml": "", "part/maps/letter.txt": "Dear"}
     async with open_page_bus(tmp_path, 'include = ["part/a.toml"]' + CONFIG, files) as page:
         (tmp_path / "part/maps/letter.txt").write_text("Hello")
-        assert await describe_unapplied(page.harness.bus) == "a file beside part/a.toml changed and is not applied"
+        assert await describe_unapplied(page.harness.bus) == "part/maps/letter.txt changed just now and is not applied"
 
 
 @pytest.mark.slow
