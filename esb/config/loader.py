@@ -248,7 +248,7 @@ class ConfigBuilder:
         names = DefinedNames(
             steps, self._section("target"), self._section("route"), retry, auth, lookups, self._section("topic")
         )
-        context = ParseContext(self._diagnostics, components, defaults, names, self._file.parent, self._files.folder)
+        context = ParseContext(self._diagnostics, components, defaults, names, self._files.folder)
         self._diagnostics.check_defined(defaults.retry, retry, ("defaults", "retry"), "retry policy", "E208", offset=0)
         targets = {name: read_target(context, name, value) for name, value in self._subsections("target")}
         routes = {name: read_route(context, name, value) for name, value in self._subsections("route")}

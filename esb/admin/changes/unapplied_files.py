@@ -19,7 +19,7 @@ from esb.config.file_paths import current_environment, plugins_folder
 from esb.config.head import read_file_versions
 from esb.config.locations import StoredConfig, bus_data_folder, differs_from_disk, read_companion_files, read_disk_texts
 from esb.config.model import Config
-from esb.config.sections.config_files import QUERY_RESULT_SUFFIX, compute_hashes
+from esb.config.sections.config_files import QUERY_RESULT_SUFFIX
 from esb.config.stored_tables import read_stored_tables
 from esb.config.tools.leftovers import describe_leftovers
 from esb.dry_run.replan import load_definition
@@ -68,9 +68,6 @@ def _compare_disk(bus: Bus, config: Config, definition: bytes) -> list[str]:
     beside = read_companion_files(msgspec.structs.replace(config, snapshot_folder=None, stored_tables=stored))
     on_disk = StoredConfig(read_disk_texts(config.file), beside)
     names = _list_changed(_decode_files(definition), _join_files(on_disk))
-    if not names and (others := _name_other_files(config)):
-        stable = compute_hashes(config.file, config.folder, on_disk.texts, bus.registry, stored)[1]
-        names = [] if stable == config.stable_hash else [others]
     if config.bus.plugins and not is_unchanged(bus.registry, plugins_folder(config.file)):
         names.append(f"{config.bus.plugins}/")
     return names
@@ -83,12 +80,6 @@ def _describe_names(config: Config, names: list[str], delay_s: float) -> str:
     more = f" and {counted(len(names) - MAX_NAMED_FILES, 'more file')}" if names[MAX_NAMED_FILES:] else ""
     when = "" if age_s is None else f" {_format_age(age_s)}"
     return f"{', '.join(names[:MAX_NAMED_FILES])}{more} changed{when} and {'are' if names[1:] else 'is'} not applied"
-
-
-def _name_other_files(config: Config) -> str:
-    """The store has no copy of the files beside an included file in another folder: only the hash shows a change."""
-    included = {Path(name).parent: name for name in config.file_texts if Path(name).name != name}
-    return f"a file beside {' or '.join(included.values())}" if included else ""
 
 
 def _read_ages(folder: Path, names: list[str]) -> Iterator[float]:
@@ -129,8 +120,7 @@ async def log_start_changes(bus: Bus, last: str) -> str:
     before, after = _decode_files(old), _decode_files(new)
     text = "; ".join(f"{name} {_compare(before.get(name), after.get(name))}" for name in _list_changed(before, after))
     if before == after:
-        others = _name_other_files(bus.config)
-        text = f"a plugin or {others} has changed" if others else "the plugins have changed"
+        text = "the plugins have changed"
     if text:
         log.warning("this start applies changes to configuration %s: %s", last[:12], text)
         # The old configuration may need a plugin or a file that is gone.

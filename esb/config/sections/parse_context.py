@@ -52,7 +52,6 @@ class ParseContext:
     components: ComponentReader
     defaults: Defaults
     names: DefinedNames
-    main_folder: Path
     base_folder: Path
     expressions: list[ExpressionText] = field(default_factory=list)
     inline_maps: dict[str, MapSpec] = field(default_factory=dict)

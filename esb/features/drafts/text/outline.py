@@ -52,7 +52,7 @@ def read_outline(file: Path, registry: Registry, texts: Mapping[str, str], *, en
     names = DefinedNames(*(section_of(values, key) for key in sections))
     names = names._replace(retry={"patient": {}, **names.retry})
     reader = ComponentReader(registry, diagnostics, ConfigFormat(files.format))
-    context = ParseContext(diagnostics, reader, Defaults(), names, file.parent, file.parent)
+    context = ParseContext(diagnostics, reader, Defaults(), names, file.parent)
     for name in names.targets:
         read_target(context, name, section_of(names.targets, name))
     for name in names.routes:
