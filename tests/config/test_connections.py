@@ -9,7 +9,7 @@ import pytest
 from msgspec import Struct
 from msgspec.structs import replace
 from support.config_schema import fits
-from support.small_configs import errors, lint_messages, loaded, registry, written
+from support.small_configs import errors, found, lint_messages, loaded, registry, written
 
 from esb.config.loader import load
 from esb.config.model import Config
@@ -157,6 +157,16 @@ def test_an_error_is_at_the_line_that_has_it(old: str, new: str, begin: str) -> 
     assert {error[: len(begin)] for error in errors(BROKER.replace(old, new))} == {begin}
 
 
+def test_render_names_both_lines_of_an_address_with_a_path() -> None:
+    values = dict(flatten(effective_config(loaded(with_target(ERP, 'http = "PUT /a"')), registry())))
+    assert values["target.t.http"].origin == "routes.toml:4 and routes.toml:5"
+
+
+def test_a_problem_keeps_the_place_that_a_waiver_names() -> None:
+    (problem,) = (item for item in found(BROKER.replace('"5s"', "[]")) if item.severity == "error")
+    assert (problem.line, problem.place) == (9, "target.export.timeout")
+
+
 def test_an_unused_connection_is_a_warning() -> None:
     assert 'W322 connection "c" is never' in lint_messages(HEAD + 'connection.c.file = "a"', whole=True)[0]
 
@@ -197,6 +207,8 @@ def test_a_plugin_needs_no_change_and_keeps_its_own_options() -> None:
 @pytest.mark.parametrize(
     ("connection", "own", "before"),
     [
+        ('file = "out"', 'path = "a"', 'file = "../out/a"'),
+        ('file = "out/{message.id}"', "", 'file = "../out/{message.id}"'),
         ('sql = "sqlite:///a.db"', 'table = "a"', 'sql = "sqlite:///../a.db", table = "a"'),
         ('tcp = "host:1", tls.ca = "ca.pem"', "", 'tcp = "host:1", tls.ca = "../ca.pem"'),
         ('http = "https://a", ca = "c"', 'http = "PUT /b"', 'http = "PUT https://a/b", ca = "../c"'),

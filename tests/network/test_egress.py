@@ -327,6 +327,8 @@ async def test_kafka_is_not_used_when_it_names_a_broker_that_is_not_listed(tmp_p
         '[auth.a]\nintrospection = "https://@/"\nid = "a"\nsecret = "secret:key"',
         '[auth.a]\nldap = "ldaps://@"',
         '[notify.a]\nwebhook = "https://@/hook"',
+        '[connection.a]\nhttp = "https://@"\n[target.a]\nconnection = "a"\nhttp = "PUT /a"',
+        '[connection.a]\nsql = "postgresql://@/db"\n[lookup.a]\nconnection = "a"\nsql = "SELECT 1"\nkey = "a"',
         '[bus.tracing]\notlp = "https://@"',
         '[lookup.a]\nsql = "SELECT 1"\nurl = "postgresql://@/db"\nkey = "a"',
         '[route.b]\nfrom = { memory = "b" }\nto = ["out"]\ndo = [{ read = "json_schema", registry = "https://@" }]',

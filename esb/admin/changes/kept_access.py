@@ -44,8 +44,9 @@ _GUARD_KEYS: Final = {
     "source": (*_LOGIN_KEYS, *_CALLER_KEYS, "scopes", "allow", "tls", "require_tls", "listener"),
     "target": _LOGIN_KEYS,
 }
+_CALLING: Final = (("target",), ("connection",))
 _PEOPLE_KEYS: Final = ("editors", "approvers")
-_SECTIONS: Final = ("route", "target", "template", "steps", "lookup", "decision", "notify")
+_SECTIONS: Final = ("connection", "route", "target", "template", "steps", "lookup", "decision", "notify")
 _SECRET: Final = re.compile(r"(\w+ )?\{?secret:[\w.-]+\}?")
 _SERVER: Final = re.compile(r"(?:://(?:[^/@]*@)?|^(?=[a-z][\w-]*\.[\w.-]+:\d))([^/?\s]*)")
 """The server of a URL, or a domain name with a port."""
@@ -66,23 +67,45 @@ def keep_access(
     """Returns that configuration, and the names of the settings that keep their present values, such as `user.ann`.
     The settings in `restore` get their earlier values. Raises ConfigError when it cannot run so."""
     now, written = _read_values(running, registry), _read_values(earlier, registry)
-    merge, config = _AccessMerge(now, written, registry, restore), earlier
-    merge.keep_all([name for name, spec in earlier.auth.items() if spec.checks_callers])
-    if merge.kept:
+    shared = {use[:2] for item in (*running.connections.values(), *earlier.connections.values()) for use in item.uses}
+    merge = _AccessMerge(now, written, registry, restore, postponed=shared)
+
+    def load_merged() -> Config:
+        merge.keep_all([name for name, spec in earlier.auth.items() if spec.checks_callers])
+        if not merge.kept:
+            return earlier
         texts = _write_texts(earlier, written, merge.values)
         try:
-            config = load(earlier.file, registry, text_overrides=texts, snapshot_folder=earlier.snapshot_folder)
+            return load(earlier.file, registry, text_overrides=texts, snapshot_folder=earlier.snapshot_folder)
         except ConfigError as error:
             raise AccessConflict("; ".join(item.message for item in error.problems), merge.kept) from None
+
+    config = load_merged()
+    # A section with a connection shows its server and its login only when it is expanded.
+    of_uses = _name_in_uses(earlier, merge.restored)
+    restore = {*restore, *of_uses}
+    if merge.keep_postponed(_AccessMerge(running.raw_values, config.raw_values, registry, restore)):
+        config = load_merged()
     # The parameters of a template show their effect only in the expanded routes.
     expanded = _AccessMerge(running.raw_values, config.raw_values, registry, restore)
     expanded.keep_in_sections(["route"])
     if expanded.kept:
         raise AccessConflict("a template gives a route its earlier access", expanded.kept)
-    for name in sorted({*restore} - merge.restored - expanded.restored):
+    for name in sorted(restore - of_uses - merge.restored - expanded.restored):
         hint = f"the rollback keeps: {', '.join(merge.kept) or 'nothing'}"
         raise ConfigError(Problem("S984", f"there is no earlier value of {name} to restore", hint))
     return config, merge.kept
+
+
+def _name_in_uses(config: Config, names: Collection[str]) -> set[str]:
+    """The names that settings of connections have in their uses: `target.erp.user` for `connection.mq.user`."""
+    return {
+        ".".join(map(str, (*use[:3], name.split(".", 2)[2])))
+        for connection, spec in config.connections.items()
+        for name in names
+        if name.startswith(f"connection.{connection}.")
+        for use in spec.uses
+    }
 
 
 def list_access_changes(running: Config, other: Config, registry: Registry) -> list[str]:
@@ -119,12 +142,18 @@ def _write_texts(config: Config, old: Values, new: Values) -> dict[str, str]:
 
 
 class _AccessMerge:
-    """Copies settings from `now` into `values`, which begin as the earlier ones. `kept` names each that differed."""
+    """Copies settings from `now` into `values`, which begin as the earlier ones. `kept` names each that differed.
+    The logins of the `postponed` sections are left for `keep_postponed`."""
 
     def __init__(
-        self, now: Mapping[str, Any], earlier: Mapping[str, Any], registry: Registry, restore: Collection[str]
+        self,
+        now: Mapping[str, Any],
+        earlier: Mapping[str, Any],
+        registry: Registry,
+        restore: Collection[str],
+        postponed: Collection[Place] = (),
     ) -> None:
-        self._now, self._earlier = deepcopy(now), earlier
+        self._now, self._earlier, self._postponed = deepcopy(now), earlier, postponed
         self._components, self._restore = registry.components, restore
         self.values = deepcopy(dict(earlier))
         self.kept: list[str] = []
@@ -152,7 +181,11 @@ class _AccessMerge:
         """A removed secret comes back only for a use that lets no caller in."""
         used = list_secret_names(self.values).union(self.values.get("secrets", ()))
         self._keep_named("secrets", [name for name in self._now.get("secrets", ()) if name in used])
-        own = [value for path, value in leaves(self.values) if "from" not in path or {*path}.isdisjoint(_CALLER_KEYS)]
+        own = [
+            value
+            for path, value in leaves(self.values)
+            if {*path}.isdisjoint(("from", "connection")) or {*path}.isdisjoint(_CALLER_KEYS)
+        ]
         self._keep_named("secrets", sorted(list_secret_names(self._earlier) - list_secret_names(own)))
 
     def _keep_named(self, kind: str, names: Iterable[str]) -> None:
@@ -179,12 +212,23 @@ class _AccessMerge:
             for name, section in self.values.get(kind, {}).items():
                 self._keep_within(section, self._now.get(kind, {}).get(name), (kind, name))
 
+    def keep_postponed(self, expanded: _AccessMerge) -> bool:
+        """Merges the postponed sections in their expanded form, and gives them the kept values as their own keys.
+        Returns whether there are any."""
+        for kind, name in sorted((str(kind), name) for kind, name in self._postponed):
+            if section := deepcopy(expanded.values.get(kind, {}).get(name)):
+                expanded._keep_within(section, expanded._now.get(kind, {}).get(name), (kind, name))
+                self.values[kind][name] = _with_changes(self.values[kind][name], expanded._earlier[kind][name], section)
+        self.kept += expanded.kept
+        self.restored |= expanded.restored
+        return bool(expanded.kept)
+
     def _keep_within(self, old: Any, new: Any, place: Place) -> None:
         """A guard that is missing now comes back, and no login goes to another server."""
-        kind: Kind = "source" if place[2:][-1:] == ("from",) else "target" if place[:-1] == ("target",) else "step"
+        kind: Kind = "source" if place[2:][-1:] == ("from",) else "target" if place[:-1] in _CALLING else "step"
         for section, present in self._pair(kind, old, new):
             self._keep_people(section, present, place)
-            is_moved = _list_servers(section) != _list_servers(present)
+            is_moved = place[:2] in self._postponed or _list_servers(section) != _list_servers(present)
             same = {} if is_moved and (kind != "step" or place[0] in ("lookup", "notify")) else present
             for key, value in same.items():
                 is_secret = isinstance(value, str) and _SECRET.fullmatch(value) and key in section
@@ -222,6 +266,18 @@ class _AccessMerge:
                     unpaired.append(table)
             waiting = unpaired
         yield from ((table, {}) for table in waiting)
+
+
+def _with_changes(written: Any, old: Any, new: Any) -> Any:
+    """The written value with all that differs between two expanded forms of it."""
+    written = {} if written is None else written
+    if all(isinstance(item, dict) for item in (written, old, new)):
+        changed = {key: item for key, item in new.items() if item != old.get(key)}
+        kept = {key: item for key, item in written.items() if key in new or key not in old}
+        return kept | {key: _with_changes(written.get(key), old.get(key), item) for key, item in changed.items()}
+    if _list_tables(written) == written and len(written) == len(new):
+        return list(map(_with_changes, written, old, new))
+    return new
 
 
 def _list_tables(value: Any) -> list[Values]:

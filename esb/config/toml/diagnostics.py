@@ -144,6 +144,11 @@ class SourceMap:
         """The location of the value that another file has replaced, or None."""
         return self._overridden.get(place)
 
+    def base_location(self, place: Place) -> Location | None:
+        """The location of the connection's address to which the value at a place was added, or None."""
+        found = self._expansions.get(place)
+        return found.template if found and found.given and found.template.path[0] == "connection" else None
+
     def set_folder(self, place: Place, folder: Path) -> None:
         """Resolves relative paths below a place against this folder, whichever file has the values."""
         self._folders[place] = folder
@@ -206,6 +211,8 @@ class SourceMap:
         positions = file.positions
         position = positions.position(path, key=key) if offset is None else positions.position_in_text(path, offset)
         line, column = position or (1, 1)
+        if expansion is not None and path[0] == "connection":  # so that a waiver of the use still covers it
+            path = (*expansion.route.path[:-1], *path[2:])
         return replace(problem, file=file.name, line=line, column=column, place=".".join(map(str, path)))
 
 

@@ -112,9 +112,10 @@ class EffectiveConfigBuilder:
         if isinstance(value, list) and any(isinstance(item, Mapping) for item in value):
             return [self._annotate(item, (*place, index)) for index, item in enumerate(value)]
         source_map = self._config.source_map
+        locations = filter(None, (source_map.base_location(place), source_map.location(place)))
         return Value(
             value,
-            self._format_location(source_map.location(place)),
+            " and ".join(map(self._format_location, locations)),
             self._format_location(source_map.overridden(place)),
         )
 

@@ -15,7 +15,7 @@ from esb.config.toml.positions import Positions
 
 EDITED_KINDS: Final = ("map", "route", "steps", "target", "lookup", "decision")
 """The kinds of sections that the editor shows, in its order."""
-_NAMED_KINDS: Final = (*EDITED_KINDS, "template", "topic")
+_NAMED_KINDS: Final = (*EDITED_KINDS, "template", "topic", "connection")
 _IRRELEVANT_KINDS: Final = ("test", "probe", "alert", "notify", "waive")
 _KEY: Final = r"""(?:[A-Za-z0-9_-]+|"[^"\\\n]*"|'[^'\n]*')"""
 _TOKEN: Final = re.compile(

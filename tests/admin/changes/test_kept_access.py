@@ -186,3 +186,35 @@ async def test_a_rollback_warns_when_a_kept_key_goes_to_the_earlier_host(tmp_pat
         assert (await roll_back(bus, "", ROLLBACK, dry=True, restore=["secrets.key"])).warnings == []
         done = await roll_back(bus, "", ROLLBACK)
         assert done.warnings == ["target erp sends the secret key to a new host: 127.0.0.1:1"]
+
+
+MQ = 'amqp = "amqp://mq.example.org", user = "esb", password = "secret:one"'
+USES = '[target]\nmq = { KEYS, routing_key = "a" }\n[route.mq]\nfrom = [{ KEYS, queue = "b" }]\nto = ["mq"]\n'
+FORMS = {
+    "own": USES.replace("KEYS", MQ),
+    "shared": USES.replace("KEYS", 'connection = "mq"') + f"[connection]\nmq = {{ {MQ} }}",
+    "own password": USES.replace("KEYS", 'connection = "mq", password = "secret:one"')
+    + f"[connection]\nmq = {{ {MQ} }}",
+}
+
+
+@pytest.mark.parametrize("before", FORMS)
+@pytest.mark.parametrize("after", FORMS)
+def test_a_new_password_stays_at_its_server_with_and_without_a_connection(
+    tmp_path: Path, before: str, after: str
+) -> None:
+    earlier = loaded(tmp_path, CONFIG + FORMS[before])
+    assert keep_access(loaded(tmp_path, CONFIG + FORMS[after]), earlier, REGISTRY) == (earlier, [])
+    text = CONFIG + FORMS[after].replace("secret:one", "secret:two")
+    assert keep_access(loaded(tmp_path, text.replace("//mq", "//new")), earlier, REGISTRY) == (earlier, [])
+    running = loaded(tmp_path, text)
+    config, kept = keep_access(running, earlier, REGISTRY)
+    assert (config.routes, config.targets, config.connections) == (running.routes, running.targets, earlier.connections)
+    assert keep_access(running, earlier, REGISTRY, kept) == (earlier, [])
+
+
+async def test_a_plan_names_the_login_of_a_connection_only_with_a_new_host(tmp_path: Path) -> None:
+    before, text = (loaded(tmp_path, CONFIG + FORMS["own"]), REGISTRY), CONFIG + FORMS["shared"]
+    assert await describe_moved_logins(before, (loaded(tmp_path, text), REGISTRY)) == []
+    notes = await describe_moved_logins(before, (loaded(tmp_path, text.replace("//mq", "//new")), REGISTRY))
+    assert notes[0]["text"] == "target mq sends the secret one to a new host: new.example.org:5672"

@@ -35,3 +35,9 @@ def test_a_field_stays_within_its_part(text: str, right: str, wrong: str) -> Non
     spec, variables = TemplateSpec({"from": {"poll": text}}, params), {"base": "https://example.org"}
     refused = [value for value in f"{right} {wrong}".split() if list(check_addresses(spec, {"a": value}, variables))]
     assert refused == wrong.split()
+
+
+@pytest.mark.parametrize("key", ["path", "poll"])
+def test_a_field_stays_within_its_part_behind_a_connection(key: str) -> None:
+    spec = TemplateSpec({"from": {"connection": "erp", key: "/orders?shop=${a}"}}, {"a": TemplateParameter()})
+    assert [len(list(check_addresses(spec, {"a": value}, {}, ["poll"]))) for value in ("1", "1&all=1")] == [0, 1]

@@ -8,6 +8,8 @@ import pytest
 
 from esb import ConfigError
 from esb.config.loader import load
+from esb.config.model import TemplateParameter, TemplateSpec
+from esb.features.drafts.text.form_secrets import check_secret_names
 from esb.features.drafts.text.template_form import write_form_route
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import write_config
@@ -60,3 +62,9 @@ def test_a_field_that_names_a_secret_is_refused(tmp_path: Path, format: int, tex
 @pytest.mark.parametrize("text", ["secret:partner-${a}", "${a}:{secret:bank}", "secret ${a}"])
 def test_the_template_itself_names_a_secret_or_begins_its_name(tmp_path: Path, text: str):
     assert 'a = "north"' in fill_in(tmp_path, 2, text, {"a": "north"})
+
+
+@pytest.mark.parametrize(("name", "blamed"), [("${a}", ["a"]), ("partner-${a}", []), ("bank", [])])
+def test_a_field_chooses_a_connection_only_as_it_may_choose_a_secret(name: str, blamed: list[str]) -> None:
+    spec = TemplateSpec({"from": {"connection": name}}, {"a": TemplateParameter()})
+    assert [item.place for item in check_secret_names(spec, {"a": "bank"})] == blamed

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from typing import Any, Final
 from urllib.parse import unquote
 
 from esb.config.model import TemplateSpec
 from esb.config.sections.option_values import leaves
 from esb.config.sections.templates import fill_placeholders
+from esb.config.toml.keys import CONNECTION
 from esb.errors import Problem
 
 _FIELD: Final = re.compile(r"(?<!\$)\$\{([a-z][a-z0-9_]*)\}")
@@ -20,13 +21,19 @@ _WITHOUT_SCHEME: Final = re.compile(r"([\w.-]+:\d+,? *|[\w-]+\.[\w.-]+:\w+,? *)+
 _ODBC: Final = re.compile(r"(^|[;:])\s*(driver|dsn|server)=", re.IGNORECASE)
 
 
-def check_addresses(spec: TemplateSpec, given: Mapping[str, Any], variables: Mapping[str, Any]) -> Iterator[Problem]:
-    """A problem for the first field of each address that leaves its part."""
+def check_addresses(
+    spec: TemplateSpec, given: Mapping[str, Any], variables: Mapping[str, Any], adapters: Collection[str] = ()
+) -> Iterator[Problem]:
+    """A problem for the first field of each address that leaves its part. Beside a connection, the keys of the
+    `adapters` have a path."""
     known = {name: given.get(name, parameter.default) for name, parameter in spec.params.items()}
     marks = known | {name: f"${{{name}}}" for name in given}
-    for _, written in leaves(spec.route):
+    with_connection = {path[:-1] for path, _ in leaves(spec.route) if path[-1] == CONNECTION}
+    for path, written in leaves(spec.route):
         text = str(fill_placeholders(written, marks))
         text = _VARIABLE.sub(lambda found: str(variables.get(found[1], found[0])), text)
+        if path[:-1] in with_connection and path[-1] in ("path", *adapters):
+            text = f"//server/{text}"
         shape = _FIELD.sub("X", text)
         text = f"//{text}" if _WITHOUT_SCHEME.fullmatch(shape) else text
         for field in (field for field in _FIELD.finditer(text) if field[1] in given):

@@ -9,6 +9,7 @@ from typing import Any, Final
 from esb.config.model import TemplateSpec
 from esb.config.sections.option_values import leaves
 from esb.config.sections.templates import fill_placeholders
+from esb.config.toml.keys import CONNECTION
 from esb.errors import Problem
 from esb.expressions.secret_references import REFERENCE
 
@@ -24,13 +25,15 @@ def check_secret_names(spec: TemplateSpec, given: Mapping[str, Any]) -> Iterator
     marks = {name: chr(_FIRST_MARK + at) for at, name in enumerate(given)}
     masked = {name: _mask(value, marks[name]) for name, value in given.items()}
     choosing: set[str] = set()
-    for text in _list_texts({"route": spec.route, "test": spec.test}):
+    # A connection stands for its secrets.
+    connections = [f"secret:{name}" for path, name in leaves(spec.route) if (path[0], path[-1]) == ("from", CONNECTION)]
+    for text in _list_texts({"route": spec.route, "test": spec.test, CONNECTION: connections}):
         filled, shape = (_list_texts([fill_placeholders(text, {**defaults, **values})]) for values in (given, masked))
         for real, origins in zip(filled, shape, strict=True):
             parts = (origins[found.start() : found.end()] for found in REFERENCE.finditer(real))
             choosing.update(*(part for part in parts if not _BEGUN_BY_TEMPLATE.match(part)))
     for name in (name for name, mark in marks.items() if mark in choosing):
-        yield Problem("C951", "this field cannot name a secret", "only the template does", place=name)
+        yield Problem("C951", "this field cannot name a secret or a connection", "only the template does", place=name)
 
 
 def _mask(value: Any, mark: str) -> Any:

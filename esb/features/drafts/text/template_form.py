@@ -44,7 +44,7 @@ def write_form_route(config: Config, registry: Registry, template: str, route: s
         message = "write at most 48 lower-case letters, digits and hyphens, and begin with a letter or digit"
         problems.append(Problem("C951", message, place=ROUTE_FIELD))
     problems += () if problems else check_secret_names(spec, values)
-    problems += () if problems else dict.fromkeys(check_addresses(spec, values, config.var))
+    problems += () if problems else dict.fromkeys(check_addresses(spec, values, config.var, registry.names("source")))
     for name in () if problems else values:
         if spec.params[name].type in ("text", "list"):
             probe = [_PROBE] if spec.params[name].type == "list" else _PROBE
