@@ -26,12 +26,13 @@ from esb.config.loader import load_with_problems
 
 PAGE = ROOT / "docs" / "getting-started" / "routes.md"
 *PIECES, PRICES, ORDERS, SHIPMENTS, REPORT, LOOKUP = (block.text for block in blocks(PAGE) if block.kind == "toml")
-TOP, SECRETS, ROUTE, CASES, SLIP, MAPS, GROUPS, CODES, TABLE, LOGINS, RETRY, ALERT = PIECES
+TOP, SECRETS, ROUTE, CASES, SLIP, MAPS, GROUPS, CODES, TABLE, CONNECTIONS, PRODUCTION, LOGINS, RETRY, ALERT = PIECES
 (COUNTRIES,) = (block for block in blocks(PAGE) if block.file)
 README = next(block.text for block in blocks(ROOT / "README.md") if block.kind == "toml")
 FRAME = TOP + SECRETS + "".join(f'{name} = "env:{name.upper()}_PASSWORD"\n' for name in ("mq", "sftp", "api"))
 FOLDER = '[route.a]\nfrom = { file = "in" }\n'
 READ_XML = '{ read = "xml", arrays = ["Order.Line[*]"] }'
+BROKER = CONNECTIONS.partition("[connection.erp]")[0]
 WRITE = '{ write = "json" }'
 
 
@@ -55,10 +56,12 @@ def with_steps(*steps: str) -> str:
 
 def list_fragments() -> Iterator[str]:
     """Each block and each row of a table, with what the page leaves out around it."""
-    as_json, *tables, csv_writer, excel, xml = list_rows("Formats")
+    as_json, *tables, csv_writer, excel, fixed, xml = list_rows("Formats")
     rows, valid_rows, lines, *plain, mapped, each, enrich, pages, ask, reply = list_rows("Steps")
     query, api = (next(target for target in TARGETS if word in target) for word in ("SELECT", "POST"))
     yield ROUTE + ALERT
+    yield CONNECTIONS
+    yield with_steps(*fixed)
     yield f'{FOLDER}do = [{{ read = "json" }}]\n{CASES}{folders("review", "erp")}'
     yield f"{FOLDER}do = [{READ_XML}]\n{TABLE}{folders('erp', 'export')}"
     for (line,) in list_rows("Sources"):
@@ -93,7 +96,7 @@ def list_fragments() -> Iterator[str]:
     yield with_steps(as_json[0], *ask, WRITE) + f"[target.carrier]\n{api}[map.order]\nid = 'body.id'\n"
     for target in TARGETS:
         if "SELECT" not in target:
-            yield f'{FOLDER}do = [{", ".join(as_json)}]\nto = ["out"]\n[target.out]\n{target}'
+            yield f'{FOLDER}do = [{", ".join(xml if "soap" in target else as_json)}]\nto = ["out"]\n[target.out]\n{target}'
     for outcome in re.findall(r'`("(?:park|reply \d+)"|\{ (?:drop|quarantine) = .*?\})`', PAGE.read_text()):
         yield LOOKUP.partition('.org"\n')[2].replace('"reply 404"', outcome)
 
@@ -102,7 +105,7 @@ def list_fragments() -> Iterator[str]:
     "text", [README, PRICES, ORDERS, SHIPMENTS, REPORT, LOOKUP, *(FRAME + text for text in list_fragments())]
 )
 def test_an_example_has_no_error_and_no_warning(text: str, tmp_path: Path) -> None:
-    (tmp_path / "routes.toml").write_text(text)
+    (tmp_path / "routes.toml").write_text(text + BROKER * ('connection = "mq"' in text and BROKER not in text))
     (tmp_path / "lookups").mkdir()
     if "order@1" in text:
         (tmp_path / "contracts").mkdir()
@@ -116,14 +119,26 @@ def test_an_example_has_no_error_and_no_warning(text: str, tmp_path: Path) -> No
 
 @pytest.mark.slow
 def test_each_target_can_fill_its_placeholders(tmp_path: Path) -> None:
-    names = [f"t{number}" for number in range(len(TARGETS))]
-    targets = "".join(f"[target.{name}]\n{target}" for name, target in zip(names, TARGETS, strict=True))
+    for_json = [target for target in TARGETS if "soap" not in target]
+    names = [f"t{number}" for number in range(len(for_json))]
+    targets = "".join(f"[target.{name}]\n{target}" for name, target in zip(names, for_json, strict=True))
     route = f'{FOLDER}do = [{{ read = "json" }}]\nto = {json.dumps(names)}\n'
-    (tmp_path / "routes.toml").write_text(FRAME + route + targets)
+    (tmp_path / "routes.toml").write_text(FRAME + BROKER + route + targets)
     order = {"id": 7, "country": "DE", "total": 5, "number": 7, "shop": 1, "sku": "A", "email": "doe@example.org"}
     (tmp_path / "order.json").write_text(json.dumps(order))
     with reading(tmp_path) as reader:
         see(reader, "esb explain a order.json", "=> goes to t0, ...")
+
+
+def test_production_replaces_the_addresses_of_an_included_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (include,) = re.findall(r"`(include = .*?)`", PAGE.read_text())
+    (tmp_path / "routes.d").mkdir()
+    (tmp_path / "routes.d" / "orders.toml").write_text(CONNECTIONS)
+    (tmp_path / "routes.prod.toml").write_text(PRODUCTION)
+    (tmp_path / "routes.toml").write_text(f"{include}\n{FRAME}")
+    monkeypatch.setenv("ESB_ENV", "prod")
+    config, problems = load_with_problems(tmp_path / "routes.toml", registry(), {})
+    assert (problems, config.targets["erp-orders"].main_value) == ([], "POST https://erp.example.org/api/orders")
 
 
 def test_the_page_is_the_topic_routes() -> None:
