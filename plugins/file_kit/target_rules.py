@@ -6,6 +6,8 @@ import re
 import zlib
 from collections.abc import AsyncIterator, Iterator
 from functools import partial
+from itertools import takewhile
+from pathlib import Path
 from posixpath import basename, join, split
 from typing import Final, Literal, Protocol
 
@@ -38,6 +40,11 @@ def fixed_folder(folder: str) -> str:
     """The path or URL up to the first level with a placeholder. All files of the target are below it."""
     below = _VARIABLE_LEVEL.search(folder, len(_server(folder))) if isinstance(folder, FolderTemplate) else None
     return folder[: below.start()] if below else str(folder)
+
+
+def way_up(folder: str) -> Path:
+    """The levels `..` with which a local path begins."""
+    return Path(*takewhile(lambda level: level == "..", Path(folder).parts))
 
 
 def _server(folder: str) -> str:

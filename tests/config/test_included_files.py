@@ -102,3 +102,13 @@ async def test_a_configuration_that_was_stored_without_the_templates_beside_an_i
         await bus.planners.store_config(bus.config)
         stored = await bus.store.read(engine_queries.definition, bus.config.hash)
     assert "routes.d/maps/letter.txt" in locations.decode_companion_files(stored)
+
+
+@pytest.mark.parametrize(
+    ("line", "warns"), [('file = "prod"', True), ('file = "../prod"', False), ('about = "a"', False)]
+)
+def test_a_path_of_the_environment_that_starts_at_an_included_file_is_reported(tmp_path, monkeypatch, line, warns):
+    file = write_project(tmp_path, {"routes.d/sales.toml": SALES})
+    (tmp_path / "routes.prod.toml").write_text(f"[target.erp]\n{line}")
+    monkeypatch.setenv("ESB_ENV", "prod")
+    assert ("W278" in [item.code for item in load_with_problems(file, registry(), {})[1]]) == warns

@@ -22,6 +22,7 @@ from esb.config.lint.idle_braces import check_idle_braces
 from esb.config.lint.idle_spellings import check_idle_spellings
 from esb.config.lint.loops import RouteLoops
 from esb.config.lint.map_checks import MapChecker
+from esb.config.lint.named_files import warn_of_environment_path
 from esb.config.lint.outcome_words import check_outcome_words
 from esb.config.lint.partial_results import check_filter_reach, check_joined_parts
 from esb.config.lint.questions import check_questions
@@ -430,6 +431,7 @@ class Linter:
             self._diagnostics.problems += locate_option_error(spec, error, self._config)
             return
         self._exclusive.add(spec, names)
+        warn_of_environment_path(spec, self._config, self._diagnostics)
         own = () if component.warnings is None else component.warnings(spec.options)
         for warning in (*own, *zone_warnings(self._config, spec, self._expressions)):
             if warning.problems[0].code == "W850" and isinstance(spec, TargetSpec) and spec.is_safe_to_repeat:

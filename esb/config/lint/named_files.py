@@ -8,10 +8,11 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
+from esb.config.file_paths import overlay_path
 from esb.config.model import ComponentSpec, Config, Place
 from esb.config.sections.option_values import leaves
 from esb.config.sections.unavailable import steps_before_delivery
-from esb.config.toml.diagnostics import message_prefix
+from esb.config.toml.diagnostics import Diagnostics, message_prefix
 from esb.errors import Problem
 
 CERTIFICATE_KEYS: Final = ("ca", "cert", "key", "client_ca")
@@ -29,6 +30,18 @@ def find_missing_files(config: Config) -> list[Problem]:
             hint = "correct the name; it counts from the folder of the configuration"
             problems.append(config.locate(place, Problem("W511", message, hint, severity="warning"), None))
     return problems
+
+
+def warn_of_environment_path(spec: ComponentSpec, config: Config, diagnostics: Diagnostics) -> None:
+    """Reports a path in the file of the environment that starts at an included file, and does not show it."""
+    if spec.folder is None or not config.environment or spec.component.reach is None:
+        return
+    place, overlay = (*spec.place, spec.component.name), overlay_path(config.file, config.environment)
+    path = next(iter(spec.component.reach(spec.options).writes), None)
+    is_replaced = diagnostics.source_map.require_location(place).file.name == str(overlay)
+    if is_replaced and path and not path.startswith(("/", "..")):
+        message = f'{message_prefix(place)}"{path}" means {spec.folder / path}, beside the included file'
+        diagnostics.warn(place, "W278", message, "begin the path with ../ or /")
 
 
 def _of_components(config: Config) -> Iterator[tuple[Place, Path, str]]:

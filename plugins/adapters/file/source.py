@@ -9,7 +9,6 @@ import stat
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, Mapping, Sequence
 from contextlib import aclosing, asynccontextmanager, contextmanager, nullcontext, suppress
 from functools import partial
-from itertools import takewhile
 from os import scandir
 from pathlib import Path
 from typing import TypeVar
@@ -34,6 +33,7 @@ from esb_plugins.file_kit.file_order import (
 )
 from esb_plugins.file_kit.markers import Trigger, check_trigger
 from esb_plugins.file_kit.source_rules import RECHECK_FACTOR, TODAY_PLACEHOLDER
+from esb_plugins.file_kit.target_rules import way_up
 from esb_plugins.file_kit.unpacking import check_unpack, file_fields, limits_of
 from msgspec import Struct
 
@@ -414,11 +414,11 @@ def check_options(options: FileOptions) -> None:
         hint = f'write file = "{folder or "."}", match = "{pattern}"'
         raise OptionError("folder", f'"{options.folder}" is a pattern, but file must be a folder', hint)
     check_match(options.match)
-    way_up = Path(*takewhile(lambda level: level == "..", Path(options.folder).parts))
+    up = way_up(options.folder)
     for name in ("done", "bad"):
         text = getattr(options, name).replace(TODAY_PLACEHOLDER, "")
         place = Path(text)
-        levels = (place.relative_to(way_up) if place.is_relative_to(way_up) else place).parts
+        levels = (place.relative_to(up) if place.is_relative_to(up) else place).parts
         if not levels or ".." in levels or "{" in text or place == Path(options.folder):
             raise OptionError(
                 name,

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
-from itertools import dropwhile
 from pathlib import Path
 from typing import Any, Final, Literal
 
@@ -22,6 +21,7 @@ from esb_plugins.file_kit.target_rules import (
     overwritten_key,
     path_pattern,
     path_warnings,
+    way_up,
 )
 from msgspec import Struct
 
@@ -138,6 +138,8 @@ class FileTarget:
 async def open_target(options: FileTargetOptions, context: Context) -> AsyncIterator[FileTarget | AppendingTarget]:
     check_options(options)
     folder = context.folder / fixed_folder(options.folder)
+    if (up := way_up(options.folder)).parts:  # only this part is resolved, because a link below it may change
+        folder = await context.thread((context.folder / up).resolve) / folder.relative_to(context.folder / up)
     pattern = path_pattern(options.folder, options.name)
     subfolders = "**/" if "**" in pattern else "*/" * pattern.count("/")
     await context.thread(durable_files.remove_stale_parts, folder, subfolders)
@@ -149,7 +151,7 @@ async def open_target(options: FileTargetOptions, context: Context) -> AsyncIter
 
 def check_options(options: FileTargetOptions) -> None:
     """Raises OptionError for `..` within a folder, an invalid `roll` or `trigger`, and what `append` cannot do."""
-    if ".." in dropwhile(lambda level: level == "..", Path(options.folder).parts):
+    if ".." in Path(options.folder).parts[len(way_up(options.folder).parts) :]:
         raise OptionError("folder", "the folder can have .. only at its beginning", "shorten the path", code="E240")
     if options.roll is not None:
         if not options.append:
