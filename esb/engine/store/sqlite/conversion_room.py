@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from esb.engine.store.sqlite import body_table
-from esb.engine.store.sqlite.migrations import needs_migration
+from esb.engine.store.sqlite.migrations import needs_migration, read_version
 from esb.errors import StoreFull
 
 MB: Final = 1_000_000
@@ -31,7 +31,7 @@ def migration_bytes(db: sqlite3.Connection) -> int:
     writes, and the file then takes the new indexes. No migration touches the bodies."""
     if not needs_migration(db):
         return 0
-    factor = 3 if db.execute("PRAGMA user_version").fetchone()[0] < INDEXED_VERSION else 2
+    factor = 3 if read_version(db) < INDEXED_VERSION else 2
     return factor * (used_bytes(db) - body_table.stored_bytes(db)) + MB
 
 
