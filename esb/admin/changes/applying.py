@@ -374,6 +374,7 @@ async def apply_config(
     not come from the files on disk. `check` raises if the change is no longer wanted at the last moment."""
     if act.what not in ("rollback", LOOKUP_CHANGE):  # nothing holds up a way back, and no rule sees such rows
         await require_no_new_breach(bus, config)
+        await asyncio.to_thread(describe_home_moves, bus.config, config)  # refuses to join two homes
     if dry:
         await build_config(bus, config, registry, plan.moved, is_from_files=not notice)
         return

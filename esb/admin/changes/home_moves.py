@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from itertools import chain
 
 from esb.config.model import Config
 from esb.config.route_groups import RouteGroup, find_remembering
 from esb.engine.store.outbox.home_records import Claim, read_claims
-from esb.engine.store.reader import open_reader
+from esb.engine.store.reader import query_store
 from esb.engine.store.sqlite.locations import find_stores
 from esb.errors import ConfigError, Problem
 
@@ -22,15 +23,16 @@ _MEMORY = {
 def describe_home_moves(before: Config, after: Config) -> list[str]:
     """One line for each home that is left. Raises ConfigError if the change joins routes with different homes, and no
     `node` chooses."""
-    groups = find_remembering(after) if after.bus.homes else {}
-    claims, lines = _read_saved_claims(after) if groups else {}, []
-    if groups and after.bus.has_homes and not before.bus.homes:
+    if not after.bus.homes or not (groups := find_remembering(after)):
+        return []
+    claims, lines = _read_saved_claims(after), []
+    if after.bus.has_homes and not before.bus.homes:
         lines.append(
             f"the routes {', '.join(sorted(groups))} get a home. The memory of the other nodes stays behind: they still"
             " deliver what waits there, their open aggregation groups end incomplete, and the home lacks the once keys"
             " that they did not share"
         )
-    chosen = {name for name, group in find_remembering(before).items() if group.node} if groups else set()
+    chosen = {name for name, group in find_remembering(before).items() if group.node}
     for group in sorted(set(groups.values()), key=lambda group: group.routes):
         own = {it: claims[it] for it in group.resources if it in claims}
         lines += _describe_group(after, group, own, was_chosen=not chosen.isdisjoint(group.routes))
@@ -57,8 +59,5 @@ def _describe_group(config: Config, group: RouteGroup, claims: dict[str, Claim],
 
 def _read_saved_claims(config: Config) -> dict[str, Claim]:
     """The newest claims among the stores of this machine."""
-    found: list[tuple[str, Claim]] = []
-    for folder in find_stores(config.data_folder).values():
-        with open_reader(folder) as reader:
-            found += reader.query(read_claims).items()
+    found = chain(*(query_store(folder, read_claims).items() for folder in find_stores(config.data_folder).values()))
     return dict(sorted(found, key=lambda item: len(item[1].holders)))

@@ -6,7 +6,6 @@ keys, which remain from a time with one.
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
@@ -56,15 +55,10 @@ def esb_open(bus: Bus) -> AbstractAsyncContextManager[None] | None:
 def esb_change(bus: Bus, change: Change) -> ChangeSteps | None:
     if not bus.cluster.node.is_clustered:
         return None
-    from esb.admin.changes.home_moves import describe_home_moves
     from esb.engine.reload import ChangeSteps
     from esb.features.cluster.nodes.group_node import GroupNode
 
-    async def check_homes() -> None:
-        if change.is_from_files:  # nothing holds up a way back
-            await asyncio.to_thread(describe_home_moves, bus.config, change.config)
-
-    return ChangeSteps(prepare=check_homes, after_swap=partial(bus.parts[GroupNode].apply_config, change.config))
+    return ChangeSteps(after_swap=partial(bus.parts[GroupNode].apply_config, change.config))
 
 
 @hook

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from esb.admin.changes.applying import PlanOutdated
 from esb.admin.changes.approvals import BREAK_GLASS, check_approved
 from esb.admin.changes.config_versions import apply_plan
+from esb.admin.changes.home_moves import describe_home_moves
 from esb.admin.changes.new_routes import list_folders_to_make
 from esb.admin.changes.target_probe import probe_new_targets
 from esb.admin.control_bus import ControlBus
@@ -58,6 +59,7 @@ async def write_draft(control: ControlBus, request: DraftApplyRequest) -> ApplyR
     if not is_writable(path):
         raise DraftOutdated(f"{draft.file} is read-only for the bus; make the draft's change where the file comes from")
     await check_approved(bus, plan, action)
+    await asyncio.to_thread(describe_home_moves, bus.config, config)
     await build_config(bus, config, bus.registry, moved, is_from_files=True)
     await asyncio.to_thread(make_folders, list_folders_to_make(bus.config, config))
     if request.get("probe"):

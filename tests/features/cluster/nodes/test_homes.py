@@ -14,6 +14,10 @@ from support.nodes import BEGIN, Node, controlled
 from support.servers.rabbit import Rabbit
 from support.waiting import until
 
+from esb.admin.changes.applying import apply_config
+from esb.admin.store.config_history import actual_plan
+from esb.config.loader import load
+from esb.engine.store.journal_chain import OperatorAction
 from esb.errors import ConfigError, Conflict
 from esb.features.cluster.nodes.group_node import GroupNode
 from esb.testing.harness import Double
@@ -170,8 +174,9 @@ async def test_routes_with_different_homes_are_joined_only_when_node_chooses(gro
     await until(lambda: home(a, "orders") == "b")
     joined = file(route("prices", "shop"), route("orders", "shop", more=once))
     assert "E265 the routes orders, prices belong together, but their homes are a and b" in await group.plan(a, joined)
+    config, action = load(a.bus.config.file, a.bus.registry), OperatorAction(what="apply")
     with pytest.raises(ConfigError, match="E265"):
-        await group.apply(joined, a)
+        await apply_config(a.bus, config, a.bus.registry, actual_plan(a.bus.config, config), action)
     await group.apply(file(route("renamed", "shop"), route("orders", "erp", more=once)), b)
     assert home(b, "renamed") == "a"
     await group.apply(file(route("prices", "shop", "a"), route("orders", "shop", more=once)), a, b)
