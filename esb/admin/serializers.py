@@ -42,6 +42,7 @@ class NodeJson(TypedDict):
     name: str
     heard: str | None
     table: str
+    shared: NotRequired[str]
     state: str
     why: str
 

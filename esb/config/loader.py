@@ -255,7 +255,7 @@ class ConfigBuilder:
         channels = read_channels(self._subsections("notify"), secrets, self._diagnostics)
         files, stored = self._files, self._diagnostics.source_map.stored_tables
         full_hash, stable_hash, contracts_hash, shared_hash = compute_hashes(
-            self._file, files.folder, files.texts, self._registry, stored
+            self._file, files.folder, files.texts, self._registry, stored, self._merged
         )
         config = Config(
             file=self._file,

@@ -787,7 +787,7 @@ class Config(Struct, frozen=True, kw_only=True):
     stable_hash: str = ""
     """Like `hash`, without the rows that were read from databases, which change without an edit."""
     shared_hash: str = ""
-    """Like `stable_hash`, without the addresses and the data folder, in which the nodes of a group may differ."""
+    """Like `stable_hash`, but of parsed values, and without the addresses and the data folder of this node."""
     contracts_hash: str = ""
     """The hash of the files in `contracts`."""
     snapshot_folder: Path | None = None

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import hashlib
-import re
 from collections.abc import Iterator, Mapping
 from fnmatch import fnmatchcase
 from pathlib import Path
@@ -33,9 +32,8 @@ QUERY_RESULT_SUFFIX: Final = ".sql.csv"
 TEST_FILES: Final = "tests/*.toml"
 """The files beside the main one that hold tests. Tests may also be in the configuration itself."""
 _NO_COMPONENTS: ComponentNames = {}
-_BUS_SECTION: Final = re.compile(r"(?:^[ \t]*\[bus\]|\A).*?(?=^[ \t]*\[|\Z)", re.MULTILINE | re.DOTALL)
-"""The section, or the top of a file, where its keys begin with `bus.`."""
-_NODE_SETTING: Final = re.compile(r"^[ \t]*(?:bus\.)?(?:http|admin|data)[ \t]*=.*\n?", re.MULTILINE)
+_NODE_SETTINGS: Final = ("http", "admin", "data")
+"""The keys of `[bus]` in which the nodes of a group may differ."""
 
 
 def describe_wrong_format(version: Any) -> str:
@@ -230,19 +228,25 @@ def _matches(name: Path, pattern: Path) -> bool:
     return has_depth and fnmatchcase(str(name), str(pattern).replace("**/", "*"))
 
 
-def _without_node_settings(text: str) -> str:
-    return _BUS_SECTION.sub(lambda section: _NODE_SETTING.sub("", section[0]), text)
+def _shared_values(merged: Mapping[str, Any]) -> dict[str, Any]:
+    """Leaves out the tests too, because only some commands read their files."""
+    bus = merged["bus"] if isinstance(merged.get("bus"), dict) else {}
+    return {**merged, "test": None, "bus": {key: bus[key] for key in sorted(bus) if key not in _NODE_SETTINGS}}
 
 
 def compute_hashes(
-    file: Path, folder: Path, texts: Mapping[str, str], registry: Registry, stored: Mapping[str, bytes] = {}
+    file: Path,
+    folder: Path,
+    texts: Mapping[str, str],
+    registry: Registry,
+    stored: Mapping[str, bytes] = {},
+    merged: Mapping[str, Any] = {},
 ) -> tuple[str, str, str, str]:
     """Four SHA-256 hashes: of every file that shapes the configuration (the files themselves, local plugins, companion
     files), of the same without the rows from databases, of the contracts alone, and `Config.shared_hash`. `folder` has
     the companion files of the main file; an included file has its own beside it. `stored` replaces files, or adds them.
-    """
-    # Without the names, because each node may have an environment of its own.
-    shared_digest = hashlib.sha256("\0".join(map(_without_node_settings, texts.values())).encode())
+    Only the last hash needs the `merged` values."""
+    shared_digest = hashlib.sha256(ascii(sorted(_shared_values(merged).items())).encode())
     digest = hashlib.sha256()
     for name, text in sorted(texts.items()):
         digest.update(f"{name}\0{len(text)}\0{text}\0".encode())

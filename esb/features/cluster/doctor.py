@@ -39,12 +39,13 @@ async def _check_broker_hosts(server: Server) -> list[Finding]:
 
 def _check_nodes(config: Config) -> list[Finding]:
     nodes: list[NodeJson] = cast(NodeList, asyncio.run(call_http(config, "GET", "/nodes", {})))["nodes"]
-    return [_check_node(item, nodes[0]["table"]) for item in nodes[1:]]
+    return [_check_node(item, nodes[0]) for item in nodes[1:]]
 
 
-def _check_node(item: NodeJson, config_hash: str) -> Finding:
-    """The state of another node, as the local one knows it."""
-    differs = item["state"] == "up" and item["table"] != config_hash
+def _check_node(item: NodeJson, local: NodeJson) -> Finding:
+    """The state of another node, as the local one knows it. A node of version 0.6 has no shared hash."""
+    key = "shared" if item.get("shared") else "table"
+    differs = item["state"] == "up" and item.get(key) != local.get(key)
     text = (
         item["why"] or f"{item['state']}{', with another configuration' if differs else ''}; last seen {item['heard']}"
     )

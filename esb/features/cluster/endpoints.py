@@ -41,8 +41,17 @@ class ForgottenNode(Forgotten):
 async def list_nodes(control: ControlBus, request: NoParameters) -> NodeList:
     """This node first, then the others by name."""
     bus = control.require_bus()
-    name, table = bus.cluster.membership.local_name, bus.config.hash
-    nodes = [NodeJson(id=bus.store.node, name=name, heard=None, table=table, state="here", why="")]
+    nodes = [
+        NodeJson(
+            id=bus.store.node,
+            name=bus.cluster.membership.local_name,
+            heard=None,
+            table=bus.config.hash,
+            shared=bus.config.shared_hash,
+            state="here",
+            why="",
+        )
+    ]
     if (peers := find_membership(bus)) is not None:
         others = sorted(peers.member_list.members.values(), key=lambda item: (item.name, item.id))
         nodes += [_peer_row(peers, item) for item in others]
@@ -58,6 +67,7 @@ def _peer_row(peers: "Membership", item: "Member") -> NodeJson:
         "name": peers.member_list.display_name(item),
         "heard": format_time(item.last_seen_at) if item.last_seen_at else None,
         "table": item.config_hash,
+        "shared": item.shared_hash,
         "state": state,
         "why": _unknown_reason(peers) if state == "unknown" else "",
     }

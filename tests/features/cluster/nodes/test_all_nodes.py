@@ -22,7 +22,7 @@ from support.waiting import until
 from esb.admin.api.members import call_worker
 from esb.cli import esb
 from esb.cli.client import call_api
-from esb.config.sections.config_files import compute_hashes
+from esb.config.loader import load
 
 CONFIG = """
 esb = 1
@@ -186,6 +186,7 @@ async def test_nodes_that_differ_in_their_address_change_together(group: Group) 
     group.start("a")
     group.start("b")
     await group.wait_for(2)
+    assert "up; last seen" in (await group.type("doctor")).output
     group.write(NEW)
     await group.expect("apply --yes", 0, "applied", "applied")
     await group.expect("rollback", 0, "applied", "applied", at="b")
@@ -193,13 +194,14 @@ async def test_nodes_that_differ_in_their_address_change_together(group: Group) 
 
 
 def test_only_the_addresses_and_the_data_folder_of_nodes_may_differ(tmp_path: Path) -> None:
-    def shared_hash(environment: str, text: str) -> str:
-        texts = {"routes.toml": CONFIG, f"routes.{environment}.toml": f"[bus]\n{text}"}
-        return compute_hashes(tmp_path / "routes.toml", tmp_path, texts, registry())[3]
+    def shared_hash(text: str) -> str:
+        (tmp_path / "routes.toml").write_text(f"esb = 2\n{text}")
+        return load(tmp_path / "routes.toml", registry()).shared_hash
 
-    assert shared_hash("a", 'http = ":1"\n') == shared_hash("z", 'data = "z"\nadmin = ":3"\nhttp = ":2"')
-    for key in ("admin_key", "[target.erp]\nhttp"):
-        assert shared_hash("a", f'{key} = "1"') != shared_hash("a", f'{key} = "2"')
+    for text in ('[bus]\nhttp = "127.0.0.1:1"', 'bus = { data = "z" }', '[ bus ] # node z\n"data" = """\nz"""'):
+        assert shared_hash(text) == shared_hash("")
+    for text in ('[bus]\nname = "n%d"', '[target.erp]\nhttp = "POST http://127.0.0.1:%d"'):
+        assert shared_hash(text % 1) != shared_hash(text % 2)
 
 
 @pytest.mark.soak
