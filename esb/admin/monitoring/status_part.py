@@ -34,7 +34,8 @@ class StatusPart(Struct, frozen=True, kw_only=True):
     peer_faults: Callable[[Bus], Sequence[ProblemJson]] = lambda bus: ()
     """Problems of other members. `/ready` lists them, and the bus stays ready."""
     group_components: Callable[[Bus], Iterable[str]] = lambda bus: ()
-    """Components whose health is that of the broker or of other members, so that the bus stays ready."""
+    """Components whose health is that of the broker, of other members or of a system that is read, so
+    that the bus stays ready."""
     problems: Callable[[ControlBus], Awaitable[Sequence[ProblemJson]]] = _no_items
     """Problems with which the bus stays ready."""
     information: Callable[[ControlBus], Awaitable[Sequence[InformationJson]]] = _no_items

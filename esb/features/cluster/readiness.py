@@ -1,12 +1,15 @@
-"""The components that fail with the broker or with another node. They fail at all nodes at once, so a load balancer
-that counted them would have no node left."""
+"""The components that fail with the broker, another node or a system that is read. They would fail at every node, so
+a load balancer that counted them would have no node left."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from esb.config.model import ComponentSpec
+from msgspec.structs import replace
+
+from esb.config.model import ComponentSpec, SourceSpec
+from esb.config.route_groups import is_read_at_home
 from esb.engine.bus import Bus
 from esb.features.cluster.status import find_node
 from esb.plugin.remote import Remote
@@ -15,17 +18,21 @@ _GROUP_PARTS: Final = ("broker", "control", "counters", "homes", "keys", "topics
 
 
 def list_group_components(bus: Bus) -> Iterator[str]:
-    """The parts of the group, and the sources and targets that use its broker. A paused source is not among them."""
+    """The parts of the group, the sources that fetch, and the sources and targets that use its broker. A paused
+    source is not among them."""
     if (node := find_node(bus)) is None:
         return
     yield from (name for name in bus.services.healths if name in _GROUP_PARTS or name.startswith("queue."))
     specs: dict[str, ComponentSpec] = {f"target.{name}": spec for name, spec in bus.config.targets.items()}
     specs |= {state.name: state.spec for state in bus.inbound.sources if state.paused is None}
-    yield from (name for name, spec in specs.items() if _uses_broker(spec, node.server.hosts))
+    yield from (name for name, spec in specs.items() if _fetches(spec) or _uses_broker(spec, node.server.hosts))
+
+
+def _fetches(spec: ComponentSpec) -> bool:
+    """A listener has callers, also if its `placement` keeps it to one node."""
+    return isinstance(spec, SourceSpec) and "line" not in spec.traits and is_read_at_home(replace(spec, placement=None))
 
 
 def _uses_broker(spec: ComponentSpec, hosts: Sequence[tuple[str, int]]) -> bool:
-    if "subscription" in spec.traits:
-        return spec.options.bus is not None
     remote = Remote.of_url(str(spec.main_value) if spec.component.main else "")
     return (remote.host, remote.port) in hosts
