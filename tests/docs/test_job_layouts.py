@@ -25,8 +25,6 @@ OTHER_ANSWERS = {
     "`Idempotency-Key` with duplicate = false; the target still gets the message once",
 }
 """The jobs whose senders get another answer from two nodes, with the reason. A line without a difference fails."""
-STAYS_RED = {"zip-to-rolling-csv": "the route has no home, and one node rejects the file that the other gets corrected"}
-"""The jobs whose status on two nodes can keep a problem after the repair. Their targets are compared all the same."""
 
 
 def marks_of(name: str) -> list[pytest.MarkDecorator]:
@@ -34,7 +32,7 @@ def marks_of(name: str) -> list[pytest.MarkDecorator]:
     return servers if name in SAMPLE else [*servers, pytest.mark.soak]
 
 
-async def run_three_days(site: Site, job: Job, *, may_stay_red: bool = False) -> AsyncIterator[Results]:
+async def run_three_days(site: Site, job: Job) -> AsyncIterator[Results]:
     """Yields the results of each day. The days are separated by restarts; the clock is not moved. The nights restart the
     nodes in opposite orders, so that a source without a home is on another node each day."""
     after_good, after_repair = job.delivered
@@ -52,8 +50,7 @@ async def run_three_days(site: Site, job: Job, *, may_stay_red: bool = False) ->
 
     await site.perform(job.repair)
     await site.expect_deliveries(job.counted, after_repair)
-    if not may_stay_red:
-        await site.expect_verdict(GREEN, "after the repair")
+    await site.expect_verdict(GREEN, "after the repair")
     yield read_results(site)
 
     site.turn = first_turn + 1  # the messages of the first day come again, each to the other node
@@ -82,8 +79,7 @@ async def test_workers_and_nodes_give_the_result_of_one_box(
         "nodes": Layout(broker=f"amqp://127.0.0.1:{broker.port}"),
     }.items():
         async with open_site(name, job, tmp_path / folder, servers, layout) as site:
-            days = run_three_days(site, job, may_stay_red=bool(layout.broker) and name in STAYS_RED)
-            found = [results async for results in days]
+            found = [results async for results in run_three_days(site, job)]
         if layout.broker and name in OTHER_ANSWERS:
             assert found[-1]["answers"] != expected[-1]["answers"], OTHER_ANSWERS[name]
             found[-1]["answers"] = expected[-1]["answers"]

@@ -39,9 +39,7 @@ async def _read_entries(control: ControlBus, *, needs_person: bool) -> list[tupl
     sources = sources_of(control.config)
     routes = {(name, spec.component.name): route.name for name, route, spec in sources if not route.off}
     bus, mask = control.bus, build_mask(control.config)
-    own = {item.source for item in stored}
-    if bus is not None and control.current_time >= bus.started + TAKEOVER_S:
-        own = _own_sources(bus)
+    own = {item.source for item in stored} if bus is None else await _own_sources(bus, control.current_time)
     found = [
         item
         for item in stored
@@ -63,6 +61,13 @@ async def _read_entries(control: ControlBus, *, needs_person: bool) -> list[tupl
     return entries
 
 
-def _own_sources(bus: Bus) -> set[str]:
-    """The sources that no other worker or node has taken over. Only a source that runs here ends a problem here."""
-    return {item.name for item in bus.inbound.sources if item.is_local or item.paused is not None or item.closed_reason}
+async def _own_sources(bus: Bus, now: float) -> set[str]:
+    """The sources that no other worker or node has taken over. Another node gets the problems with the position."""
+    return {
+        item.name
+        for item in bus.inbound.sources
+        if item.is_local
+        or item.paused is not None
+        or item.closed_reason
+        or (now < bus.started + TAKEOVER_S and await bus.services.checkpoint(f"elsewhere.{item.name}", "") != b"1")
+    }

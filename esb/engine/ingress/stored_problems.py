@@ -10,6 +10,7 @@ from typing import Final
 import msgspec
 
 from esb.clock import Clock
+from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.sqlite import cursor_table
 from esb.engine.store.store import Store
 from esb.plugin.sources import SourceProblems
@@ -36,6 +37,13 @@ def read_problems(db: sqlite3.Connection) -> list[StoredProblem]:
     return sorted(found, key=lambda item: item.at)
 
 
+def save_problems(transaction: Transaction, found: Sequence[StoredProblem], ended: Sequence[StoredProblem]) -> None:
+    """Saves the problems that were `found`, in the place of the `ended` ones."""
+    cursor_table.delete(transaction.db, _OWNER, *(item.id for item in ended))
+    for item in found:
+        cursor_table.save(transaction.db, _OWNER, item.id, msgspec.json.encode(item))
+
+
 class StoredProblems(SourceProblems):
     """The problems of one source in the store of this process."""
 
@@ -49,9 +57,8 @@ class StoredProblems(SourceProblems):
         return [item.key for item in found if (item.source, item.adapter) == self._origin]
 
     async def report(self, key: str, state: str, title: str, reason: str) -> None:
-        name = self._id_of(key)
-        value = msgspec.json.encode(StoredProblem(name, *self._origin, key, state, title, reason, self._clock.now()))
-        await self._store.write(lambda transaction: cursor_table.save(transaction.db, _OWNER, name, value))
+        problem = StoredProblem(self._id_of(key), *self._origin, key, state, title, reason, self._clock.now())
+        await self._store.write(lambda transaction: save_problems(transaction, [problem], ()))
 
     async def end(self, key: str) -> None:
         name = self._id_of(key)

@@ -79,7 +79,7 @@ class Leases:
         while not locks.holds(name):
             if self._broker.connected:
                 away, refused = 0.0, refused + CHECK_INTERVAL_S
-                if can_wait and refused > CHECK_INTERVAL_S:
+                if refused > CHECK_INTERVAL_S:
                     await self._save_holder(source, is_elsewhere=True)
             elif can_wait and (
                 refused > CHECK_INTERVAL_S

@@ -16,9 +16,11 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import Final
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from esb.engine.ingress.forwarding import KnownOutcome
 from esb.engine.ingress.ingress_context import ClosableAccept
+from esb.engine.store.maintenance import MIN_RETAINED_IDS
 from esb.message.ids import uid_of_source_id
 from esb.plugin.sources import Accepted, Incoming, PlanResult
 
@@ -35,13 +37,15 @@ Results = Sequence[Accepted | Exception]
 
 class ReadIds:
     """`foreign` has the digests that came from another node, and `digests` those to pass on, the oldest first. A new
-    `reset` changes all digests, so that it also brings back the messages of a lost disk."""
+    `reset` changes all digests, so that it also brings back the messages of a lost disk. A source whose ids `expire`
+    may use them again, so only as many count as a store keeps regardless of their age."""
 
-    def __init__(self, foreign: bytes = b"", digests: bytes = b"", reset: str = "") -> None:
+    def __init__(self, foreign: bytes = b"", digests: bytes = b"", reset: str = "", *, expire: bool = False) -> None:
         self.digests = bytearray(digests)
         self.stored_count = 0
         self._foreign = array("Q", sorted(array("Q", foreign)))
         self._reset = reset
+        self._expire = expire
         self._counts = deque([0], RECENT_POSITIONS)
 
     def digest_of(self, message: Incoming) -> bytes:
@@ -53,7 +57,8 @@ class ReadIds:
 
     def is_foreign(self, digest: bytes) -> bool:
         at = bisect_left(self._foreign, int.from_bytes(digest, sys.byteorder))
-        return bool(digest) and self._foreign[at : at + 1].tobytes() == digest
+        is_known = bool(digest) and self._foreign[at : at + 1].tobytes() == digest
+        return is_known and (not self._expire or digest in self.digests)
 
     def add(self, digests: Sequence[bytes], results: Results) -> None:
         """Notes the messages that are committed."""
@@ -62,7 +67,7 @@ class ReadIds:
                 self.digests += digest
                 self._counts[-1] += 1
                 self.stored_count += not result.duplicate
-        del self.digests[: -MAX_IDS * DIGEST_BYTES]
+        del self.digests[: -(MIN_RETAINED_IDS if self._expire else MAX_IDS) * DIGEST_BYTES]
 
     def take_recent(self) -> bytes:
         """The digests for the next position of a running source."""
@@ -71,19 +76,21 @@ class ReadIds:
 
 
 class SkippingAccept(Struct, frozen=True):
-    """Answers a message that another node has stored as a duplicate, and passes the others on."""
+    """Answers a message that another node has stored as a duplicate, and passes the others on, with `id_suffix`
+    behind their source message ids."""
 
     accept: ClosableAccept
     route: str
     ids: ReadIds
     save_checkpoint: Callable[[bytes], Awaitable[None]]
+    id_suffix: str = ""
 
     def close(self) -> None:
         self.accept.close()
 
     async def __call__(self, message: Incoming, /) -> Accepted:
         async def accept_one(messages: Sequence[Incoming]) -> Results:
-            return [await self.accept(message)]
+            return [await self.accept(messages[0])]
 
         (result,) = await self._finish([message], accept_one)
         assert isinstance(result, Accepted)
@@ -111,7 +118,7 @@ class SkippingAccept(Struct, frozen=True):
     ) -> Results:
         digests = [self.ids.digest_of(message) for message in messages]
         pairs = list(zip(messages, map(self.ids.is_foreign, digests), strict=True))
-        new = [message for message, is_foreign in pairs if not is_foreign]
+        new = [self._with_suffix(message) for message, is_foreign in pairs if not is_foreign]
         stored = iter(await accept(new) if new else ())
         results = [self._duplicate(message) if is_foreign else next(stored) for message, is_foreign in pairs]
         self.ids.add(digests, results)
@@ -120,8 +127,11 @@ class SkippingAccept(Struct, frozen=True):
             await self.save_checkpoint(checkpoints[-1][0])
         return results
 
+    def _with_suffix(self, message: Incoming) -> Incoming:
+        return message if message.source_id is None else replace(message, source_id=message.source_id + self.id_suffix)
+
     def _duplicate(self, message: Incoming) -> Accepted:
         if message.on_stored is not None:
             message.on_stored()
-        uid = uid_of_source_id(self.route, str(message.source_id))
+        uid = uid_of_source_id(self.route, f"{message.source_id}{self.id_suffix}")
         return Accepted(id=uid, duplicate=True, planned=KnownOutcome(PlanResult(state="open")))

@@ -2,6 +2,9 @@
 
 A position is read from the store, so it counts only committed messages. The store saves its number before the broker
 gets it, so a store that is behind its own number at the broker has lost messages.
+
+A position that lacks a move of this store may take a counter back, and new items would get ids that the store knows.
+So the ids get a new suffix from there on. Shipped sources need none: their ids name the item, or have the time.
 """
 
 from __future__ import annotations
@@ -13,6 +16,7 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from functools import partial
 from typing import Final
+from uuid import uuid4
 
 import msgspec
 from msgspec import Struct
@@ -23,7 +27,8 @@ from esb.clock import wait_for_event
 from esb.config.locations import bus_data_folder
 from esb.engine.cluster import Placement
 from esb.engine.ingress.ingress_context import ClosableAccept, IngressContext
-from esb.engine.ingress.source_runner import SourceState, is_spare_worker
+from esb.engine.ingress.source_runner import SourceState, is_spare_worker, source_id_lifetimes
+from esb.engine.ingress.stored_problems import StoredProblem, read_problems, save_problems
 from esb.engine.peers import Disconnected
 from esb.engine.routing.component_services import BusServices
 from esb.engine.store.store import Store
@@ -49,15 +54,21 @@ _FAILURES: Final = (MarkUnavailable, Rejected, Unconfirmed, Disconnected, EsbErr
 
 class Version(Struct, frozen=True):
     """The number of a position, which rises with each change. `readers` has, for each store that has moved the
-    position, the last number that it gave."""
+    position, the last number that it gave. `id_suffix` ends each source message id."""
 
     number: int = 0
     digest: bytes = b""
     readers: dict[str, int] = {}
+    id_suffix: str = ""
+
+    def follows(self, other: Version) -> bool:
+        """Whether each move that led to the other position has led to this one too."""
+        return all(self.readers.get(store, 0) >= number for store, number in other.readers.items())
 
 
 class Position(Struct, frozen=True):
-    """The record at the broker. `kind` is the name of the source's component, `ids` has the digests of `ReadIds`."""
+    """The record at the broker. `kind` is the name of the source's component, `ids` has the digests of `ReadIds`.
+    The `problems` move too, because only the process that runs a source can end them."""
 
     kind: str = ""
     version: Version = Version()
@@ -65,13 +76,13 @@ class Position(Struct, frozen=True):
     offsets: dict[str, int] = {}
     reset: bytes | None = None
     ids: bytes = b""
+    problems: list[StoredProblem] = []
 
     @property
     def digest(self) -> bytes:
         """Empty for a source that has saved nothing."""
-        if self.checkpoint is None and not self.offsets:
-            return b""
-        return hashlib.sha256(msgspec.msgpack.encode([self.checkpoint, sorted(self.offsets.items())])).digest()
+        saved = msgspec.msgpack.encode([self.checkpoint, sorted(self.offsets.items()), *self.problems])
+        return hashlib.sha256(saved).digest() if self.checkpoint is not None or self.offsets or self.problems else b""
 
 
 class Reset(Struct, frozen=True):
@@ -115,9 +126,11 @@ class PositionPlacement(Struct, frozen=True):
         """A sender that waits for a reply is not skipped: only the other node has that reply."""
         position, spec = self.running.get(state.name), state.spec
         is_polled = spec.component.position is not None and spec.component.lag is None
-        if position is None or spec.reply.kind != "stored" or not (is_polled or spec.may_reread):
+        skips = spec.reply.kind == "stored" and (is_polled or spec.may_reread)
+        if position is None or not (skips or position.id_suffix):
             return accept
-        return SkippingAccept(accept, state.route.name, position.ids, position.save_checkpoint)
+        ids = position.ids if skips else ReadIds()
+        return SkippingAccept(accept, state.route.name, ids, position.save_checkpoint, position.id_suffix)
 
     def exclusive(self, name: str, on_release: Callable[[], None]) -> AbstractAsyncContextManager[object]:
         return self.placement.exclusive(name, on_release)
@@ -128,7 +141,7 @@ class SharedPosition:
     as a checkpoint, so that the workers of a machine share it, and a backup has it."""
 
     def __init__(self, store: Store, services: BusServices, broker: MarkBroker, state: SourceState) -> None:
-        self.problem = ""
+        self.problem = self.id_suffix = ""
         self.ids = ReadIds()
         self.save_checkpoint = partial(services.save_checkpoint, state.name)
         self._numbered_count = 0
@@ -154,8 +167,11 @@ class SharedPosition:
                 break
             await asyncio.sleep(INTERVAL_S)
         foreign = await self._services.checkpoint(f"ids.{self._source}", "") or b""
-        reset = _decode_reset(await self._services.checkpoint(self._source, "reset"))
-        self.ids = ReadIds(foreign, digests or foreign, reset.id)
+        own, expire = await self._read_store(), self._source in source_id_lifetimes(self._services.config)
+        self.ids = ReadIds(
+            foreign, digests if digests or expire else foreign, _decode_reset(own.reset).id, expire=expire
+        )
+        self.id_suffix = own.version.id_suffix
         publishing = asyncio.ensure_future(self._keep_publishing(is_holder))
         try:
             yield
@@ -166,14 +182,13 @@ class SharedPosition:
                     await publishing
                     await self._store.write(lambda transaction: None)  # the source's last commit may be under way
                     self._sent = None
-                    # A stop has cancelled this task, and a cancelled task cannot open a channel to declare the queue.
-                    await asyncio.create_task(self._publish(is_holder, bytes(self.ids.digests)))
+                    await self._publish(is_holder, bytes(self.ids.digests))
             except _FAILURES as error:
                 self._warn(f"S722 the next node may repeat its last messages: {describe(error)}")
 
     async def _take(self, found: Position) -> bytes:
         """Continues with the position that has the higher number, unless this store has lost messages of it. Returns
-        the ids of a position that this machine has published itself."""
+        the ids of the found position, if the source continues there."""
         saved = (await self._read_store()).version
         own = await self._number_change()
         stores = await asyncio.to_thread(read_store_ids, bus_data_folder(self._store.folder))
@@ -182,20 +197,33 @@ class SharedPosition:
         is_usable = found.kind == own.kind
         if is_usable and found.reset is not None and _replaces_reset(found.reset, own.reset):
             await self._store.write(partial(save_reset, source=self._source, reset=found.reset))
-        if found.version.number >= own.version.number and found.version != saved:
-            if has_lost or not is_usable:
-                await self._save_version(replace(found.version, number=found.version.number + 1, digest=own.digest))
-            else:
-                await self._adopt(found)
+        is_newer = found.version.number >= own.version.number and found.version != saved
+        continues = found.version == saved or (is_newer and is_usable and not has_lost)
+        if continues and found.version.readers.get(self._store.node) != found.version.number:
+            ended = own.problems if found.version.follows(own.version) else ()
+            await self._store.write(partial(save_problems, found=found.problems, ended=ended))
+        if is_newer and continues:
+            await self._adopt(found, own)
+        elif is_newer:
+            await self._save_version(replace(own.version, number=found.version.number + 1))
         self._is_compared = True
-        return found.ids if found.version == saved else b""
+        return found.ids if continues else b""
 
-    async def _adopt(self, found: Position) -> None:
+    async def _adopt(self, found: Position, own: Position) -> None:
+        version = found.version
+        if (
+            own.checkpoint is not None
+            and not version.follows(own.version)
+            and not self._services.registry.is_shipped(self._state.spec.component)
+        ):
+            version = replace(self._advance(version), id_suffix=f"/{uuid4().hex}")
+            # Before the checkpoint goes back, so that a crash cannot leave it with the old suffix.
+            await self._save_version(replace(own.version, id_suffix=version.id_suffix))
         if found.checkpoint is not None:
             await self.save_checkpoint(found.checkpoint)
         await self._services.save_checkpoint(f"ids.{self._source}", found.ids)
         await self._store.sources.save_positions(self._source, found.offsets)
-        await self._save_version(replace(found.version, digest=(await self._read_store()).digest))
+        await self._save_version(replace(version, digest=(await self._read_store()).digest))
 
     async def _keep_publishing(self, is_holder: Callable[[], bool]) -> None:
         failures = 0
@@ -229,11 +257,14 @@ class SharedPosition:
         count, own = self.ids.stored_count, await self._read_store()
         if own.digest == own.version.digest and count == self._numbered_count:
             return own
-        number = own.version.number + 1
-        version = Version(number, own.digest, {**own.version.readers, self._store.node: number})
+        version = replace(self._advance(own.version), digest=own.digest)
         await self._save_version(version)
         self._numbered_count = count
         return replace(own, version=version)
+
+    def _advance(self, version: Version) -> Version:
+        number = version.number + 1
+        return replace(version, number=number, readers={**version.readers, self._store.node: number})
 
     async def _save_version(self, version: Version) -> None:
         await self._services.save_checkpoint(f"version.{self._source}", msgspec.msgpack.encode(version))
@@ -245,7 +276,10 @@ class SharedPosition:
         if offsets or (checkpoint and component.lag):  # with workers this opens every store
             offsets = await self._services.positions(source)
         saved = msgspec.msgpack.decode(version, type=Version) if version else Version()
-        return Position(component.name, saved, checkpoint, dict(offsets), await read(source, "reset"))
+        problems = [item for item in await self._store.read(read_problems) if item.source == source]
+        return Position(
+            component.name, saved, checkpoint, dict(offsets), await read(source, "reset"), problems=problems
+        )
 
     async def _read_broker(self) -> Position:
         """Has the number 0 if the broker has no position. Raises MarkUnavailable."""

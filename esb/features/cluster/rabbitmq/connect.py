@@ -203,8 +203,8 @@ class ReopenedChannel:
         if self._connection is None:
             raise ConnectionError("not connected")
         if self._channel is None or self._channel.is_closed:
-            self._channel = await open_channel(self._connection)
-            raise_if_cancelled()
+            with keeping_cancellation():
+                self._channel = await open_channel(self._connection)
         return self._channel
 
 

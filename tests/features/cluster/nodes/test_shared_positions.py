@@ -6,8 +6,9 @@ import asyncio
 import shutil
 import sqlite3
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager, closing
+from contextlib import asynccontextmanager, closing, nullcontext
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 from unittest.mock import AsyncMock
 from uuid import uuid4
@@ -22,10 +23,12 @@ from support.nodes import BEGIN, Node, controlled
 from support.servers.rabbit import Rabbit
 from support.waiting import until
 
-from esb import Busy, Incoming
+from esb import Accept, Accepted, Busy, Component, Context, Incoming, hook
+from esb.engine.store.maintenance import MIN_RETAINED_IDS
 from esb.features.cluster.nodes.read_ids import ReadIds, SkippingAccept
 from esb.features.cluster.nodes.shared_positions import Position, Version
 from esb.features.cluster.rabbitmq.interfaces import MarkUnavailable
+from esb.plugin.registry import load_plugins
 from esb.testing.harness import Double
 
 SOURCE = "route.orders"
@@ -163,6 +166,116 @@ async def test_an_equal_polled_item_is_new_at_a_position_from_another_node(shop:
     async with RawTestServer(respond) as server:
         shop.source = f'poll = "GET {server.make_url("/")}"\nitems = "body"\nevery = "50ms"'
         await read_after_parting(shop, cluster, offer)
+
+
+class Till(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    name: str
+
+
+@pytest.fixture(params=[{}, {"trusted": True}], ids=["plain", "trusted"])
+def ring_up(
+    shop: Shop, monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest
+) -> Callable[[], Awaitable[None]]:
+    """Gives the shop a plugin's source that numbers equal sales. Returns the function that makes one."""
+    sales = asyncio.Queue[bytes]()
+
+    def open_till(options: Till, context: Context) -> Any:
+        async def run(accept: Accept) -> None:
+            while body := await sales.get():
+                number = str(int(await context.checkpoint() or 0) + 1)
+                await accept(Incoming(body=body, source_id=number, checkpoint=number.encode()))
+                sales.task_done()
+
+        return nullcontext(SimpleNamespace(run=run))
+
+    class Plugin:
+        @hook
+        def esb_sources(self) -> list[Component[Till]]:
+            fields = {"options": Till, "main": "name", "open": open_till, "placement": "one node", **request.param}
+            return [Component(kind="source", name="till", about="Sells", example='from = { till = "a" }', **fields)]
+
+    async def sell() -> None:
+        sales.put_nowait(b"coffee")
+        await sales.join()
+
+    monkeypatch.setattr("support.nodes.load_plugins", lambda: load_plugins(extra=[Plugin()]))
+    shop.source = 'till = "a"'
+    return sell
+
+
+@pytest.mark.parametrize("cause", ["missed position", "restore"])
+async def test_a_plugins_counter_that_goes_back_loses_nothing(
+    cause: str, shop: Shop, cluster: Cluster, ring_up: Callable[[], Awaitable[None]], tmp_path: Path
+) -> None:
+    async def sell_at(name: str, count: int) -> int:
+        async with shop.node(name) as node:
+            for _ in range(count):
+                await ring_up()
+            return await node.accepted()
+
+    await sell_at("a", 1)
+    shutil.copytree(tmp_path / "a", tmp_path / "copy", ignore=shutil.ignore_patterns("*.sock"))
+    await sell_at("a", 1)
+    earlier = at_broker(cluster)
+    await sell_at("b", 5)
+    assert not at_broker(cluster).version.id_suffix
+    if cause == "restore":
+        shutil.rmtree(tmp_path / "a")
+        (tmp_path / "copy").rename(tmp_path / "a")
+    else:
+        cluster.marks[SOURCE] = msgspec.msgpack.encode(replace(earlier, version=replace(earlier.version, number=99)))
+    await sell_at("a", 1)
+    assert await sell_at("b", 1) == 6
+    suffix = at_broker(cluster).version.id_suffix
+    await sell_at("a", 1)
+    assert await sell_at("b", 1) == 7
+    assert at_broker(cluster).version.id_suffix == suffix
+
+
+@pytest.mark.parametrize("expire", [False, True])
+def test_an_id_with_a_lifetime_is_known_no_longer_than_in_a_store(expire: bool) -> None:
+    first, *later = [ReadIds().digest_of(Incoming(body=b"", source_id=str(n))) for n in range(MIN_RETAINED_IDS + 1)]
+    ids = ReadIds(first, first, expire=expire)
+    assert ids.is_foreign(first)
+    ids.add(later, [Accepted(id="")] * len(later))
+    assert ids.is_foreign(first) == (first in ids.digests) == (not expire)
+
+
+@pytest.mark.parametrize("is_corrected", [False, True])
+async def test_a_rejected_file_stays_a_problem_at_the_next_node(is_corrected: bool, shop: Shop, tmp_path: Path) -> None:
+    async def expect(node: Node, *, is_red: bool) -> None:
+        async def has_verdict() -> bool:
+            return ("has rejected a file" in str((await node.ask("/status"))["problems"])) == is_red
+
+        await until(has_verdict, seconds=20)
+
+    folder = tmp_path / "in"
+    folder.mkdir()
+    (folder / "a.zip").write_bytes(b"PK\3\4")
+    shop.source = f'file = "{folder}"\nbad = "{folder}/bad"\nunpack = true\nevery = "20ms"\nsettled = "20ms"'
+    async with shop.node("a") as first:
+        await until((folder / "bad/a.zip").exists)
+    async with shop.node("b") as second:
+        await expect(second, is_red=True)
+        if is_corrected:
+            Path(shutil.make_archive(str(tmp_path / "a"), "zip", tmp_path, "shop.db")).rename(folder / "a.zip")
+        else:
+            (folder / "bad/a.zip").unlink()
+        await expect(second, is_red=False)
+        async with shop.node("a") as first:
+            await expect(first, is_red=False)
+    async with shop.node("a") as first:
+        await runs_source(first)
+        await expect(first, is_red=False)
+
+
+async def test_a_failed_export_leaves_its_node_ready(shop: Shop) -> None:
+    shop.source = f'sql = "sqlite:///{shop.folder}/shop.db"\nquery = "SELECT a FROM b"\nexport = {{{{}}}}\nevery = "1s"'
+    async with shop.node("a") as node:
+        await until(lambda: "no such table" in str(node.bus.services.healths.get(SOURCE)))
+        ready = await node.ask("/ready")
+    assert ready["state"] == "ready"
+    assert SOURCE in [problem["component"] for problem in ready["problems"]]
 
 
 async def test_a_position_moves_encrypted(shop: Shop, cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
