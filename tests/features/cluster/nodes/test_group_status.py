@@ -182,7 +182,9 @@ async def test_status_reports_which_node_polls_and_which_runs_another_configurat
     name = f"g{uuid4().hex[:8]}"
     async with AsyncExitStack() as stack:
         one = await stack.enter_async_context(controlled(tmp_path, broker.url, ONCE, name, "a"))
-        two = await stack.enter_async_context(controlled(tmp_path, broker.url, ONCE + "# newer\n", name, "b"))
+        two = await stack.enter_async_context(
+            controlled(tmp_path, broker.url, ONCE.replace("tests@", "new@"), name, "b")
+        )
         tables = {node.bus.config.hash[:12]: node.bus.cluster.membership.member_list.local.name for node in (one, two)}
 
         async def is_reported() -> bool:
