@@ -14,7 +14,7 @@ PACKAGES := $(or $(PYTHON),python3) tests/support/servers/catalog.py
 unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: demo demo-rabbit test test-page test-slow test-servers test-all test-rest test-rabbitmq-4 test-newest-python
-.PHONY: test-engine test-lowest servers server-packages check lint layout types rules fix bench docs docs-adapters site
+.PHONY: test-odbc test-engine test-lowest servers server-packages check lint layout types rules fix bench docs docs-adapters site
 .PHONY: soak soak-tests soak-versions soak-rabbitmq-4 wheel wheelhouse sbom lock clean
 
 demo: $(RUN)
@@ -47,6 +47,12 @@ test-slow: $(DEV)
 test-servers: $(DEV)
 	@$(PACKAGES) $(NEEDS) >/dev/null
 	$(PYTEST) $(SPREAD) --tier server $(if $(NEEDS),-m "$(subst $() , or ,$(strip $(NEEDS)))")
+
+# The jobs at a server of your own, in tables that the tests create and remove. ODBC_PASSWORD has the password.
+test-odbc: export ESB_TEST_ODBC = $(value ADDRESS)
+test-odbc: $(DEV)
+	$(if $(value ADDRESS),,$(error name the server: make test-odbc ADDRESS='odbc:DSN=erp;UID=esb'))
+	$(PYTEST) -v --tb=short tests/plugins/adapters/sql/test_odbc_jobs.py -k own_server
 
 test-all: servers
 	$(MAKE) --no-print-directory test

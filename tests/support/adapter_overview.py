@@ -36,7 +36,7 @@ KNOWN = {
     "smb": ("smb.md", "Samba"),
     "smtp": ("mail.md", "aiosmtpd, smtplib"),
     "soap": ("soap.md", "zeep, xmlsec"),
-    "sql": ("sql.md", "PostgreSQL, MariaDB, SQLite, PgBouncer, ODBC with PostgreSQL and SQLite"),
+    "sql": ("sql.md", "PostgreSQL, MariaDB, SQLite, PgBouncer, ODBC with PostgreSQL, MariaDB, SQLite and Virtuoso"),
     "sqs": ("sqs.md", "moto"),
     "stomp": ("stomp.md", "ActiveMQ Artemis and Classic, their JMS clients, stompman"),
     "tcp": ("tcp.md", "socat"),

@@ -33,7 +33,7 @@ async def opened(
     (codec,) = [codec for codec in esb_codecs() if codec.name == "json"]
     services = services or FakeServices(secrets={"db": password})
     context = make_context(services, every=0.02, clock=clock, timeout=timeout, time_zone=bus_zone)
-    login = {"sql": db.url, **({"password": "secret:db"} if db.port else {})}
+    login = {"sql": db.url, **({"password": "secret:db"} if db.port or (db.kind == "own" and password) else {})}
     async with (
         codec.open(options_of(codec, **{codec.main: "json"}), context) as services.codecs["json"],
         component.open(options_of(component, **login, **options), context) as one,

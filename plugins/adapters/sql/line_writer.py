@@ -9,7 +9,7 @@ from typing import Any
 from esb_plugins.adapters.sql.database import Database
 from esb_plugins.adapters.sql.options import SqlTarget
 from esb_plugins.adapters.sql.row_writers import BoundRow, Fields, TableWriter, Writer, open_table_writer, open_writer
-from esb_plugins.adapters.sql.statements import PARAMETER
+from esb_plugins.adapters.sql.table_changes import delete_rows, require_known_table
 from msgspec import Struct
 from msgspec.structs import replace
 
@@ -88,8 +88,8 @@ class LineWriter:
 
     async def _delete_lines(self, table: LineTable, head_id: Any) -> int:
         dialect = self._database.dialect
-        sql = f"DELETE FROM {dialect.path(table.table)} WHERE {dialect.name(table.column)} = {PARAMETER}"
-        return await self._database.execute(sql, [head_id])
+        rows = f"{dialect.path(table.table)} WHERE {table.writer.has_values([table.column])}"
+        return await delete_rows(self._database, rows, [head_id])
 
 
 async def open_line_writer(options: SqlTarget, database: Database, zones: DatabaseZones) -> Writer:
@@ -97,6 +97,7 @@ async def open_line_writer(options: SqlTarget, database: Database, zones: Databa
     if not options.lines:
         return await open_writer(options, database, zones)
     head = await open_table_writer(replace(options, ignore=(*options.ignore, *options.lines)), database, zones)
+    await require_known_table(database, str(options.table))
     tables = [await _open_table(options, database, zones, field) for field in options.lines]
     return LineWriter(options, database, head, tables)
 
@@ -106,6 +107,7 @@ async def _open_table(options: SqlTarget, database: Database, zones: DatabaseZon
     ignore = tuple(name.removeprefix(f"{field}.") for name in options.ignore if name.startswith((f"{field}.", "*")))
     of_lines = SqlTarget(sql=options.sql, table=table, id_column=column, ignore=ignore)
     writer = await open_table_writer(of_lines, database, zones)
+    await require_known_table(database, table)
     column, dialect = writer.column_name(column), database.dialect
     head = str(options.table).rpartition(".")[::2]
     found = await database.fetch(dialect.referenced, [column, *table.rpartition(".")[::2], *head], 2)

@@ -8,10 +8,21 @@ from contextlib import aclosing
 from typing import Final
 
 from esb_plugins.adapters.sql.connecting import connected
-from esb_plugins.adapters.sql.database import Database, UnclearError, Values
+from esb_plugins.adapters.sql.database import Database, UnclearError
 from esb_plugins.adapters.sql.list_bodies import Piece, read_pieces
 from esb_plugins.adapters.sql.options import SqlTarget, names_of, scope_of
 from esb_plugins.adapters.sql.row_writers import BoundRow, TableWriter, open_table_writer
+from esb_plugins.adapters.sql.table_changes import (
+    TransactionUndone,
+    ask_about,
+    count_rows,
+    create_temporary,
+    delete_rows,
+    lock_table,
+    require_known_table,
+    run_if_any,
+    try_in_savepoint,
+)
 from esb_plugins.adapters.sql.target import Result, TableTarget, counted_rows
 from esb_plugins.adapters.sql.zones import zones_of
 
@@ -20,8 +31,6 @@ from esb import Context, Delivery, DeliveryError, Receipt, Rejected, Unavailable
 KEYS_TABLE: Final = "esb_listed_keys"
 HELD_TABLE: Final = "esb_held_keys"
 MAX_KNOWN_SCOPES: Final = 50_000
-_SAVEPOINT: Final = "SAVEPOINT piece"
-MAX_NAMES: Final = 1000
 _MAY_BE_CUT: Final = (
     ". Its last row has no line end, and may be cut off; if the sender never writes one, give the source a trigger"
 )
@@ -88,29 +97,29 @@ class ListWrite:
         self._delivery = delivery
         self._timer = timer
         self._table = database.dialect.path(str(options.table))
-        self._names = ["", *str(options.table).split(".")][-2:]
+        self._name = str(options.table)
         self._count = 0
         self._may_be_cut = False
 
     async def run(self) -> str:
         """Returns the note of the delivery. Raises Rejected, and ShortList unless an operator has agreed."""
-        database, table = self._database, str(self._options.table)
-        if database.dialect.writer_lock:  # an attempt that was given up may still be about to commit
-            await database.execute(database.dialect.writer_lock, [table])
+        database, table = self._database, self._name
+        await lock_table(database, table)  # an attempt that was given up may still be about to commit
         writer = await open_table_writer(self._options, database, zones_of(self._options, self._context.time_zone))
+        await require_known_table(database, table)
         deleted = await (self._keep_equal(writer) if self._options.upsert else self._replace(writer))
         self._renew_timeout()
         return f"the list has {counted_rows(self._count)}; {counted_rows(deleted)} deleted"
 
     async def _replace(self, writer: TableWriter) -> int:
-        for other, *_ in await self._ask(self._database.dialect.cascades):
-            if scope_of(self._options) or other.lower() != self._names[1].lower():
+        for other, *_ in await ask_about(self._database, self._database.dialect.cascades, self._name):
+            if scope_of(self._options) or other.lower() != self._name.rpartition(".")[2].lower():
                 text = f"ON DELETE of a foreign key would change {other}, also for the rows that stay in the list"
                 raise Rejected(f"{text}; add upsert, which deletes only the missing rows")
         if scope_of(self._options):
             deleted = await self._delete_scopes(writer)
         else:
-            deleted = await self._database.execute(f"DELETE FROM {self._table}", ())
+            deleted = await delete_rows(self._database, self._table)
         async with aclosing(self._pieces()) as pieces:
             await self._write_all(writer, ((piece, _bind(writer, piece)) async for piece in pieces))
         self._require_enough(deleted, self._count)
@@ -120,7 +129,7 @@ class ListWrite:
         """Prepares each piece while the database writes the one before it, whose error comes first."""
         ready = await anext(pieces, None)
         while ready is not None:
-            await self._database.execute(_SAVEPOINT, ())
+            await self._database.execute(self._database.dialect.savepoint, ())
             writing = self._write_bound(writer, *ready, is_first=self._count == len(ready[1]))
             error, following = await asyncio.gather(writing, anext(pieces, None), return_exceptions=True)
             if error is not None:
@@ -138,8 +147,9 @@ class ListWrite:
             async for piece in pieces:
                 for names, values in set(_bind(finder, piece)) - known:
                     self._renew_timeout()
-                    sql = f"DELETE FROM {self._table} WHERE {writer.has_values(names)}"
-                    deleted += await self._database.execute(sql, values)
+                    deleted += await delete_rows(
+                        self._database, f"{self._table} WHERE {writer.has_values(names)}", values
+                    )
                     known.add((names, values))
                 if len(known) > MAX_KNOWN_SCOPES:
                     known.clear()
@@ -148,30 +158,29 @@ class ListWrite:
     async def _keep_equal(self, writer: TableWriter) -> int:
         """The keys go to a temporary table, so that the database compares them by its own rules. The keys of
         held rows go to a second table, because the scope of such a row may be its fault."""
-        database, table = self._database, self._table
+        database, dialect, table = self._database, self._database.dialect, self._table
         key = [writer.column_name(name) for name in names_of(self._options.upsert)]
         scope = [writer.column_name(name) for name in scope_of(self._options)]
         needed = list(dict.fromkeys(key + scope))
-        keys, scopes, columns = map(database.dialect.names, (key, scope, needed))
-        for name, chosen in ((KEYS_TABLE, columns), (HELD_TABLE, keys)):
-            await database.execute(f"CREATE TEMPORARY TABLE {name} AS SELECT {chosen} FROM {table} WHERE 1 = 0", ())
-        lister, holder = writer.of_columns(needed, KEYS_TABLE), writer.of_columns(key, HELD_TABLE)
+        listed = await create_temporary(database, KEYS_TABLE, self._name, needed)
+        held = await create_temporary(database, HELD_TABLE, self._name, key)
+        lister, holder = writer.of_columns(needed, listed), writer.of_columns(key, held)
         async with aclosing(self._pieces()) as pieces:
             async for piece in pieces:
                 if piece.kind == "new":
                     await self._write(writer, piece)
                 await self._write(holder if piece.kind == "held" else lister, piece)
-        listed = f"SELECT * FROM (SELECT DISTINCT {scopes} FROM {KEYS_TABLE}) AS listed"
-        rows = f"{table} WHERE ({scopes}) IN ({listed})" if scope else f"{table} WHERE 1 = 1"
+        scopes = f"SELECT DISTINCT {dialect.names(scope)} FROM {listed}"
+        rows = f"{table} WHERE {dialect.is_in(scope, scopes) if scope else '1 = 1'}"
         self._renew_timeout()
-        before = (await database.fetch(f"SELECT count(*) FROM {rows}", (), 1)).values[0][0]
+        before = await count_rows(database, rows)
         self._renew_timeout()
-        known = f"EXCEPT SELECT {keys} FROM {KEYS_TABLE} EXCEPT SELECT {keys} FROM {HELD_TABLE}"
-        missing = f"SELECT * FROM (SELECT {await self._as_indexed(key)} FROM {rows} {known}) AS missing"
-        deleted = await database.execute(f"DELETE FROM {rows} AND ({keys}) IN ({missing})", ())
+        known = "".join(f" {dialect.minus} SELECT {dialect.names(key)} FROM {name}" for name in (listed, held))
+        missing = f"SELECT {await self._as_indexed(key)} FROM {rows}{known}"
+        deleted = await delete_rows(database, f"{rows} AND {dialect.is_in(key, missing)}")
         self._require_enough(before, before - deleted)
-        for name in (KEYS_TABLE, HELD_TABLE):  # a pooler gives the session to others
-            await database.execute(f"DROP TABLE {name}", ())
+        for name in (listed, held):  # a pooler gives the session to others
+            await run_if_any(database, dialect.drop_temporary.format(name=name))
         return deleted
 
     async def _as_indexed(self, key: Sequence[str]) -> str:
@@ -179,13 +188,9 @@ class ListWrite:
         dialect = self._database.dialect
         endings = {
             name: f" COLLATE {dialect.name(collation)}"
-            for name, collation, _ in await self._ask(dialect.key_collations)
+            for name, collation, _ in await ask_about(self._database, dialect.key_collations, self._name)
         }
         return ", ".join(dialect.name(name) + endings.get(name, "") for name in key)
-
-    async def _ask(self, query: str) -> Sequence[Values]:
-        """The answer to a question about the table; none if the dialect lacks the question."""
-        return (await self._database.fetch(query, self._names, MAX_NAMES)).values if query else ()
 
     async def _pieces(self) -> AsyncGenerator[Piece, None]:
         self._count = 0
@@ -199,15 +204,16 @@ class ListWrite:
 
     async def _write(self, writer: TableWriter, piece: Piece) -> None:
         bound = _bind(writer, piece)
-        await self._database.execute(_SAVEPOINT, ())
+        await self._database.execute(self._database.dialect.savepoint, ())
         await self._write_bound(writer, piece, bound, is_first=self._count == len(bound))
 
     async def _write_bound(self, writer: TableWriter, piece: Piece, bound: list[BoundRow], *, is_first: bool) -> None:
         """Ends the savepoint. A piece that the database refuses is written again row by row, to find the line."""
         try:
-            await writer.write(bound)
-        except (Rejected, UnclearError):
-            await self._database.execute(f"ROLLBACK TO {_SAVEPOINT}", ())
+            refusal = await try_in_savepoint(self._database, lambda: writer.write(bound))
+        except TransactionUndone as error:
+            raise Rejected(f"{piece.place(0)} to {piece.place(len(bound) - 1)}: {error}") from error
+        if refusal is not None:
             for at, row in enumerate(bound):
                 self._renew_timeout()
                 try:
@@ -216,7 +222,6 @@ class ListWrite:
                     if isinstance(error, UnclearError) and not at and is_first:
                         raise  # the database has taken no other row
                     raise Rejected(f"{piece.place(at)}: {error}") from error
-        await self._database.execute(f"RELEASE {_SAVEPOINT}", ())
 
     def _require_enough(self, replaced: int, left: int) -> None:
         """Fewer rows are `left` than the list has if its keys repeat, or the table lacks them."""

@@ -22,15 +22,14 @@ from esb_plugins.adapters.sql.byte_limit import limit_received
 from esb_plugins.adapters.sql.column_traits import with_exact_values
 from esb_plugins.adapters.sql.columns import Column, Kind
 from esb_plugins.adapters.sql.database import ConnectionLost, NoResult, Rows, Trait, Values, error_of
+from esb_plugins.adapters.sql.dialects import MARIADB, OF_TABLE, WITHOUT_TRANSACTIONS
 from esb_plugins.adapters.sql.row_bodies import clock_time
 from esb_plugins.adapters.sql.statement_columns import change_of
-from esb_plugins.adapters.sql.statements import PARAMETER, Dialect, without_end
+from esb_plugins.adapters.sql.statements import PARAMETER, without_end
 from msgspec.structs import replace
 
 from esb import DeliveryError, Rejected, Unavailable
 
-OF_TABLE: Final = f"WHERE table_schema = coalesce(nullif({PARAMETER}, ''), database()) AND table_name = {PARAMETER}"
-"""Takes the schema, or "", and the name of a table."""
 COLUMNS: Final = f"""SELECT column_name, data_type, column_type, coalesce(numeric_scale, datetime_precision),
   character_maximum_length, column_key = 'UNI', is_nullable = 'YES', extra LIKE '%auto_increment%'
 FROM information_schema.columns {OF_TABLE} ORDER BY ordinal_position"""
@@ -38,11 +37,6 @@ ARGUMENTS: Final = f"""SELECT parameter_name, data_type, dtd_identifier, coalesc
   character_maximum_length, 0, 1, 0
 FROM information_schema.parameters {OF_TABLE.replace("table_", "specific_")} AND routine_type = 'PROCEDURE'
 ORDER BY ordinal_position"""
-_KEYS: Final = f"information_schema.key_column_usage {OF_TABLE}"
-_PRIMARY_KEY: Final = f"SELECT column_name FROM {_KEYS} AND constraint_name = 'PRIMARY'"
-_REFERENCED: Final = f"""SELECT DISTINCT referenced_column_name FROM (
-  SELECT *, max(column_name = {PARAMETER}) OVER (PARTITION BY constraint_name) AS has_column FROM {_KEYS}
-) AS found {OF_TABLE.replace("table_", "referenced_table_")} AND has_column"""
 
 _KINDS: Final[dict[str, Kind]] = {
     **dict.fromkeys(("tinyint", "smallint", "mediumint", "int", "bigint", "decimal"), "exact"),
@@ -84,8 +78,6 @@ _TIME_LIMIT: Final = "/*M! SET max_statement_time = LEAST({0}, IF(@@max_statemen
 """Without it a statement keeps its locks after its client has gone. MySQL takes this for a comment."""
 _SERVER_OFFSET: Final = """SELECT TIMESTAMPDIFF(MINUTE, UTC_TIMESTAMP(),
   CONVERT_TZ(UTC_TIMESTAMP(), '+00:00', @@global.time_zone))"""
-_WITHOUT_TRANSACTIONS: Final = f"""SELECT engine FROM information_schema.tables {OF_TABLE}
-AND engine IN (SELECT engine FROM information_schema.engines WHERE transactions = 'NO')"""
 _STATES: Final = {
     **dict.fromkeys((1044, 1142, 1143, 1370), "28000"),  # a missing right
     **dict.fromkeys((1364, 1366, 1906, 3819), "22000"),  # a missing, wrong or unwanted value
@@ -144,7 +136,7 @@ def describe(
     name: str, type_: str, declared: str, scale: int | None, length: int, is_unique: int, takes_null: int, counts: int
 ) -> Column:
     """The column for a row of COLUMNS or ARGUMENTS."""
-    column = Column(name, _KINDS.get(type_, "any"), scale, is_unique=bool(is_unique))
+    column = Column(name, _KINDS.get(type_, "any"), None if scale is None else int(scale), is_unique=bool(is_unique))
     if type_ in _CUT_AT_THEIR_LENGTH:
         return replace(column, length=length)
     if type_ in ("enum", "set"):
@@ -165,19 +157,7 @@ def _unescaped(escape: re.Match[str]) -> str:
 class Mariadb:
     """Every statement is prepared at the server, so that no value is escaped into its text."""
 
-    dialect = Dialect(
-        "`",
-        lock=" FOR UPDATE",
-        self_reference=f"SELECT 1 FROM information_schema.key_column_usage {OF_TABLE} "
-        "AND referenced_table_schema = table_schema AND referenced_table_name = table_name",
-        cascades="SELECT table_name FROM information_schema.referential_constraints "
-        f"WHERE unique_constraint_schema = coalesce(nullif({PARAMETER}, ''), database()) "
-        f"AND referenced_table_name = {PARAMETER} AND delete_rule NOT IN ('NO ACTION', 'RESTRICT')",
-        limited="SET STATEMENT sql_select_limit = {count} FOR {query}",
-        is_null="{} <=> NULL",  # IS NULL is also true for the date 0000-00-00
-        primary_key=_PRIMARY_KEY,
-        referenced=_REFERENCED,
-    )
+    dialect = MARIADB
 
     def __init__(self, connection: Any) -> None:
         self._connection = connection
@@ -246,8 +226,8 @@ class Mariadb:
     async def columns(self, table: str) -> Sequence[Column]:
         schema, _, name = table.rpartition(".")
         self._max_packet = (await self._run("SELECT @@max_allowed_packet", ())).rows[0][0]
-        if engines := (await self._run(_WITHOUT_TRANSACTIONS, (schema, name))).rows:
-            raise Unavailable(f"the table {table} has no transactions: change its engine {engines[0][0]} to InnoDB")
+        if obstacles := (await self._run(WITHOUT_TRANSACTIONS, (schema, name))).rows:
+            raise Unavailable(f"the table {table} {obstacles[0][0]}")
         found = (await self._run(COLUMNS, (schema, name))).rows
         if not found:
             raise Unavailable(f"the database has no table {table}, or the user may not see it")

@@ -1,5 +1,5 @@
 """Converts a value for a column of dates, times or durations. Each function raises ValueError for a value that the
-column would change. Pure functions."""
+column would change by a microsecond or more. Pure functions."""
 
 from __future__ import annotations
 
@@ -27,7 +27,6 @@ class UnknownForm(ValueError):
 def day(value: Any) -> date:
     """The date of a text that has no time of day."""
     moment = _parse(value, "2026-03-01")
-    _check_fraction(_FRACTION.search(value), None)
     if moment.time() != time():
         raise ValueError("the column keeps no time of day")
     return moment.date()
@@ -35,11 +34,12 @@ def day(value: Any) -> date:
 
 def instant(
     value: Any, scale: int | None, step_s: float | None, zones: DatabaseZones, *, is_local: bool = False
-) -> datetime:
+) -> datetime | str:
     """The time in UTC, or with `is_local` the clock of the database. There a day begins at midnight in every zone.
-    With `step_s` the column keeps only multiples of so many seconds, shown to the millisecond."""
+    With `step_s` the column keeps only multiples of so many seconds, shown to the millisecond. A time is a text
+    if it and the column have more digits than Python."""
     moment = _parse(value, "2026-03-01T19:30:00Z")
-    _check_fraction(_FRACTION.search(value), scale)
+    digits = _check_fraction(_FRACTION.search(value), scale)
     try:
         if not is_local:
             moment = zones.moment(moment).astimezone(UTC)
@@ -51,15 +51,15 @@ def instant(
         seconds = timedelta(seconds=moment.second, microseconds=moment.microsecond).total_seconds()
         if round(round(seconds / step_s) * step_s, 3) != seconds:
             raise ValueError(f"the column keeps times in steps of {step_s:.3g} seconds, and would round it")
+    if scale and len(digits) > MICROSECOND_DIGITS:
+        return f"{moment.isoformat(' ', 'seconds')}.{digits}"
     return moment
 
 
 def with_offset(value: Any, scale: int | None, zones: DatabaseZones) -> str:
     """The text for a column that keeps the offset too, and may keep more digits than Python."""
     moment = _parse(value, "2026-03-01T19:30:00+01:00")
-    digits = found[1].rstrip("0") if (found := _FRACTION.search(value)) else ""
-    if scale is not None and len(digits) > scale:
-        raise ValueError(_ROUNDS.format(scale))
+    digits = _check_fraction(_FRACTION.search(value), scale)
     text = zones.moment(moment).isoformat(" ", "seconds")
     return f"{text[:19]}{digits and '.'}{digits}{text[19:]}"
 
@@ -95,7 +95,9 @@ def _parse(value: Any, example: str) -> datetime:
         raise UnknownForm(f"the column takes a string such as {example}") from None
 
 
-def _check_fraction(fraction: re.Match[str] | None, scale: int | None) -> None:
-    digits = MICROSECOND_DIGITS if scale is None else min(scale, MICROSECOND_DIGITS)
-    if fraction and len(fraction[1].rstrip("0")) > digits:
-        raise ValueError(_ROUNDS.format(digits))
+def _check_fraction(fraction: re.Match[str] | None, scale: int | None) -> str:
+    """Returns the digits of a second's fraction that the column keeps."""
+    digits = fraction[1] if fraction else ""
+    if scale is not None and digits[scale:MICROSECOND_DIGITS].strip("0"):
+        raise ValueError(_ROUNDS.format(scale))
+    return digits[:scale].rstrip("0")

@@ -9,25 +9,28 @@ from __future__ import annotations
 
 import re
 import struct
-from collections.abc import Sequence
+from collections.abc import AsyncGenerator, Sequence
 from contextlib import suppress
 from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
 from typing import Any, Final
 
-from esb_plugins.adapters.sql import postgresql_types
+from esb_plugins.adapters.sql import dialects, postgresql_types, sqlite
 from esb_plugins.adapters.sql.columns import Column, Kind
 from esb_plugins.adapters.sql.database import CONNECT_TIMEOUT_S, Rows, Values, error_of
 from esb_plugins.adapters.sql.literals import literal
+from esb_plugins.adapters.sql.moments import MICROSECOND_DIGITS
 from esb_plugins.adapters.sql.options import is_select
-from esb_plugins.adapters.sql.sqlite import sqlite_columns, sqlite_error, sqlite_values
 from esb_plugins.adapters.sql.statements import PARAMETER, Dialect, without_end, words_of
+from esb_plugins.adapters.sql.table_changes import run_if_any
 from esb_plugins.adapters.sql.threaded import ThreadedDatabase
 from msgspec.structs import replace
 
 from esb import DeliveryError, Rejected, Unavailable
 
 POSTGRESQL: Final = "PostgreSQL"
+MARIADB: Final = "MariaDB"
+VIRTUOSO: Final = "OpenLink Virtuoso"
 SQLITE: Final = "SQLite"
 SQL_SERVER: Final = "Microsoft SQL Server"
 ORACLE: Final = "Oracle"
@@ -77,12 +80,38 @@ _SQLITE_CODE: Final = re.compile(r"\((\d+)\) \(SQL\w+\)")
 _CODE_PAGES: Final = """SELECT name, CAST(COLLATIONPROPERTY(collation_name, 'CodePage') AS int)
 FROM sys.columns WHERE object_id = OBJECT_ID(?)"""
 _CHARSET: Final = "SELECT value FROM nls_database_parameters WHERE parameter = 'NLS_CHARACTERSET'"
-_CHECKED_CALL: Final = (
-    "DECLARE @code int; EXEC @code = {} {}; IF @code <> 0 RAISERROR('the procedure has returned %d', 16, 1, @code)"
-)
+_REFUSED_BY_POSTGRESQL: Final = "password authentication failed"
+_REFUSED_LOGIN: Final = re.compile(rf"SQL30082N|ORA-(?:01017|28000|28001)|{_REFUSED_BY_POSTGRESQL}")
+"""Db2, Oracle and PostgreSQL may give a refused login another SQLSTATE. Quick retries would lock the account."""
+_DRIVER_NAME: Final = re.compile(r"(?:^|;)\s*(driver|dsn)\s*=\s*\{?([^;}]*)", re.IGNORECASE)
+_CHECKED_MARIADB: Final = replace(dialects.MARIADB, obstacle=dialects.WITHOUT_TRANSACTIONS)
+_DIALECTS: Final = {
+    SQL_SERVER: dialects.SQL_SERVER,
+    ORACLE: dialects.ORACLE,
+    POSTGRESQL: dialects.POSTGRESQL,
+    MARIADB: _CHECKED_MARIADB,
+    "MySQL": _CHECKED_MARIADB,
+    # Its driver returns rows only for a statement that begins like a query.
+    SQLITE: replace(sqlite.DIALECT, returning="WITH esb AS (SELECT 1) " + sqlite.DIALECT.returning),
+}
 _PADDED: Final = {"char": "CAST({} AS CHAR(2000))", "nchar": "CAST({} AS NCHAR(1000))"}
 """Oracle ignores the spaces at the end of such a column only if the other side has a fixed length too."""
 _SECONDS_LENGTH: Final = len("2026-03-01 19:30:00.")
+
+
+def login_of(password: str | None, *, is_psqlodbc: bool) -> str:
+    """The end of a connection string. Some drivers take braces for a part of the password. Without them the driver of
+    PostgreSQL decodes `+` and `%` as in a URL."""
+    if password is None:
+        return ""
+    needs_braces = re.search(r";|\A[{\s]|\s\Z", password) or (is_psqlodbc and re.search("[+%]", password))
+    return ";PWD={" + password.replace("}", "}}") + "}" if needs_braces else f";PWD={password}"
+
+
+def dialect_of(product: str, quote: str) -> Dialect:
+    """The dialect of a product, without the short ways that only its own driver takes."""
+    dialect = _DIALECTS.get(product) or Dialect(quote, limits=False)
+    return replace(dialect, call="{{CALL {}({})}}", lock="", merges=False, arrays=False, limited="{query}", storage="")
 
 
 def describe(product: str, described: Sequence[Any], type_name: str, encoding: str | None, digits: int) -> Column:
@@ -94,7 +123,8 @@ def describe(product: str, described: Sequence[Any], type_name: str, encoding: s
         return replace(column, kind="zoned")
     if column.kind == "local":
         step_s = _STEPS_S.get(type_name) if product == SQL_SERVER else None
-        return replace(column, scale=min(scale or 0, digits), step_s=step_s)
+        most = 7 if type_name == "datetime2" else MICROSECOND_DIGITS  # only this type is known to take a text
+        return replace(column, scale=min(scale or 0, digits, most), step_s=step_s)
     if column.kind == "float64":
         if product == ORACLE and not type_name.startswith("binary_"):  # a NUMBER without a precision
             return Column(name, "exact")
@@ -143,41 +173,52 @@ def state_of(product: str, state: str, message: str) -> str:
 
 
 class OdbcDriver:
-    """Uses only SQL that all databases know, except to learn the types of columns. With `locks` a transaction is
-    serializable, in place of FOR UPDATE. `product` is the name that the database gives itself."""
+    """Gives an unknown product only SQL that all databases know. With `locks` a transaction is
+    serializable, in place of FOR UPDATE. Oracle gets FOR UPDATE, because its serializable transaction fails when others
+    write nearby (ORA-08177). `product` is the name that the database gives itself."""
 
     error: type[Exception] = pyodbc.Error
 
     def __init__(self, connection_string: str, password: str | None, *, locks: bool) -> None:
         self._locks = locks
-        login = "" if password is None else ";PWD={" + password.replace("}", "}}") + "}"
-        self._connection_string = connection_string.rstrip("; ") + login
+        self._connection_string = connection_string.rstrip("; ")
+        self._password = password
+        self._is_latin = False
         self.product = ""
 
     def connect(self) -> tuple[Any, Dialect]:
-        try:
-            connection = pyodbc.connect(self._connection_string, autocommit=True, timeout=int(CONNECT_TIMEOUT_S))
-        except pyodbc.Error as error:
-            if error.args[0].startswith("28"):
-                raise
-            raise Unavailable(f"the ODBC database cannot be reached: {error.args[-1]}", code="D411") from error
+        connection = self._log_in(is_psqlodbc=False)
         if connection.getinfo(pyodbc.SQL_TXN_CAPABLE) == 0:
             connection.close()
             raise Unavailable("the ODBC driver has no transactions")
-        if self._locks:
+        self.product = connection.getinfo(pyodbc.SQL_DBMS_NAME)
+        if self._locks and self.product != ORACLE:
             with suppress(pyodbc.Error):  # a driver without isolation levels locks the whole file
                 connection.set_attr(pyodbc.SQL_ATTR_TXN_ISOLATION, pyodbc.SQL_TXN_SERIALIZABLE)
-        self.product = connection.getinfo(pyodbc.SQL_DBMS_NAME)
+        _read_decimals_as_text(connection)
+        self._is_latin = self.product == VIRTUOSO and connection.execute("SELECT 'ab'").fetchval() != "ab"
+        if self._is_latin:  # the wide characters of this driver have four bytes, and those of unixODBC two
+            connection.setencoding("latin-1", ctype=pyodbc.SQL_CHAR)
+            connection.setdecoding(pyodbc.SQL_CHAR, "latin-1", ctype=pyodbc.SQL_CHAR)
+            connection.setdecoding(pyodbc.SQL_WCHAR, "utf-32le", ctype=pyodbc.SQL_WCHAR)
         if self.product == SQL_SERVER and hasattr(connection, "add_output_converter"):
             connection.add_output_converter(DATETIMEOFFSET, read_datetimeoffset)
-        is_sqlite = self.product == SQLITE
-        quote = "`" if is_sqlite else connection.getinfo(pyodbc.SQL_IDENTIFIER_QUOTE_CHAR).strip()
-        limits = self.product in (SQLITE, POSTGRESQL, "MySQL", "MariaDB")  # their drivers fetch all rows at once
-        fold = str.lower if self.product == POSTGRESQL else str.upper if self.product == ORACLE else str
-        dialect = Dialect(quote, limits=limits, call="{{CALL {}({})}}", fold=fold)
-        if self.product == SQL_SERVER:
-            dialect = replace(dialect, table_lock=" WITH (UPDLOCK, HOLDLOCK)", checked_call=_CHECKED_CALL)
-        return connection, dialect
+        quote = connection.getinfo(pyodbc.SQL_IDENTIFIER_QUOTE_CHAR).strip()
+        dialect = dialect_of(self.product, quote)
+        return connection, replace(dialect, lock=" FOR UPDATE") if self._locks and self.product == ORACLE else dialect
+
+    def _log_in(self, *, is_psqlodbc: bool) -> Any:
+        """The driver of PostgreSQL is known by its name, or else by the words of its refusal."""
+        login = login_of(self._password, is_psqlodbc=is_psqlodbc or _names_psqlodbc(self._connection_string))
+        try:
+            return pyodbc.connect(self._connection_string + login, autocommit=True, timeout=int(CONNECT_TIMEOUT_S))
+        except pyodbc.Error as error:
+            state, message = error.args[0], error.args[-1]
+            if _REFUSED_BY_POSTGRESQL in message and login != login_of(self._password, is_psqlodbc=True):
+                return self._log_in(is_psqlodbc=True)
+            if state.startswith("28") or _REFUSED_LOGIN.search(message):
+                raise error_of("28000", message) from error
+            raise Unavailable(f"the ODBC database cannot be reached: {message}", code="D411") from error
 
     def verify(self, connection: Any) -> None:
         """Does nothing: only the driver knows what the address means."""
@@ -193,14 +234,15 @@ class OdbcDriver:
 
     def columns(self, cursor: Any, table: str) -> Sequence[Column]:
         if self.product == SQLITE:  # its driver reports types that the file does not have
-            return sqlite_columns(cursor, table)
+            return sqlite.sqlite_columns(cursor, table)
         if self.product == POSTGRESQL:
             found = cursor.execute(postgresql_types.COLUMNS.replace(PARAMETER, "?"), [table]).fetchall()
             columns = [described.column for described in postgresql_types.describe(found)]
             # The driver would send true as 1, also to a column of text.
             return [replace(column, kind="text") if column.kind == "any" else column for column in columns]
         described = cursor.execute(f"SELECT * FROM {table} WHERE 1 = 0").description
-        types, digits = _type_names(cursor, table), _fraction_digits(cursor)
+        types = _type_names(cursor, table)
+        digits = MICROSECOND_DIGITS if self.product == MARIADB else _fraction_digits(cursor)
         encodings = self._encodings(cursor, table, [column[0] for column in described])
         if self.product == ORACLE and any(map(has_zone, types.values())):
             cursor.execute("ALTER SESSION SET TIME_ZONE = '+00:00'")  # pyodbc sends a time without its offset
@@ -212,14 +254,18 @@ class OdbcDriver:
     def bind(self, values: Values) -> Values:
         if self.product in (SQLITE, POSTGRESQL) and any(type(value) is str and "\0" in value for value in values):
             raise Rejected("a string has a NUL character, at which the driver would cut it")
+        if self._is_latin and any(type(value) is str and max(value, default="") > "\xff" for value in values):
+            raise Rejected("a string has a character outside of Latin-1, which the driver cannot send")
         if self.product == ORACLE:  # its driver lacks the type by which pyodbc binds more than 32 bits
             values = [Decimal(value) if type(value) is int and abs(value) >= 2**31 else value for value in values]
-        return sqlite_values(values) if self.product == SQLITE else list(map(_whole, values))
+        if self.product == MARIADB:  # pyodbc sends its driver no fraction of a second
+            values = [str(value) if type(value) is datetime and value.microsecond else value for value in values]
+        return sqlite.sqlite_values(values) if self.product == SQLITE else list(map(_whole, values))
 
     def error_of(self, error: Exception) -> DeliveryError:
         state, message = str(error.args[0]), str(error.args[-1])
         if self.product == SQLITE and (code := _SQLITE_CODE.search(message)):  # its state is HY000 for every error
-            return sqlite_error(int(code[1]), message)
+            return sqlite.sqlite_error(int(code[1]), message)
         return error_of(state_of(self.product, state, message), message)
 
     def _encodings(self, cursor: Any, table: str, names: Sequence[str]) -> dict[str, str | None]:
@@ -244,6 +290,24 @@ class OdbcDatabase(ThreadedDatabase):
     async def fetch(self, sql: str, values: Values, count: int) -> Rows:
         if self._odbc.product != POSTGRESQL or not is_select(words_of(sql, "postgresql")):
             return await super().fetch(sql, values, count)
+        sql, names, are_zoned = await self._with_utc(sql, values)
+        return _as_utc(await super().fetch(sql, values, count), names, are_zoned)
+
+    async def pages(self, query: str, count: int) -> AsyncGenerator[Rows]:
+        """Without a cursor the driver of PostgreSQL would hold all rows in memory."""
+        await run_if_any(self, self.dialect.before_export)
+        if self._odbc.product != POSTGRESQL:
+            async for page in super().pages(query, count):
+                yield page
+            return
+        query, names, are_zoned = await self._with_utc(query, ())
+        await self.begin()
+        await self.execute(f"DECLARE esb_rows NO SCROLL CURSOR FOR {query}", ())
+        while True:
+            yield _as_utc(await super().fetch(f"FETCH {count} FROM esb_rows", (), count), names, are_zoned)
+
+    async def _with_utc(self, sql: str, values: Values) -> tuple[str, Sequence[str], Values]:
+        """The query that gives its times in UTC, the names of its columns, and whether each has a zone."""
         query = f"({without_end(sql)}\n)"
         names = (await super().fetch(f"SELECT * FROM {query} AS found LIMIT 0", values, 1)).names
         numbered = [f"c{number}" for number in range(len(names))]
@@ -254,18 +318,31 @@ class OdbcDatabase(ThreadedDatabase):
         no_row = f"(SELECT) AS one LEFT JOIN (SELECT * FROM {query} AS found LIMIT 0) AS {found} ON true"
         (are_zoned,) = (await super().fetch(f"SELECT {tests} FROM {no_row}", values, 1)).values
         if not any(are_zoned):
-            return await super().fetch(sql, values, count)
+            return sql, names, are_zoned
         columns = ", ".join(
             f"{name} AT TIME ZONE 'UTC'" if is_zoned else name
             for name, is_zoned in zip(numbered, are_zoned, strict=True)
         )
-        rows = await super().fetch(f"SELECT {columns} FROM {query} AS {found}", values, count)
-        return replace(rows, names=names, values=[tuple(map(_in_utc, row, are_zoned)) for row in rows.values])
+        return f"SELECT {columns} FROM {query} AS {found}", names, are_zoned
 
 
 async def connect_odbc(connection_string: str, password: str | None, *, locks: bool) -> ThreadedDatabase:
     """Raises Unavailable or Unauthorized."""
     return await OdbcDatabase(OdbcDriver(connection_string, password, locks=locks)).open()
+
+
+def _names_psqlodbc(connection_string: str) -> bool:
+    names = _DRIVER_NAME.findall(connection_string)
+    drivers = (pyodbc.dataSources().get(name, "") if key.lower() == "dsn" else name for key, name in names)
+    return any(re.search("postgres|psqlodbc", driver, re.IGNORECASE) for driver in drivers)
+
+
+def _read_decimals_as_text(connection: Any) -> None:
+    """Drivers fill the binary form wrongly. A pyodbc that has neither setting always reads text."""
+    if hasattr(connection, "decimal_mode"):
+        connection.decimal_mode = "text"
+    elif hasattr(connection, "fetch_decimal_as_string"):
+        connection.fetch_decimal_as_string = True
 
 
 def _type_names(cursor: Any, table: str) -> dict[str, str]:
@@ -289,6 +366,12 @@ def _whole(value: Any) -> Any:
     if isinstance(value, datetime | time) and (value.tzinfo or (isinstance(value, time) and value.microsecond)):
         return str(value)
     return literal(value) if isinstance(value, list) else value
+
+
+def _as_utc(rows: Rows, names: Sequence[str], are_zoned: Values) -> Rows:
+    if not any(are_zoned):
+        return rows
+    return replace(rows, names=names, values=[tuple(map(_in_utc, row, are_zoned)) for row in rows.values])
 
 
 def _in_utc(value: Any, is_zoned: int) -> Any:

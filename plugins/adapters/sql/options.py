@@ -165,11 +165,9 @@ def check_target(options: SqlTarget) -> None:
     _need_beside(options, "replace", "table")
     if options.replace == ():
         raise OptionError("replace", "replace names no column", 'write replace = "all", or the columns')
-    if options.replace and kind == "odbc":
-        raise OptionError("replace", "replace is for PostgreSQL, MariaDB and SQLite", "use their own addresses")
     if options.replace and options.id_column is not None:
         raise OptionError("id_column", "with replace a repeat does no harm", "leave id_column out")
-    _check_lines(options, kind)
+    _check_lines(options)
     _need_beside(options, "arguments", "procedure")
     _need_beside(options, "return_code", "procedure")
     if options.return_code is not None and kind != "odbc":
@@ -221,8 +219,6 @@ def zone_warnings(options: SqlOptions, zone: ZoneInfo) -> Iterator[OptionError]:
 
 
 def _check_export(options: SqlSource, kind: Kind) -> None:
-    if kind == "odbc":
-        raise OptionError("export", "an export is for PostgreSQL, MariaDB and SQLite", "read the rows with growing")
     if not is_select(words_of(options.query or "", kind)) or bind_names(str(options.query), kind)[1]:
         raise OptionError("export", "an export needs a query without parameters", 'write query = "SELECT ..."')
     plain = SqlSource(sql=options.sql)
@@ -231,12 +227,10 @@ def _check_export(options: SqlSource, kind: Kind) -> None:
             raise OptionError(option, f"an export takes all rows of its query, and no {option}", "leave it out")
 
 
-def _check_lines(options: SqlTarget, kind: Kind) -> None:
+def _check_lines(options: SqlTarget) -> None:
     _need_beside(options, "lines", "table")
     if options.lines and options.replace:
         raise OptionError("lines", "replace and lines exclude each other", "write upsert, which replaces the lines")
-    if options.lines and kind == "odbc":
-        raise OptionError("lines", "lines is for PostgreSQL, MariaDB and SQLite", "call a procedure")
     tables = [str(options.table).lower(), *(place.rpartition(".")[0].lower() for place in options.lines.values())]
     if "" in tables or len(set(tables)) < len(tables):
         hint = 'write for example lines = { lines = "order_lines.order_id" }'

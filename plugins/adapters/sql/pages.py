@@ -16,7 +16,7 @@ from esb_plugins.adapters.sql.database import Database, Rows, Trait, Values
 from esb_plugins.adapters.sql.options import SqlSource, named_zone, names_of
 from esb_plugins.adapters.sql.position import Edge
 from esb_plugins.adapters.sql.row_bodies import JSON, payload_body, row_bodies, row_text
-from esb_plugins.adapters.sql.statements import where
+from esb_plugins.adapters.sql.statements import split_query, where
 from esb_plugins.adapters.sql.zones import zones_of
 from msgspec import Raw, Struct
 
@@ -73,6 +73,7 @@ class Pages:
         self._dialect = dialect = database.dialect
         self.order = list(dict.fromkeys(name for name in (options.growing, *names_of(options.key)) if name))
         query = (options.query or "").strip().removesuffix(";")
+        self._with, query = ("", query) if dialect.nests_queries else split_query(query)
         self.origin = f"({query}\n) esb_rows" if options.table is None else dialect.path(options.table)
         self.conditions = [] if options.where is None else [options.where]
         self.columns = [OrderColumn(dialect.name(name)) for name in self.order]
@@ -109,8 +110,11 @@ class Pages:
     ) -> Page:
         """The rows that follow a row, or begin at `lower`. Raises Unavailable when two rows have the same key: one of
         them could be left out."""
-        ending = self._dialect.names(self.order) + self._limit(count + 1) + (self._dialect.lock if lock else "")
-        rows = await self._fetch(ending, count + 1, after, lower, upper)
+        ending, locking = self._dialect.names(self.order) + self._limit(count + 1), self._dialect.lock if lock else ""
+        last = None
+        if locking and not self._dialect.limits:  # without an end it would lock all rows that wait
+            last = next(reversed(await self._fetch(ending, count + 1, after, lower, upper)), None)
+        rows = await self._fetch(ending + locking, count + 1, after, lower, upper, last)
         compared = [row.compared for row in rows]
         if any(map(eq, compared, compared[1:])):
             raise Unavailable(f"two rows have the same {', '.join(self.order)}: set key to columns that are unique")
@@ -129,7 +133,7 @@ class Pages:
         """Describes the rows that cannot be read because they have no place in the order; "" if there are none."""
         is_null = " OR ".join(self._dialect.is_null.format(column.name) for column in self.columns)
         sql = f"SELECT {self._dialect.names(self.order)} FROM {self.origin}{where([*self.conditions, is_null])}"
-        found = await in_time(self.database.fetch(sql + self._limit(1), (), 1))
+        found = await in_time(self.database.fetch(self._with + sql + self._limit(1), (), 1))
         return f"rows without a value in {' or '.join(self.order)} are not read" if found.values else ""
 
     def messages(self, rows: Sequence[Row], claims: Iterable[str], bus_zone: str) -> list[Incoming]:
@@ -161,17 +165,24 @@ class Pages:
     async def _count(self, conditions: Sequence[Condition]) -> int:
         clause, values = self._where(conditions)
         sql = f"SELECT COUNT(*) AS {self.columns[-1].name} FROM {self.origin}{clause}"
-        return int((await in_time(self.database.fetch(sql, values, 1))).values[0][0])
+        return int((await in_time(self.database.fetch(self._with + sql, values, 1))).values[0][0])
 
     async def _fetch(
-        self, ending: str, count: int, after: Row | None, lower: Edge | None, upper: Edge | None
+        self,
+        ending: str,
+        count: int,
+        after: Row | None,
+        lower: Edge | None,
+        upper: Edge | None,
+        last: Row | None = None,
     ) -> Sequence[Row]:
         """Asks a second time when the result shows traits that the query has not allowed for."""
         while True:
-            clause, values = self._where(self._between(after, lower, upper))
+            up_to_last = [] if last is None else [beyond(self.columns, last.compared, "<=")]
+            clause, values = self._where([*self._between(after, lower, upper), *up_to_last])
             extras = "".join(f", {text} AS esb_{index}" for index, text in self._extras.items())
             sql = f"SELECT {self._selected}{extras} FROM {self.origin}{clause} ORDER BY {ending}"
-            found = await in_time(self.database.fetch(sql, values, count))
+            found = await in_time(self.database.fetch(self._with + sql, values, count))
             names = found.names[: len(found.names) - len(self._extras)]
             traits = {index: trait for index, trait in found.traits.items() if index < len(names)}
             if traits == self._traits:

@@ -15,10 +15,11 @@ from esb_plugins.adapters.sql.address import Address
 from esb_plugins.adapters.sql.byte_limit import limit_received
 from esb_plugins.adapters.sql.columns import Column
 from esb_plugins.adapters.sql.database import ConnectionLost, RowRefused, Rows, Values, error_of
+from esb_plugins.adapters.sql.dialects import POSTGRESQL
 from esb_plugins.adapters.sql.literals import literal, literals
 from esb_plugins.adapters.sql.postgresql_types import COLUMNS, PARAMETERS, describe
 from esb_plugins.adapters.sql.postgresql_values import DECODERS, plain_rows
-from esb_plugins.adapters.sql.statements import PARAMETER, Dialect
+from esb_plugins.adapters.sql.statements import PARAMETER
 
 from esb import DeliveryError, Rejected, Unavailable
 
@@ -39,12 +40,6 @@ AND NOT EXISTS (SELECT FROM pg_attribute a WHERE attrelid = c.oid AND attname = 
 AND (attidentity = 'a' OR (atthasdef AND to_jsonb(a) ->> 'attgenerated' <> '')))"""
 """COPY ignores rules and GENERATED ALWAYS, and refuses views and row policies. Its triggers, and a foreign key to the
 table itself, see later rows."""
-_TABLE: Final = f"concat_ws('.', quote_ident(nullif({PARAMETER}, '')), quote_ident({PARAMETER}))::regclass"
-_PRIMARY_KEY: Final = f"""SELECT attname::text FROM pg_constraint, pg_attribute
-WHERE contype = 'p' AND attrelid = conrelid AND attnum = ANY(conkey) AND conrelid = {_TABLE}"""
-_REFERENCED: Final = f"""SELECT DISTINCT head.attname::text FROM pg_constraint, pg_attribute head, pg_attribute line
-WHERE head.attrelid = confrelid AND head.attnum = ANY(confkey) AND line.attrelid = conrelid
-AND line.attnum = ANY(conkey) AND line.attname::text = {PARAMETER} AND conrelid = {_TABLE} AND confrelid = {_TABLE}"""
 _COPY_LINE: Final = re.compile(r"COPY [^,]+, \D+(\d+)")
 _COPY_ESCAPES: Final = str.maketrans({"\\": "\\\\", "\t": "\\t", "\n": "\\n", "\r": "\\r"})
 
@@ -56,23 +51,7 @@ class Postgresql:
     Behind a pooler each transaction may get another session, which other clients use too. So with `is_pooled` every
     call runs in a transaction, and leaves neither a prepared statement nor a setting in the session."""
 
-    dialect = Dialect(
-        '"',
-        lock=" FOR UPDATE",
-        merges=True,
-        self_reference="SELECT 1 FROM pg_constraint WHERE conrelid = confrelid AND conrelid = to_regclass("
-        f"concat_ws('.', quote_ident(nullif({PARAMETER}::text, '')), quote_ident({PARAMETER}::text)))",
-        cascades="SELECT relname::text FROM pg_constraint JOIN pg_class c ON c.oid = conrelid "
-        f"WHERE confdeltype IN ('c', 'n', 'd') AND confrelid = {_TABLE}",
-        arrays=True,
-        limited="SELECT * FROM ({query}\n) AS found LIMIT {count}",
-        storage="SELECT relfilenode, pg_stat_get_tuples_deleted(oid) || ' ' || pg_postmaster_start_time() "
-        f"FROM pg_class WHERE oid = {PARAMETER}::regclass",
-        fold=str.lower,
-        writer_lock=f"SELECT pg_advisory_xact_lock(hashtext('esb ' || {PARAMETER}))",
-        primary_key=_PRIMARY_KEY,
-        referenced=_REFERENCED,
-    )
+    dialect = POSTGRESQL
 
     def __init__(self, connection: Any, *, is_pooled: bool) -> None:
         self._connection = connection

@@ -18,6 +18,7 @@ from esb_plugins.adapters.sql.moments import UnknownForm
 from esb_plugins.adapters.sql.options import SqlTarget, names_of, only_reads, scope_of
 from esb_plugins.adapters.sql.statement_columns import change_of, comparisons_of, statement_key
 from esb_plugins.adapters.sql.statements import PARAMETER, bind_names, parameters
+from esb_plugins.adapters.sql.upserts import Upsert, equal_to_parameters
 from msgspec.structs import replace
 
 from esb import Codec, DatabaseZones, DecodeError, Rejected, Unauthorized, Unavailable, note_empty_key
@@ -29,6 +30,7 @@ _check_syntax: Final = msgspec.json.Decoder(msgspec.Raw).decode
 Fields = Mapping[str, Any]
 
 MAX_LAYOUTS: Final = 16
+FLOAT_ID_LIMIT: Final = 10**15
 MIN_COPIED_ROWS: Final = 50
 DELIVERY_ID: Final = "delivery_id"
 """The name of the parameter that takes the id of the delivery."""
@@ -222,8 +224,8 @@ class TableWriter:
             alike = list(map(itemgetter(1), group))
             await self._check(names, alike)
             if self._key and (is_last_try or not dialect.merges or not self._required.issubset(names)):
-                for values in alike:
-                    await self._update_or_insert(dict(zip(names, values, strict=True)))
+                upsert = Upsert(self._database, self._table, names, [self._columns[name] for name in self._key])
+                await (upsert.write_singly(alike) if is_last_try or dialect.merges else upsert.write_sets(alike))
             elif self._copier and len(alike) >= MIN_COPIED_ROWS and await self._copier.can_copy(self._table, names):
                 await self._copier.copy(self._table, names, alike)
             else:
@@ -242,8 +244,7 @@ class TableWriter:
 
     def has_values(self, names: Sequence[str]) -> str:
         """The condition that compares each of these columns with a parameter."""
-        quote = self._database.dialect.name
-        return " AND ".join(f"{quote(name)} = {self._columns[name].compared_as.format(PARAMETER)}" for name in names)
+        return equal_to_parameters(self._database.dialect, [self._columns[name] for name in names])
 
     async def write_returning(self, row: BoundRow, columns: Sequence[str], *, is_last_try: bool) -> Values:
         """Writes one row, and returns its values in these columns. The row stays locked."""
@@ -254,9 +255,11 @@ class TableWriter:
             sql = f"SELECT {dialect.names(columns)} FROM {dialect.path(self._table)} WHERE {has_key}{dialect.lock}"
         else:
             await self._check(names, [values])
-            sql = f"{dialect.insert(self._table, names)} RETURNING {dialect.names(columns)}"
+            sql = dialect.insert_returning(self._table, names, columns)
         if len(found := (await self._database.fetch(sql, values, 2)).values) != 1:
             raise Rejected(f"the table {self._table} has not exactly one row for this head")
+        if any(type(value) is float and abs(value) >= FLOAT_ID_LIMIT for value in found[0]):
+            raise Rejected("the driver reads the id of the head as a float, and rounds it; give its column a precision")
         return found[0]
 
     async def _check(self, names: Sequence[str], rows: Sequence[Values]) -> None:
@@ -264,20 +267,6 @@ class TableWriter:
             if column.name in names:
                 given = list(map(itemgetter(names.index(column.name)), rows))
                 await _let_database_check(self._database, column.name, given, column)
-
-    async def _update_or_insert(self, row: Mapping[str, Any]) -> None:
-        """MariaDB's own upsert is not used: it would change a row that has another key, if any unique column agrees."""
-        database, dialect = self._database, self._database.dialect
-        table, key = dialect.path(self._table), [row[name] for name in self._key]
-        has_key = self.has_values(self._key)
-        changes = {name: value for name, value in row.items() if name not in self._key}
-        search = f"SELECT 1 FROM {table}{dialect.table_lock} WHERE {has_key}{dialect.lock}"
-        if not (await database.fetch(search, key, 1)).values:
-            sql = dialect.insert(self._table, list(row), self._key if dialect.merges else ())
-            await database.execute(sql, list(row.values()))
-        elif changes:
-            sql = f"UPDATE {table} SET {dialect.equal(list(changes), ', ')} WHERE {has_key}"
-            await database.execute(sql, [*changes.values(), *key])
 
     def _lay_out(self, fields: tuple[str, ...]) -> Layout:
         places: dict[str, tuple[str, Column]] = {}

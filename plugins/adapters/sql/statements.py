@@ -47,6 +47,20 @@ def without_end(query: str) -> str:
     return _END.sub("", query)
 
 
+def split_query(query: str) -> tuple[str, str]:
+    """The WITH part of a query for SQL Server, and its SELECT without an ORDER BY that chooses no rows."""
+    depth, places = 0, dict[str, int]()
+    for token in re.finditer(rf"{_TOKENS['odbc']}|[\w$#@]+|\S", query, re.DOTALL):
+        depth += (token[0] == "(") - (token[0] == ")")
+        if not depth:
+            word = token[0].upper()
+            if word != "OFFSET" or "ORDER" in places:  # a column may have this name
+                places.setdefault(word, token.start())
+    begin = places.get("SELECT", 0) if words_of(query, "odbc")[:1] == ["WITH"] else 0
+    end = None if "TOP" in places or "OFFSET" in places else places.get("ORDER")
+    return query[:begin], query[begin:end]
+
+
 def parameters(count: int) -> str:
     """A list of so many parameters."""
     return ", ".join(PARAMETER * count)
@@ -59,8 +73,8 @@ class Dialect(Struct, frozen=True):
     driver that reads all rows at once. `is_null` tests a column. `storage` is a query that takes the name of a table;
     its first value changes with TRUNCATE, its second soon after DELETE or a restore. `fold` gives the case of a name
     without quotes. `table_lock` follows the table of a SELECT, and also locks a key that no row has. `checked_call` is
-    a `call` that fails on a return code other than 0. `writer_lock` takes the name of a table, and waits for
-    other transactions that have run it.
+    a `call` that fails on a return code other than 0. `writer_lock` takes a table, as a parameter or as `{table}`,
+    and waits for other transactions that have run it.
     `primary_key` is a query for these columns of a table,
     which is given as its schema, or "", and its name. `referenced` takes a column, its table and a second table, and
     gives the columns of the second table that the foreign keys with that column name."""
@@ -86,6 +100,25 @@ class Dialect(Struct, frozen=True):
     writer_lock: str = ""
     primary_key: str = ""
     referenced: str = ""
+    obstacle: str = ""
+    """Like `self_reference`. It gives the reason why `replace` and `lines` are not safe in this table."""
+    nests_queries: bool = True
+    """A query in FROM may have WITH and ORDER BY."""
+    compares_rows: bool = True
+    """It knows `(a, b) IN (SELECT ...)`."""
+    counts_changes: bool = True
+    """The driver reports how many rows a statement has changed."""
+    minus: str = "EXCEPT"
+    before_export: str = ""
+    block: str = ""
+    """Makes one request of statements with semicolons between them, for a driver that would send each row alone."""
+    savepoint: str = "SAVEPOINT piece"
+    to_savepoint: str = "ROLLBACK TO SAVEPOINT piece"
+    end_savepoint: str = "RELEASE SAVEPOINT piece"
+    temporary_prefix: str = ""
+    create_temporary: str = "CREATE TEMPORARY TABLE {name} AS SELECT {columns} FROM {table} WHERE 1 = 0"
+    drop_temporary: str = "DROP TABLE {name}"
+    returning: str = "{into} {values} RETURNING {columns}"
 
     def name(self, name: str) -> str:
         """The quoted name of a column."""
@@ -112,6 +145,24 @@ class Dialect(Struct, frozen=True):
             part = list(values[begin : begin + MAX_LIST_VALUES])
             part += part[-1:] * ((1 << (len(part) - 1).bit_length()) - len(part))
             yield f"{self.name(name)} IN ({parameters(len(part))})", part
+
+    def is_in(self, names: Sequence[str], query: str) -> str:
+        """The condition that the values of these columns are a row of the query."""
+        if self.compares_rows:
+            return f"({self.names(names)}) IN (SELECT * FROM ({query}) listed)"
+        aliases = {f"esb_{at}": self.name(name) for at, name in enumerate(names)}
+        equal = " AND ".join(map(" = ".join, aliases.items()))
+        return f"EXISTS (SELECT 1 FROM ({query}) listed ({', '.join(aliases)}) WHERE {equal})"
+
+    def insert_returning(self, table: str, columns: Sequence[str], unique: Sequence[str]) -> str:
+        """Inserts a row, and gives its values in the columns `unique`."""
+        return self.returning.format(
+            into=f"INSERT INTO {self.path(table)} ({self.names(columns)})",
+            values=f"VALUES ({parameters(len(columns))})",
+            table=self.path(table),
+            columns=self.names(unique),
+            first=self.name(unique[0]),
+        )
 
     def insert(self, table: str, columns: Sequence[str], key: Sequence[str] = ()) -> str:
         """Inserts a row. With `key` it updates the row that has this key, if there is one."""

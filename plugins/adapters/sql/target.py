@@ -33,6 +33,7 @@ from esb_plugins.adapters.sql.row_writers import (
     rows_of,
 )
 from esb_plugins.adapters.sql.statements import PARAMETER, without_end
+from esb_plugins.adapters.sql.table_changes import ask_about
 from esb_plugins.adapters.sql.transaction_size import TransactionSize
 from esb_plugins.adapters.sql.zones import zones_of
 from msgspec import Struct
@@ -297,8 +298,7 @@ class RowTarget:
     async def _allow_more_connections(self, database: Database) -> None:
         """A table begins with one connection. It keeps that if it refers to itself, so that no row overtakes the one
         that it needs."""
-        query, names = database.dialect.self_reference, ["", *str(self._options.table).split(".")][-2:]
-        if self._held_back and not (query and (await database.fetch(query, names, 1)).values):
+        if self._held_back and not await ask_about(database, database.dialect.self_reference, str(self._options.table)):
             for _ in range(self._held_back):
                 self._free.release()
             self._held_back = 0

@@ -107,7 +107,8 @@ class ThreadedDatabase:
         cursor = self._cursor = await self._call(self._connection.cursor)
         await self._call(lambda: cursor.execute(query))
         while True:
-            yield Rows([column[0] for column in cursor.description], await self._call(lambda: cursor.fetchmany(count)))
+            rows = await self._call(lambda: list(map(tuple, cursor.fetchmany(count))))
+            yield Rows([column[0] for column in cursor.description], rows)
 
     async def execute(self, sql: str, values: Values) -> int:
         def run(cursor: Any) -> int:

@@ -51,7 +51,7 @@ class Site:
             login = f'sql = "{self.db.url}"'
             if isinstance(self.faults, ServerFaults):
                 await stack.enter_async_context(self.faults.serving())
-                login = login.replace(f":{self.db.port}/", f":{self.faults.port}/") + '\npassword = "secret:db"'
+                login = login.replace(str(self.db.port), str(self.faults.port)) + '\npassword = "secret:db"'
             text = re.sub(r'sql = "sqlite:.*"', login, self.job.config())
             text = text.replace('file = "in",', 'file = "in", every = "50ms", settled = "50ms",')
             self.bus.table.write_text(text.replace("[defaults]", '[defaults]\nretry = "quick"') + QUICK_RETRIES)

@@ -58,6 +58,7 @@ SERVERS = {
     "keycloak": Server(JAVA, "usr/bin/mvn", ("kc.sh",), ("keycloak",), "keycloak", is_for_soak=True),
     "libreoffice": Server("libreoffice-calc-nogui", "usr/lib/libreoffice/program/libsclo.so", ("soffice",)),
     "mariadb": Server("mariadb-server", "usr/sbin/mariadbd", ("mariadb-install-db", "mariadbd"), ("mariadb",)),
+    "maodbc": Server("unixodbc odbc-mariadb", "usr/lib/*/odbc/libmaodbc.so"),
     "mosquitto": Server("mosquitto", "usr/sbin/mosquitto", ("mosquitto",), ("mosquitto",)),
     "moto": Server("", "usr", ("moto_server",), ("moto",), "moto", is_shared=True),
     "nginx": Server("nginx-light", "usr/sbin/nginx", ("nginx",), ("nginx",)),
@@ -90,6 +91,12 @@ SERVERS = {
     "systemd": Server("systemd", "usr/bin/systemd-analyze", ("systemd-analyze",)),
     "tryton": Server(
         "postgresql", "usr/lib/postgresql/*/bin/postgres", ("trytond",), ("tryton",), "tryton", is_for_soak=True
+    ),
+    "virtuoso": Server(
+        "unixodbc virtuoso-opensource-7-bin libvirtodbc0",
+        "usr/lib/*/odbc/virtodbc_r.so",
+        ("virtuoso-t",),
+        ("virtuoso",),
     ),
     "vsftpd": Server("vsftpd", "usr/sbin/vsftpd", ("vsftpd",)),
 }

@@ -15,6 +15,7 @@ from contextlib import AbstractContextManager, closing, contextmanager
 from pathlib import Path
 
 from msgspec import Struct
+from msgspec.structs import replace
 from support.certificates import Pair
 from support.ports import free_port
 
@@ -84,13 +85,14 @@ def stopped_postgresql(
 
 
 @contextmanager
-def mariadb_server(tls: Pair | None = None) -> Iterator[Server]:
+def mariadb_server(tls: Pair | None = None, *, is_small: bool = True) -> Iterator[Server]:
     """The server is not strict and has a time zone of its own, as many old ones do."""
     port = free_port()
     setup = f"CREATE DATABASE shop CHARSET utf8mb4;\nGRANT ALL ON *.* TO esb@'127.0.0.1' IDENTIFIED BY '{PASSWORD}';\n"
     with _folder("mysql", tls, setup=setup) as (folder, user):
         common = ["--no-defaults", f"--datadir={folder}/data", f"--tmpdir={folder}", "--skip-name-resolve"]
-        common += ["--innodb-log-file-size=4M", "--innodb-buffer-pool-size=16M", "--innodb-flush-log-at-trx-commit=0"]
+        common += ["--innodb-log-file-size=4M", "--innodb-buffer-pool-size=16M"] if is_small else []
+        common += ["--innodb-flush-log-at-trx-commit=0"]
         _prepare([*user, "mariadb-install-db", *common, "--skip-test-db"])
         command = [*user, "/usr/sbin/mariadbd", *common, "--bind-address=127.0.0.1", f"--port={port}", "--sql-mode="]
         command += [f"--socket={folder}/socket", f"--init-file={folder}/setup", "--default-time-zone=+02:00"]
@@ -117,6 +119,14 @@ def by_psqlodbc(server: Server) -> Server:
     """The same PostgreSQL, addressed through its ODBC driver."""
     url = f"odbc:Driver=PostgreSQL Unicode;Server=127.0.0.1;Port={server.port};Database=postgres;UID=esb"
     return Server("psqlodbc", url, server.port, server.client)
+
+
+def by_odbc(server: Server) -> Server:
+    """The same database of the same `kind`, addressed through its ODBC driver."""
+    if server.file:
+        return replace(server, url=sqlite_file(server.file, odbc=True).url + ";FKSupport=1")
+    url = f"odbc:Driver=MariaDB Unicode;Server=127.0.0.1;Port={server.port};Database=shop;UID=esb;Charset=utf8mb4"
+    return replace(server, url=url if server.kind == "mariadb" else by_psqlodbc(server).url)
 
 
 def _environment() -> dict[str, str]:

@@ -17,9 +17,10 @@ from esb_plugins.adapters.sql import export, target
 from msgspec.structs import replace
 from support.bus_process import BusProcess
 from support.interchanges import control
-from support.servers.databases import PASSWORD, Server, mariadb_server, pgbouncer_server, postgresql_server, sqlite_file
+from support.servers.databases import PASSWORD, Server, mariadb_server, pgbouncer_server, postgresql_server
 from support.servers.sshd import running_sshd
 from support.small_configs import registry, written
+from support.sql_drivers import MARKS, OWN_MARKS, chosen_database
 from support.sql_targets import delivery, opened, outcomes, response
 from support.waiting import until
 
@@ -36,7 +37,6 @@ from esb.testing.harness import Harness, open_config_harness
 
 pytestmark = pytest.mark.slow
 
-MARKS = {"postgresql": [pytest.mark.postgres], "mariadb": [pytest.mark.mariadb], "sqlite": []}
 GENERATED = {"postgresql": "serial", "mariadb": "integer AUTO_INCREMENT", "sqlite": "integer"}
 LINES = {"table": "orders", "lines": {"lines": "items.order_id"}}
 ALL_LINES = "SELECT number, sku FROM orders LEFT JOIN items ON order_id = id ORDER BY number, sku"
@@ -64,8 +64,7 @@ def mariadb() -> Iterator[Server]:
 @pytest.fixture
 def db(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Server:
     monkeypatch.setenv("DB_PASSWORD", PASSWORD)
-    name = getattr(request, "param", "sqlite")
-    server = sqlite_file(tmp_path / "shop.db") if name == "sqlite" else request.getfixturevalue(name)
+    server = chosen_database(request, tmp_path)
     server.run("".join(f"DROP TABLE IF EXISTS {table};" for table in ("items", "notes", "orders", "ids", "t")))
     return server
 
@@ -212,7 +211,7 @@ def fill(db: Server, count: int, text: str = "'some remark about the sale'") -> 
         'ART-4711' AS sku, i % 9 AS quantity, i * 0.25 AS amount, {text} AS note FROM {numbers[db.kind]}""")
 
 
-@on_all
+@on(*OWN_MARKS, "postgresql+odbc", "mariadb+odbc")
 async def test_an_export_has_the_values_that_single_rows_get(db: Server, tmp_path: Path) -> None:
     moment = {"postgresql": "timestamptz", "mariadb": "timestamp(6) NULL", "sqlite": "text"}[db.kind]
     single = "float" if db.kind == "mariadb" else "real"
@@ -393,11 +392,9 @@ TABLE = 'sql = "sqlite:///shop.db"\ntable = "t"'
         (f'{QUERY}, every = "1h", export = {{ foot = 1 }}', TABLE, "foot is not for writing"),
         (f'{QUERY}, every = "1h", export = {{}}, growing = "id"', TABLE, "and no growing"),
         ('sql = "sqlite:///shop.db", table = "t", every = "1h", export = {}', TABLE, "needs a query"),
-        ('sql = "odbc:DSN=a", query = "SELECT 1", every = "1h", export = {}', TABLE, "an export is for"),
         ('file = "in"', f'{TABLE}\nlines = {{ lines = "items" }}', "a table of its own"),
         ('file = "in"', f'{TABLE}\nlines = {{ lines = "t.parent" }}', "a table of its own"),
         ('file = "in"', f'{TABLE}\nlines = {{ lines = "a.b" }}\nreplace = "all"', "exclude each other"),
-        ('file = "in"', 'sql = "odbc:DSN=a"\ntable = "t"\nlines = { lines = "a.b" }', "lines is for"),
         ('file = "in"', 'sql = "sqlite:///a"\nstatement = "SELECT :a"\nlines = { lines = "a.b" }', "lines needs table"),
     ],
 )
@@ -443,7 +440,7 @@ async def test_a_query_stops_reading_at_its_limit(db: Server) -> None:
     await assert_refused_early(db, statement=f"SELECT {WIDE[db.kind]} AS wide FROM t WHERE id <= :n LIMIT 5000")
 
 
-@on_all
+@on(*OWN_MARKS)
 async def test_a_change_that_returns_too_much_stops_reading_and_is_undone(db: Server) -> None:
     fill(db, 1000)
     db.run("CREATE TABLE ids (id integer)")

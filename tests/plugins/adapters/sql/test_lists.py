@@ -7,8 +7,9 @@ from datetime import UTC, datetime
 import pytest
 from esb_plugins.file_kit.rejected_files import rejected_files
 from support import held_items
-from support.servers.databases import PASSWORD, mariadb_server, pgbouncer_server, postgresql_server, sqlite_file
+from support.servers.databases import PASSWORD, mariadb_server, pgbouncer_server, postgresql_server
 from support.small_configs import found
+from support.sql_drivers import MARKS, chosen_database
 
 from esb.admin.control_bus import create_control_bus
 from esb.admin.endpoints import find_endpoint
@@ -43,7 +44,6 @@ REPLACE, BY_DAY, EQUAL = 'replace = "all"', 'replace = ["day"]', 'replace = "all
 EQUAL_BY_DAY = 'replace = "day"\nupsert = "sku"'
 BOTH = pytest.mark.parametrize("keys", [REPLACE, EQUAL], ids=["replace", "equal"])
 SCOPED = pytest.mark.parametrize("keys", [BY_DAY, EQUAL_BY_DAY], ids=["replace", "equal"])
-MARKS = {"sqlite": [], "postgresql": [pytest.mark.postgres], "mariadb": [pytest.mark.mariadb]}
 EVERYWHERE = pytest.mark.parametrize("db", [pytest.param(it, marks=MARKS[it]) for it in MARKS], indirect=True)
 
 pytestmark = pytest.mark.slow
@@ -64,8 +64,7 @@ def mariadb():
 @pytest.fixture
 def db(request, tmp_path, monkeypatch):
     monkeypatch.setenv("LISTS_PASSWORD", PASSWORD)
-    name = getattr(request, "param", "sqlite")
-    server = sqlite_file(tmp_path / "shop.db") if name == "sqlite" else request.getfixturevalue(name)
+    server = chosen_database(request, tmp_path)
     server.run(f"DROP TABLE IF EXISTS prices; {TABLE}")
     return server
 

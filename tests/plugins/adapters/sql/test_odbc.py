@@ -9,13 +9,16 @@ from decimal import Decimal
 from typing import Any
 
 import pytest
-from esb_plugins.adapters.sql.options import SqlTarget, warnings_of
+from esb_plugins.adapters.sql.options import SqlSource, SqlTarget, warnings_of
+from esb_plugins.adapters.sql.pages import Pages
+from msgspec.structs import replace
 from support.servers.databases import Server
 from support.sql_targets import delivery, opened, outcomes
 
 from esb import DeliveryError
 
 pyodbc = pytest.importorskip("pyodbc", exc_type=ImportError)
+odbc = pytest.importorskip("esb_plugins.adapters.sql.odbc")
 pytestmark = pytest.mark.odbc
 
 SQL_SERVER, ORACLE = "Microsoft SQL Server", "Oracle"
@@ -80,6 +83,9 @@ AT = '"2026-03-01T10:00:{}"'.format
 TEN = datetime.fromisoformat("2026-03-01T10:00:00")
 COLUMNS = [
     (SQL_SERVER, ("datetime", datetime, 23, 3), AT("00.997"), TEN.replace(microsecond=997000), AT("00.999")),
+    (SQL_SERVER, ("datetime2", datetime, 27, 7), AT("00.765432109"), f"{TEN}.7654321", '"10:00"'),
+    (SQL_SERVER, ("datetime2", datetime, 26, 6), AT("00.9999999"), TEN.replace(microsecond=999999), '"10:00"'),
+    (SQL_SERVER, ("datetimeoffset", str, 30, 3), AT("00.1230004Z"), f"{TEN}.123+00:00", AT("00.123004Z")),
     (SQL_SERVER, ("smalldatetime", datetime, 16, 0), AT("00"), TEN, AT("31")),
     (SQL_SERVER, ("datetimeoffset", str, 34, 7), AT("00.1234567+01:00"), f"{TEN}.1234567+01:00", '"01/02/2026"'),
     (SQL_SERVER, ("datetimeoffset", str, 26, 0), AT("00"), f"{TEN}+00:00", AT("00.5Z")),
@@ -188,3 +194,78 @@ async def test_a_database_without_return_codes_cannot_check_them(monkeypatch):
     async with opened(DB, procedure="book", arguments=("v",), return_code="check") as target:
         with pytest.raises(DeliveryError, match="only of SQL Server"):
             await target.deliver(delivery({"v": 1}))
+
+
+@pytest.mark.parametrize(
+    ("driver", "password", "sent"),
+    [
+        ("Oracle", "a+%}_9!", "a+%}_9!"),
+        ("x", "a;}", "{a;}}}"),
+        ("x", " a", "{ a}"),
+        ("{PostgreSQL ANSI}", "a+", "{a+}"),
+    ],
+)
+@pytest.mark.parametrize(
+    ("state", "text", "outcome"),
+    [
+        ("08001", "SQL30082N Security processing failed", "Unauthorized"),  # github.com/ibmdb/node-ibm_db/issues/811
+        ("IM006", "ORA-01017: invalid username/password", "Unauthorized"),  # github.com/r-dbi/odbc/issues/718
+        ("08001", "SQL1336N The remote host was not found", "Unavailable"),
+    ],
+)
+async def test_a_login_has_only_needed_braces_and_its_refusal_is_no_outage(
+    driver, password, sent, state, text, outcome, monkeypatch
+):
+    logins = []
+
+    def refuse(login, **options):
+        logins.append(login)
+        raise pyodbc.Error(state, text)
+
+    monkeypatch.setattr(pyodbc, "connect", refuse)
+    with pytest.raises(DeliveryError) as caught:
+        await odbc.connect_odbc(f"Driver={driver};", password, locks=False)
+    assert (logins, type(caught.value).__name__) == ([f"Driver={driver};PWD={sent}"], outcome)
+
+
+@pytest.mark.parametrize(("setting", "value"), [("decimal_mode", "text"), ("fetch_decimal_as_string", True)])
+def test_decimals_are_read_as_text_by_the_setting_that_pyodbc_has(setting, value, monkeypatch):
+    connection = connect_to(monkeypatch, ORACLE, ("int", int, 10, 0))
+    setattr(connection, setting, None)
+    odbc.OdbcDriver("DSN=erp", None, locks=False).connect()
+    assert getattr(connection, setting) == value
+
+
+async def test_oracle_locks_one_page_and_is_not_serializable(monkeypatch):
+    """A split of an index block gives ORA-08177: orafaq.com/maillist/oracle-l/2000/09/21/0019.htm."""
+    connection = connect_to(monkeypatch, ORACLE, ("VARCHAR2", str, 20, 0))
+    connection.set_attr = lambda *given: pytest.fail("the isolation level was set")
+    database = await odbc.connect_odbc("DSN=erp", None, locks=True)
+    await Pages(SqlSource(sql=DB.url, table="t", key="v", delete=True), database).read(None, 5, lock=True)
+    await database.close()
+    assert connection.statements[-1].endswith('AND ("v" <= ?\n) ORDER BY "v" FOR UPDATE')
+
+
+async def test_sql_server_gets_the_with_of_a_query_first(monkeypatch):
+    connection = connect_to(monkeypatch, SQL_SERVER, ("nvarchar", str, 20, 0))
+    database = await odbc.connect_odbc("DSN=erp", None, locks=False)
+    query = "WITH a AS (SELECT v FROM t) SELECT v FROM a ORDER BY v;"
+    await Pages(SqlSource(sql=DB.url, query=query, key="v", growing="v"), database).read(None, 5)
+    await database.close()
+    assert connection.statements[-1].startswith("WITH a AS (SELECT v FROM t) SELECT * FROM (SELECT v FROM a \n) esb_")
+
+
+@pytest.mark.parametrize(("old", "refuses", "reason"), [(9, False, "would replace 9"), (2, True, "row 1 to row 2: ")])
+async def test_a_list_is_safe_from_nocount_and_from_a_trigger_that_rolls_back(old, refuses, reason, monkeypatch):
+    connection = connect_to(monkeypatch, SQL_SERVER, ("int", int, 10, 0))
+    errors = {"INSERT": 3609, "ROLLBACK": 3903} if refuses else {}
+
+    def execute(sql, values=()):
+        if number := errors.pop(sql.split()[0], None):
+            raise pyodbc.Error("42000", f"refused ({number}) (SQLExecDirectW)")
+        return connection._with([(old,)] if "COUNT(*)" in sql else [])
+
+    connection.execute, connection.rowcount = execute, -1
+    async with opened(DB, table="t", replace="all") as target:
+        with pytest.raises(DeliveryError, match=reason):
+            await target.deliver(replace(delivery([{"v": 1}, {"v": 2}]), values={"list": "whole"}))

@@ -12,12 +12,12 @@ from pathlib import Path
 import pytest
 from support.nights.jobs import BAD_FOR_DATABASE, BAD_FOR_MAP, JOBS, Job, List
 from support.nights.site import Site, site_of
-from support.servers.databases import Server, mariadb_server, postgresql_server, sqlite_file
+from support.servers.databases import Server, mariadb_server, postgresql_server
+from support.sql_drivers import MARKS, chosen_database
 from support.waiting import until
 
 pytestmark = pytest.mark.slow
 
-MARKS = {"postgresql": [pytest.mark.postgres], "mariadb": [pytest.mark.mariadb], "sqlite": []}
 TABLES = ("sales", "prices", "order_lines", "orders", "goods")
 
 
@@ -35,7 +35,7 @@ def mariadb() -> Iterator[Server]:
 
 @pytest.fixture
 def db(request: pytest.FixtureRequest, tmp_path: Path) -> Server:
-    server = sqlite_file(tmp_path / "shop.db") if request.param == "sqlite" else request.getfixturevalue(request.param)
+    server = chosen_database(request, tmp_path)
     server.run("DROP VIEW IF EXISTS stock;" + "".join(f"DROP TABLE IF EXISTS {table};" for table in TABLES))
     return server
 

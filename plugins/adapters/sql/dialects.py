@@ -1,0 +1,126 @@
+"""The SQL in which database servers differ. statements.py explains the fields. No driver is imported here."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from esb_plugins.adapters.sql.statements import PARAMETER, Dialect
+
+_PG_TABLE: Final = f"concat_ws('.', quote_ident(nullif({PARAMETER}, '')), quote_ident({PARAMETER}))::regclass"
+_PG_PRIMARY_KEY: Final = f"""SELECT attname::text FROM pg_constraint, pg_attribute
+WHERE contype = 'p' AND attrelid = conrelid AND attnum = ANY(conkey) AND conrelid = {_PG_TABLE}"""
+_PG_REFERENCED: Final = f"""SELECT DISTINCT head.attname::text FROM pg_constraint, pg_attribute head, pg_attribute line
+WHERE head.attrelid = confrelid AND head.attnum = ANY(confkey) AND line.attrelid = conrelid
+AND line.attnum = ANY(conkey) AND line.attname::text = {PARAMETER} AND conrelid = {_PG_TABLE}
+AND confrelid = {_PG_TABLE}"""
+POSTGRESQL: Final = Dialect(
+    '"',
+    lock=" FOR UPDATE",
+    merges=True,
+    self_reference="SELECT 1 FROM pg_constraint WHERE conrelid = confrelid AND conrelid = to_regclass("
+    f"concat_ws('.', quote_ident(nullif({PARAMETER}::text, '')), quote_ident({PARAMETER}::text)))",
+    cascades="SELECT relname::text FROM pg_constraint JOIN pg_class c ON c.oid = conrelid "
+    f"WHERE confdeltype IN ('c', 'n', 'd') AND confrelid = {_PG_TABLE}",
+    arrays=True,
+    limited="SELECT * FROM ({query}\n) AS found LIMIT {count}",
+    storage="SELECT relfilenode, pg_stat_get_tuples_deleted(oid) || ' ' || pg_postmaster_start_time() "
+    f"FROM pg_class WHERE oid = {PARAMETER}::regclass",
+    fold=str.lower,
+    writer_lock=f"SELECT pg_advisory_xact_lock(hashtext('esb ' || {PARAMETER}))",
+    primary_key=_PG_PRIMARY_KEY,
+    referenced=_PG_REFERENCED,
+)
+
+OF_TABLE: Final = f"WHERE table_schema = coalesce(nullif({PARAMETER}, ''), database()) AND table_name = {PARAMETER}"
+"""Takes the schema, or "", and the name of a table."""
+_KEYS: Final = f"information_schema.key_column_usage {OF_TABLE}"
+_PRIMARY_KEY: Final = f"SELECT column_name FROM {_KEYS} AND constraint_name = 'PRIMARY'"
+_REFERENCED: Final = f"""SELECT DISTINCT referenced_column_name FROM (
+  SELECT *, max(column_name = {PARAMETER}) OVER (PARTITION BY constraint_name) AS has_column FROM {_KEYS}
+) AS found {OF_TABLE.replace("table_", "referenced_table_")} AND has_column"""
+MARIADB: Final = Dialect(
+    "`",
+    lock=" FOR UPDATE",
+    self_reference=f"SELECT 1 FROM information_schema.key_column_usage {OF_TABLE} "
+    "AND referenced_table_schema = table_schema AND referenced_table_name = table_name",
+    cascades="SELECT table_name FROM information_schema.referential_constraints "
+    f"WHERE unique_constraint_schema = coalesce(nullif({PARAMETER}, ''), database()) "
+    f"AND referenced_table_name = {PARAMETER} AND delete_rule NOT IN ('NO ACTION', 'RESTRICT')",
+    limited="SET STATEMENT sql_select_limit = {count} FOR {query}",
+    is_null="{} <=> NULL",  # IS NULL is also true for the date 0000-00-00
+    primary_key=_PRIMARY_KEY,
+    referenced=_REFERENCED,
+)
+WITHOUT_TRANSACTIONS: Final = f"""SELECT concat('has no transactions: change its engine ', engine, ' to InnoDB')
+FROM information_schema.tables {OF_TABLE}
+AND engine IN (SELECT engine FROM information_schema.engines WHERE transactions = 'NO')"""
+
+_NO_REAL_TABLE: Final = "'has foreign keys that esb cannot see: name a table of this database, and no view or synonym'"
+
+_OBJECT: Final = f"OBJECT_ID(CONCAT(QUOTENAME(NULLIF({PARAMETER}, '')) + '.', QUOTENAME({PARAMETER})), 'U')"
+SQL_SERVER: Final = Dialect(
+    '"',
+    limits=False,
+    nests_queries=False,
+    compares_rows=False,
+    counts_changes=False,  # NOCOUNT hides the count, and that of a trigger comes first
+    table_lock=" WITH (UPDLOCK, HOLDLOCK)",
+    writer_lock="SELECT TOP (1) 1 FROM {table} WITH (TABLOCKX, HOLDLOCK)",
+    before_export="IF EXISTS (SELECT 1 FROM sys.databases WHERE name = DB_NAME() AND is_read_committed_snapshot_on = 1)"
+    " SET TRANSACTION ISOLATION LEVEL READ COMMITTED",
+    checked_call="DECLARE @code int; EXEC @code = {} {}; "
+    "IF @code <> 0 RAISERROR('the procedure has returned %d', 16, 1, @code)",
+    block="{}",
+    savepoint="SAVE TRANSACTION piece",
+    to_savepoint="ROLLBACK TRANSACTION piece",
+    end_savepoint="",
+    temporary_prefix="#",
+    # Without the UNION a column would keep its IDENTITY, and take no values.
+    create_temporary="SELECT {columns} INTO {name} FROM {table} WHERE 1 = 0 "
+    "UNION ALL SELECT {columns} FROM {table} WHERE 1 = 0",
+    # A table with a trigger refuses OUTPUT without INTO.
+    returning="DECLARE @head TABLE (id nvarchar(850)); {into} OUTPUT INSERTED.{first} INTO @head {values}; "
+    "SELECT {columns} FROM {table} WHERE {first} = (SELECT id FROM @head)",
+    obstacle=f"SELECT {_NO_REAL_TABLE} WHERE {_OBJECT} IS NULL",
+    cascades="SELECT OBJECT_NAME(parent_object_id) FROM sys.foreign_keys "
+    f"WHERE delete_referential_action <> 0 AND is_disabled = 0 AND referenced_object_id = {_OBJECT}",
+    primary_key=f"""SELECT COL_NAME(c.object_id, c.column_id) FROM sys.indexes i
+JOIN sys.index_columns c ON c.object_id = i.object_id AND c.index_id = i.index_id
+WHERE i.is_primary_key = 1 AND c.key_ordinal > 0 AND i.object_id = {_OBJECT}""",
+    referenced=f"""SELECT DISTINCT COL_NAME(whole.referenced_object_id, whole.referenced_column_id)
+FROM sys.foreign_key_columns own
+JOIN sys.foreign_key_columns whole ON whole.constraint_object_id = own.constraint_object_id
+WHERE COL_NAME(own.parent_object_id, own.parent_column_id) = {PARAMETER}
+AND own.parent_object_id = {_OBJECT} AND own.referenced_object_id = {_OBJECT}""",
+)
+
+_OWNER: Final = f"NVL(TO_CHAR({PARAMETER}), SYS_CONTEXT('USERENV', 'CURRENT_SCHEMA'))"
+"""An empty text is NULL in Oracle."""
+_IS_HEAD: Final = f"head.owner = {_OWNER} AND head.table_name = {PARAMETER}"
+_REFERS: Final = "head.owner = line.r_owner AND head.constraint_name = line.r_constraint_name"
+ORACLE: Final = Dialect(
+    '"',
+    limits=False,
+    fold=str.upper,
+    minus="MINUS",
+    writer_lock="LOCK TABLE {table} IN EXCLUSIVE MODE",
+    block="BEGIN {}; END;",
+    end_savepoint="",
+    temporary_prefix="ORA$PTT_",
+    # With AS SELECT this commits, so the table must outlast a commit. It ends with the connection.
+    create_temporary="CREATE PRIVATE TEMPORARY TABLE {name} ON COMMIT PRESERVE DEFINITION "
+    "AS SELECT {columns} FROM {table} WHERE 1 = 0",
+    drop_temporary="",
+    # pyodbc has no output parameters.
+    returning="DECLARE esb_head UROWID; esb_found SYS_REFCURSOR; BEGIN {into} {values} RETURNING ROWID INTO esb_head; "
+    "OPEN esb_found FOR SELECT {columns} FROM {table} WHERE ROWID = esb_head; DBMS_SQL.RETURN_RESULT(esb_found); END;",
+    obstacle=f"SELECT {_NO_REAL_TABLE} FROM dual WHERE NOT EXISTS (SELECT 1 FROM all_all_tables head WHERE {_IS_HEAD})",
+    cascades=f"""SELECT line.table_name FROM all_constraints line JOIN all_constraints head ON {_REFERS}
+WHERE line.delete_rule <> 'NO ACTION' AND line.status = 'ENABLED' AND {_IS_HEAD}""",
+    primary_key=f"""SELECT own.column_name FROM all_constraints head
+JOIN all_cons_columns own ON own.owner = head.owner AND own.constraint_name = head.constraint_name
+WHERE head.constraint_type = 'P' AND {_IS_HEAD}""",
+    referenced=f"""SELECT DISTINCT head.column_name FROM all_constraints line JOIN all_cons_columns head ON {_REFERS}
+JOIN all_cons_columns own ON own.owner = line.owner AND own.constraint_name = line.constraint_name
+WHERE own.column_name = {PARAMETER} AND line.owner = {_OWNER} AND line.table_name = {PARAMETER} AND {_IS_HEAD}""",
+)

@@ -1,0 +1,83 @@
+"""The steps that `replace` and `lines` take at a table, in each dialect."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Final
+
+from esb_plugins.adapters.sql.database import Database, UnclearError, Values
+from esb_plugins.adapters.sql.statements import PARAMETER
+
+from esb import Rejected, Unavailable
+
+MAX_NAMES: Final = 1000
+
+
+class TransactionUndone(Rejected):
+    """A refusal has undone the whole transaction, as a trigger of SQL Server does. No statement may follow."""
+
+
+async def ask_about(database: Database, query: str, table: str) -> Sequence[Values]:
+    """The answer to a question of the dialect about a table; none if the dialect lacks the question."""
+    return (await database.fetch(query, ["", *table.split(".")][-2:], MAX_NAMES)).values if query else ()
+
+
+async def require_known_table(database: Database, table: str) -> None:
+    """Raises Unavailable unless esb can see the foreign keys of the table, and can undo a change of it."""
+    if not database.dialect.cascades:
+        raise Unavailable("replace and lines are for SQL Server, Oracle, PostgreSQL, MariaDB and SQLite")
+    if obstacles := await ask_about(database, database.dialect.obstacle, table):
+        raise Unavailable(f"the table {table} {obstacles[0][0]}")
+
+
+async def lock_table(database: Database, table: str) -> None:
+    """Waits for the other transactions that write a list to the table."""
+    if lock := database.dialect.writer_lock:
+        await database.execute(lock.format(table=database.dialect.path(table)), [table] * lock.count(PARAMETER))
+
+
+async def count_rows(database: Database, rows: str, values: Values = ()) -> int:
+    """`rows` is the text after FROM."""
+    return int((await database.fetch(f"SELECT COUNT(*) FROM {rows}", values, 1)).values[0][0])
+
+
+async def delete_rows(database: Database, rows: str, values: Values = ()) -> int:
+    """Returns the number of the deleted rows. `rows` is the text after FROM."""
+    counted = None if database.dialect.counts_changes else await count_rows(database, rows, values)
+    reported = await database.execute(f"DELETE FROM {rows}", values)
+    return reported if counted is None else counted
+
+
+async def create_temporary(database: Database, name: str, table: str, columns: Sequence[str]) -> str:
+    """Creates an empty table with these columns of another. Returns its name, which needs no quotes. Oracle commits
+    here: no change may come before, and the other table is locked again."""
+    dialect = database.dialect
+    name = dialect.fold(dialect.temporary_prefix + name)
+    sql = dialect.create_temporary.format(name=name, table=dialect.path(table), columns=dialect.names(columns))
+    await database.execute(sql, ())
+    await lock_table(database, table)
+    return name
+
+
+async def run_if_any(database: Database, sql: str) -> None:
+    """Runs a statement that not every dialect has."""
+    if sql:
+        await database.execute(sql, ())
+
+
+async def try_in_savepoint(
+    database: Database, change: Callable[[], Awaitable[object]]
+) -> Rejected | UnclearError | None:
+    """Makes a change, and ends the savepoint that the caller has set. Returns the refusal of a change that was undone.
+    Raises TransactionUndone, or the UnclearError, if the savepoint is gone."""
+    refusal = None
+    try:
+        await change()
+    except (Rejected, UnclearError) as error:
+        refusal = error
+        try:
+            await database.execute(database.dialect.to_savepoint, ())
+        except (Rejected, Unavailable) as cause:
+            raise (TransactionUndone(str(error)) if isinstance(error, Rejected) else error) from cause
+    await run_if_any(database, database.dialect.end_savepoint)
+    return refusal
