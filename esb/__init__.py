@@ -210,6 +210,7 @@ __all__ = [
     "dial_connections",
     "dial_frames",
     "element_text",
+    "expiry_of",
     "file_of",
     "framed_source_peer",
     "framed_target_peer",

@@ -114,6 +114,7 @@ from esb.plugin.codecs import Codec, Envelope, EnvelopeCodec, HeadedCodec
 from esb.plugin.component import Component, Trait
 from esb.plugin.context import Auth, Context, Program, Text, TextFormat, ValueWriter
 from esb.plugin.effects import StepEffect
+from esb.plugin.expiry import expiry_of
 from esb.plugin.extras import install_hint
 from esb.plugin.hookspecs import blocking, hook
 from esb.plugin.leftover import Leftover

@@ -140,6 +140,10 @@ class SourceSpec(ComponentSpec, frozen=True, kw_only=True):
     successor: str = ""  # the address that replaces this one
 
     @property
+    def properties(self) -> Mapping[str, str]:
+        return {} if self.component.properties is None else self.component.properties(self.options)
+
+    @property
     def runs_on_one_node(self) -> bool:
         """Whether only one node of a group runs it."""
         alone = self.component.single_node

@@ -79,7 +79,7 @@ Trait = Literal[
     "null cells", "own days", "own numbers", "no days", "accumulates", "whole lists", "typed columns",
     "own names", "packed", "internal", "login", "appends", "confirms", "delimited", "record", "waits", "callers",
     "guarded", "repeats", "reply headers", "pages", "reads", "writes", "transactions", "passes requests", "no body",
-    "partitions",
+    "partitions", "broker",
 ]  # fmt: skip
 """A property of a source, target or codec that the bus acts on. `TRAITS` has the meanings."""
 TRAITS: Final[Mapping[Trait, str]] = {
@@ -89,6 +89,7 @@ TRAITS: Final[Mapping[Trait, str]] = {
     "Sources: sends such requests, so its `auth` is a login for outgoing calls",
     "partitions": "sources: the broker gives all messages of a key to one reader. Any other source with `lag` runs in "
     "one process if its messages lead to an order",
+    "broker": "targets: publishes to a broker, so esb reports the `properties` of a source that it leaves out",
     "login": "sources: logs in at another system, so its `auth` is a login for outgoing calls",
     "waits": "sources: `accept` waits for as long as `limit` or `quota` needs, and does not answer with `OverLimit`",
     "callers": "sources: checks its senders with `Context.authenticate`. `esb check` tests its options `scopes` and "
@@ -272,6 +273,8 @@ class _AdapterFields(_CommonFields[O], Generic[O], frozen=True, kw_only=True):
 class _SourceFields(_AdapterFields[O], Generic[O], frozen=True, kw_only=True):
     """Adds the fields of a source."""
 
+    properties: Callable[[O], Mapping[str, str]] | None = None
+    """The field of `source` for each of `reply_to`, `correlation_id` and `expiration` that a sender can state."""
     placement: Literal["every node", "one node"] = "every node"
     single_node: Callable[[O], bool] | None = None
     """With these options the source runs on one node, whatever its `placement` is."""

@@ -28,7 +28,7 @@ OTHER_ANSWERS = {
 
 
 def marks_of(name: str) -> list[pytest.MarkDecorator]:
-    servers = [getattr(pytest.mark, server) for server in JOBS[name].servers]
+    servers = JOBS[name].marks
     return servers if name in SAMPLE else [*servers, pytest.mark.soak]
 
 

@@ -9,7 +9,7 @@ from support.jobs.catalog import JOBS
 from support.jobs.samples import PAGE_NAMES
 from support.jobs.site import GREEN, RED, open_site
 
-CASES = [pytest.param(name, marks=[getattr(pytest.mark, mark) for mark in job.servers]) for name, job in JOBS.items()]
+CASES = [pytest.param(name, marks=job.marks) for name, job in JOBS.items()]
 
 
 def test_each_page_of_a_job_has_good_data_bad_data_and_a_repair() -> None:

@@ -3,6 +3,7 @@ describes, ends as the page implies and prints what the page shows."""
 
 from __future__ import annotations
 
+import asyncio
 import json
 import shutil
 import sqlite3
@@ -13,6 +14,7 @@ from pathlib import Path
 
 import pytest
 from support import scripted_registry
+from support.amqp_bus import publish
 from support.debezium import parcel_changes
 from support.documents import Neighbour, Reader, blocks, commands, reading, shows
 from support.list_apis import Crm, LogPlatform, serving
@@ -24,6 +26,7 @@ from support.servers.gnupg import PASSPHRASE, gnupg
 from support.servers.hapi import FhirServer
 from support.servers.kafka import Kafka
 from support.servers.nginx import Nginx
+from support.servers.rabbit import Rabbit
 from support.waiting import block_until
 
 pytestmark = pytest.mark.slow
@@ -205,6 +208,14 @@ def test_the_job_debezium_to_a_table(reader: Reader, kafka: Kafka, monkeypatch: 
         kafka.produce(kafka.make_topic("depot.public.parcels", 2), parcel_changes(registry))
         job(reader, "debezium-to-a-table", {2: lambda: block_until(has_last_row, seconds=120)})
         assert "quarantine" not in reader.terminal.type("esb messages").text
+
+
+def test_the_job_route_rabbitmq_by_content(reader: Reader, broker: Rabbit, request: pytest.FixtureRequest) -> None:
+    request.addfinalizer(broker.delete_queues)
+    for queue in ("orders", "domestic", "export"):
+        asyncio.run(publish(broker, queue))
+    reader.ports = {"5672": broker.port}
+    job(reader, "route-rabbitmq-by-content")
 
 
 def test_the_job_order_to_cash(reader: Reader) -> None:

@@ -63,6 +63,7 @@ from esb.config.sections.stateful import check_stateful
 from esb.config.sections.target_references import check_slip_stops, check_target_names
 from esb.config.sections.topics import check_topics
 from esb.config.sections.unavailable import steps_before_delivery
+from esb.config.sender_properties import check_sender_properties
 from esb.config.toml import keys
 from esb.config.toml.date_formats import check_date_format
 from esb.config.toml.diagnostics import Diagnostics, message_prefix
@@ -238,6 +239,7 @@ class Linter:
         check_send_times(self._config, self._diagnostics)
         check_shared_lines(self._config, self._diagnostics)
         check_target_order(self._config, self._diagnostics)
+        check_sender_properties(self._config, self._diagnostics)
         check_homes(self._config, self._diagnostics)
         check_route_order(self._config, self._diagnostics)
         check_row_parts(self._config, self._diagnostics)

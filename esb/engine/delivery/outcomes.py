@@ -33,12 +33,13 @@ from esb.engine.metrics import NullCounters
 from esb.engine.routing.log_extras import about_delivery
 from esb.engine.routing.masked_text import masked_error
 from esb.engine.routing.probe_mark import is_marked
+from esb.engine.routing.relay_notices import note_if_stale
 from esb.engine.routing.reply_correlation import delivered_reply, encode_reply, failed_reply, reply_spec_for
 from esb.engine.store.outbox.early_retries import CIRCUIT_OPEN, RETRY_AFTER
 from esb.engine.store.records import AttemptRecord, Settlement, SettlementResult, StoredDelivery
 from esb.errors import BodyDamaged, DeliveryError, Rejected, StoreError, describe
 from esb.message.causes import Cause
-from esb.message.delivery_marks import LISTED_KEY, RESPONSE_ROUTE_KEY, why_unreadable
+from esb.message.delivery_marks import LISTED_KEY, RESPONSE_ROUTE_KEY, STALE_KEY, why_unreadable
 from esb.message.exchange import Exchange
 from esb.message.guesses import note_guess
 from esb.message.masking import Mask, searchable_text
@@ -242,6 +243,8 @@ class OutcomeWriter:
             return
         self._flow.record_success()
         self.outage.record_answer(ended, is_retry=row.attempts > 0)
+        if STALE_KEY in row.values:
+            note_if_stale(row, started)
         if not is_marked(row.headers):
             context.counters.delivered(row.route, row.target, ended - started, ended - row.accepted_at)
         is_request = row.is_request
@@ -273,6 +276,8 @@ class OutcomeWriter:
         context, first = self._context, rows[0]
         self._flow.record_success()
         self.outage.record_answer(ended, is_retry=first.attempts > 0)
+        if STALE_KEY in first.values:
+            note_if_stale(first, started)
         if waited := [ended - row.accepted_at for row in rows if not is_marked(row.headers)]:
             context.counters.delivered_all(first.route, first.target, ended - started, waited)
         exchange, recorder = self._take_exchange(first)

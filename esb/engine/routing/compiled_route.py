@@ -35,6 +35,7 @@ from esb.config.sections.overwrites import takes_repeats
 from esb.config.sections.part_keys import has_order, is_streamed, mentions_body, part_keys, part_once, part_order
 from esb.config.sections.topics import local_subscriptions
 from esb.config.sections.unavailable import steps_before_delivery
+from esb.config.sender_properties import SenderProperties, find_sender_properties
 from esb.config.writes import may_change
 from esb.engine.routing.content_router import Router, build_router
 from esb.engine.routing.held_row_keys import HeldRowKey, compile_held_row_keys
@@ -236,6 +237,7 @@ class CompiledRoute(Struct, frozen=True, kw_only=True, dict=True):
     reads_cookie: bool = True
     passes_headers: bool = False
     """See `Config.passes_headers`."""
+    sender_properties: SenderProperties | None = None
     taps: Mapping[str, CompiledTarget] = {}
     """The targets of copies that steps send aside."""
     hide: tuple[str, ...] = ()
@@ -422,6 +424,7 @@ class RouteCompiler:
             expects_body=spec.name not in self._config.routes_without_body,
             reads_cookie=spec.name not in self._config.routes_without_cookie,
             passes_headers=self._config.passes_headers,
+            sender_properties=find_sender_properties(self._config, spec),
             taps=await self._compile_taps(spec),
             hide=tuple(self._config.hidden_fields),
             numberings=self._numberings,

@@ -102,7 +102,10 @@ def limit_deliveries(spec: ReplySpec, accepted_at: float, deliveries: Sequence[N
     if spec.kind != "from" or spec.late == "deliver":
         return deliveries
     ends = accepted_at + spec.timeout
-    return [replace(item, expires=ends) if _is_awaited(spec, item) else item for item in deliveries]
+    return [
+        replace(item, expires=min(ends, item.expires or ends)) if _is_awaited(spec, item) else item
+        for item in deliveries
+    ]
 
 
 def _is_awaited(spec: ReplySpec, delivery: NewDelivery) -> bool:

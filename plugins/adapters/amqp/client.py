@@ -97,6 +97,8 @@ class ReceivedMessage(Struct, frozen=True):
     properties: Properties
     body: bytes
     size: int = 0
+    received_at: float = 0.0
+    """Set only for a message with an expiration, which the broker cannot apply while esb waits for room."""
 
 
 OutgoingMessage = tuple[bytes, bytes, bytes, str]

@@ -54,6 +54,8 @@ _COUNT_HEADERS: Final = ("x-delivery-count", "x-acquired-count")
 
 MAX_BATCH: Final = 256
 """Maximum number of messages in one commit."""
+MIN_WAIT_S: Final = 0.5
+"""A shorter time in the window is not recorded in `source.waited`."""
 NOT_FOUND: Final = 404
 QUEUE_ARGUMENTS: Final[dict[str, Any]] = {
     "x-queue-type": "quorum",
@@ -109,7 +111,9 @@ def _without_delivery(message: ReceivedMessage) -> ReceivedMessage:
     properties = message.properties
     headers = {name: value for name, value in properties.headers.items() if name not in _COUNT_HEADERS}
     fields = {name: value for name, value in properties.fields.items() if name not in _COUNT_HEADERS}
-    return replace(message, tag=0, size=0, properties=replace(properties, headers=headers, fields=fields))
+    return replace(
+        message, tag=0, size=0, received_at=0.0, properties=replace(properties, headers=headers, fields=fields)
+    )
 
 
 class QueueOptions(Protocol):
@@ -170,6 +174,8 @@ class QueueSession(BrokerSession[ReceivedMessage]):
         return self._open(messages)
 
     def _receive(self, message: ReceivedMessage) -> None:
+        if message.properties.expiration:
+            message = replace(message, received_at=self._context.clock.now())
         self._received.append(message)
         self._received_bytes += message.size
         self._changed.set()
@@ -239,7 +245,7 @@ class QueueSession(BrokerSession[ReceivedMessage]):
         options, is_repeat = self._options, message.tag <= self._submitted_tag
         if not is_repeat:
             self._submitted_tag = message.tag
-        return to_incoming(
+        incoming = to_incoming(
             options.queue,
             message,
             can_reject=not (message.redelivered and options.refused == "keep" and is_at_risk(message)),
@@ -247,6 +253,9 @@ class QueueSession(BrokerSession[ReceivedMessage]):
             is_repeat=is_repeat,
             unpacks=bool(message.properties.content_encoding) and self._unpacks(),
         )
+        if message.received_at and (waited_s := self._context.clock.now() - message.received_at) >= MIN_WAIT_S:
+            return replace(incoming, about={**incoming.about, "waited": round(waited_s, 1)})
+        return incoming
 
     def _unpacks(self) -> bool:
         chosen = self._options.unpack
@@ -484,6 +493,7 @@ _SOURCE_FIELDS = (
     "app_id",
     "priority",
     "expiration",
+    "waited",
     "content_type",
     "content_encoding",
     "timestamp",
@@ -513,6 +523,7 @@ SOURCE = Component(
     options=AmqpSource,
     main="url",
     source_fields=lambda options: _SOURCE_FIELDS,
+    properties=lambda options: {name: name for name in ("reply_to", "correlation_id", "expiration")},
     calls=lambda options, context: [Remote.of_url(options.url)],
     reach=lambda options: Reach(reads=[options.ca, options.cert, options.key]),
     locations=_locations,

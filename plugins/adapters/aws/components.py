@@ -93,6 +93,7 @@ SQS_TARGET: Final = Component(
     concurrency=_BATCH_CONCURRENCY,
     order_by=lambda options: options.group if is_fifo(options.queue) else None,
     key_option=lambda options: "group" if is_fifo(options.queue) else None,
+    traits=lambda options: ["broker"],
     check=sqs_target.check_options,
     probe=lambda options, context: probe_queue(options.queue, options, context),
     responds=lambda options: "no",

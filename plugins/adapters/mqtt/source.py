@@ -392,6 +392,7 @@ async def _probe(options: MqttSource, context: Context) -> str:
         return f"{options.url} takes connections with MQTT {options.version}"
 
 
+_SENDER_FIELDS: Final = {"reply_to": "response_topic", "correlation_id": "correlation_data", "expiration": "expiry"}
 _SOURCE_FIELDS = (
     "topic",
     "levels",
@@ -429,6 +430,7 @@ SOURCE = Component(
     options=MqttSource,
     main="url",
     source_fields=lambda options: _SOURCE_FIELDS,
+    properties=lambda options: _SENDER_FIELDS if options.version == "5" else {},
     calls=BrokerOptions.calls,
     open=_open,
     trusted=True,

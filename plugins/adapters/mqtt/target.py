@@ -324,6 +324,7 @@ TARGET = Component(
     calls=BrokerOptions.calls,
     open=_open,
     trusted=True,
+    traits=lambda options: ["broker"],
     needs=NEEDS,
     reach=Reach.nothing,
     locations=_locations,

@@ -456,6 +456,7 @@ SOURCE = Component(
     options=StompSource,
     main="url",
     source_fields=lambda options: _SOURCE_FIELDS,
+    properties=lambda options: {"reply_to": "reply_to", "correlation_id": "correlation_id", "expiration": "expires"},
     key=lambda options: f'header["{GROUP_HEADER}"]',
     calls=BrokerOptions.calls,
     reach=Reach.nothing,

@@ -245,6 +245,7 @@ TARGET = Component(
     response_hint='write answer = true and reply_to = "QUEUE"',
     open=_open,
     trusted=True,
+    traits=lambda options: ["broker"],
     check=StompTarget.check,
     order_by=lambda options: options.group,
     key_option=StompTarget.key_option,

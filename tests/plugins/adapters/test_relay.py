@@ -214,11 +214,11 @@ def codes(file, plugins):
 @pytest.mark.parametrize("source", SOURCES)
 @pytest.mark.parametrize("out", TARGETS)
 def test_the_key_of_any_source_is_the_default_in_format_2_and_a_warning_in_format_1(source, out, tmp_path):
-    made = relay(tmp_path, 2, f"{{ {SOURCES[source]} }}", TARGETS[out])
+    made = relay(tmp_path, 2, f"{{ {SOURCES[source]} }}", TARGETS[out], "pass_headers = []")
     spec = load(*made).targets["out"]
     assert (codes(*made), spec.order_by) == ([], spec.options.key if out == "kafka" else spec.options.group)
     assert spec.order_by is not None
-    old = relay(tmp_path, 1, f"{{ {SOURCES[source]} }}", TARGETS[out])
+    old = relay(tmp_path, 1, f"{{ {SOURCES[source]} }}", TARGETS[out], "pass_headers = []")
     if out == "sqs":
         with pytest.raises(ConfigError, match="a FIFO queue needs a group"):
             load(*old)

@@ -469,4 +469,15 @@ HL7 = {
     ),
 }
 
-JOBS = FILES | DATABASES | APIS | EDI | HL7
+BROKERS = {
+    "route-rabbitmq-by-content": Job(
+        servers=["broker"],
+        setup=[partners.order_queues],
+        good=[partners.queued_order(file("order.json"))],
+        bad=[partners.queued_order(file("order.json").but(*CUT_JSON))],
+        repair=[partners.queued_order(file("order.json").but(*NEXT_ORDER))],
+        refuses_sender=True,
+    ),
+}
+
+JOBS = BROKERS | FILES | DATABASES | APIS | EDI | HL7

@@ -8,7 +8,9 @@ from collections.abc import Callable
 from typing import Any
 from unittest import mock
 
-from support import debezium, scripted_registry
+import aio_pika
+from support import amqp_bus, debezium, scripted_registry
+from support.jobs.samples import Sample
 from support.jobs.site import LISTENER, Action, Site
 from support.list_apis import Api, Crm, LogPlatform, Request, Response, serving
 from support.logins import SapGateway
@@ -188,3 +190,25 @@ async def insert_parcel_with_colour(site: Site) -> None:
     key = debezium.avro_record(debezium.KEY, {"id": 4}, registry.subjects["parcels-key"][0])
     value = debezium.avro_record(schema, event, registry.add("parcels-value", json.dumps(schema)))
     site.partners["kafka"].produce(site.partners["topic"], [{"key": key, "value": value}])
+
+
+async def order_queues(site: Site) -> None:
+    """RabbitMQ with the queues of the router, and a consumer of `domestic`."""
+    broker, bodies = site.partners["broker"], []
+    site.ports["127.0.0.1:5672"] = broker.port
+    site.stack.callback(broker.delete_queues)
+    channel = await site.stack.enter_async_context(amqp_bus.channel(broker))
+    queues = {name: await channel.declare_queue(name, durable=True) for name in ("orders", "domestic", "export")}
+
+    async def receive(message: Any) -> None:
+        bodies.append(message.body)
+
+    await queues["domestic"].consume(receive, no_ack=True)
+    site.receivers["domestic"] = lambda: bodies
+
+
+def queued_order(sample: Sample) -> Action:
+    async def publish(site: Site) -> None:
+        await amqp_bus.publish(site.partners["broker"], "orders", aio_pika.Message(sample.read(site.page).encode()))
+
+    return publish

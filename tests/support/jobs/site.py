@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+import pytest
 from click.testing import CliRunner, Result
 from support.bus_process import ESB, BusProcess
 from support.jobs.samples import Page
@@ -44,6 +45,10 @@ class Job:
     """The sender of the bad data gets the error, so nothing is left for an operator."""
     servers: Sequence[str] = ()
     """The names of the fixtures that the job needs."""
+
+    @property
+    def marks(self) -> list[pytest.MarkDecorator]:
+        return [getattr(pytest.mark, "rabbitmq" if name == "broker" else name) for name in self.servers]
 
 
 @dataclass(frozen=True)

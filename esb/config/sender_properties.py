@@ -1,0 +1,84 @@
+"""Finds the properties of a broker's messages that a route does not pass on: the reply address and the correlation
+id."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+from fnmatch import fnmatchcase
+
+from msgspec import Struct
+
+from esb.config.model import Config, RouteSpec, SourceSpec, TargetSpec
+from esb.config.route_graph import RouteGraph
+from esb.config.sections.option_values import leaves
+from esb.config.toml.diagnostics import Diagnostics
+
+PASS_HINT = 'write pass_headers = ["*"] in the target, or pass_headers = [] to send only the body'
+
+
+class LeftOut(Struct, frozen=True):
+    """A `field` of `source` that `target` does not send. `recipient` is that target, or its group. With `ends_replies`
+    it is the reply address, and no other target of the route sends it."""
+
+    recipient: str
+    target: str
+    field: str
+    ends_replies: bool
+    is_same_adapter: bool
+
+
+class SenderProperties(Struct, frozen=True):
+    """`expirations` are the fields of `source` in which the senders of a route can state an expiration."""
+
+    expirations: Sequence[str]
+    left_out: Sequence[LeftOut]
+
+
+def find_sender_properties(config: Config, route: RouteSpec) -> SenderProperties | None:
+    """None for a route whose sources have no such properties."""
+    feeding = RouteGraph(config.routes, ("handover", "call")).feeding([route.name]) if route.from_route else ()
+    names = sorted({route.name, *feeding})
+    sources = [source for name in names for source in config.routes[name].sources if source.properties]
+    if not sources:
+        return None
+    expirations = {source.properties["expiration"] for source in sources if "expiration" in source.properties}
+    left_out = [item for source in sources for item in _find_left_out(config, route, source, names)]
+    return SenderProperties(sorted(expirations), left_out)
+
+
+def _find_left_out(config: Config, route: RouteSpec, source: SourceSpec, feeding: Sequence[str]) -> Iterator[LeftOut]:
+    """A source that replies by itself, and a route that reads the field, have made use of it."""
+    named = [config.targets[to.target] for to in route.recipients if to.target in config.targets]
+    targets = [(it.name, config.targets.get(name, it)) for it in named for name in it.members or [it.name]]
+    sections = {name: config.raw_values["route"].get(name) for name in feeding}
+    for role, field in source.properties.items() if source.reply.kind == "stored" else ():
+        if role == "expiration" or _reads(sections, field):
+            continue
+        without = [(name, target) for name, target in targets if not _sends(config, target, role, field)]
+        ends_replies = role == "reply_to" and len(without) == len(targets)
+        for name, target in without:
+            if "broker" in target.traits and config.raw_values["target"][target.name].get("pass_headers") != []:
+                yield LeftOut(name, target.name, field, ends_replies, target.component.name == source.component.name)
+
+
+def _sends(config: Config, target: TargetSpec, role: str, field: str) -> bool:
+    """Whether a target passes the property on, reads it, or has its own value for it."""
+    section = config.raw_values.get("target", {}).get(target.name, {})
+    is_passed = any(fnmatchcase(field.replace("_", "-"), name.lower()) for name in target.option("pass_headers", ()))
+    return is_passed or role in section or _reads(section, field)
+
+
+def _reads(section: object, field: str) -> bool:
+    return any(re.search(rf"\bsource\W+{field}\b", str(value)) for _, value in leaves(section))
+
+
+def check_sender_properties(config: Config, diagnostics: Diagnostics) -> None:
+    """Warns of a target that relays within one kind of broker, and says nothing of any property or header."""
+    found = filter(None, (find_sender_properties(config, route) for route in config.routes.values()))
+    left_out = [item for properties in found for item in properties.left_out if item.is_same_adapter]
+    for name, target in config.targets.items():
+        fields = sorted({item.field for item in left_out if item.target == name})
+        if len(fields) > 1 and not target.option("pass_headers"):
+            message = f'target "{name}" relays messages without their headers, {" and ".join(fields)}'
+            diagnostics.warn(target.place, "W551", message, PASS_HINT, key=True)

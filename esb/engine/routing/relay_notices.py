@@ -1,0 +1,45 @@
+"""Reports a delivery that ignores a property of its sender: the reply address, the correlation id or the expiration."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+from msgspec.structs import replace
+
+from esb.config.sender_properties import PASS_HINT, SenderProperties
+from esb.engine.store.records import NewDelivery, StoredDelivery
+from esb.errors import MessageError
+from esb.message.delivery_marks import STALE_KEY
+from esb.message.guesses import WORK, call_with, note_guess
+from esb.message.message import Message
+from esb.plugin.expiry import expiry_of
+
+
+def watch_properties(properties: SenderProperties, message: Message, delivery: NewDelivery) -> NewDelivery:
+    """Notes the properties that the delivery leaves out. Marks a delivery that can outlive its sender's expiration."""
+    source = message.source
+    for item in properties.left_out:
+        if source.get(item.field) and item.recipient == delivery.target:
+            meaning = f"a message is relayed without its {item.field}"
+            place = f"target.{item.target}"
+            note_guess(meaning, PASS_HINT, place, is_notice=True, is_information=not item.ends_replies)
+    for field in properties.expirations:
+        if source.get(field) not in (None, ""):
+            with suppress(MessageError):  # a route that does not use the expiration must not fail by it
+                end = expiry_of(source[field], message)
+                if end is not None and (delivery.expires is None or end < delivery.expires):
+                    return replace(delivery, values={**delivery.values, STALE_KEY: f"{end:.2f} {field}"})
+    return delivery
+
+
+def note_if_stale(row: StoredDelivery, sent_at: float) -> None:
+    """Notes a marked delivery that was sent too late. That is no problem if it has its own expiry, or is a replay."""
+    end, _, field = row.values[STALE_KEY].partition(" ")
+    if sent_at > float(end):
+        work = replace(WORK.get(), place=("route", row.route), route=row.route, uid=row.uid)
+        call_with(WORK, work, _note_stale, field, row.expires is not None or row.round > 0 or row.made == "replay")
+
+
+def _note_stale(field: str, is_chosen: bool) -> None:
+    remedy = f'add the step {{ expire = "{{source.{field}}}" }}, or set your own limit with `expires`'
+    note_guess("a message is delivered after its sender's expiration", remedy, is_notice=True, is_information=is_chosen)
