@@ -1,4 +1,5 @@
-# esb on RabbitMQ and the demo's two targets: `docker compose up --build`. docs/tasks/deployment.md says what it needs first.
+# esb routes the RabbitMQ queue `orders` to the demo's two targets, and serves its web page on http://127.0.0.1:9090.
+# Start it with `docker compose up --build`. docs/tasks/deployment.md says what it needs first.
 # More by profile: embedded (a bus without a broker), rabbit-cluster (a bus on three RabbitMQ nodes), prometheus (with our
 # alerts). deploy/compose/routes.toml has `homes = true`, which a group of several nodes needs.
 x-bus: &bus
@@ -41,7 +42,8 @@ x-rabbit: &rabbit
       export RABBITMQ_DEFAULT_PASS="$${RABBITMQ_DEFAULT_PASS:?the secret rabbitmq_password is empty}"
       exec docker-entrypoint.sh rabbitmq-server
   healthcheck:
-    test: ["CMD", "rabbitmq-diagnostics", "-q", "check_port_connectivity"]
+    # As root, an early check would create an Erlang cookie that the server cannot read.
+    test: ["CMD", "gosu", "rabbitmq", "rabbitmq-diagnostics", "-q", "check_port_connectivity"]
     interval: 10s
     timeout: 10s
     start_period: 60s
@@ -58,7 +60,7 @@ x-rabbit-node: &rabbit-node
 services:
   esb:
     <<: *bus
-    # The control API listens under this name only, and answers to no other.
+    # The control API and the web page listen under this name.
     hostname: esb
     command: ["esb", "run", "-f", "/bus/routes.toml"]
     secrets: [esb_admin_key, rabbitmq_password]
@@ -66,7 +68,7 @@ services:
     volumes:
       - ./deploy/compose/routes.toml:/bus/routes.toml:ro
       - data:/bus/var
-    ports: ["127.0.0.1:8080:8080"]
+    ports: ["127.0.0.1:8080:8080", "127.0.0.1:9090:9090"]
   shop:
     <<: *target
     # Builds the image of all services: Compose fails when several build one name at the same time.
@@ -93,18 +95,21 @@ services:
     <<: *bus
     profiles: [embedded]
     hostname: esb
-    command: ["esb", "run", "-f", "/bus/routes.toml", "--broker", "embedded"]
+    command: ["esb", "run", "-f", "/bus/routes.toml"]
+    environment: {ESB_ENV: embedded}
     secrets: [esb_admin_key]
     volumes:
       - ./deploy/compose/routes.toml:/bus/routes.toml:ro
+      - ./deploy/compose/routes.embedded.toml:/bus/routes.embedded.toml:ro
       - data-embedded:/bus/var
-    ports: ["127.0.0.1:8081:8080"]
+    ports: ["127.0.0.1:8081:8080", "127.0.0.1:9092:9090"]
 
   esb-cluster:
     <<: *bus
     profiles: [rabbit-cluster]
     hostname: esb
-    command: ["esb", "run", "-f", "/bus/routes.toml", "--broker", "amqp://rabbit-1:5672,rabbit-2:5672,rabbit-3:5672/"]
+    command: ["esb", "run", "-f", "/bus/routes.toml"]
+    environment: {ESB_ENV: cluster}
     secrets: [esb_admin_key, rabbitmq_password]
     depends_on:
       rabbit-1: {condition: service_healthy}
@@ -112,8 +117,9 @@ services:
       rabbit-3: {condition: service_healthy}
     volumes:
       - ./deploy/compose/routes.toml:/bus/routes.toml:ro
+      - ./deploy/compose/routes.cluster.toml:/bus/routes.cluster.toml:ro
       - data-cluster:/bus/var
-    ports: ["127.0.0.1:8082:8080"]
+    ports: ["127.0.0.1:8082:8080", "127.0.0.1:9093:9090"]
   rabbit-1:
     <<: *rabbit-node
     hostname: rabbit-1

@@ -14,15 +14,18 @@ import shlex
 import shutil
 import subprocess
 import sys
+import tomllib
 import venv
 from pathlib import Path
 from typing import Any
 
+import aio_pika
 import aiohttp
 import click
 import pytest
 import setuptools
 import yaml
+from support import amqp_bus
 from support.bus_process import ESB, BusProcess, Peer
 from support.paths import ROOT
 from support.ports import free_port
@@ -248,7 +251,8 @@ def test_a_bus_of_the_compose_file_fits_the_command_line_its_configuration_and_t
     assert f"{file.parent / table.bus.data}" in mounted
     assert f"{file.parent / table.bus.data}" == last("VOLUME")
     inside = {port.rpartition(":")[2] for port in service["ports"]}
-    assert table.bus.http == f"0.0.0.0:{inside.pop()}" and not inside
+    assert (table.bus.http, table.bus.admin, inside) == ("0.0.0.0:8080", "esb:9090", {"8080", "9090"})
+    assert f"{settings_of(name)['page_url'].removeprefix('http://')}:9090" in service["ports"]
     assert str(table.bus.admin).rpartition(":")[0] == service["hostname"]
     used = {table.bus.admin_key} | ({table.bus.broker_password} if broker_of(name) != "embedded" else set())
     read = {table.secrets[str(reference).removeprefix("secret:")] for reference in used}
@@ -265,9 +269,21 @@ def test_the_targets_of_the_configuration_are_services_of_the_file() -> None:
         assert "./examples/demo/targets.py:/bus/targets.py:ro" in SERVICES[host]["volumes"]
 
 
+def settings_of(name: str) -> dict[str, Any]:
+    """The `[bus]` of a service, from the mounted file of its environment if it has one."""
+    mounted = {item.split(":")[1]: item.split(":")[0] for item in SERVICES[name]["volumes"]}
+    environment = SERVICES[name].get("environment", {}).get("ESB_ENV")
+    file = mounted[f"/bus/routes.{environment}.toml" if environment else "/bus/routes.toml"]
+    return tomllib.loads((ROOT / file).read_text())["bus"]
+
+
 def broker_of(name: str) -> str:
-    """The broker of a bus: the configuration's, or what its command says instead."""
-    return str(parsed(SERVICES[name]["command"]).params["broker"] or COMPOSE_CONFIG.bus.broker)
+    return str(settings_of(name)["broker"])
+
+
+@pytest.mark.parametrize("name", RABBITS)
+def test_the_health_check_of_rabbitmq_does_not_run_as_root(name: str) -> None:
+    assert SERVICES[name]["healthcheck"]["test"][1:4] == ["gosu", "rabbitmq", "rabbitmq-diagnostics"]
 
 
 def test_up_brings_a_bus_on_rabbitmq_and_the_demos_targets() -> None:
@@ -305,7 +321,7 @@ def test_no_secret_stands_in_the_file_in_a_command_or_in_the_environment_of_a_bu
     """A variable that must be set (`:?`) would be asked for by every service, also by those that do without."""
     for name, service in SERVICES.items():
         assert "${" not in str(service.get("command")).replace("$${", ""), name
-        assert name not in BUSES or "environment" not in service
+        assert name not in BUSES or service.get("environment", {}).keys() <= {"ESB_ENV"}
         for variable, value in service.get("environment", {}).items():
             if re.search("PASS|COOKIE|KEY", variable):
                 assert re.fullmatch(r"\$\{\w+:-\}", value), variable
@@ -344,53 +360,60 @@ def test_rabbitmq_starts_with_the_password_of_the_file_or_not_at_all(
     assert taken or "rabbitmq_password" in done.stderr
 
 
-def moved(folder: Path, port: int, shop: str) -> None:
+def moved(folder: Path, addresses: dict[str, str]) -> None:
     """The configuration of the compose file, at this machine's addresses, with its secrets in a folder of the test."""
-    text = (ROOT / "deploy" / "compose" / "routes.toml").read_text()
-    for old, new in {
-        "0.0.0.0:8080": f"127.0.0.1:{port}",
-        'admin = "esb:9090"': "",
-        'admin_key = "secret:admin"': "",
-        "http://shop:9001": shop,
-        "/run/secrets/": f"{folder}/secrets/",
-    }.items():
-        assert old in text
-        text = text.replace(old, new)
-    (folder / "routes.toml").write_text(text)
+    for file in (ROOT / "deploy" / "compose").glob("*.toml"):
+        text = file.read_text().replace("/run/secrets/", f"{folder}/secrets/")
+        for pattern, address in addresses.items():
+            text = re.sub(pattern, address, text)
+        (folder / file.name).write_text(text)
     (folder / "secrets").mkdir()
 
 
-async def ordered(running_bus: BusProcess, port: int, peer: Peer) -> None:
-    """An order that is sent to the bus reaches the shop."""
-    async with peer.serving(), running_bus.running(port), aiohttp.ClientSession() as client:
-        order = {"id": "7", "total": 12}
-        async with client.post(f"http://127.0.0.1:{port}/orders", json=order) as answer:
+@pytest.mark.parametrize("name", BUSES)
+async def test_a_bus_of_the_compose_file_routes_orders_and_has_its_page_behind_the_login(
+    name: str, broker: Rabbit, tmp_path: Path, request: pytest.FixtureRequest
+) -> None:
+    """It has only the command, the variables and the secrets of its service."""
+    service, port, page, peer = SERVICES[name], free_port(), f"127.0.0.1:{free_port()}", Peer()
+    own = {'"compose"': f'"{name}"', "0.0.0.0:8080": f"127.0.0.1:{port}", r"(esb|127\.0\.0\.1):909\d\b": page}
+    moved(tmp_path, {**own, r"http://\w+:900\d": peer.address, r"rabbit(mq|-\d):5672": f"127.0.0.1:{broker.port}"})
+    secrets = {"esb_admin_key": "k" * 64, "rabbitmq_password": "a/b c$%41"}
+    for secret in service["secrets"]:
+        (tmp_path / "secrets" / secret).write_text(f"{secrets[secret]}\n")
+    broker.add_user("esb", secrets["rabbitmq_password"])
+    request.addfinalizer(lambda: broker.evaluate('rabbit_auth_backend_internal:delete_user(<<"esb">>, <<"tests">>)'))
+    request.addfinalizer(broker.delete_queues)
+    broker.set_permissions("esb", ".*", ".*", ".*")
+    run, check = (
+        [*ESB, *(word.replace("/bus/", f"{tmp_path}/") for word in words)]
+        for words in (service["command"][1:], service["healthcheck"]["test"][2:])
+    )
+    variables = service.get("environment", {})
+    async with peer.serving(), BusProcess(tmp_path, run, variables).running(port), aiohttp.ClientSession() as client:
+        async with client.post(f"http://127.0.0.1:{port}/orders", json={"id": "7", "total": 12}) as answer:
             assert answer.status == 202, await answer.text()
         await until(lambda: peer.taken)
+        if broker_of(name) != "embedded":
+            await until(lambda: _is_queued(broker, b'{"id": "8", "total": 20000}'))
+            await until(lambda: len(peer.taken) == 3)
+            assert await amqp_bus.waiting(broker, f"{name}.target.shop") == 0
+        for headers in ({}, {"Authorization": f"Bearer {secrets['esb_admin_key']}"}):
+            async with client.get(f"http://{page}/", headers={"Accept": "text/html", **headers}) as answer:
+                text = await answer.text()
+            assert ("queued" in text, 'type="password"' in text) == (bool(headers), not headers), text
+        health = await asyncio.to_thread(_typed, [*check, "--fail-if-any"], tmp_path, variables)
+        assert health.returncode == 0, health.stdout + health.stderr
 
 
-@pytest.mark.rabbitmq
-async def test_the_configuration_of_the_compose_file_delivers_without_a_broker_and_its_password(tmp_path: Path) -> None:
-    port, peer = free_port(), Peer()
-    moved(tmp_path, port, peer.address)
-    (alone,) = [name for name in BUSES if broker_of(name) == "embedded"]
-    words = [word.replace("/bus/", f"{tmp_path}/") for word in SERVICES[alone]["command"][1:]]
-    await ordered(BusProcess(tmp_path, [*ESB, *words]), port, peer)
-
-
-async def test_the_configuration_of_the_compose_file_delivers_over_rabbitmq_with_the_password_of_the_file(
-    broker: Rabbit, tmp_path: Path
-) -> None:
-    port, peer = free_port(), Peer()
-    moved(tmp_path, port, peer.address)
-    password = "a/b c$%41"
-    (tmp_path / "secrets" / "rabbitmq_password").write_text(f"{password}\n")
-    broker.add_user("esb", password)
-    broker.set_permissions("esb", ".*", ".*", ".*")
-    table = tmp_path / "routes.toml"
-    table.write_text(table.read_text().replace("rabbitmq:5672", f"127.0.0.1:{broker.port}"))
-    await ordered(BusProcess(tmp_path), port, peer)
-    assert "compose.target.shop" in broker.ctl("list_queues", "name").splitlines()
+async def _is_queued(broker: Rabbit, order: bytes) -> bool:
+    """False until esb has declared the queue."""
+    async with amqp_bus.channel(broker) as channel:
+        try:
+            await channel.default_exchange.publish(aio_pika.Message(order), "orders")
+        except aio_pika.exceptions.DeliveryError:
+            return False
+    return True
 
 
 @pytest.mark.slow
