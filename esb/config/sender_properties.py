@@ -69,16 +69,21 @@ def _sends(config: Config, target: TargetSpec, role: str, field: str) -> bool:
     return is_passed or role in section or _reads(section, field)
 
 
+def _names_headers(config: Config, target: str) -> bool:
+    return not {"headers", "pass_headers"}.isdisjoint(config.raw_values["target"][target])
+
+
 def _reads(section: object, field: str) -> bool:
     return any(re.search(rf"\bsource\W+{field}\b", str(value)) for _, value in leaves(section))
 
 
 def check_sender_properties(config: Config, diagnostics: Diagnostics) -> None:
-    """Warns of a target that relays within one kind of broker, and says nothing of any property or header."""
+    """Warns of a target that relays within one kind of broker, and says nothing of any property or header. Where a
+    target has no option `reply_to`, requests are rare, and only a message causes a notice."""
     found = filter(None, (find_sender_properties(config, route) for route in config.routes.values()))
     left_out = [item for properties in found for item in properties.left_out if item.is_same_adapter]
     for name, target in config.targets.items():
         fields = sorted({item.field for item in left_out if item.target == name})
-        if len(fields) > 1 and not target.option("pass_headers"):
+        if len(fields) > 1 and hasattr(target.options, "reply_to") and not _names_headers(config, name):
             message = f'target "{name}" relays messages without their headers, {" and ".join(fields)}'
             diagnostics.warn(target.place, "W551", message, PASS_HINT, key=True)

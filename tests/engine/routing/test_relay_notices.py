@@ -61,7 +61,7 @@ def warns(text, folder):
 @pytest.mark.parametrize(("source", "target"), [*((kind, kind) for kind in SOURCES), ("amqp", "kafka")])
 async def test_a_relay_says_once_what_it_leaves_out_until_it_passes_it_on(source, target, tmp_path):
     address, correlation = request = {"response_topic": "a", "correlation_data": "01"} if source == "mqtt" else REQUEST
-    assert warns(relay(source, target), tmp_path) == (source == target)
+    assert warns(relay(source, target), tmp_path) == (source == target != "mqtt")
     async with open_harness(relay(source, target)) as bus:
         await bus.send("in", "plain", about=dict.fromkeys(request, ""))
         assert await notices(bus) == []
@@ -82,6 +82,7 @@ ROUTES = {
     "the source replies": (relay(reply=', reply = "200 after delivered"'), [], False),
     "own values": (relay(keys='reply_to = "mine"\nheaders = { id = "{source.correlation_id}" }'), [], False),
     "like": (relay(keys=f"pass_headers = []\n{COPY}", route='to = ["out", "copy"]'), [], False),
+    "own headers": (relay(keys='headers = { a = "b" }'), BOTH, False),
     "other headers": (relay(keys='pass_headers = ["tenant"]'), BOTH, False),
     "a second route": (relay(route=f'to = ["route:b"]\n[route.b]\nfrom = {{ route = true }}\n{TO}'), BOTH, True),
     "a copy": (
