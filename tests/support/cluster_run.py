@@ -86,7 +86,8 @@ class ClusterRun:
         self.buses: dict[str, BusProcess] = {}
         self.down: set[str] = set()
         self.overtaken: list[bytes] = []
-        """The messages that a home has quarantined, because it accepted a newer value while it was cut off."""
+        """The messages that a home has quarantined, because it accepted their keys too while it was cut off."""
+        self.released = 0
         self._stop = False
         group = f"crash{self.random.randrange(1 << 30)}"
         for name in self.names:
@@ -204,7 +205,7 @@ class ClusterRun:
             elif time.monotonic() > deadline:
                 break
             await self._let_go_on()
-            await self._discard_overtaken()
+            await self._decide_overtaken()
             await asyncio.sleep(0.5)
         for name, running_bus in self.buses.items():
             print(
@@ -224,17 +225,31 @@ class ClusterRun:
                 self.set_aside += parked
                 await typed(running_bus.folder, "parked", "release", "--all")
 
-    async def _discard_overtaken(self) -> None:
-        """Keeps their bodies for `outdated`, which fails if one of them was the newest value."""
-        bus, folder = self.buses[self.names[0]], self.folder / "overtaken"
-        if not self.has_homes or not (held := (await bus.ask("/held/quarantine?limit=1000"))[1]["messages"]):
+    async def _decide_overtaken(self) -> None:
+        """Acts as the operator when all else has arrived: releases the values that are newer than the target's."""
+        bus = self.buses[self.names[0]]
+        if not self.has_homes or any(_waiting(each.folder) for each in self.buses.values()):
             return
-        assert all(item["reason"].startswith("outdated") for item in held), held
+        held = (await bus.ask("/held/quarantine?limit=1000"))[1]["messages"]
+        assert all(item["reason"].startswith("order unknown") for item in held), held
+        folder = self.folder / f"overtaken-{len(self.overtaken)}"
         folder.mkdir(exist_ok=True)
-        for words in (("export", "-o", str(folder)), ("discard", "--reason", "outdated")):
-            code, output = await typed(bus.folder, "held", *words, *(item["id"] for item in held))
+        await self._type_held(["export", "-o", str(folder)], [item["id"] for item in held])
+        bodies = {item["id"]: next(folder.glob(f"{item['id']}*")).read_bytes() for item in held}
+        newest = {body["key"]: (body["n"], "") for body in map(json.loads, self.peers["two"].arrivals)}
+        for uid, body in zip(bodies, map(json.loads, bodies.values()), strict=True):
+            # A kill between saving a key and storing its message leaves a key without a value.
+            newest[body["key"]] = max(newest.get(body["key"], (0, "")), (body["n"], uid))
+        newer = [uid for _, uid in newest.values() if uid]
+        await self._type_held(["release"], newer)
+        await self._type_held(["discard", "--reason", "outdated"], list(bodies.keys() - newer))
+        self.overtaken += bodies.values()
+        self.released += len(newer)
+
+    async def _type_held(self, words: Sequence[str], ids: Sequence[str]) -> None:
+        if ids:
+            code, output = await typed(self.buses[self.names[0]].folder, "held", *words, *ids)
             assert code == 0, output
-        self.overtaken = [path.read_bytes() for path in folder.iterdir()]
 
     async def _left(self) -> int:
         left = 0

@@ -121,6 +121,7 @@ class PrefetchWindow:
         """The new rows while older ones are being read, which they must not pass."""
         self._removed_while_paging: set[int] = set()
         self._to_read_again: set[int] = set()
+        self._skipped: set[int] = set()
         self._removed_while_collecting: set[int] | None = None
         self._changed = asyncio.Event()
         self._half_empty = asyncio.Event()
@@ -210,6 +211,17 @@ class PrefetchWindow:
         if self._more_in_store and len(self._ready.rows) < half:
             self._changed.set()
 
+    def skip(self, rows: Sequence[StoredDelivery]) -> None:
+        """Leaves rows in the store until `end_skipping`, so that later ones get their places."""
+        self._skipped.update(row.row for row in rows)
+        self.release_all(rows)
+
+    def end_skipping(self) -> None:
+        """Reads the skipped rows again."""
+        if self._skipped:
+            self._skipped.clear()
+            self.refresh()
+
     def _remove(self, numbers: Sequence[int]) -> None:
         sizes = self._sizes
         for number in numbers:
@@ -293,7 +305,7 @@ class PrefetchWindow:
     @property
     def idle(self) -> bool:
         """Whether no row is in memory and none is due in the store."""
-        return not self._sizes and self._has_caught_up
+        return not self._sizes and not self._skipped and self._has_caught_up
 
     async def run(self) -> None:
         """Reads due rows, then sleeps until the next due time. Runs until cancelled."""
@@ -330,8 +342,8 @@ class PrefetchWindow:
         self._held_back = newer if self._more_in_store else None
         self._more_in_store, self._paging, more = False, True, False
         try:
-            size = MAX_BYTES - self._total_bytes
-            rows, more = await self._store.read(read_due, self.target, now, room, self._sizes, size)
+            known = self._skipped.union(self._sizes) if self._skipped else self._sizes
+            rows, more = await self._store.read(read_due, self.target, now, room, known, MAX_BYTES - self._total_bytes)
         finally:
             self._paging, self._held_back = False, None
             # A row may have been added by `enqueue`, and even have been settled, while this read ran.

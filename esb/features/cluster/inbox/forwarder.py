@@ -69,6 +69,9 @@ class HomeForwarder:
         until = monotonic() + WAIT_S
         while messages and not self._is_direct():
             inbox, is_home = self._inboxes[self._route], self._homes.is_here(self._route)
+            if is_home and not inbox.blocks_callers:
+                await inbox.overtake(self._route, self._acceptor.name, messages)
+                break
             if not is_home and (has_reader := await inbox.has_reader()) is not None:
                 return await self._forward_all(inbox, messages, has_reader)
             is_hopeless = inbox.problem if is_home else inbox.is_broker_away
@@ -80,7 +83,7 @@ class HomeForwarder:
 
     def _is_direct(self) -> bool:
         inbox = self._inboxes.get(self._route)
-        return inbox is None or (self._homes.is_here(self._route) and not inbox.blocks_callers)
+        return inbox is None or (self._homes.is_here(self._route) and not inbox.may_have_deposits)
 
     async def _refuse(self, messages: Sequence[Incoming], error: Exception) -> Results:
         """Urgent messages have no other copy, so they are held here."""
@@ -155,7 +158,7 @@ class HomeForwarder:
 
     async def _publish(self, inbox: Inbox, frame: InboxFrame) -> None:
         try:
-            await self._channel.publish(inbox.queue, replace(frame, sent_at=self._acceptor.context.clock.now()))
+            await self._channel.publish(inbox.queue, frame)
         except PUBLISH_ERRORS as error:
             kind = OutcomeUnknown if isinstance(error, Unconfirmed) and frame.kind != "request" else Busy
             raise kind(f"the home of route {self._route} cannot be reached: {error}") from error

@@ -49,7 +49,6 @@ class InboxFrame(Struct, frozen=True, kw_only=True):
     route: str = ""
     source: str = ""
     reply: ReplySpec = ReplySpec()
-    sent_at: float = 0.0
     messages: Sequence[ForwardedMessage] = ()
 
 

@@ -72,6 +72,7 @@ class Inboxes:
             inbox = self.by_name[name] = Inbox(name, self._bus, self._channel, self.by_route)
             self._node.broker.add_queues([inbox.queue])
             self._bus.tasks.start(inbox.run(), f"inbox {name}")
+            self._bus.tasks.start(inbox.watch_reader(), f"reader of inbox {name}")
         return self.by_name[name]
 
     def _wrap(self, spread: Callable[[Acceptor], ClosableAccept], acceptor: Acceptor) -> ClosableAccept:

@@ -29,7 +29,7 @@ from esb.features.cluster.inbox.frames import (
     InboxFrame,
     next_answer,
 )
-from esb.features.cluster.inbox.overtaking import Overtaking
+from esb.features.cluster.inbox.overtaking import forget_keys, mark_if_overtaken, save_keys
 from esb.features.cluster.rabbitmq.connect import raise_if_cancelled
 from esb.features.cluster.rabbitmq.interfaces import ReceivedFrame
 from esb.features.cluster.rabbitmq.wire_format import MAX_ANSWER_BYTES
@@ -46,6 +46,10 @@ COUNT_LIFETIME_S: Final = 0.02
 """Seconds for which callers share one count of the consumers."""
 READER_GRACE_S = 2.0
 """Seconds without a consumer after which the home counts as away. It may just be starting to read."""
+RECONNECT_GRACES: Final = 3
+"""The factor of that time after an outage, because the home may reconnect later than this node."""
+READER_LEASE_S = READER_GRACE_S
+"""Seconds after the broker has counted the home as a consumer in which no other node takes it for away."""
 _ANY_MESSAGE: Final = Incoming(body=b"")
 
 
@@ -58,8 +62,8 @@ class Inbox:
         self.problem = ""
         """The reason why this node cannot store the first message."""
         self._bus = bus
-        self._overtaking: dict[int, Overtaking] = {}
-        """By the number of the connection, until the inbox is empty."""
+        self._has_saved_keys = True
+        """Whether the store may have keys of `overtake`, also from an earlier run."""
         self._channel = channel
         self._broker = channel.node.broker
         self._by_route = by_route
@@ -71,6 +75,8 @@ class Inbox:
         """The number of the connection on which the last fence came back."""
         self._counting: asyncio.Task[None] | None = None
         self._counted_at = 0.0
+        self._read_at, self._read_on = 0.0, 1
+        """The time and the connection of the last count that found a consumer."""
         self._consumers: int | None = None
         self._unread_since: float | None = None
 
@@ -99,6 +105,27 @@ class Inbox:
         """Whether the home's own callers must wait. Without the broker they wait only for frames that are here."""
         return self.is_behind and (bool(self._received) or not self.is_broker_away)
 
+    @property
+    def may_have_deposits(self) -> bool:
+        """Whether this process is behind, or cannot know it."""
+        return self.is_behind or (not self._has_lease and self._is_read_here())
+
+    @property
+    def _has_lease(self) -> bool:
+        """A silent network ends the lease long before it ends the connection."""
+        return self._broker.connected and monotonic() < self._read_at + READER_LEASE_S
+
+    async def overtake(self, route: str, source: str, messages: Sequence[Incoming]) -> None:
+        """Prepares for messages of the home's own callers while it `may_have_deposits`. Raises StoreError."""
+        await save_keys(self._bus, self.queue, route, source, messages)
+        self._fence, self._has_saved_keys = "", True
+
+    async def watch_reader(self) -> None:
+        """Renews the lease of the home, and lets other nodes notice its return. Runs until cancelled."""
+        while True:
+            await asyncio.sleep(READER_LEASE_S / 2)
+            await self.has_reader()
+
     async def has_reader(self) -> bool | None:
         """Whether a home reads the inbox; None while that is uncertain."""
         if monotonic() - self._counted_at > COUNT_LIFETIME_S:
@@ -106,13 +133,17 @@ class Inbox:
             await asyncio.wait([self._counting])
         if self._unread_since is None:
             return True if self._consumers and self._channel.node.control_channel.connected else None
-        return False if monotonic() - self._unread_since > READER_GRACE_S else None
+        grace_s = READER_GRACE_S * (1 if self._read_on == self._connection else RECONNECT_GRACES)
+        return False if monotonic() - self._unread_since > grace_s else None
 
     async def _count_consumers(self) -> None:
+        asked_at = monotonic()
         try:
             _, self._consumers = await self._broker.count(self.queue)
         except Disconnected:
             self._consumers = None
+        if self._consumers:
+            self._read_at, self._read_on = asked_at, self._connection
         self._counting, self._counted_at = None, monotonic()
         self._unread_since = (self._unread_since or self._counted_at) if self._consumers == 0 else None
 
@@ -144,7 +175,6 @@ class Inbox:
             await self._broker.cancel(self.queue)
             raise_if_cancelled()
             self._received.clear()
-            self._overtaking.clear()
             await asyncio.sleep(RETRY_DELAY_S if self.problem else 0.0)
 
     async def _on_frame(self, received: ReceivedFrame) -> None:
@@ -163,7 +193,7 @@ class Inbox:
     async def _read_next(self) -> None:
         """Handles the frames that have arrived. Neighbours of one source share a commit."""
         if (
-            self.is_behind
+            (self.is_behind or (self._has_saved_keys and self._has_lease))
             and self.leading_route
             and not self.problem
             and (not self._fence or monotonic() > self._fence_due)
@@ -174,8 +204,6 @@ class Inbox:
                 self._fence_due = monotonic() + RETRY_DELAY_S
         await wait_for_event(self._arrived, RETRY_DELAY_S if self.problem else CHECK_INTERVAL_S)
         self._arrived.clear()
-        if self.is_broker_away:
-            self._overtaking.clear()
         for key, group in groupby(
             list(self._received), lambda pair: pair[1] and (pair[1].kind, pair[1].route, pair[1].source)
         ):
@@ -189,10 +217,12 @@ class Inbox:
 
     async def _handle(self, frames: Sequence[InboxFrame]) -> None:
         kind, route = frames[0].kind, frames[0].route
+        messages = [to_incoming(item) for frame in frames for item in frame.messages]
         if kind == "fence":
+            await self.has_reader()  # callers who waited for the fence need the lease
             if any(frame.reply_to.id == self._fence for frame in frames):
-                self._fence, self._emptied_on = "", self._connection
-                self._overtaking.clear()
+                self._fence, self._emptied_on, self._has_saved_keys = "", self._connection, False
+                await self._bus.store.write(partial(forget_keys, self.queue))
         elif route in self._by_route and not self._channel.node.homes.is_here(route):
             if self._by_route[route] is self:
                 raise Busy("the home has moved")
@@ -202,10 +232,10 @@ class Inbox:
             for frame in frames:
                 self._bus.tasks.start(self._carry_out(frame), "request of another node")
         elif kind == "deposit":
-            overtaking = self._overtaking.setdefault(self._connection, Overtaking(self._bus))
-            await store_deposits(self._bus, frames[0], await overtaking.mark(frames))
+            for queue in {it.queue for it in (self, self._by_route.get(route, self)) if it._has_saved_keys}:
+                messages = [await mark_if_overtaken(self._bus, queue, frames[0], item) for item in messages]
+            await store_deposits(self._bus, frames[0], messages)
         else:
-            messages = [to_incoming(item) for frame in frames for item in frame.messages]
             results = iter(await self._accept(frames[0], messages))
             answers = [InboxAnswer(results=list(islice(results, len(frame.messages)))) for frame in frames]
             await asyncio.gather(*map(self._channel.answer, [frame.reply_to for frame in frames], answers))

@@ -136,16 +136,12 @@ class Homes:
                 self._seen = None
                 raise ConnectionError(f"the homes cannot be requested now: {describe(error)}") from error
 
-    def has_home(self, target: str) -> bool:
-        """Whether all deliveries of a target come from one home, because it keeps an order."""
-        return any(f"target {target}" in group.resources for group in self.groups.values())
-
     async def hold_left_behind(self, rows: Sequence[StoredDelivery]) -> set[int]:
         """Makes dead letters of those deliveries of one target that may overwrite a value of its new home, and returns
         their rows. One that an operator has released since the move goes on. Raises ConnectionError, StoreError."""
-        if (resource := f"target {rows[0].target}") not in self._claims:
+        if not rows or (resource := f"target {rows[0].target}") not in self._claims:
             return set()
-        if self._broker.connected and self._may_be_outdated():
+        if self._broker.connected and self._may_be_outdated() and not await self._broker.is_away():
             await self.update()
         if (departure := self._claims[resource].departure) is None:
             return set()

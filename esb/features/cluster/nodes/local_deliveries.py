@@ -1,13 +1,15 @@
-"""Selects the deliveries that a node sends itself while the broker is away."""
+"""Selects the deliveries that a node sends itself: at their home, or while the broker is away."""
 
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 
 from esb.clock import Clock
 from esb.config.model import Config
 from esb.config.route_graph import DIRECT_EDGES, RouteGraph
+from esb.config.route_groups import find_home_groups
+from esb.config.sections.overwrites import find_overwritten
 from esb.config.sections.part_keys import has_order
 from esb.engine.delivery.outbox_relay import PrefetchWindow
 from esb.engine.store.records import StoredDelivery
@@ -17,8 +19,8 @@ log = logging.getLogger("esb.cluster")
 
 
 class LocalDeliveries:
-    """The rule for all targets of a node. A limit needs the one node that the broker selects. An order needs the
-    broker too: after its return it may repeat an older delivery at another node."""
+    """The rule for all targets of a node. A limit needs the one node that the broker selects. Without homes an order
+    needs the broker too: after its return it may repeat an older delivery at another node."""
 
     def __init__(self, config: Config, clock: Clock) -> None:
         self._clock = clock
@@ -29,6 +31,16 @@ class LocalDeliveries:
         self._free_targets = {name for name, target in config.targets.items() if not target.partitions}
         ordered = (name for name, route in config.routes.items() if has_order(route))
         self._ordered_routes = set(RouteGraph(config.routes, DIRECT_EDGES).paths(ordered))
+        self._overwriting = {name for name, target in config.targets.items() if find_overwritten(config, target)}
+        self._home_resources = {resource for group in find_home_groups(config).values() for resource in group.resources}
+
+    def stays_home(self, row: StoredDelivery) -> bool:
+        """Whether the store of a home keeps its order. The broker may hand out an old frame again after a newer one, to
+        a node that does not know its outcome. A limit that other nodes share still needs the broker."""
+        is_ordered = row.order_key is not None or row.route in self._ordered_routes
+        return bool(self._home_resources) and (
+            f"target {row.target}" in self._home_resources or (is_ordered and row.target in self._free_targets)
+        )
 
     def begin_outage(self) -> None:
         self._outage_at = self._clock.now()
@@ -39,29 +51,33 @@ class LocalDeliveries:
 
     def includes(self, row: StoredDelivery, *, may_repeat: bool) -> bool:
         """Requests never leave their node. A delivery from before the outage may have been sent from another copy of
-        this store, such as a standby. Only the mark at the broker shows that."""
+        this store, such as a standby. Only the mark at the broker shows that. A retry that overwrites waits too: a
+        home that reaches neither the broker nor its target may have been moved."""
         if row.accepted_at < self._unchecked_before:
             return False
         is_free = row.target in self._free_targets and row.route not in self._ordered_routes
-        return row.is_request or (is_free and (may_repeat or row.accepted_at >= self._outage_at))
+        is_at_home = self.stays_home(row) and not (row.attempts and row.target in self._overwriting)
+        return row.is_request or ((is_free or is_at_home) and (may_repeat or row.accepted_at >= self._outage_at))
 
 
-async def take_local(window: PrefetchWindow, is_local: Callable[[StoredDelivery], bool]) -> Sequence[StoredDelivery]:
-    """Takes these rows out of the window; the others keep their places. A batch that was sent before goes as a whole or
-    not at all, so that it keeps its id."""
+async def take_local(
+    window: PrefetchWindow, is_local: Callable[[StoredDelivery], bool], unconfirmed: Collection[int]
+) -> Sequence[StoredDelivery]:
+    """Takes these rows out of the window. It skips the others, so that they block no lookup; `unconfirmed` rows keep
+    their places, because the store does not know that they may have been sent. A batch that was sent before goes as a
+    whole or not at all, so that it keeps its id."""
     rows = list(filter(window.contains, window.take_ready(window.in_memory)))
-    waiting_batches = {row.batch for row in rows if row.batch and not is_local(row)}
-    firsts = {row.batch or row.row: row for row in rows if is_local(row) and row.batch not in waiting_batches}
-    for row in reversed(rows):
+    waiting = {row.batch or row.row for row in rows if row.row in unconfirmed or not is_local(row)}
+    firsts = {key: row for row in rows if (key := row.batch or row.row) not in waiting}
+    window.skip([row for row in rows if (row.batch or row.row) in waiting and row.row not in unconfirmed])
+    for row in filter(window.contains, reversed(rows)):
         if firsts.get(row.batch or row.row) is not row:
             window.requeue(row)
     taken: list[StoredDelivery] = []
     for first in firsts.values():
         try:
-            batch = [first, *(await window.rest_of_batch(first))[0]] if first.batch else [first]
+            taken += [first, *(await window.rest_of_batch(first))[0]] if first.batch else [first]
         except StoreError as error:
             log.warning("target %s: a batch cannot be read now: %s", window.target, describe(error))
             window.requeue(first)
-        else:
-            taken += batch
     return taken

@@ -160,6 +160,7 @@ class Publisher:
             if await self._broker.is_away():
                 await self._bypass_broker()
             elif self._broker.connected:
+                self._window.end_skipping()
                 await self._publish_next()
             else:
                 await asyncio.sleep(CONNECT_POLL_S)
@@ -181,14 +182,15 @@ class Publisher:
         if self._flow_control.is_paused:
             return
         self._is_idle.clear()
-        for row in await take_local(self._window, self._is_local):
+        rows = await take_local(self._window, self._is_local, self._unconfirmed)
+        arrival = self._window.arrival()
+        for row in await self._without_left_behind(rows):
             self._deliver_locally(row)
         self._is_idle.set()
-        await wait_for_event(self._window.arrival(), RETRY_DELAY_S)
+        await wait_for_event(arrival, RETRY_DELAY_S)
 
     def _is_local(self, row: StoredDelivery) -> bool:
-        may_repeat = not self._needs_begin_record(row)
-        return row.row not in self._unconfirmed and self._local.includes(row, may_repeat=may_repeat)
+        return self._local.includes(row, may_repeat=not self._needs_begin_record(row))
 
     async def _take_batch(self) -> Sequence[StoredDelivery]:
         """The next batch, which fills one frame. Its id is stored before it is sent, so that a repeat has the same
@@ -234,9 +236,7 @@ class Publisher:
         uncertain: list[StoredDelivery] = []
         is_single = self._collector is None and self._needs_begin_record(rows[0])
         rows = await self._without_left_behind(rows)
-        # The broker may hand out an old frame again after a newer one, to a node that does not know its outcome.
-        stays_home = self._homes.has_home(self._target)
-        followers = {} if is_single or stays_home else await self._read_followers(rows)
+        followers = {} if is_single else await self._read_followers(rows)
         for row in rows:
             if not self._window.contains(row):
                 continue
@@ -251,7 +251,7 @@ class Publisher:
             if frame.is_full:
                 remaining.append(row)
                 continue
-            body = None if stays_home else await self._read_body(row)
+            body = None if self._local.stays_home(row) else await self._read_body(row)
             if body is None:
                 self._deliver_locally(row)
                 continue
@@ -284,7 +284,7 @@ class Publisher:
     async def _read_followers(self, rows: Sequence[StoredDelivery]) -> dict[int, Sequence[StoredDelivery]]:
         """The deliveries that may be published directly behind the first of their order key, so that a key does not
         wait for a receipt after each one."""
-        heads = [row for row in rows if row.order_key is not None]
+        heads = [row for row in rows if row.order_key is not None and not self._local.stays_home(row)]
         if not heads:
             return {}
         try:

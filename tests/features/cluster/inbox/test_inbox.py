@@ -24,10 +24,9 @@ from support.waiting import connect_when_open, hang, record_calls, until
 from esb import Busy, Incoming, Reply
 from esb.admin.api.http_api import AdminApi
 from esb.admin.monitoring.metrics import Metrics
-from esb.features.cluster.forwarded_messages import to_forwarded
 from esb.features.cluster.inbox.frames import InboxFrame
 from esb.features.cluster.inbox.inboxes import Inboxes
-from esb.features.cluster.inbox.overtaking import Overtaking
+from esb.features.cluster.inbox.overtaking import ORDER_UNKNOWN, mark_if_overtaken, save_keys
 from esb.features.cluster.rabbitmq.interfaces import Unconfirmed
 from esb.testing.harness import Double
 
@@ -187,19 +186,20 @@ async def test_mllp_and_tcp_reach_the_home(group: Group) -> None:
 
 
 async def test_messages_wait_visibly_for_a_home_that_is_away_and_go_first_when_it_returns(group: Group) -> None:
-    _, other = await group.start_both()
+    home, other = await group.start_both()
+    await home.send('{"id": 1, "n": 0}', "prices")
     await group.stop("a")
     await group.until_home_is("stopped")
-    sent = [("prices", {"id": 1, "n": n}) for n in range(100)]
-    sent[50:51] = [("orders", body) for body in ({"id": 1, "n": 50}, {"id": 1, "n": 50}, {"id": 1}, b"{")]
+    sent = [("prices", {"id": 1, "n": n}) for n in range(1, 100)]
+    sent[49:50] = [("orders", body) for body in ({"id": 1, "n": 50}, {"id": 1, "n": 50}, {"id": 1}, b"{")]
     answers = [await group.call("b", path, body) for path, body in sent]
     assert {status for status, _ in answers} == {202}
     assert (await group.call("b", "questions", {"id": 1}))[0] == 503
 
-    assert "orders, prices, questions\ta\tstopped\t103" in (await other.type("nodes")).output
-    assert "103 messages wait for node a" in (await other.type("status")).output
+    assert "orders, prices, questions\ta\tstopped\t102" in (await other.type("nodes")).output
+    assert "102 messages wait for node a" in (await other.type("status")).output
     async with TestClient(TestServer(AdminApi(other.bus, Metrics()).build_application(), port=free_port())) as client:
-        assert "<td>103 messages</td>" in await (await client.get("/ui/system")).text()
+        assert "<td>102 messages</td>" in await (await client.get("/ui/system")).text()
     assert (await other.ask("/ready"))["state"] == "ready"
 
     home = await group.start("a")
@@ -238,24 +238,39 @@ async def test_a_home_that_hung_stores_each_message_once_and_carries_out_no_refu
     assert (len(await held(home)), await home.accepted()) == (1, 3)
 
 
-async def test_an_older_value_from_the_inbox_is_held_after_the_home_was_cut_off(group: Group, broker: Rabbit) -> None:
+@pytest.mark.parametrize("fault", ["cut", "silence"])
+async def test_a_key_that_both_nodes_accepted_is_held_after_the_home_was_cut_off(
+    fault: str, group: Group, broker: Rabbit, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A silent home still believes in its connection. The keys outlast a restart, but not an empty inbox."""
+    monkeypatch.setattr("esb.features.cluster.inbox.frames.ANSWER_TIMEOUT_S", 0.2)
     for name in "ab":
         text = encrypting(CONFIG, group.folder / name)
     async with Proxy(broker.port).serving() as proxy:
         home, other = await group.start_both(text, home_url=proxy.url)
+        await home.send('{"id": 2, "n": 0}', "prices")
+        await until(lambda: not home.bus.parts[Inboxes].by_route["prices"]._has_saved_keys)
         proxy.refuse(True)
-        proxy.cut()
-
-        async def is_unread() -> bool:
-            return await other.bus.parts[Inboxes].by_route["prices"].has_reader() is False
-
-        await until(is_unread)
-        for name, key, n in (("b", 1, 1), ("b", 2, 2), ("a", 1, 3), ("a", 3, 4), ("b", 3, 5)):
+        proxy.black_hole = fault == "silence"
+        if fault == "cut":
+            proxy.cut()
+        await until(lambda: home.bus.parts[Inboxes].by_route["prices"].may_have_deposits)
+        for name, key, n in (("b", 1, 1), ("b", 2, 2), ("a", 1, 3), ("b", 3, 4)):
             assert (await group.call(name, "prices", {"id": key, "n": n}))[0] == 202
-        proxy.refuse(False)
-        assert sorted(await group.delivered(4)) == [2, 3, 4, 5]
-        assert ["may overwrite a newer value" in reason for reason in await held(home)] == [True]
+        await home.bus.inbound.inject("prices", Incoming(body=b'{"id": 3, "n": 5}', source_id="5"))
+        assert sorted(await group.delivered(3)) == [0, 3, 5]
+        proxy.cut()
+        proxy.black_hole = False
         await group.stop("a")
+    home = await group.start("a", text)
+    await home.send('{"id": 4, "n": 6}', "prices")
+    assert sorted(await group.delivered(5)) == [0, 2, 3, 5, 6]
+    assert [ORDER_UNKNOWN in reason for reason in await held(home)] == [True, True]
+
+    await group.stop("a")
+    await other.send('{"id": 1, "n": 7}', "prices")
+    await group.start("a", text)
+    assert (await group.delivered(6))[-1] == 7
 
 
 @pytest.mark.parametrize(
@@ -275,10 +290,9 @@ async def test_an_older_value_is_also_held_behind_a_topic(
     ):
         text += f'[route.{name}]\nto = ["{to}"]\n[route.{name}.from]\n{source}\n'
     async with controlled(tmp_path, "embedded", text, "shop") as home:
-        await home.send("2", newer)
-        waiting = [to_forwarded(Incoming(body=b"1", source_id="1"), b"1")]
-        frame = InboxFrame(kind="deposit", route=older, source=f"route.{older}", messages=waiting, sent_at=1.0)
-        [message] = await Overtaking(home.bus).mark([frame])
+        await save_keys(home.bus, "inbox", newer, f"route.{newer}", [Incoming(body=b"2")])
+        frame = InboxFrame(kind="deposit", route=older, source=f"route.{older}")
+        message = await mark_if_overtaken(home.bus, "inbox", frame, Incoming(body=b"1", source_id="1"))
         assert (message.problem is not None) == is_held
 
 

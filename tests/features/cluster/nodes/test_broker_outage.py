@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
+from unittest.mock import AsyncMock
 from uuid import uuid4
 
 import aio_pika
@@ -18,6 +19,8 @@ from support.servers.rabbit import Rabbit
 from support.waiting import until
 
 from esb import Reply
+from esb.config.lint.homes import describe_missing_homes
+from esb.engine.delivery.outbox_relay import MAX_ROWS
 from esb.engine.ingress import source_runner
 from esb.features.cluster.nodes import leases, publisher
 from esb.features.cluster.rabbitmq import broker as broker_module
@@ -25,6 +28,8 @@ from esb.testing.harness import Double
 
 RETRY = '[retry.patient]\ntransient = {{ first = "10ms" }}\n'
 ORDERED = 'order_by = "all"'
+LOOKUP = 'do = [{{ read = "json" }}, {{ enrich = "narrow", with = {{ n = "1" }}, into = "body.found" }}]'
+WITH_HOMES = BEGIN.replace("[defaults]", "homes = true\n[defaults]")
 
 
 @pytest.fixture(autouse=True)
@@ -64,8 +69,7 @@ def route_to(target: str, keys: str = "", route_keys: str = "", source: str = ""
 
 async def test_only_deliveries_with_an_order_or_a_limit_wait(proxy: Proxy, name: str, tmp_path: Path) -> None:
     waiting = {"ordered": [ORDERED], "rate": ['limit = "99/s"'], "narrow": ["concurrency = 2"], "turns": ["", ORDERED]}
-    lookup = 'do = [{{ read = "json" }}, {{ enrich = "narrow", with = {{ n = "1" }}, into = "body.found" }}]'
-    text = PLAIN + "".join(route_to(target, *keys) for target, keys in waiting.items()) + route_to("asks", "", lookup)
+    text = PLAIN + "".join(route_to(target, *keys) for target, keys in waiting.items()) + route_to("asks", "", LOOKUP)
     async with node(tmp_path, proxy.url, text, name) as one:
         await one.is_up()
         async with outage(proxy, one):
@@ -78,6 +82,59 @@ async def test_only_deliveries_with_an_order_or_a_limit_wait(proxy: Proxy, name:
         await until(lambda: all(b"[]" in one.targets[target].bodies for target in waiting))
         assert one.targets["erp"].bodies == [b"{}"]
         assert await one.balanced()
+
+
+async def test_a_home_keeps_an_order_without_the_broker(proxy: Proxy, name: str, tmp_path: Path) -> None:
+    free = {"ordered": [ORDERED], "both": [f"{ORDERED}\nconcurrency = 1"], "turns": ["", ORDERED]}
+    text = WITH_HOMES + RETRY + "".join(route_to(target, *keys) for target, keys in free.items())
+    text += route_to("shared", "concurrency = 2", ORDERED)
+    text += route_to("shop").replace('memory = "shop"', 'http = "PUT https://shop.example.org/price"', 1)
+    async with controlled(tmp_path, proxy.url, text, name) as one:
+        await one.is_up()
+        one.targets["ordered"].answer("500", "ok")
+        one.targets["shop"].answer("ok", "500", "ok")
+        async with outage(proxy, one):
+            for route in ("shared", "shop", *free):
+                for body in "123":
+                    await one.send(body, route)
+            await until(lambda: all(one.targets[target].bodies == [b"1", b"2", b"3"] for target in free))
+            await until(lambda: one.bus.cluster.node.windows["shop"]._skipped)
+            assert (one.targets["shared"].bodies, one.targets["shop"].bodies) == ([], [b"1"])
+        await until(lambda: one.targets["shared"].bodies == one.targets["shop"].bodies == [b"1", b"2", b"3"])
+
+
+async def test_a_window_of_waiting_deliveries_blocks_no_lookup(proxy: Proxy, name: str, tmp_path: Path) -> None:
+    proxy.refuse(True)
+    text = BEGIN + route_to("narrow", "concurrency = 2") + route_to("asks", "", LOOKUP)
+    async with node(tmp_path, proxy.url, text, name) as one:
+        await asyncio.gather(*(one.send("[]", "narrow") for _ in range(MAX_ROWS + 1)))
+        await one.send("{}", "asks")
+        assert b"[]" not in await until(lambda: one.targets["narrow"].bodies)
+        proxy.refuse(False)
+        await until(lambda: one.targets["narrow"].bodies.count(b"[]") == MAX_ROWS + 1)
+
+
+@pytest.mark.parametrize("keys", [[ORDERED], ["", ORDERED]], ids=["target", "route"])
+@pytest.mark.parametrize("has_homes", [False, True])
+async def test_only_without_homes_an_old_frame_can_follow_its_successor(
+    has_homes: bool, keys: list[str], name: str, broker: Rabbit, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A node ends before it has acknowledged the first of two frames. W318 warns of the result."""
+    text, erp = (WITH_HOMES if has_homes else BEGIN) + route_to("erp", *keys), Double("erp")
+    async with controlled(tmp_path, broker.url, text, name, "a", {"erp": erp}) as one:
+        await one.is_up()
+        assert ("an old value can overwrite" in describe_missing_homes(one.bus.config)) != has_homes
+        consumer = one.bus.cluster.node.consumers["erp"]
+        with monkeypatch.context() as patch:
+            patch.setattr(consumer._frames, "_acknowledge", lost := AsyncMock())
+            await one.send("57", "erp")
+            await until(lambda: erp.bodies and consumer.idle)
+        await one.send("59", "erp")
+        await until(lambda: b"59" in erp.bodies and consumer.idle)
+    assert lost.called != has_homes
+    if not has_homes:
+        async with node(tmp_path, broker.url, text, name, "b", {"erp": erp}):
+            await until(lambda: erp.bodies[:3] == [b"57", b"59", b"57"])
 
 
 async def test_a_node_that_starts_without_the_broker_repeats_a_whole_batch(

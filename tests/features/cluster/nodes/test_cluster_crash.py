@@ -85,7 +85,7 @@ async def test_with_homes_nothing_is_lost_and_no_key_ends_with_an_older_value_r2
             events += [cutting_off("a", seconds), cutting_off("b", seconds), killing("a"), killing("b")]
             events += [broker_dies(broker, by=by, meanwhile=killing("a", "b")), ClusterRun.wait_for_broker]
         await run.run([*events, lambda run: run.acknowledging(count)])
-    print(f"acknowledged {len(run.acknowledged)}, overtaken {len(run.overtaken)}, events {run.events}")
+    print(f"acknowledged {len(run.acknowledged)}, held {len(run.overtaken)}, of these released {run.released}")
     run.judge(count)
     assert run.outdated() == {}
 
