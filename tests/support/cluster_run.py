@@ -238,7 +238,6 @@ class ClusterRun:
         bodies = {item["id"]: next(folder.glob(f"{item['id']}*")).read_bytes() for item in held}
         newest = {body["key"]: (body["n"], "") for body in map(json.loads, self.peers["two"].arrivals)}
         for uid, body in zip(bodies, map(json.loads, bodies.values()), strict=True):
-            # A kill between saving a key and storing its message leaves a key without a value.
             newest[body["key"]] = max(newest.get(body["key"], (0, "")), (body["n"], uid))
         newer = [uid for _, uid in newest.values() if uid]
         await self._type_held(["release"], newer)

@@ -195,9 +195,7 @@ class DeliveryConsumer:
 
     def release_rows(self) -> None:
         """Releases this node's own deliveries that the ended lane did not attempt, for the next lane."""
-        for row in self._ready.rows:
-            self.release(row)
-        self._ready.rows.clear()
+        self.release_all(self._ready.take(len(self._ready.rows)))
         self._window.refresh()
 
     def _reset(self) -> None:

@@ -40,7 +40,7 @@ from esb.features.cluster.nodes.local_deliveries import LocalDeliveries
 from esb.features.cluster.nodes.lost_keys import LostKeys
 from esb.features.cluster.nodes.member_list import local_member
 from esb.features.cluster.nodes.membership import Membership
-from esb.features.cluster.nodes.publisher import Publisher
+from esb.features.cluster.nodes.publisher import LaneLink, Publisher
 from esb.features.cluster.nodes.receipts import Receipts
 from esb.features.cluster.nodes.sent_deliveries import SentDeliveries
 from esb.features.cluster.nodes.shared_positions import PositionPlacement, SharedPosition
@@ -276,29 +276,25 @@ class GroupNode:
             lane.flow, skips_stuck=lane.spec.when_stuck == "skip", recorded_begins=lane.outcomes.policy.recorded_begins
         )
         self._queue_drain.attach(consumer)
+        link = LaneLink(
+            PartitionedQueue(consumer.queues),
+            lane.flow,
+            consumer.add_local,
+            self._batch_collector(lane),
+            lane.outcomes.policy.needs_begin_record,
+        )
         if lane.spec.off is not None:
             self._stop_publisher(lane.name)
         elif publisher is not None:
-            publisher.attach_lane(
-                PartitionedQueue(consumer.queues),
-                lane.flow,
-                consumer.add_local,
-                self._batch_collector(lane),
-                lane.outcomes.policy.needs_begin_record,
-            )
+            publisher.attach_lane(link)
         else:
             self._publishers[lane.name] = Publisher(
-                lane.name,
-                PartitionedQueue(consumer.queues),
+                link,
                 self.windows[lane.name],
                 self.sent_deliveries,
                 self._store,
                 self.broker,
                 self.homes,
-                lane.flow,
-                consumer.add_local,
-                self._batch_collector(lane),
-                lane.outcomes.policy.needs_begin_record,
                 self.frames,
                 self._local_deliveries,
                 MAX_ANSWER_BYTES if is_owner_target(lane.name) else MAX_FRAME_BYTES,

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterator
+from itertools import islice
 
 from esb.engine.store.records import StoredDelivery
 
@@ -15,43 +16,36 @@ class KeyOrder:
 
     def __init__(self, on_turn: Callable[[StoredDelivery], None]) -> None:
         self._on_turn = on_turn
-        self._first: dict[str, int] = {}
-        self._waiting: dict[str, deque[StoredDelivery]] = {}
+        self._lines: dict[str, deque[StoredDelivery]] = {}
+        """The deliveries of each key. The first one has its turn."""
 
     def add(self, key: str, row: StoredDelivery) -> None:
         """Starts the delivery, or queues it behind the earlier deliveries of its key."""
-        if key in self._first:
-            self._waiting.setdefault(key, deque()).append(row)
-        else:
-            self._first[key] = row.row
+        self._lines.setdefault(key, deque()).append(row)
+        if len(self._lines[key]) == 1:
             self._on_turn(row)
 
     def finish(self, key: str, row: int) -> None:
         """Removes a delivery that has ended. If it was the first of its key, the next one starts."""
-        if self._first.get(key) != row:
+        if (line := self._lines.get(key)) is None or line[0].row != row:
             return
-        line = self._waiting.get(key)
+        line.popleft()
         if line:
-            following = line.popleft()
-            self._first[key] = following.row
-            self._on_turn(following)
+            self._on_turn(line[0])
         else:
-            del self._first[key]
-            self._waiting.pop(key, None)
+            del self._lines[key]
 
     def remove_waiting(self, key: str, is_removed: Callable[[StoredDelivery], bool]) -> list[StoredDelivery]:
         """Removes the waiting deliveries of a key for which `is_removed` is true, and returns them in their order."""
-        line = self._waiting.get(key, deque())
-        removed = [row for row in line if is_removed(row)]
-        if removed:
-            self._waiting[key] = deque(row for row in line if not is_removed(row))
+        removed = [row for row in islice(self._lines.get(key, ()), 1, None) if is_removed(row)]
+        for row in removed:
+            self._lines[key].remove(row)
         return removed
 
     def waiting(self) -> Iterator[tuple[str, StoredDelivery]]:
         """All waiting deliveries, with their keys."""
-        return ((key, row) for key, line in self._waiting.items() for row in line)
+        return ((key, row) for key, line in self._lines.items() for row in islice(line, 1, None))
 
     def clear(self) -> None:
         """Drops all deliveries."""
-        self._first.clear()
-        self._waiting.clear()
+        self._lines.clear()

@@ -22,7 +22,6 @@ from esb.engine.peers import Disconnected
 from esb.engine.routing.log_extras import about_delivery
 from esb.engine.store.outbox import delivery_batches
 from esb.engine.store.outbox.handed_over import MAX_FRAME_BYTES
-from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import StoredDelivery
 from esb.engine.store.store import Store
 from esb.errors import StoreError, describe
@@ -85,6 +84,16 @@ class OutgoingFrame(Struct, eq=False):
         self._metadata_size += metadata_bytes(row)
 
 
+class LaneLink(Struct, frozen=True):
+    """The parts of a target's present lane that its publisher uses."""
+
+    queues: PartitionedQueue
+    flow_control: FlowControl
+    deliver_locally: Callable[[StoredDelivery], None]
+    collector: BatchCollector | None
+    needs_begin_record: Callable[[StoredDelivery], bool]
+
+
 class Publisher:
     """Publishes for one target. One frame per queue is in flight at a time; the next one has the deliveries that became
     due meanwhile. `deliver_locally` takes deliveries that stay at this node, because they have more than `max_bytes`
@@ -97,17 +106,12 @@ class Publisher:
 
     def __init__(
         self,
-        target: str,
-        queues: PartitionedQueue,
+        lane: LaneLink,
         window: PrefetchWindow,
         sent_deliveries: SentDeliveries,
         store: Store,
         broker: Broker,
         homes: Homes,
-        flow_control: FlowControl,
-        deliver_locally: Callable[[StoredDelivery], None],
-        collector: BatchCollector | None,
-        needs_begin_record: Callable[[StoredDelivery], bool],
         frames: FrameCipher,
         local: LocalDeliveries,
         max_bytes: int = MAX_FRAME_BYTES,
@@ -117,37 +121,24 @@ class Publisher:
         self._unconfirmed: set[int] = set()
         """Rows that the broker may have. They wait for it, because another node may deliver them."""
         self._max_bytes = max_bytes
-        self._target = target
+        self._target = window.target
         self._window = window
         self._sent_deliveries = sent_deliveries
         self._store = store
         self._broker = broker
         self._homes = homes
-        self._queues = queues
-        self._flow_control = flow_control
-        self._deliver_locally = deliver_locally
-        self._collector = collector
-        self._needs_begin_record = needs_begin_record
+        self._lane = lane
         self._is_idle = asyncio.Event()
         self._is_idle.set()
 
-    def attach_lane(
-        self,
-        queues: PartitionedQueue,
-        flow_control: FlowControl,
-        deliver_locally: Callable[[StoredDelivery], None],
-        collector: BatchCollector | None,
-        needs_begin_record: Callable[[StoredDelivery], bool],
-    ) -> None:
+    def attach_lane(self, lane: LaneLink) -> None:
         """Switches to a new lane of the target, and possibly to other queues."""
-        earlier = self._flow_control
-        self._queues, self._flow_control, self._deliver_locally = queues, flow_control, deliver_locally
-        self._collector, self._needs_begin_record = collector, needs_begin_record
-        earlier.release_waiters()
+        self._lane.flow_control.release_waiters()
+        self._lane = lane
 
     def stop(self) -> None:
         """Publishes nothing after the current frame, until `attach_lane`."""
-        self._flow_control.stop(Pause("the target is removed or off"))
+        self._lane.flow_control.stop(Pause("the target is removed or off"))
 
     async def wait_until_idle(self) -> None:
         """Returns when the broker has confirmed or refused the current frame."""
@@ -156,7 +147,7 @@ class Publisher:
     async def run(self) -> None:
         """Runs until cancelled."""
         while True:
-            await self._flow_control.wait_until_resumed()
+            await self._lane.flow_control.wait_until_resumed()
             if await self._broker.is_away():
                 await self._bypass_broker()
             elif self._broker.connected:
@@ -166,8 +157,10 @@ class Publisher:
                 await asyncio.sleep(CONNECT_POLL_S)
 
     async def _publish_next(self) -> None:
-        rows = self._take_similar(await self._window.next()) if self._collector is None else await self._take_batch()
-        if self._flow_control.is_paused or not self._broker.connected:
+        rows = (
+            self._take_similar(await self._window.next()) if self._lane.collector is None else await self._take_batch()
+        )
+        if self._lane.flow_control.is_paused or not self._broker.connected:
             self._requeue(rows)
             return
         self._is_idle.clear()
@@ -179,24 +172,24 @@ class Publisher:
 
     async def _bypass_broker(self) -> None:
         """Gives the lane the deliveries that need no broker, and waits a moment for more."""
-        if self._flow_control.is_paused:
+        if self._lane.flow_control.is_paused:
             return
         self._is_idle.clear()
         rows = await take_local(self._window, self._is_local, self._unconfirmed)
         arrival = self._window.arrival()
         for row in await self._without_left_behind(rows):
-            self._deliver_locally(row)
+            self._lane.deliver_locally(row)
         self._is_idle.set()
         await wait_for_event(arrival, RETRY_DELAY_S)
 
     def _is_local(self, row: StoredDelivery) -> bool:
-        return self._local.includes(row, may_repeat=not self._needs_begin_record(row))
+        return self._local.includes(row, may_repeat=not self._lane.needs_begin_record(row))
 
     async def _take_batch(self) -> Sequence[StoredDelivery]:
         """The next batch, which fills one frame. Its id is stored before it is sent, so that a repeat has the same
         deliveries."""
-        assert self._collector is not None
-        rows, is_complete = await self._collector.collect()
+        assert self._lane.collector is not None
+        rows, is_complete = await self._lane.collector.collect()
         rows, remaining = rows[:MAX_FRAME_DELIVERIES], rows[MAX_FRAME_DELIVERIES:]
         self._requeue(remaining)
         batch = rows[0].batch if is_complete and not remaining else batch_id([row.id for row in rows], self._target)
@@ -214,12 +207,12 @@ class Publisher:
     def _take_similar(self, first: StoredDelivery) -> Sequence[StoredDelivery]:
         """Further deliveries to publish with the first one: a few if they must not be sent twice, otherwise as many as
         a frame holds."""
-        rows, needs_begin_record = [first], self._needs_begin_record(first)
+        rows, needs_begin_record = [first], self._lane.needs_begin_record(first)
         while len(rows) < (MAX_SINGLE_FRAMES if needs_begin_record else MAX_FRAME_DELIVERIES):
             row = self._window.next_ready()
             if row is None:
                 break
-            if self._needs_begin_record(row) != needs_begin_record:
+            if self._lane.needs_begin_record(row) != needs_begin_record:
                 self._window.requeue(row)
                 break
             rows.append(row)
@@ -234,7 +227,7 @@ class Publisher:
         frames: dict[tuple[str, int], OutgoingFrame] = {}
         remaining: list[StoredDelivery] = []
         uncertain: list[StoredDelivery] = []
-        is_single = self._collector is None and self._needs_begin_record(rows[0])
+        is_single = self._lane.collector is None and self._lane.needs_begin_record(rows[0])
         rows = await self._without_left_behind(rows)
         followers = {} if is_single else await self._read_followers(rows)
         for row in rows:
@@ -246,14 +239,14 @@ class Publisher:
             if (row.crashes or row.maybe_received) and self._parks_unsure(row):
                 uncertain.append(row)
                 continue
-            queue = self._queues.queue_for(row.order_key)
+            queue = self._lane.queues.queue_for(row.order_key)
             frame = frames.setdefault((queue, row.row if is_single else 0), OutgoingFrame(queue))
             if frame.is_full:
                 remaining.append(row)
                 continue
             body = None if self._local.stays_home(row) else await self._read_body(row)
             if body is None:
-                self._deliver_locally(row)
+                self._lane.deliver_locally(row)
                 continue
             self._sent_deliveries.doubt_if_restored(row)
             frame.heads.append(row)
@@ -272,14 +265,13 @@ class Publisher:
             self._requeue(rows)
             await asyncio.sleep(RETRY_DELAY_S)
             return ()
-        if not held:
-            return rows
-        self._window.release_all([row for row in rows if row.row in held])
-        self._window.refresh()
+        if held:
+            self._window.release_all([row for row in rows if row.row in held])
+            self._window.refresh()
         return [row for row in rows if row.row not in held]
 
     def _parks_unsure(self, row: StoredDelivery) -> bool:
-        return self._needs_begin_record(row) and not self._sent_deliveries.asks_first(row.target)
+        return self._lane.needs_begin_record(row) and not self._sent_deliveries.asks_first(row.target)
 
     async def _read_followers(self, rows: Sequence[StoredDelivery]) -> dict[int, Sequence[StoredDelivery]]:
         """The deliveries that may be published directly behind the first of their order key, so that a key does not
@@ -326,7 +318,7 @@ class Publisher:
         # If this process dies before the outbox has recorded the sending, they must not be sent again.
         slots: Sequence[int] = ()
         try:
-            slots = inflight.enter_deliveries([row.row for row in frame.rows if self._needs_begin_record(row)])
+            slots = inflight.enter_deliveries([row.row for row in frame.rows if self._lane.needs_begin_record(row)])
             await self._broker.publish(
                 frame.queue,
                 self._frames.encode_deliveries(self._store.node, self._target, frame.deliveries),
@@ -356,9 +348,7 @@ class Publisher:
             if not done.cancelled():
                 self._store.inflight.leave_all(slots)
 
-        def mark(transaction: Transaction) -> None:
-            broker_sent.mark_forwarded(transaction, frame.queue, frame.heads)
-
+        mark = partial(broker_sent.mark_forwarded, holder=frame.queue, rows=frame.heads)
         write_until_done(partial(self._store.write, mark), "the list of forwarded deliveries").add_done_callback(
             on_written
         )

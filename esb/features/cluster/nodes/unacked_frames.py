@@ -79,12 +79,9 @@ class UnackedFrames:
         """The outcome that is being written for a delivery, if any."""
         return self._outcomes.get(sending_key(node, delivery))
 
-    def mark_settled(self, number: int) -> bool:
-        """Records that the outcome is on disk. Returns False when the frame of the delivery was dropped."""
-        entry = self._deliveries.pop(number, None)
-        if entry is None:
-            return False
-        frame, delivery = entry
+    def mark_settled(self, number: int) -> None:
+        """Records that the outcome is on disk."""
+        frame, delivery = self._deliveries.pop(number)
         sending = sending_key(frame.node, delivery)
         del self._number_of[sending]
         self._outcomes.pop(sending, None)
@@ -92,7 +89,6 @@ class UnackedFrames:
         if number in self._reported_early:
             self._reported_early.discard(number)
             self.mark_reported(number)
-        return True
 
     def mark_reported(self, number: int) -> None:
         """Records that the outcome is at the origin node, which may be known before `mark_settled` is called. The last

@@ -258,9 +258,9 @@ async def test_a_key_that_both_nodes_accepted_is_held_after_the_home_was_cut_off
         for name, key, n in (("b", 1, 1), ("b", 2, 2), ("a", 1, 3), ("b", 3, 4)):
             assert (await group.call(name, "prices", {"id": key, "n": n}))[0] == 202
         await home.bus.inbound.inject("prices", Incoming(body=b'{"id": 3, "n": 5}', source_id="5"))
-        assert sorted(await group.delivered(3)) == [0, 3, 5]
         proxy.cut()
         proxy.black_hole = False
+        assert sorted(await group.delivered(3)) == [0, 3, 5]
         await group.stop("a")
     home = await group.start("a", text)
     await home.send('{"id": 4, "n": 6}', "prices")

@@ -86,7 +86,7 @@ async def test_a_frame_is_acknowledged_when_its_last_outcome_has_reached_the_ori
 
     unpacked = UnackedFrames(acknowledge)
     first = [number for number, _ in unpacked.add(ReceivedFrame("q", b"", 1, 1, False), "n", [parcel(1), parcel(2)])]
-    assert unpacked.mark_settled(first[0])
+    unpacked.mark_settled(first[0])
     unpacked.mark_reported(first[0])
     await until_tasks_wait()
     assert acknowledged == []
