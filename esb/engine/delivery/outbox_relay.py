@@ -287,6 +287,7 @@ class PrefetchWindow:
         """Removes all rows. The next lane of the target reads them from the store."""
         self._ready.rows.clear()
         self._sizes.clear()
+        self._skipped.clear()
         if self._held_back:
             self._held_back.clear()
         self._total_bytes = 0

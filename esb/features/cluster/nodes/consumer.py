@@ -208,9 +208,8 @@ class DeliveryConsumer:
         """Returns deliveries that were not started within `min_age` seconds to their origin nodes."""
         since = asyncio.get_running_loop().time() - min_age
         old = [row for row in self._ready.rows if row.row < 0 and self._received_at(row) <= since]
-        if old:
-            returned = {row.row for row in old}
-            self._ready.rows = deque(row for row in self._ready.rows if row.row not in returned)
+        returned = {row.row for row in old}
+        self._ready.rows = deque(row for row in self._ready.rows if row.row not in returned)
         for row in old:
             self._return_row(row, self._resend_delay(row))
         waiting = [(key, row) for key, row in self._key_order.waiting() if self._received_at(row) <= since]

@@ -482,8 +482,8 @@ class GroupNode:
         arrived, so all its deliveries are requeued."""
         if self.topology.receipt_queue(self.node) in queues:
             await self.sent_deliveries.reclaim()
-            return
-        await self.sent_deliveries.reclaim({self.queues[queue] for queue in queues if queue in self.queues})
+        else:
+            await self.sent_deliveries.reclaim({self.queues[queue] for queue in queues if queue in self.queues})
 
 
 def _save_dead_frame(folder: Path, body: bytes) -> Path:

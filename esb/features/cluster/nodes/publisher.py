@@ -335,8 +335,7 @@ class Publisher:
             await self._restore(frame, unsure=isinstance(error, Unconfirmed))
             inflight.leave_all(slots)
             return False
-        if self._unconfirmed:
-            self._unconfirmed -= {row.row for row in frame.rows}
+        self._unconfirmed -= {row.row for row in frame.rows}
         self._mark_forwarded(frame, slots)
         return True
 
