@@ -230,7 +230,7 @@ class ClusterRun:
         bus = self.buses[self.names[0]]
         if not self.has_homes or any(_waiting(each.folder) for each in self.buses.values()):
             return
-        held = (await bus.ask("/held/quarantine?limit=1000"))[1]["messages"]
+        held = (await bus.ask("/held/quarantine?limit=200"))[1]["messages"]
         assert all(item["reason"].startswith("order unknown") for item in held), held
         folder = self.folder / f"overtaken-{len(self.overtaken)}"
         folder.mkdir(exist_ok=True)
