@@ -20,6 +20,7 @@ from esb.cli.output import CommandError, print_explanation, print_response, requ
 from esb.cli.terminal import print_line, print_lines
 from esb.config.model import Config, TestSpec
 from esb.errors import Closing, ConfigError, EncodeError, counted
+from esb.groups import group_pairs
 from esb.plugin.registry import Registry
 from esb.testing.config_tests import Coverage, run_tests
 from esb.testing.config_tests.run_one import given_body
@@ -165,9 +166,7 @@ def _print_result(name: str, failures: Sequence[str], warnings: Sequence[str], s
 
 def _print_coverage(coverage: Coverage) -> None:
     """Prints what no test exercises, one line for each place."""
-    places: dict[tuple[str, str], list[str]] = {}
-    for item in coverage.missing:
-        places.setdefault((item.kind, item.place), []).append(item.name)
+    places = group_pairs(((item.kind, item.place), item.name) for item in coverage.missing)
     print_line(f"coverage {round(coverage.percent, 1)} %{'; not tested:' if places else ''}")
     for (kind, place), names in places.items():
         print_line(f"  {kind:<6}{place}: {', '.join(names)}")

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import json
 import sqlite3
-from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
@@ -30,6 +29,7 @@ from esb.engine.store.sqlite.body_file import body_file_of
 from esb.engine.store.staged.open_messages import messages_with_answers, read_newest
 from esb.engine.store.staged.stages import OpenMessage
 from esb.errors import BodyDamaged, NotReady
+from esb.groups import batched, group_pairs
 from esb.message.message import Message
 from esb.plugin.registry import Registry
 from esb.plugin.watchdog import Watchdog
@@ -277,10 +277,7 @@ def newest_messages(stores: Sequence[Path], last: int) -> Mapping[Path, Sequence
     for store in stores:
         with open_reader(store, seconds=READ_TIMEOUT_S) as reader:
             found += [(at, store, row, route) for row, route, at in reader.query(read_newest, last)]
-    chosen: dict[Path, list[tuple[int, str]]] = defaultdict(list)
-    for _, store, row, route in sorted(found, reverse=True)[:last]:
-        chosen[store].append((row, route))
-    return chosen
+    return group_pairs((store, (row, route)) for _, store, row, route in sorted(found, reverse=True)[:last])
 
 
 def _compare(
@@ -292,8 +289,7 @@ def _compare(
         with open_reader(store, seconds=READ_TIMEOUT_S) as reader:
             numbers = [row for row, route in rows if route in routes]
             numbers += reader.query(read_successors, comparison.successor_routes & {*routes}, min(rows)[0], last)
-            for at in range(0, len(numbers), PAGE_MESSAGES):
-                page = numbers[at : at + PAGE_MESSAGES]
+            for page in batched(numbers, PAGE_MESSAGES):
                 stored = reader.query(messages_with_answers, page, file)
                 found = [row for row in stored if row.made == "source" or is_successor(row)]
                 comparison.add(found, reader.query(_find_duplicates, page))

@@ -26,6 +26,7 @@ from esb.engine.store.records import StoredDelivery
 from esb.engine.store.staged.key_owners import KEY_OWNER_PREFIX, replan_waiting
 from esb.engine.store.store import Store
 from esb.expressions import Environment
+from esb.groups import batched
 from esb.plugin.remote_steps import requested_route
 
 log = logging.getLogger("esb.delivery")
@@ -134,8 +135,7 @@ class Outbound:
             if lane.spec.overwrites is not None:
                 find_key = compile_overwrite_key(lane.spec.overwrites, environment)
                 rows = await self._store.query(ordering.read_without_key, name, self._context.clock.now())
-                for at in range(0, len(rows), KEYED_AT_ONCE):
-                    page = rows[at : at + KEYED_AT_ONCE]
+                for page in batched(rows, KEYED_AT_ONCE):
                     await self._store.write(partial(ordering.add_keys, rows=page, find_key=find_key))
 
     async def park_orphans(self, absent_targets: Collection[str]) -> None:

@@ -16,6 +16,7 @@ from esb.expressions.operators import ABSENT, Meter, TypeMismatch, UnreadableVal
 from esb.expressions.spellings import mark_of_scope
 from esb.expressions.syntax_tree import Call, Constant, ListLiteral, Macro, MapLiteral
 from esb.expressions.values import KeyedMap, describe_value, type_name
+from esb.groups import group_by
 from esb.message.config_format import ConfigFormat
 from esb.message.element_text import element_text, operand_text
 from esb.message.item_scope import body_scope
@@ -88,9 +89,7 @@ class KeyFunctions:
         """The codes of a map by their keys. Large maps, such as those of `var`, are indexed once."""
         if (known := self._indexes.get(id(codes))) is not None:
             return known[1]
-        index: dict[str, list[Any]] = {}
-        for code in codes:
-            index.setdefault(key_of(code), []).append(code)
+        index = group_by(codes, key_of)
         if len(codes) >= _MIN_INDEXED_CODES:
             if len(self._indexes) >= _MAX_INDEXES:
                 self._indexes.clear()

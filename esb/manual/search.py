@@ -14,6 +14,7 @@ from typing import Final
 
 from msgspec import Struct
 
+from esb.groups import first_of_each
 from esb.manual.index import IN_HEADING, Entry, Index
 from esb.manual.sections import plain_text
 from esb.manual.stems import join_stems
@@ -139,10 +140,7 @@ def _place_definition(entries: Sequence[Entry], ranked: Sequence[Entry], name: s
     defining = [entry for entry in (*ranked, *entries) if name in entry.names]
     best = max(defining, key=lambda entry: entry.names[name], default=None)
     task = [entry for entry in ranked[:1] if entry.weight == 1 and join_stems(name) in entry.heading_stems]
-    pages: dict[str, Entry] = {}
-    for entry in [*task, best, *ranked] if best else ranked:
-        pages.setdefault(entry.path, entry)
-    return list(pages.values())
+    return first_of_each([*task, best, *ranked] if best else ranked, lambda entry: entry.path)
 
 
 def _find_line(entry: Entry, name: str, choices: Sequence[Sequence[str]]) -> str:

@@ -11,6 +11,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.errors import DecodeError
+from esb.groups import group_pairs
 from esb.message.arrays import ALWAYS, Arrays, with_list
 from esb.message.element_text import TEXT_KEY, is_attribute
 from esb.message.shapes.shape import UNKNOWN_SHAPE, Shape, either
@@ -245,10 +246,7 @@ class TreeTypes:
         return self if shapes is None else self.reading.place(either(shapes), self._paths)
 
     def _find_subtypes(self) -> Mapping[str, list[Shape]]:
-        found: dict[str, list[Shape]] = {}
-        for name, shape in self._shape.subtypes().items():
-            found.setdefault(name.rpartition("}")[2], []).append(shape)
-        return found
+        return group_pairs((name.rpartition("}")[2], shape) for name, shape in self._shape.subtypes().items())
 
 
 def _as_list(value: Any) -> list[Any]:

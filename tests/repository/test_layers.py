@@ -19,7 +19,7 @@ from support.source_rules import Source, apply_rule, list_sources, walk_statemen
 from esb.hooks import list_features
 
 LAYERS = (
-    "errors clock redaction keys hooks",
+    "errors clock redaction keys groups hooks",
     "message expressions",
     "plugin",
     "network",

@@ -18,6 +18,7 @@ from esb.config.sections.stateful import joins_parts
 from esb.config.sections.unavailable import with_inner_steps
 from esb.config.toml.diagnostics import Diagnostics
 from esb.expressions.secret_references import BRACED_REFERENCE
+from esb.groups import group_pairs
 from esb.message.topic_names import topic_matches
 from esb.plugin.component import OverwrittenKey
 from esb.plugin.remote_steps import requested_route
@@ -133,9 +134,7 @@ def _source_key(source: SourceSpec) -> str | None:
 
 def _check_ways(config: Config, route: RouteSpec, diagnostics: Diagnostics) -> None:
     """Reports the first target that may get the messages of this route in another order than was asked for."""
-    ways: dict[str, list[Way]] = {}
-    for name, way in _ways(config, route, Way(), set()):
-        ways.setdefault(name, []).append(way)
+    ways = group_pairs(_ways(config, route, Way(), set()))
     asked = next(filter(None, (_asked_order(config, source) for source in route.sources)), None)
     for target, found in ((config.targets[name], found) for name, found in ways.items() if name in config.targets):
         guards, way = {way.guard for way in found}, next((way for way in found if way.wait), found[0])
@@ -165,10 +164,11 @@ def _waits_for_nodes(config: Config, route: RouteSpec, targets: Iterable[str]) -
 
 def _check_shared_places(config: Config, diagnostics: Diagnostics) -> None:
     """Each target has its own order, so only a route can order a PUT and a DELETE for one address."""
-    places: dict[Hashable, list[TargetSpec]] = {}
-    for target in config.targets.values():
-        if not (target.members or target.is_unordered) and (key := find_overwritten(config, target)) is not None:
-            places.setdefault(_place(target, key), []).append(target)
+    places = group_pairs(
+        (_place(target, key), target)
+        for target in config.targets.values()
+        if not (target.members or target.is_unordered) and (key := find_overwritten(config, target)) is not None
+    )
     shared = [targets for targets in places.values() if len(targets) > 1]
     starts = [route for route in config.routes.values() if route.sources] if shared else []
     ways = [found for route in starts for found in _ways(config, route, Way(), set())]

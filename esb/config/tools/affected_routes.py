@@ -12,6 +12,7 @@ from esb.config.route_graph import DIRECT_EDGES, RouteGraph
 from esb.config.sections.option_values import leaves
 from esb.config.sections.unavailable import required_places, steps_before_delivery, used_maps, with_inner_steps
 from esb.expressions.encoding_functions import SIGNING_PREFIX
+from esb.groups import group_pairs
 from esb.plugin.option_types import Secret
 
 
@@ -51,11 +52,12 @@ def places_of_route(config: Config, name: str) -> set[Place]:
 
 def routes_by_target(config: Config) -> dict[str, frozenset[str]]:
     """For each target the routes whose messages can reach it, also through other routes."""
-    found: dict[str, set[str]] = {}
-    for name in config.routes:
-        for place in _reachable_places(config, name):
-            if place[0] == "target":
-                found.setdefault(str(place[1]), set()).add(name)
+    found = group_pairs(
+        (str(place[1]), name)
+        for name in config.routes
+        for place in _reachable_places(config, name)
+        if place[0] == "target"
+    )
     return {target: frozenset(names) for target, names in found.items()}
 
 

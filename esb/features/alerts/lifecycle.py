@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import hashlib
-from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Final
 
@@ -12,6 +11,7 @@ from msgspec.structs import replace
 from esb.config.model import Config
 from esb.features.alerts.notification import list_owners
 from esb.features.alerts.records import AlertIncident, Event, Finding, FindingKey, Notice, Notified
+from esb.groups import group_by
 
 FIRST_RETRY_S, MAX_RETRY_S = 5.0, 300.0
 """Seconds before a notification is sent again: at first, and at most."""
@@ -39,14 +39,12 @@ def update_incidents(
 ) -> list[AlertIncident]:
     """All incidents after one check, each with its due notifications. A finding whose key is `undecided` stays as it
     is."""
-    of_subject: defaultdict[str, list[Finding]] = defaultdict(list)
-    for finding in findings:
-        of_subject[finding.subject].append(finding)
+    of_subject = group_by(findings, lambda finding: finding.subject)
     updated, open_subjects = [], set()
     for incident in incidents:
         if incident.resolved is None:
             open_subjects.add(incident.subject)
-            current = _current_findings(incident.findings, of_subject[incident.subject], undecided, config, now)
+            current = _current_findings(incident.findings, of_subject.get(incident.subject, []), undecided, config, now)
             incident = _with_findings(incident, current, config, now) if current else _resolve(incident, now)
         updated.append(_without_hopeless_notices(incident, config, now))
     for subject, found in of_subject.items():

@@ -19,6 +19,7 @@ from esb.config.policies.retry import RetryPolicy
 from esb.config.sections.class_retention import find_classes
 from esb.config.tools.graph import build_graph, list_targets
 from esb.features.policy.policy_file import RuleWaiver, has_policy, read_policy
+from esb.groups import group_pairs
 from esb.message.masking import mask
 from esb.redaction import mask_login
 
@@ -144,10 +145,7 @@ def build_inventory(routes: Sequence[RouteEntry]) -> Inventory:
 
 
 def _group(routes: Sequence[RouteEntry], names: Callable[[RouteEntry], Iterable[str]]) -> dict[str, list[RouteEntry]]:
-    groups: dict[str, list[RouteEntry]] = {}
-    for route in routes:
-        for name in names(route):
-            groups.setdefault(name, []).append(route)
+    groups = group_pairs((name, route) for route in routes for name in names(route))
     return dict(sorted(groups.items()))
 
 

@@ -24,6 +24,7 @@ from esb.features.new_map.schemas import Schema
 from esb.features.new_map.scopes import Keys
 from esb.features.new_map.table_choice import list_used_tables
 from esb.features.new_map.trial import Trial, mark_order, open_codecs
+from esb.groups import group_pairs
 from esb.plugin.registry import Registry
 from esb.redaction import printable
 
@@ -126,9 +127,7 @@ def _require_rule(outline: Node, wanted: Side) -> None:
 
 def _find_rules_at_fault(outline: Node, differences: Mapping[Keys, str]) -> dict[Keys, str]:
     """The nearest node at or above each difference, unless a gap there explains it."""
-    nodes: dict[Keys, list[Node]] = {}
-    for path, node in walk(outline):
-        nodes.setdefault(without_lists(path), []).append(node)
+    nodes = group_pairs((without_lists(path), node) for path, node in walk(outline))
     faults = {}
     for path, reason in differences.items():
         known = next(path[:length] for length in range(len(path), -1, -1) if path[:length] in nodes)

@@ -17,6 +17,7 @@ from esb.features.new_map.names import Name
 from esb.features.new_map.samples import Side
 from esb.features.new_map.scopes import Column, Keys
 from esb.features.new_map.values import ABSENT, PLAIN_NUMBER, has_value, is_number, show, text_of, weigh_evidence
+from esb.groups import first_of_each
 
 _PROBED_VALUES: Final = 12
 _MAX_FALLBACKS: Final = 12
@@ -198,10 +199,8 @@ def _guard(term: Term, wanted: Wanted, cases: Sequence[int]) -> Term | None:
 
 def list_fallbacks(terms: Iterable[Term], wanted: Wanted) -> Iterator[Term]:
     """The first of two fields that has a value. Two different values of each prove that."""
-    partly: dict[Column, Term] = {}
-    for term in terms:
-        partly.setdefault(term.sources[0], term)
-    for first, second in permutations(list(partly.values())[:_MAX_FALLBACKS], 2):
+    partly = first_of_each(terms, lambda term: term.sources[0])
+    for first, second in permutations(partly[:_MAX_FALLBACKS], 2):
         own = [has_value(first.sources[0].values[case]) for case in wanted.probes]
         if first.keeps_missing and not all(own):
             yield Term(

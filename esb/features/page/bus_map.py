@@ -17,7 +17,7 @@ from aiohttp import web
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb.admin.monitoring.traffic import SOURCE_SEPARATOR, Ending, GraphJson
+from esb.admin.monitoring.traffic import SOURCE_SEPARATOR, GraphJson
 from esb.admin.store.message_queries import QUEUE_STATES
 from esb.config.tools.graph import RouteLinks, System
 from esb.features.page.figures import Overview, Row, State, filter_rows
@@ -25,6 +25,7 @@ from esb.features.page.formats import format_count, format_number, format_percen
 from esb.features.page.overview import parse_paging, read_overview
 from esb.features.page.rendering import url
 from esb.features.page.visit import Visit
+from esb.groups import group_by, group_pairs
 from esb.redaction import printable
 
 Column = Literal["source", "route", "case", "target"]
@@ -156,17 +157,14 @@ class _Sketch:
         systems = msgspec.convert(graph["systems"], list[System])
         self._kinds = {item.name: item.kind.removeprefix("to ") for item in systems if item.kind.startswith("to ")}
         self._sources = graph.get("sources", {})
-        self._callers: dict[str, list[str]] = {}
-        for item in self._routes.values():
-            for name in item.to:
-                self._callers.setdefault(name, []).append(f"route:{item.name}")
-        self._endings: dict[str, list[Ending]] = {}
-        for ending in graph["endings"]:
-            self._endings.setdefault(ending["route"], []).append(ending)
-        self._bands: dict[str, list[int]] = {}
-        for number, row in enumerate(shown):
-            for name in self._routes[row.name].to if row.name in self._routes else ():
-                self._bands.setdefault(name, []).append(number)
+        self._callers = group_pairs((name, f"route:{item.name}") for item in self._routes.values() for name in item.to)
+        self._endings = group_by(graph["endings"], lambda ending: ending["route"])
+        self._bands = group_pairs(
+            (name, number)
+            for number, row in enumerate(shown)
+            if row.name in self._routes
+            for name in self._routes[row.name].to
+        )
         self._boxes: list[Box] = []
         self._lines: list[Line] = []
         self._cases_of: dict[str, list[tuple[Box, int, str]]] = {}
@@ -208,13 +206,9 @@ class _Sketch:
 
     def _group_by_case(self, cases_of: Mapping[str, Sequence[str]]) -> dict[str, list[str]]:
         """The recipients of each box. A case is in one box, together with the cases that have the same recipients."""
-        recipients_of: dict[str, list[str]] = {}
-        for name in sorted(cases_of, key=lambda name: fmean(self._bands[name])):  # fewer lines cross
-            for case in cases_of[name] or [_WITHOUT_CASE]:
-                recipients_of.setdefault(case, []).append(name)
-        alike: dict[tuple[str, ...], list[str]] = {}
-        for case, names in recipients_of.items():
-            alike.setdefault(tuple(names), []).append(case)
+        ordered = sorted(cases_of, key=lambda name: fmean(self._bands[name]))  # fewer lines cross
+        recipients_of = group_pairs((case, name) for name in ordered for case in cases_of[name] or [_WITHOUT_CASE])
+        alike = group_pairs((tuple(names), case) for case, names in recipients_of.items())
         return {
             ", ".join(cases) if len(cases) < 4 else f"{format_count(len(cases), 'case')}: {cases[0]}, …": list(names)
             for names, cases in alike.items()

@@ -36,6 +36,7 @@ from esb.features.page.page_part import list_parts, read_held_notices
 from esb.features.page.rendering import command, url
 from esb.features.page.time_fields import as_local, with_offset
 from esb.features.page.visit import Notice, Refused, Visit
+from esb.groups import group_pairs
 from esb.message.causes import received_cause
 
 _TONES = {"delivered": "ok", "dead": "failing", "dropped": "idle", "superseded": "idle", "split": "ok", "done": "ok"}
@@ -248,9 +249,10 @@ def _why_only_on_request(message: MessageDetails) -> str:
 
 def _differing_targets(message: MessageDetails, explained: MessageExplanation) -> list[str]:
     """The targets that got other bytes than the steps give now."""
-    made: dict[str, list[str | None]] = {}
-    for output in explained.get("outputs", ()):
-        made.setdefault(output["target"], []).append(output["body"].get("text") if output["body"] else None)
+    made = group_pairs(
+        (output["target"], output["body"].get("text") if output["body"] else None)
+        for output in explained.get("outputs", ())
+    )
     return [
         item["target"]
         for item in message["deliveries"]

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from esb.admin.monitoring.incidents import SEVERITIES, Incident, list_incidents, route_of
 from esb.features.page.formats import format_count
 from esb.features.page.rendering import command, url
+from esb.groups import group_pairs
 
 if TYPE_CHECKING:
     from esb.admin.monitoring.part_status import RouteStatus, TargetStatus
@@ -105,11 +106,11 @@ def _with_unique_ids(problems: Sequence[Problem]) -> Iterator[Problem]:
 
 
 def _routes_by_component(status: BusStatus) -> dict[str, list[RouteStatus]]:
-    found: dict[str, list[RouteStatus]] = {}
-    for route in status["routes"]:
-        for component in (f"route.{route['name']}", *(f"target.{name}" for name in route.get("to", ()))):
-            found.setdefault(component, []).append(route)
-    return found
+    return group_pairs(
+        (component, route)
+        for route in status["routes"]
+        for component in (f"route.{route['name']}", *(f"target.{name}" for name in route.get("to", ())))
+    )
 
 
 def _groups_by_component(held: Mapping[str, Sequence[GroupJson]]) -> dict[tuple[str, str], list[GroupJson]]:

@@ -18,6 +18,7 @@ from esb.admin.endpoints import find_endpoint
 from esb.admin.request_parsing import BadRequest
 from esb.errors import EsbError
 from esb.features.page.rendering import render
+from esb.groups import group_pairs
 
 T = TypeVar("T", bound=Mapping[str, object])
 """The type of the response of an endpoint. A test compares it with that of the handler."""
@@ -123,11 +124,7 @@ class Visit:
             posted = await self.request.post()
         except (ValueError, LookupError):
             raise BadRequest("the form is not readable") from None
-        found: dict[str, list[str]] = {}
-        for name, value in posted.items():
-            if isinstance(value, str):
-                found.setdefault(name, []).append(value)
-        return found
+        return group_pairs((name, value) for name, value in posted.items() if isinstance(value, str))
 
     def render(self, template: str, /, *, http_status: int = 200, **values: Any) -> web.Response:
         """A template as the response, with the notice that waits for this browser."""

@@ -21,6 +21,7 @@ from esb.engine.store.staged.open_messages import read_newest, stored_messages
 from esb.engine.store.staged.stages import OpenMessage
 from esb.features.quality import field_profile
 from esb.features.quality.used_fields import UsedFields
+from esb.groups import group_pairs
 from esb.message.tree_rules import TreeRules
 
 MAX_MESSAGES: Final = 1000
@@ -137,10 +138,9 @@ class DriftDetector:
 
 def _choose_rows(newest: Sequence[tuple[int, str, float]], known: Mapping[str, field_profile.Baseline]) -> list[int]:
     """The rows to read, the routes in turn: the oldest ones that complete a baseline, then the newest."""
-    unread: dict[str, list[int]] = {}
-    for row, route, _ in reversed(newest):
-        if route not in known or row > known[route].row:
-            unread.setdefault(route, []).append(row)
+    unread = group_pairs(
+        (route, row) for row, route, _ in reversed(newest) if route not in known or row > known[route].row
+    )
     chosen = []
     for route, rows in unread.items():
         baseline = known.get(route, field_profile.Baseline())

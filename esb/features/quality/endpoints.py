@@ -18,6 +18,7 @@ from esb.engine.store.journal_chain import log_action
 from esb.engine.store.outbox.transaction import Transaction
 from esb.features.quality import daily_figures, field_profile
 from esb.features.quality.daily_figures import DayFigures
+from esb.groups import group_by
 from esb.message.source_names import source_name
 
 DEFAULT_DAYS: Final = 7
@@ -82,9 +83,7 @@ async def score_routes(control: ControlBus, request: QualityRequest) -> Quality:
     found: Sequence[DayFigures] = await control.query(
         daily_figures.read_days, control.current_time - (count - 1) * 86_400
     )
-    days_of_route: dict[str, list[DayFigures]] = {}
-    for day in found:
-        days_of_route.setdefault(day.route, []).append(day)
+    days_of_route = group_by(found, lambda day: day.route)
     scores = {name: _score_route(days) for name, days in days_of_route.items()}
     specs = control.config.routes
     extra_names = {

@@ -18,6 +18,7 @@ from msgspec import Struct
 
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.sqlite import cursor_table
+from esb.groups import group_pairs
 
 _MAX_CELL_CHARS: Final = 64
 _CELL_FORMS: Final = re.compile(
@@ -152,9 +153,7 @@ class Baseline(Struct, omit_defaults=True):
         self.news = {text: self.news[text] for text in (*used[:MAX_NEWS], *unused[:MAX_NEWS])}
 
     def _learn(self, places: Iterable[tuple[str, Any]], key: bytes, now: float, *, is_complete: bool) -> None:
-        found: dict[str, list[Any]] = {}
-        for place, value in places:
-            found.setdefault(place, []).append(value)
+        found = group_pairs(places)
         for place, values in found.items():
             field = self.fields.get(place)
             if field is None:

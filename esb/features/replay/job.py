@@ -35,6 +35,7 @@ from esb.errors import EsbError, describe
 from esb.features.replay import records
 from esb.features.replay.records import Phase, ReplayRun, Setback
 from esb.features.replay.trials import check_through, is_sent, targets_of
+from esb.groups import group_by
 
 log = logging.getLogger("esb.admin")
 
@@ -223,9 +224,7 @@ class ReplayJob:
 def _group_by_batch(db: sqlite3.Connection, items: Sequence[Selected]) -> Groups:
     """Each item alone, except for a batch that its target may have: a part would be sent under a new id."""
     batch_of = read_maybe_sent(db, [item.row for item in items if not item.is_message])
-    groups: dict[str | Selected, list[Selected]] = {}
-    for item in items:
-        groups.setdefault(item if item.is_message else batch_of.get(item.row, item), []).append(item)
+    groups = group_by(items, lambda item: item if item.is_message else batch_of.get(item.row, item))
     return deque(groups.values())
 
 

@@ -53,6 +53,7 @@ from esb.features.replay.trials import (
     targets_of,
     trial_json,
 )
+from esb.groups import batched
 from esb.redaction import printable
 
 if TYPE_CHECKING:
@@ -222,8 +223,7 @@ async def _try_stores(
                 items = reader.query(select_items, request, limit)
                 first = len(trials)
                 rows = [(item.row, item.is_message) for item in items]
-                for start in range(0, len(rows), BATCH_SIZE):
-                    batch = rows[start : start + BATCH_SIZE]
+                for batch in batched(rows, BATCH_SIZE):
                     stored = (item for row in batch for item in reader.query(read_stored, store, [row]))
                     found = await planning.try_all(stored, replanner, build_mask(config), running)
                     trials += map(_without_unsent_body, found) if request.get("changed") else found
@@ -286,8 +286,7 @@ def _replan(file: Path | None, target: str, items: Sequence[DeliveryTrial], opti
         count = count_findings(report, REPLACED)
         return {"replanned": count, "had": max(len(items) - count, 0), "has_more": False, "update": report}
     count = 0
-    for start in range(0, len(items), BATCH_SIZE):
-        batch = items[start : start + BATCH_SIZE]
+    for batch in batched(items, BATCH_SIZE):
         request = {
             "deliveries": {item.id: _encode_outputs(item.outputs) for item in batch},
             "reason": options.why or f"through {options.through}",

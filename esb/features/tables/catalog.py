@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections import defaultdict
 from collections.abc import Collection, Mapping
 from typing import Final
 from weakref import WeakKeyDictionary
@@ -14,12 +13,13 @@ from esb.config.locations import decode_companion_files
 from esb.config.model import Config, Place, RouteSpec
 from esb.config.route_graph import DIRECT_EDGES, RouteGraph
 from esb.config.sections.csv_file import LOOKUPS_FOLDER
-from esb.config.sections.table_uses import TableUse, find_table_uses
+from esb.config.sections.table_uses import find_table_uses
 from esb.config.sections.unavailable import steps_before_delivery, with_inner_steps
 from esb.config.tools.affected_routes import used_places
 from esb.engine.bus import Bus
 from esb.features.tables.changes import read_definition
 from esb.features.tables.table import Table
+from esb.groups import group_by
 
 _LOOKUP_CALL: Final = re.compile(r"""lookup\((?:\s|\\[nt]?)*(?:["']([\w-]+))?""")
 _CATALOGS: Final[WeakKeyDictionary[Bus, tuple[Config, dict[str, Table]]]] = WeakKeyDictionary()
@@ -36,9 +36,7 @@ async def read_catalog(control: ControlBus) -> dict[str, Table]:
 
 def _read_tables(config: Config, definition: bytes) -> dict[str, Table]:
     files = decode_companion_files(definition)
-    uses: dict[str, list[TableUse]] = defaultdict(list)
-    for use in find_table_uses(config):
-        uses[use.name].append(use)
+    uses = group_by(find_table_uses(config), lambda use: use.name)
     sections = {name: _used_sections(config, route, files) for name, route in config.routes.items()}
     tables = {}
     for name, own in sorted(uses.items()):

@@ -12,6 +12,7 @@ from typing import Final
 from msgspec import Struct
 
 from esb.config.toml.positions import Positions
+from esb.groups import group_by
 
 EDITED_KINDS: Final = ("map", "route", "steps", "target", "lookup", "decision")
 """The kinds of sections that the editor shows, in its order."""
@@ -68,9 +69,7 @@ def _make_section(key: str, text: str) -> Section:
 
 def follow_names(sections: Iterable[Section], names: Iterable[str]) -> list[Section]:
     """The sections with these names, those that they name, and so on."""
-    by_name: dict[str, list[Section]] = {}
-    for section in sections:
-        by_name.setdefault(section.name, []).append(section)
+    by_name = group_by(sections, lambda section: section.name)
     found, waiting = list[Section](), list(names)
     while waiting:
         for section in by_name.pop(waiting.pop(), ()):

@@ -9,6 +9,7 @@ from typing import Any, Final, Literal
 from msgspec import Struct
 from msgspec.structs import replace
 
+from esb.groups import group_pairs
 from esb.message.xsd_particles import Particle
 
 ValueType = Literal["", "text", "int", "decimal", "boolean", "date", "timestamp"]
@@ -168,11 +169,7 @@ def _both(parts: Sequence[Shape]) -> Shape:
 
 
 def _by_name(parts: Sequence[Shape]) -> Mapping[str, Sequence[Field]]:
-    found: dict[str, list[Field]] = {}
-    for part in parts:
-        for name, field in part.fields().items():
-            found.setdefault(name, []).append(field)
-    return found
+    return group_pairs((name, field) for part in parts for name, field in part.fields().items())
 
 
 def either_field(same: Sequence[Field]) -> Field:

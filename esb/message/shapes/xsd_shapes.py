@@ -5,10 +5,11 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from functools import cache, cached_property, partial
-from typing import Any, Final
+from typing import Final
 
 from msgspec.structs import replace
 
+from esb.groups import group_pairs
 from esb.message.shapes.shape import UNKNOWN_SHAPE, Branches, Field, Shape, ValueType, either, either_field
 from esb.message.xsd_content import (
     MAX_NESTED_GROUPS,
@@ -188,13 +189,11 @@ def _built_in(name: str) -> Shape:
 
 
 def _restricted(base: Shape, restriction: Node) -> Shape:
-    facets: dict[str, list[Any]] = defaultdict(list)
-    for facet in children_of(restriction):
-        facets[kind_of(facet)].append(facet.get("value"))
+    facets = group_pairs((kind_of(facet), facet.get("value")) for facet in children_of(restriction))
     limits = {**base.limits, **{name: values[0] for name, values in facets.items() if name in _FACETS}}
     if "pattern" in facets:  # each step of a derivation adds a pattern, and all must match
         limits["pattern"] = (*base.limits.get("pattern", ()), "|".join(facets["pattern"]))
-    return replace(base, codes=tuple(facets["enumeration"]) or base.codes, limits=limits)
+    return replace(base, codes=tuple(facets.get("enumeration", ())) or base.codes, limits=limits)
 
 
 def _derivation(complex_type: Node) -> Node | None:

@@ -5,7 +5,6 @@ domain, and also leads through distribution groups. All calls block."""
 from __future__ import annotations
 
 import re
-from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from typing import Final
@@ -13,6 +12,7 @@ from typing import Final
 from msgspec import Struct
 
 from esb.errors import Unavailable
+from esb.groups import group_by
 from esb.message.config_format import ConfigFormat
 from esb.network.callers.ldap_names import comparable_dn
 from esb.network.callers.ldap_session import DN_ATTRIBUTES, Entry, Session, any_of
@@ -85,9 +85,7 @@ class GroupSearch:
 
     def _read(self, names: Sequence[str]) -> Iterator[Entry]:
         """The entry of each group. It has no values when the group is on another server."""
-        by_root = defaultdict(list)
-        for name in names:
-            by_root[_root_of(name)].append(name)
+        by_root = group_by(names, _root_of)
         for root, part in ((root, part) for root, listed in by_root.items() for part in _batches(listed)):
             found = self._session.read_all(root, part, self._dn_attribute, _GROUP_ATTRIBUTES)
             values = {comparable_dn(entry.dn): entry.values for entry in found}

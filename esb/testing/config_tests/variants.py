@@ -14,6 +14,7 @@ from lxml import etree
 
 from esb.config.contracts.xsd_checker import parse_xml
 from esb.config.sections.option_values import leaves
+from esb.groups import group_by
 from esb.message.shapes.shape import Field, Shape
 from esb.message.shapes.walks import Keys
 from esb.message.xsd_content import local_name
@@ -56,9 +57,7 @@ class XmlSample:
         for key in element.attrib:
             if (field := shape.field(f"@{local_name(key)}")) is not None and not field.least:
                 yield Change((*above, field.name), "is absent", partial(element.attrib.pop, key))
-        children: dict[str, list[Any]] = {}
-        for child in element.iterchildren("{*}*"):
-            children.setdefault(local_name(child.tag), []).append(child)
+        children = group_by(element.iterchildren("{*}*"), lambda child: local_name(child.tag))
         chosen = {name for choice in shape.choices() if all(choice) for branch in choice for name in branch}
         for name, same in children.items():
             if (field := shape.field(name)) is None:

@@ -7,7 +7,7 @@ when it may have other people's data too: the file of which a part has the key, 
 from __future__ import annotations
 
 import sqlite3
-from collections import Counter, defaultdict
+from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from functools import cached_property
 from typing import Any, Final, NamedTuple
@@ -27,6 +27,7 @@ from esb.engine.store.staged.key_owners import KEY_OWNER_PREFIX, forwarded_id
 from esb.errors import StoreError
 from esb.features.erasure.store.subject import Subject
 from esb.features.erasure.store.tokens import Tokens
+from esb.groups import group_by
 from esb.message.joined_rows import PartRows, read_part_rows
 from esb.message.value_rules import usual_spellings
 
@@ -298,19 +299,14 @@ class FamilySearch:
     @cached_property
     def _gathered(self) -> dict[str, list[Member]]:
         """The members of each group, by the uid of its message."""
-        groups: defaultdict[str, list[Member]] = defaultdict(list)
-        for member in self._select(f"{_MEMBER} WHERE m.state = 'gathered'"):
-            groups[member.gathered_into].append(member)
-        return groups
+        return group_by(self._select(f"{_MEMBER} WHERE m.state = 'gathered'"), lambda member: member.gathered_into)
 
     @cached_property
     def _subscribed(self) -> dict[str, list[Member]]:
         """The messages of subscribers, by the uid of their event."""
-        events: defaultdict[str, list[Member]] = defaultdict(list)
-        for route in self._sources.subscribers:
-            for member in self._select(f"{_MEMBER} WHERE m.made = 'source' AND m.route = ?", route):
-                events[str(self._source_of(member.row).get("event"))].append(member)
-        return events
+        query = f"{_MEMBER} WHERE m.made = 'source' AND m.route = ?"
+        members = (member for route in self._sources.subscribers for member in self._select(query, route))
+        return group_by(members, lambda member: str(self._source_of(member.row).get("event")))
 
     def _read(self, condition: str, value: object) -> list[Member]:
         return list(self._select(f"{_MEMBER} {condition}", value))

@@ -13,6 +13,7 @@ from typing import Any, Final
 from esb.expressions.absent_fields import BodyUse
 from esb.expressions.body_reads import Keys
 from esb.features.workbench.requests import FieldNode, InputTree
+from esb.groups import group_by
 from esb.message.comparison import format_value
 from esb.message.element_text import TEXT_KEY, element_text
 from esb.message.tree_rules import TreeRules
@@ -103,9 +104,7 @@ class _TreeBuilder:
                 yield {"key": str(key), "step": format_step(str(key), is_numbered=is_numbered)}, values, (*path, key)
 
     def _choices(self, items: Sequence[Any], field: str, path: Keys) -> Iterator[tuple[FieldNode, list[Any], Keys]]:
-        groups: dict[str, list[Any]] = {}
-        for item in items:
-            groups.setdefault(_read_qualifier(item, field), []).append(item)
+        groups = group_by(items, lambda item: _read_qualifier(item, field))
         for value, members in groups.items():
             written = value if value.isascii() and value.isalnum() else f'"{value}"'
             yield {"step": f"[{field}={written}]"}, members, path
