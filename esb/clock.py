@@ -7,7 +7,7 @@ import asyncio
 import heapq
 import time
 from contextlib import suppress
-from typing import Protocol
+from typing import Any, Protocol
 
 
 class Clock(Protocol):
@@ -106,3 +106,10 @@ async def wait_for_event(event: asyncio.Event, seconds: float | None) -> bool:
         async with asyncio.timeout(seconds):
             return await event.wait()
     return False
+
+
+async def cancel_and_wait(*tasks: asyncio.Future[Any]) -> None:
+    """Cancels the tasks and waits for their end. Their errors are dropped."""
+    for task in tasks:
+        task.cancel()
+    await asyncio.gather(*tasks, return_exceptions=True)

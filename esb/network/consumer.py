@@ -14,6 +14,7 @@ from typing import Any, Final, Generic
 
 from msgspec.structs import replace
 
+from esb.clock import cancel_and_wait
 from esb.errors import DeliveryError, MessageError, OverLimit, Refusal, StoreError, Unavailable, describe
 from esb.network.broker_session import BrokerSession, Item
 from esb.network.consumer_health import ConsumerHealth, Stalled
@@ -489,6 +490,4 @@ class _Flow(Generic[Item]):
         try:
             await asyncio.wait(tasks, timeout=FINAL_COMMIT_TIMEOUT_S)
         finally:
-            for task in tasks:
-                task.cancel()
-            await asyncio.gather(*tasks, return_exceptions=True)
+            await cancel_and_wait(*tasks)

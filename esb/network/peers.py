@@ -9,6 +9,7 @@ from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppres
 from pathlib import Path
 from typing import Any
 
+from esb.clock import cancel_and_wait
 from esb.errors import Unavailable
 from esb.network.connection import Connection
 from esb.network.dialing import connect
@@ -50,9 +51,7 @@ def framed_target_peer(
         finally:
             server.close()
             await asyncio.sleep(0)  # a task that is cancelled before it begins would not close its connection
-            for task in tasks:
-                task.cancel()
-            await asyncio.gather(*tasks, return_exceptions=True)
+            await cancel_and_wait(*tasks)
 
     return peer
 

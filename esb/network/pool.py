@@ -12,6 +12,7 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
+from esb.clock import cancel_and_wait
 from esb.errors import DeliveryError, EncodeError, MaybeSent, Rejected, Unavailable, describe
 from esb.message.message import Delivery
 from esb.network.connection import Connection
@@ -70,8 +71,7 @@ class ConnectionPool:
         return self
 
     async def __aexit__(self, *error: object) -> None:
-        self._watcher.cancel()
-        await asyncio.gather(self._watcher, return_exceptions=True)
+        await cancel_and_wait(self._watcher)
         for connection in self._idle:
             self._is_stale(connection)
         connections, self._open = self._open, set()

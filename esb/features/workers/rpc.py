@@ -13,6 +13,7 @@ from typing import Any, TypeVar, cast
 import msgspec
 from msgspec import Raw, Struct
 
+from esb.clock import cancel_and_wait
 from esb.config.durable_write import only_for_owner
 from esb.errors import Busy, StoreError
 
@@ -159,8 +160,6 @@ async def serve(path: Path, handle: Callable[[Raw], Awaitable[Any]]) -> AsyncIte
     finally:
         server.close()
         path.unlink(missing_ok=True)
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
+        await cancel_and_wait(*tasks)
         for connection in [*connections]:
             connection.close()

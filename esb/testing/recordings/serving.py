@@ -10,7 +10,7 @@ from uuid import uuid4
 
 import msgspec
 
-from esb.clock import SystemClock
+from esb.clock import SystemClock, cancel_and_wait
 from esb.config.model import ComponentSpec, Config, TargetSpec
 from esb.engine.routing.component_services import BusServices
 from esb.network.options import PoolOptions, PortOptions
@@ -73,6 +73,4 @@ async def serve_framed(
                 for ended in (await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED))[0]:
                     ended.result()
             finally:
-                for task in tasks:
-                    task.cancel()
-                await asyncio.gather(*tasks, return_exceptions=True)
+                await cancel_and_wait(*tasks)
