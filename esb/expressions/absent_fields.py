@@ -82,9 +82,8 @@ class BodyUse:
 
     def _absence(self, path: Keys, tree: Any, *, is_list: bool, rules: TreeRules) -> Absence | None:
         """None too where the owner is empty, since that shows nothing about its names."""
-        beside: dict[Any, Any] = {}
-        for owner in values_at(tree, path[:-1]):
-            beside.update(owner if isinstance(owner, Mapping) else {})
+        owners = (owner for owner in values_at(tree, path[:-1]) if isinstance(owner, Mapping))
+        beside = {name: value for owner in owners for name, value in owner.items()}
         names = [name for name in islice(beside, _MAX_COMPARED_NAMES) if isinstance(name, str)]
         unread = [name for name in names if (*path[:-1], name) not in self._named]
         meant = next((name for name in (names if is_list else unread) if is_misspelling(path[-1], name)), "")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from contextlib import suppress
 from difflib import get_close_matches
 from pathlib import Path
 from typing import Any, Final
@@ -81,11 +82,9 @@ def load_schema(folder: Path, name: str) -> tuple[Any, list[Path]]:
 def _check_place(tree: Mapping[str, Any], file: str, place: str) -> None:
     """Raises OptionError when there is no schema at this place."""
     schemas = schema_places(tree)
-    try:
+    with suppress(ValueError):
         if place.startswith("/") and isinstance(resolve_pointer(tree, place), (Mapping, bool)):
             return
-    except ValueError:
-        pass
     hint = _suggest(place, schemas) or "write FILE#/components/schemas/NAME"
     raise OptionError("", f'{file} has no schema "#{place}"', hint, code="E232")
 

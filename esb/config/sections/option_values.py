@@ -42,9 +42,7 @@ def _text_fields(kind: type[Struct]) -> tuple[tuple[str, str], ...]:
 def _may_hold_text(kind: Any, seen: tuple[type[Struct], ...]) -> bool:
     """Whether a value of this type may hold an expression, a template or a secret. `seen` are the Structs around it,
     since a Struct may contain itself."""
-    if kind is Any:
-        return True
-    if isinstance(kind, type) and issubclass(kind, (Expression, Template, Secret, DateFormat)):
+    if kind is Any or (isinstance(kind, type) and issubclass(kind, (Expression, Template, Secret, DateFormat))):
         return True
     if isinstance(kind, type) and issubclass(kind, Struct):
         inner = () if kind in seen else msgspec.structs.fields(kind)

@@ -128,10 +128,7 @@ class Positions:
         place, text, end = 0, self._text, len(self._text)
         while (place := self._skip_blank(place)) < end:
             self.last_statement = place
-            if text[place] == "[":
-                place = self._scan_header(place)
-            else:
-                place = self._scan_pair(place, self.current_section)
+            place = self._scan_header(place) if text[place] == "[" else self._scan_pair(place, self.current_section)
 
     def _match(self, pattern: re.Pattern[str], place: int) -> re.Match[str]:
         match = pattern.match(self._text, place)

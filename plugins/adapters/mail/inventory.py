@@ -285,10 +285,8 @@ def _with_one_text(forms: list[list[Entry]]) -> list[list[Entry]]:
 
 def _without_pictures(entries: list[Entry], groups: list[list[Entry]]) -> list[Entry]:
     """Leaves out the pictures of a multipart/related that its HTML shows, unless they are marked as attachments."""
-    shown: set[str] = set()
-    for entry in entries:
-        if entry.part.kind == "text/html" and not entry.is_file:
-            shown |= _references(entry.part)
+    pages = (entry.part for entry in entries if entry.part.kind == "text/html" and not entry.is_file)
+    shown = {reference for page in pages for reference in _references(page)}
     pictures = {id(group[0]) for group in groups if len(group) == 1 and _is_shown(group[0].part, shown)}
     return [Entry(entry.part, reason=_SHOWN) if id(entry) in pictures else entry for entry in entries]
 

@@ -41,10 +41,8 @@ def filled_columns(cells: Cells) -> list[int]:
 
 def find_header(first: Sequence[Line], columns: Sequence[str]) -> int:
     """The index of the header: the first row, or the row with the declared columns if those above it are narrower."""
-    for index, (_, cells) in enumerate(first if columns else ()):
-        if len(filled_columns(cells)) >= len(columns):
-            return index
-    return 0
+    widths = (len(filled_columns(cells)) for _, cells in first)
+    return next((index for index, width in enumerate(widths) if width >= len(columns)), 0) if columns else 0
 
 
 def read_names(header: Line) -> Names:

@@ -110,11 +110,9 @@ class InflightJournal:
         self._free += reversed(range(end, end + added, _SLOT_BYTES))
 
     def _read(self) -> list[tuple[str, bytes]]:
-        found = []
-        for slot in range(_HEAD.size, len(self._map) - _SLOT_BYTES + 1, _SLOT_BYTES):
-            kind, mark = _SLOT.unpack_from(self._map, slot)
-            if 0 < kind < len(KINDS):
-                found.append((KINDS[kind], mark))
+        slots = range(_HEAD.size, len(self._map) - _SLOT_BYTES + 1, _SLOT_BYTES)
+        entries = (_SLOT.unpack_from(self._map, slot) for slot in slots)
+        found = [(KINDS[kind], mark) for kind, mark in entries if 0 < kind < len(KINDS)]
         if self._has_fault:  # the code of a delivery may run in a thread that nobody watches
             found += [("active", mark) for kind, mark in found if kind in ("delivery", "claim")]
         return found
