@@ -130,7 +130,6 @@ class CsvCodec:
             options.lone_escape or "",
             options.null,
         )
-        self._dialect = dialect
         self._options = options
         self._format = replace(options, foot=options.foot or None)
         self._count_total = count

@@ -93,12 +93,10 @@ class Family(Struct, frozen=True):
     links: set[str] = set()
 
 
-def find_family(db: sqlite3.Connection, sources: Sources, subject: Subject, links: Iterable[str] = ()) -> Family:
-    """All messages of the subject. `links` are those of its families in other stores."""
+def find_family(db: sqlite3.Connection, sources: Sources, subject: Subject) -> Family:
+    """All messages of the subject."""
     search = FamilySearch(db, sources, subject)
     search.add_keyed()
-    for link in links:
-        search.follow(link)
     return search.finish()
 
 
