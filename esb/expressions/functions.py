@@ -19,6 +19,7 @@ from esb.expressions import pattern_functions as patterns
 from esb.expressions import text_functions as texts
 from esb.expressions.key_functions import KeyFunctions
 from esb.expressions.operators import MAX_LENGTH, Meter, TypeMismatch, checked_int, exact_decimals
+from esb.expressions.tree_access import require_optional
 from esb.expressions.value_lists import sort_by_in_format_1
 from esb.expressions.values import NONE, TYPE_DESCRIPTIONS, DoubleLiteral, Optional, duration_ns, type_of
 from esb.message.config_format import ConfigFormat
@@ -151,20 +152,14 @@ def optional_of_non_zero(value: Any) -> Optional:
     return NONE if zero else Optional(True, value)
 
 
-def _optional(value: Any, function: str) -> Optional:
-    if type(value) is Optional:
-        return value
-    raise TypeMismatch(f"{function}()", value)
-
-
 def has_value(value: Any) -> bool:
     """`a.?b.hasValue()`."""
-    return _optional(value, "hasValue").has_value
+    return require_optional(value, "hasValue()").has_value
 
 
 def value_of(value: Any) -> Any:
     """`a.?b.value()`. Raises ExpressionError for an optional without a value."""
-    found = _optional(value, "value")
+    found = require_optional(value, "value()")
     if not found.has_value:
         raise ExpressionError("value() of an optional that has none; orValue(x) gives x then", code="M258")
     return found.value
@@ -172,14 +167,14 @@ def value_of(value: Any) -> Any:
 
 def or_value(value: Any, other: Any) -> Any:
     """`a.?b.orValue("")`."""
-    found = _optional(value, "orValue")
+    found = require_optional(value, "orValue()")
     return found.value if found.has_value else other
 
 
 def or_other(value: Any, other: Any) -> Optional:
     """`a.?b.or(a.?c)`."""
-    found = _optional(value, "or")
-    return found if found.has_value else _optional(other, "or")
+    found = require_optional(value, "or()")
+    return found if found.has_value else require_optional(other, "or()")
 
 
 def uuid(scope: Mapping[str, Any], *names: Any) -> str:

@@ -175,11 +175,11 @@ def require_bool(value: Any) -> bool:
     raise NotBool(value)
 
 
-def require_optional(value: Any) -> Optional:
+def require_optional(value: Any, operation: str = "?") -> Optional:
     """Returns an optional unchanged. Raises TypeMismatch for any other value."""
     if type(value) is Optional:
         return value
-    raise TypeMismatch("?", value)
+    raise TypeMismatch(operation, value)
 
 
 def unwrap_optional(value: Any) -> Any:

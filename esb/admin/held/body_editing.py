@@ -18,6 +18,7 @@ from msgspec import Struct
 from esb.admin.plain_values import body_bytes
 from esb.admin.request_values import BadRequest
 from esb.message.content_type import ContentType
+from esb.message.masking.encodings import count_equal
 
 if TYPE_CHECKING:
     from esb.admin.held.dead_letter_details import HeldDetails
@@ -115,8 +116,8 @@ def apply_edit(body: bytes, media: str, edited: str, named: str = "") -> bytes:
 
 def _match_lines(old: Sequence[str], new: Sequence[str]) -> Iterator[tuple[int, int]]:
     """The numbers of old lines, each with the number of the new line that is the same or takes its place."""
-    head = _count_equal(old, new)
-    tail = _count_equal(old[head:][::-1], new[head:][::-1])
+    head = count_equal(old, new)
+    tail = count_equal(old[head:][::-1], new[head:][::-1])
     yield from ((number, number) for number in range(head))
     yield from ((len(old) - back, len(new) - back) for back in range(1, tail + 1))
     was, now = old[head : len(old) - tail], new[head : len(new) - tail]
@@ -124,11 +125,6 @@ def _match_lines(old: Sequence[str], new: Sequence[str]) -> Iterator[tuple[int, 
     blocks = SequenceMatcher(None, was, now).get_opcodes() if is_short else [("", 0, len(was), 0, len(now))]
     for _, begin, end, new_begin, new_end in blocks:
         yield from zip(range(head + begin, head + end), range(head + new_begin, head + new_end), strict=False)
-
-
-def _count_equal(old: Sequence[str], new: Sequence[str]) -> int:
-    pairs = enumerate(zip(old, new, strict=False))
-    return next((number for number, (was, now) in pairs if was != now), min(len(old), len(new)))
 
 
 def release_body(item: HeldDetails) -> BodyJson | None:

@@ -9,7 +9,7 @@ import json
 import re
 import zlib
 from bisect import bisect_right
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from typing import Final, TypeVar
 from urllib.parse import quote, quote_plus
@@ -122,8 +122,8 @@ def fold_signs(text: str) -> str:
     return text.replace("+", " ").replace("'", '"').replace("`", '"')
 
 
-def count_equal(one: str, other: str) -> int:
-    """The length of the common beginning of two texts."""
+def count_equal(one: Sequence[str], other: Sequence[str]) -> int:
+    """The length of the common beginning of two texts, or of two lists of texts."""
     pairs = enumerate(zip(one, other, strict=False))
     return next((at for at, (first, second) in pairs if first != second), min(len(one), len(other)))
 
@@ -179,6 +179,14 @@ def unescape(text: str) -> str:
     return _ESCAPE.sub(lambda found: _unescape(found[0]), text)
 
 
+def decode_escaped(data: bytes) -> str:
+    """The text of bytes that were written as escapes: UTF-8, or else Latin-1."""
+    try:
+        return data.decode()
+    except UnicodeDecodeError:
+        return data.decode("latin-1")
+
+
 def _unescape(escape: str) -> str:
     if escape[0] == "&":
         return html.unescape(escape)
@@ -186,11 +194,7 @@ def _unescape(escape: str) -> str:
         return _CONTROLS.get(escape[1], escape[1])
     if escape[1] == "u":
         return bytes.fromhex(escape.replace("\\u", "")).decode("utf-16-be", "replace")
-    data = bytes.fromhex(re.sub(r"[%=\\x]", "", escape))
-    try:
-        return data.decode()
-    except UnicodeDecodeError:
-        return data.decode("latin-1")
+    return decode_escaped(bytes.fromhex(re.sub(r"[%=\\x]", "", escape)))
 
 
 def base64_texts(text: str) -> Iterator[tuple[int, int, str]]:

@@ -12,7 +12,7 @@ from typing import Final
 from msgspec import Struct
 
 from esb.errors import Unavailable
-from esb.groups import group_by
+from esb.groups import batched, group_by
 from esb.message.config_format import ConfigFormat
 from esb.network.callers.ldap_names import comparable_dn
 from esb.network.callers.ldap_session import DN_ATTRIBUTES, Entry, Session, any_of
@@ -86,18 +86,16 @@ class GroupSearch:
     def _read(self, names: Sequence[str]) -> Iterator[Entry]:
         """The entry of each group. It has no values when the group is on another server."""
         by_root = group_by(names, _root_of)
-        for root, part in ((root, part) for root, listed in by_root.items() for part in _batches(listed)):
+        for root, part in (
+            (root, part) for root, listed in by_root.items() for part in batched(listed, NAMES_IN_SEARCH)
+        ):
             found = self._session.read_all(root, part, self._dn_attribute, _GROUP_ATTRIBUTES)
             values = {comparable_dn(entry.dn): entry.values for entry in found}
             yield from (Entry(name, values.get(comparable_dn(name), {})) for name in part)
 
     def _search_by_members(self, members: Sequence[str]) -> list[str]:
-        queries = [any_of(["member", "uniqueMember"], part) for part in _batches(members)]
+        queries = [any_of(["member", "uniqueMember"], part) for part in batched(members, NAMES_IN_SEARCH)]
         return [name for query in queries for name in self._session.find_names(query)]
-
-
-def _batches(names: Sequence[str]) -> list[Sequence[str]]:
-    return [names[at : at + NAMES_IN_SEARCH] for at in range(0, len(names), NAMES_IN_SEARCH)]
 
 
 def _root_of(name: str) -> str:

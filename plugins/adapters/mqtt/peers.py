@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from esb_plugins.adapters.peer_moves import next_move
+from esb_plugins.formats.binary_numbers import write_varint
 
 from esb import Sample, Script, SourcePeer, Verdict, serve_stand_in
 
@@ -20,11 +21,7 @@ _REASONS: Final = {"no": b"\x90", "later": b"\x80"}
 
 def packet(first: int, content: bytes) -> bytes:
     """A packet with its first byte and its length."""
-    head, rest = bytearray([first]), len(content)
-    while rest > 127:
-        head.append(rest & 127 | 128)
-        rest >>= 7
-    return bytes([*head, rest]) + content
+    return bytes([first]) + write_varint(len(content)) + content
 
 
 async def read_packet(reader: asyncio.StreamReader) -> tuple[int, bytes]:

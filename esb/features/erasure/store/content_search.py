@@ -25,6 +25,7 @@ import msgspec
 from esb.features.erasure.store.subject import Subject
 from esb.message.compression import Decompressor
 from esb.message.delivery_marks import VARIABLES_KEY
+from esb.message.masking.encodings import decode_escaped
 from esb.message.value_rules import is_number_key, key_of
 
 PIECE_BYTES: Final = 262_144
@@ -268,11 +269,7 @@ def _decode_json(found: re.Match[str]) -> str:
 
 
 def _decode_url(found: re.Match[str]) -> str:
-    data = unquote_to_bytes(found[0])
-    try:
-        return data.decode()
-    except UnicodeDecodeError:
-        return data.decode("latin-1")
+    return decode_escaped(unquote_to_bytes(found[0]))
 
 
 def _any_of(texts: Collection[str]) -> str:
