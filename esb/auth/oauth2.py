@@ -93,8 +93,7 @@ class GrantFile:
             raise Unavailable(f"the refresh token cannot be read: {error}", code="D880") from error
         except msgspec.DecodeError as error:
             advice = "put a new refresh token into the secret" if self._configured else "run `esb consent` again"
-            reason = f"{self._path} is damaged; {advice}"
-            raise Unavailable(reason, code="D880") from error
+            raise Unavailable(f"{self._path} is damaged; {advice}", code="D880") from error
 
     def _write(self, grant: Grant) -> None:
         part = self._path.with_suffix(".part")

@@ -26,8 +26,7 @@ def render(file: Path | None, as_json: bool) -> None:
     config, registry = load_config(file)
     config_values = effective_config(config, registry)
     if as_json:
-        rows = [{"key": key, **msgspec.structs.asdict(value)} for key, value in flatten(config_values)]
-        print_json(rows)
+        print_json([{"key": key, **msgspec.structs.asdict(value)} for key, value in flatten(config_values)])
         return
     for line in format_config(config_values):
         print_document(line)

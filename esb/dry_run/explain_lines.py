@@ -81,8 +81,7 @@ class ExplainWriter(PlanListener):
         self.lines.append(ExplainLine("step", step.name, text, not isinstance(after, BaseException)))
         self.lines += self.list_items(after)
         if isinstance(after, MessageError) and len(after.errors) > 1:
-            found = [ExplainLine("finding", item.place, self._mask.text(item.message)) for item in after.errors]
-            self.lines += found
+            self.lines += [ExplainLine("finding", item.place, self._mask.text(item.message)) for item in after.errors]
         if isinstance(after, Sequence) and (step.effect.map is not None or step.members.fields_read is not None):
             self._after_map = True
 

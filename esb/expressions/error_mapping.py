@@ -60,14 +60,14 @@ class LazyMissingField(MissingField):
         self.field = field
 
     def __str__(self) -> str:
-        owner, field = self.owner, self.field
+        owner = self.owner
         if self.args:  # see `hide_values`
             return str(self.args[0])
         if self.quotes:
             values = (f"{path} = {spelling}" for path, _, spelling in self.quotes)
             return f"{self.place} is missing: nothing matches {', '.join(values)}"
         if isinstance(owner, Mapping):
-            hint = did_you_mean(str(field), [key for key in owner if isinstance(key, str)][:200])
+            hint = did_you_mean(str(self.field), [key for key in owner if isinstance(key, str)][:200])
             return f"{self.place} is missing{f'; {hint}' if hint else ''}"
         if isinstance(owner, (list, tuple)):
             return f"{self.place} is missing: the list has {counted(len(owner), 'item')}, counted from 0"

@@ -176,11 +176,10 @@ def _with_listener(options: PortOptions, context: Context) -> PortOptions:
     found = context.listener(options.listener)
     if found.bind.startswith("unix:"):
         raise OptionError("address", f'listener "{options.listener}" is not a TCP port', 'write bind = "HOST:PORT"')
-    tls = None if found.tls is None else Tls(cert=found.tls.cert, key=found.tls.key, client_ca=found.tls.client_ca)
     return replace(
         options,
         address=found.bind,
-        tls=tls,
+        tls=None if found.tls is None else Tls(cert=found.tls.cert, key=found.tls.key, client_ca=found.tls.client_ca),
         max_connections=found.max_connections,
         max_body=found.max_body,
         frame_timeout=found.body_timeout,

@@ -81,8 +81,7 @@ class Ask:
         }
         if len(found) < self._min_answers:
             reasons = ", ".join(f"{name}: {answers[name].missing}" for name in self.targets if name not in found)
-            text = f"{len(found)} of {self._min_answers} answered; {reasons}"
-            self.apply_missing(text, *answers.values())
+            self.apply_missing(f"{len(found)} of {self._min_answers} answered; {reasons}", *answers.values())
         if self._missing == "null":
             found = {name: found.get(name) for name in self.targets}
         return self.with_result(message, found)

@@ -55,8 +55,7 @@ class Decide:
         found: Any = [row.gives for row in rows] if self._decision.every else next((row.gives for row in rows), None)
         if not found:
             name = self._decision.name
-            text = f"no row of decision table {name} fits"
-            error = MissingField(text, code="M352", place=f"decision.{name}")
+            error = MissingField(f"no row of decision table {name} fits", code="M352", place=f"decision.{name}")
             found = resolve_miss(self._options, error, self._decision.columns)
         return (message.with_fields([(self._into, found)], "decide"),)
 

@@ -218,10 +218,10 @@ def _sent_media(record: DeadLetterRecord) -> str:
 async def _redact_versions(
     content: BodyVersions, record: DeadLetterRecord, cut: int | None, redactor: Redactor
 ) -> VersionsJson:
-    media, sent = record.journey.media, _sent_media(record)
+    sent = _sent_media(record)
     redact_failing = redactor.redact_body if content.failing == content.original else redactor.redact_output
     return {
-        "original": await redactor.redact_body(content.original, media, cut),
+        "original": await redactor.redact_body(content.original, record.journey.media, cut),
         "failing": await redact_failing(content.failing, sent if record.letter.kind == "delivery" else "", cut),
         "edited": await redactor.redact_body(content.edited, sent, cut),
     }

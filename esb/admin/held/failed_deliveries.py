@@ -200,13 +200,12 @@ def _try_item(item: StoredItem, plans: _OriginPlans | None, mask: Mask, as_sent:
 
 
 def _new_trial(letter: DeadLetter, mask: Mask, verdict: Verdict, details: tuple[str, ...]) -> DeliveryTrial:
-    failure = "" if letter.state == "delivered" else mask.text(letter.reason)
     return DeliveryTrial(
         id=letter.id,
         route=letter.route,
         target=letter.target,
         accepted_at=letter.accepted_at,
-        failure=failure,
+        failure="" if letter.state == "delivered" else mask.text(letter.reason),
         verdict=verdict,
         details=details,
         is_edited=letter.edited,

@@ -102,9 +102,9 @@ class Backlog:
 
     async def list_waiting(self, request: WaitingRequest) -> WaitingList:
         """The backlog by target, then each item, the oldest first."""
-        target, route, limit = request.get("target"), request.get("route"), parse_limit(request, 100)
+        target, limit = request.get("target"), parse_limit(request, 100)
         halts, redactor = await self.read_halts(), masking_redactor(self._config, request)
-        which = {"route": route, "routes": parse_only_routes(request), "limit": limit}
+        which = {"route": request.get("route"), "routes": parse_only_routes(request), "limit": limit}
         rows = await self._query(waiting_queries.open_deliveries, target=target, **which)
         unplanned = [] if target else await self._query(waiting_queries.unplanned_messages, **which)
         figures = [item for item in await self._query(message_queries.targets) if target in (None, item.target)]

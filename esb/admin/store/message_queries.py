@@ -270,8 +270,7 @@ def actions(
     until: float | None = None,
 ) -> list[ActionRow]:
     """The log of actions, the newest first. `text` is a part of the object or of the reason."""
-    rows = db.execute(_ACTIONS, (actor, what, text, since, until, limit))
-    return [ActionRow(*row) for row in rows]
+    return [ActionRow(*row) for row in db.execute(_ACTIONS, (actor, what, text, since, until, limit))]
 
 
 def last_action_times(db: sqlite3.Connection, what: str, things: Sequence[str]) -> dict[str, float]:

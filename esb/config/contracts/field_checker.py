@@ -363,11 +363,10 @@ class FieldChecker:
             self._check_fields(field, value, path, reading, problems)
 
     def _problem(self, message: str, value: Any, path: FieldPath, severity: Severity | None) -> Problem:
-        place = field_path(path)
         if value is not None and not isinstance(value, (dict, list)):
             hidden = value is _HIDDEN or any(key in self.secret or is_hidden_name(str(key)) for key in path)
             message = f"{message}; it is {'***' if hidden else shown(value)}"
-        return Problem("M370", message, place=place, severity=severity or "error")
+        return Problem("M370", message, place=field_path(path), severity=severity or "error")
 
     def _check_rules(self, message: Message) -> Iterator[Problem]:
         """The broken rules. A rule about one message holds for each message of the body."""

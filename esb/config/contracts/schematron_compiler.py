@@ -157,8 +157,8 @@ def _add_pattern(sheet: Any, pattern: Any, mode: str, schema: Any) -> None:
     _add_variables(sheet, pattern)
     rules = [rule for rule in pattern.iterchildren(f"{SCH}rule") if rule.get("abstract") != "true"]
     for number, rule in enumerate(rules):
-        context, priority = _required(rule, "context"), str(len(rules) - number)
-        template = _add(sheet, "template", rule, match=context, mode=mode, priority=priority)
+        context = _required(rule, "context")
+        template = _add(sheet, "template", rule, match=context, mode=mode, priority=str(len(rules) - number))
         _add(etree.SubElement(template, f"{SVRL}fired-rule"), "attribute", rule, name="context").text = context
         for item in rule.iterchildren(f"{SCH}let", f"{SCH}assert", f"{SCH}report", f"{XSL}variable"):
             if item.tag == f"{SCH}let":

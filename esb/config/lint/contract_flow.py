@@ -39,7 +39,7 @@ class ContractFlow:
         wanted = self._fields.fields_of_contract(contract) if contract else None
         if wanted is None:
             return
-        prefix, where = self._prefix, f"{contract}, which {recipient}{_owner_suffix(owner)} accepts"
+        where = f"{contract}, which {recipient}{_owner_suffix(owner)} accepts"
         self._report(to.place, known, output if to.route else replace(output, gets_namespaces=True), wanted, where)
         if known is None or known.origin == wanted.origin or not known.origin.startswith("contract "):
             return
@@ -48,7 +48,7 @@ class ContractFlow:
                 to.place,
                 known.origin.removeprefix("contract "),
                 contract,
-                f"{prefix}a message that is valid for {known.origin}",
+                f"{self._prefix}a message that is valid for {known.origin}",
                 where,
             )
 

@@ -120,8 +120,7 @@ def _items(program: Program, scope: Scope, users: Sequence[Program | None]) -> l
     if not isinstance(value, list):
         path = program.text.removeprefix("body.")
         paths = "..." if path == program.text or "(" in path else f'"{path}"'
-        text = f"each needs a list; declare it with arrays = [{paths}] at the read"
-        raise ExpressionError(text, text=program.text)
+        raise ExpressionError(f"each needs a list; declare it with arrays = [{paths}] at the read", text=program.text)
     return value
 
 

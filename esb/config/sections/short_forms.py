@@ -127,8 +127,7 @@ def _parse_reply_text(value: str, key: str = "") -> ReplySpec:
         )
     (_, status), _, (at, what), *rest = words
     if not re.fullmatch(r"2\d\d", status):
-        message = f"the status must be 2xx, not {status}"
-        raise ShortFormError("E143", message, "write 202 or 200", offset=0, key=key)
+        raise ShortFormError("E143", f"the status must be 2xx, not {status}", "write 202 or 200", offset=0, key=key)
     kind, colon, target = what.partition(":")
     if kind not in ("stored", "delivered") or (colon and (kind == "stored" or not target)) or rest:
         hint = _REPLY_HINT if kind in ("stored", "delivered") else suggest_word(kind, ("stored", "delivered"))

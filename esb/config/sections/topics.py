@@ -55,13 +55,12 @@ def _limited(retain: Retention, limit: ClassRetention) -> Retention:
     def shortest(*times: Any) -> Any:
         return min((time for time in times if time is not None), default=None)
 
-    sent = shortest(retain.body if retain.sent is None else retain.sent, limit.sent or limit.body, limit.journey)
     return replace(
         retain,
         body=shortest(retain.body, limit.body, limit.journey),
         journey=shortest(retain.journey, limit.journey),
         dead=shortest(retain.dead, limit.dead),
-        sent=sent,
+        sent=shortest(retain.body if retain.sent is None else retain.sent, limit.sent or limit.body, limit.journey),
     )
 
 

@@ -156,9 +156,8 @@ def _describe_own_steps(steps: Sequence[str]) -> str:
 
 def _describe_component(spec: ComponentSpec) -> dict[str, Fact]:
     """The options of a component. The main option has the name of the component."""
-    main = spec.component.main
     options = describe_struct(spec.options)
-    facts: dict[str, Fact] = {spec.component.name: options.pop(main, "")}
+    facts: dict[str, Fact] = {spec.component.name: options.pop(spec.component.main, "")}
     return facts | options
 
 
@@ -180,13 +179,11 @@ def describe_inputs(config: Config) -> str:
 
 
 def describe_case(case: CaseSpec) -> dict[str, Fact]:
-    when = "otherwise" if case.when is None else str(case.when)
-    ends = "" if case.outcome is None else describe_value(case.outcome)
     return {
-        "when": when,
+        "when": "otherwise" if case.when is None else str(case.when),
         "do": _describe_steps(case.do),
         "to": _describe_recipients(case.to),
-        "ends": ends,
+        "ends": "" if case.outcome is None else describe_value(case.outcome),
         "note": describe_value(case.note),
     }
 

@@ -246,11 +246,10 @@ class Splitter:
 
     async def wait_planned(self, uid: str) -> PlanResult:
         """Waits until the message is fully planned. Returns its state and its rejected parts."""
-        store = self._context.store
         while True:
             future: asyncio.Future[None] = asyncio.get_running_loop().create_future()
             self._planning_waiters.setdefault(uid, []).append(future)
-            state = await store.read(message_state, uid)
+            state = await self._context.store.read(message_state, uid)
             if state is None or Stage.parse(state.stage).kind in ("", "turn"):  # a stuck key must not hold a source
                 break
             await future

@@ -371,8 +371,7 @@ async def _read_record(bus: Bus) -> TrialRecord | None:
     workers; so does a bus with a changed number of workers."""
     data = await bus.store.query(queries.read_trial)
     own = None if data is None else _decode_record(data, bus.config.hash)
-    folder = bus.cluster.workers.folder
-    found = await asyncio.to_thread(_find_newest_elsewhere, folder, bus.config)
+    found = await asyncio.to_thread(_find_newest_elsewhere, bus.cluster.workers.folder, bus.config)
     if found is None or (own is not None and (own.tried == found[0].tried or own.since >= found[0].since)):
         return own
     record, body = found

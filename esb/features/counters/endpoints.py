@@ -119,13 +119,12 @@ async def _counter_problems(control: ControlBus) -> list[ProblemJson]:
     stopped = await control.query(numbers.read_stopped)
     if not stopped:
         return []
-    title = f"Counters that give no number until you set or confirm them: {len(stopped)}"
     return [
         {
             "component": "counters",
             "state": "down",
             "reason": stopped[0].doubt,
-            "title": title,
+            "title": f"Counters that give no number until you set or confirm them: {len(stopped)}",
             "command": "esb counters",
         }
     ]

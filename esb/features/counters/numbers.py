@@ -71,8 +71,7 @@ def confirm_all(transaction: Transaction) -> None:
 
 def retry_waiting(transaction: Transaction) -> set[str]:
     """Makes the deliveries due that were put off because of the counters; returns their targets."""
-    rows = transaction.db.execute(_RETRY, {"now": transaction.now})
-    return {target for (target,) in rows}
+    return {target for (target,) in transaction.db.execute(_RETRY, {"now": transaction.now})}
 
 
 def read_doubt(db: sqlite3.Connection) -> str:

@@ -237,8 +237,7 @@ class Erasures:
         """Keeps only the erased deliveries that a lane still has."""
         erased = self._store.erased_deliveries
         if erased and self._running is not None:
-            outbound = self._running.outbound
-            windows = outbound.relay.windows.values()
+            windows = self._running.outbound.relay.windows.values()
             if not any(window.reading for window in windows) and not self._turn.locked():
                 erased.intersection_update(row for window in windows for row in window.rows)
 

@@ -182,8 +182,7 @@ class FieldChooser:
         if is_constant and len(wanted.filled) == len(wanted.values):
             doubt = f"{show(value)} is not in {source}, so taken for a constant"
             return Rule((literal(value),), doubt, value, codes)
-        reason = f"no rule gives {', '.join(map(show, wanted.distinct[:3]))} from {source}"
-        return Gap(reason, codes)
+        return Gap(f"no rule gives {', '.join(map(show, wanted.distinct[:3]))} from {source}", codes)
 
     def _has_origin(self, wanted: Wanted) -> bool:
         """Whether a field seems to decide the only value: it has the same name, or the value's number as a part."""

@@ -173,12 +173,11 @@ class Reader:
             return
         if len(self.columns) >= MAX_COLUMNS:
             raise UnusableSample(f"{self._source.name} has over {MAX_COLUMNS:,} different fields")
-        name = Name(place.keys, self._source.format)
         self.columns.append(
             Column(
                 expression=(place.ref,),
                 values=values,
-                name=name,
+                name=Name(place.keys, self._source.format),
                 keys=place.keys,
                 cost=place.cost,
                 doubt=place.doubt,
@@ -269,9 +268,8 @@ class Reader:
                 groups.setdefault(text_of(single_of(item, path, self._source)), []).append(item)
         values = Counter(value for groups in grouped for value in groups if value.strip())
         for value in values if len(values) <= _MAX_QUALIFIER_VALUES else ():
-            ref = place.ref.with_steps(_selector(field, value))
             cost = place.cost + (0.3 if is_clear else 1.8)
-            here = replace(place, ref=ref, cost=cost, doubt=doubt)
+            here = replace(place, ref=place.ref.with_steps(_selector(field, value)), cost=cost, doubt=doubt)
             matches = [groups.get(value, []) for groups in grouped]
             if any(len(items) > 1 for items in matches):
                 self._add_list(here, matches, is_selection=True)
@@ -291,8 +289,7 @@ class Reader:
                 if len(values) == 1 and (value := values.pop()):
                     own = replace(place, ref=place.ref.with_steps(field_step(key, "xml")), keys=(*place.keys, key))
                     self.read_item(own, [child_of(node, key, self._source) for node in nodes])
-                    ref = place.ref.with_steps(_selector(key, value))
-                    return replace(place, ref=ref, cost=place.cost + 0.1)
+                    return replace(place, ref=place.ref.with_steps(_selector(key, value)), cost=place.cost + 0.1)
         return place
 
 

@@ -255,10 +255,9 @@ async def show_map(visit: Visit) -> web.Response:
     paging = parse_paging(query.get("routes", ""), len(routes), ROUTES_OF_PAGE)
     place = {item["name"]: number for number, item in enumerate(overview.status["routes"])}
     shown = sorted(routes[paging.start : paging.end], key=lambda row: place[row.name])  # a new state moves no box
-    drawing = draw_map(await visit.get(GraphJson, "/graph"), overview, shown)
     response = visit.render(
         "map.svg" if "save" in query else "map.html",
-        drawing=drawing,
+        drawing=draw_map(await visit.get(GraphJson, "/graph"), overview, shown),
         width=WIDTH,
         columns=COLUMNS,
         text=text,

@@ -119,11 +119,11 @@ def _text(text: str, style: str = "") -> Text:
 
 
 def _draw_head(overview: Overview, failure: str) -> list[Text]:
-    status, rates = overview.status, overview.rates
+    status = overview.status
     waiting = sum(row.route["open"] for row in overview.routes)
     head = _text(
         f"{status['bus']}: {'running' if status['running'] else 'stopped'}, {format_number(overview.today)} today, "
-        f"{format_number(rates.per_minute)} a minute, {format_number(waiting)} waiting",
+        f"{format_number(overview.rates.per_minute)} a minute, {format_number(waiting)} waiting",
         "bold",
     )
     return [_text(f"NOT UP TO DATE: {failure}", _COLOURS["failing"]), head] if failure else [head]

@@ -29,14 +29,13 @@ async def list_breaches(control: ControlBus) -> list[ProblemJson]:
     state = config.hash, changed, now // VALID_S
     if bus not in _LAST or _LAST[bus][0] != state:
         errors = (await asyncio.to_thread(check_policy, config, now)).errors[:MAX_PROBLEMS]
-        title = f"The configuration does not pass {POLICY_NAME}"
         _LAST[bus] = (
             state,
             [
                 {
                     "component": "policy",
                     "state": "degraded",
-                    "title": title,
+                    "title": f"The configuration does not pass {POLICY_NAME}",
                     "reason": item.message,
                     "command": "esb check",
                 }

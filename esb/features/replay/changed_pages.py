@@ -49,13 +49,12 @@ class ChangedSet(Struct, frozen=True):
     async def render(self, visit: Visit, *, may_send: bool = True) -> Section:
         """The numbers, the list, and the form."""
         found, typed = await self.read(visit, MAX_LISTED), visit.request.query
-        times = {name: typed.get(name, "") for name in ("since", "until")}
         options = [word for name, time in _read_times(visit, typed).items() for word in (f"--{name}", time)]
         return visit.render_section(
             "replay/changed_set.html",
             set=self,
             found=found,
-            times=times,
+            times={name: typed.get(name, "") for name in ("since", "until")},
             name=secrets.token_hex(6),
             sees_all=_sees_all(visit),
             most=MAX_COMPARED,

@@ -131,12 +131,12 @@ class ReplayJob:
         return True
 
     async def _send_all(self) -> None:
-        clock, size, next_step = self._bus.clock, 1, 0.0
+        size, next_step = 1, 0.0
         groups = await self._control.query(_group_by_batch, self._items)
         async with open_planning(self._control, self._run.through) as planning:
             while groups:
                 await self._wait_for_turn(next_step)
-                began, step = clock.now(), _take(groups, size)
+                began, step = self._bus.clock.now(), _take(groups, size)
                 if sent := await self._send_step(planning, step):
                     next_step, size = began + self._pace.duration_s(sent), self._pace.next_size(size)
 

@@ -45,10 +45,10 @@ def select_items(db: sqlite3.Connection, request: Mapping[str, Any], limit: int)
     if request["kind"] == "waiting":
         return [Selected(row) for row in read_unsent(db, request["target"], limit)]
     if request["kind"] == "delivered":
-        first_time, config_hash = bool(request.get("first_time")), request.get("table")
+        first_time = bool(request.get("first_time"))
         return [
             Selected(row)
-            for row in read_delivered(db, selection, limit, first_time=first_time, config_hash=config_hash)
+            for row in read_delivered(db, selection, limit, first_time=first_time, config_hash=request.get("table"))
         ]
     letters = dead_letter_queries.read_dead_letters(db, parse_kind(request), selection, limit=limit)
     unique = {(item.accepted_at, item.row, item.kind == "message") for item in letters}

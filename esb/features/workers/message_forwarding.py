@@ -134,8 +134,7 @@ class KeyRequest(Struct, frozen=True, tag="has_key"):
     payload: bytes | None = None
 
     async def answer(self, store: Store) -> bool:
-        name = (key_scope(self.route, self.caller), self.key)
-        stored = await store.write(partial(stored_payload, name=name))
+        stored = await store.write(partial(stored_payload, name=(key_scope(self.route, self.caller), self.key)))
         return stored is not None and self.payload in (None, stored)
 
 

@@ -221,8 +221,7 @@ def _by_local_name(fields: Iterator[Field]) -> Mapping[str, Field]:
     found: dict[str, Field] = {}
     for field in fields:
         if (other := found.get(field.name)) is not None:
-            least, most = other.least + field.least, other.most + field.most
-            field = replace(either_field([other, field]), least=least, most=most)
+            field = replace(either_field([other, field]), least=other.least + field.least, most=other.most + field.most)
         found[field.name] = field
     return found
 

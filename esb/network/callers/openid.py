@@ -177,7 +177,7 @@ class OpenIdClient:
 
     async def _redeem(self, provider: _Provider, attempt: Attempt, code: str) -> Mapping[str, Any]:
         """Raises Unauthorized for a refusal that concerns this sign-in only."""
-        discovery, endpoint = provider.discovery, provider.tokens
+        endpoint = provider.tokens
         client, secret = self._resolve(self._settings.id), self._resolve(self._settings.secret)
         form = {
             "grant_type": "authorization_code",
@@ -187,7 +187,7 @@ class OpenIdClient:
         }
         headers = {}
         if secret and "client_secret_basic" in (
-            discovery.token_endpoint_auth_methods_supported or ["client_secret_basic"]
+            provider.discovery.token_endpoint_auth_methods_supported or ["client_secret_basic"]
         ):
             login = f"{quote(client, safe='')}:{quote(secret, safe='')}"
             headers["Authorization"] = f"Basic {b64encode(login.encode()).decode()}"

@@ -76,8 +76,7 @@ def _text(value: Any, place: str) -> str:
             "this value does not fit: a field has repetitions of components, which are strings", place=place
         )
     if isinstance(value, datetime):
-        message = 'a time of ASTM has no zone; write it with formatDate(t, "%Y%m%d%H%M%S")'
-        raise EncodeError(message, place=place)
+        raise EncodeError('a time of ASTM has no zone; write it with formatDate(t, "%Y%m%d%H%M%S")', place=place)
     return text_of(value, place)
 
 

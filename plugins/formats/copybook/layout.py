@@ -300,10 +300,10 @@ def _apply_picture(item: Item, picture: str, usage: str) -> Item:
         if not symbols or not set(symbols) <= set("XAB90Z*,.+-$/CDR"):
             raise ValueError(f"PIC {picture} is not read")
         return replace(item, kind="text", size=len(symbols))
-    digits, signed = len(number[2]) + len(number[3] or ""), bool(number[1])
+    digits = len(number[2]) + len(number[3] or "")
     if digits > 38:
         raise ValueError(f"PIC {picture} has over 38 digits")
-    numeric = replace(item, digits=digits, decimals=len(number[3] or ""), signed=signed)
+    numeric = replace(item, digits=digits, decimals=len(number[3] or ""), signed=bool(number[1]))
     if usage == "packed":
         return replace(numeric, kind="packed", size=digits // 2 + 1)
     if usage == "binary":

@@ -166,11 +166,10 @@ class RowReader:
     def _records(self) -> Iterator[CsvRecord]:
         """The records after the head."""
         options = self._saved
-        delimiter = options.dialect.delimiter
         records = iter(self._reader)
         if not self._is_part:
             self._above = self._reader.skip_lines(options.skip_first)
-            records = _without_separator_line(records, delimiter)
+            records = _without_separator_line(records, options.dialect.delimiter)
             for record in islice(records, options.head):
                 self.head.append(_checked_cells(record))
                 self._above.append(record)

@@ -223,8 +223,7 @@ class EdiCodec:
         tree = self._tree(message)
         for fault in message.refusals(self._options):
             return BadPart(raw, fault.error(), message.head.line, tree)
-        memory = self._original(tree, raw, message, is_part=True)
-        return Part(tree, raw, message.head.line, outer, memory=memory)
+        return Part(tree, raw, message.head.line, outer, memory=self._original(tree, raw, message, is_part=True))
 
     def _wrapping(self, parent: Unit, is_counted: bool) -> tuple[bytes, bytes]:
         """The bytes around one message: its heads as they came, and feet that count only this message."""

@@ -180,8 +180,7 @@ class Reader:
                 offset=offset,
                 place=place,
             ) from None
-        code = error.code if isinstance(error, _Fault) else "M212"
-        raise DecodeError(str(error), code=code) from None
+        raise DecodeError(str(error), code=error.code if isinstance(error, _Fault) else "M212") from None
 
 
 def _parse_int(max_number: int, text: str) -> int | Decimal:

@@ -67,8 +67,7 @@ class SheetWriter:
                 elif value is not None:
                     self._write_value(line, at, value)
             except EncodeError as error:
-                text = error.errors[0].message
-                raise EncodeError(text, code=error.code, place=f"{place}.{columns[at]}") from None
+                raise EncodeError(error.errors[0].message, code=error.code, place=f"{place}.{columns[at]}") from None
 
     def _write_text(self, line: int, at: int, text: str) -> None:
         if (not text.isascii() or "_x" in text) and _UNWRITABLE.search(text):

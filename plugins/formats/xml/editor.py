@@ -339,8 +339,7 @@ class Editor:
         return self._serialize(root, memory, unedited, is_unchanged=is_unchanged)
 
     def _refuse_losses(self, memory: ParsedDocument, origin: Origin) -> None:
-        ordered = isinstance(memory.reader, JsonmlReader)
-        lost = detect_losses(memory.parser.parse_whole(memory.raw), ordered=ordered)
+        lost = detect_losses(memory.parser.parse_whole(memory.raw), ordered=isinstance(memory.reader, JsonmlReader))
         if origin.ambiguous:
             lost.add("namespaces")
         refused = sorted(lost.difference(self._form.lossy))

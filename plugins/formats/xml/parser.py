@@ -224,8 +224,7 @@ def check_letters(body: bytes) -> None:
         hint = 'write encoding = "windows-1252"'
         if not body[: error.start].isascii():
             hint = "other characters are: the document mixes two encodings"
-        message = f"line {line} is not utf-8; {hint}"
-        raise DecodeError(message, code="M213", line=line, offset=error.start) from None
+        raise DecodeError(f"line {line} is not utf-8; {hint}", code="M213", line=line, offset=error.start) from None
 
 
 def has_text(text: str | None) -> bool:

@@ -421,8 +421,7 @@ def escape(text: str, place: str, special: re.Pattern[str] = _SPECIAL_IN_TEXT) -
     def entity(match: re.Match[str]) -> str:
         letter = match[0]
         if letter not in _ENTITIES:
-            message = f"U+{ord(letter):04X} is a character that no XML may hold"
-            raise EncodeError(message, code="M225", place=place)
+            raise EncodeError(f"U+{ord(letter):04X} is a character that no XML may hold", code="M225", place=place)
         return _ENTITIES[letter]
 
     return special.sub(entity, text)

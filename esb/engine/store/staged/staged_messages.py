@@ -92,8 +92,7 @@ class StagedMessages:
         ):
             progress = replace(progress, made=[await self._body_rows.write_message(item) for item in progress.made])
         if any(item.body is not None and len(item.body.data or b"") > MAX_INLINE_BYTES for item in progress.deliveries):
-            deliveries = await self._body_rows.write_deliveries(progress.deliveries)
-            progress = replace(progress, deliveries=deliveries)
+            progress = replace(progress, deliveries=await self._body_rows.write_deliveries(progress.deliveries))
         return progress
 
     async def save_requests(self, turns: Sequence[step_requests.RequestTurn]) -> list[StoredDelivery]:

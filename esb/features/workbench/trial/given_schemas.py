@@ -63,11 +63,10 @@ def find_shape(job: Job, steps: Sequence[Mapping[str, Any]]) -> Schema | None:
     for name in (str(step["shape"]) for step in steps if "read" in step and "shape" in step):
         with suppress(ConfigError, OSError, ValueError):  # the trial shows the error
             contract = ContractFolder(folder / "contracts").get(name)
-            files = {file.relative_to(folder).as_posix(): file.read_bytes() for file in contract.files}
             return Schema(
                 name=name,
                 contract=name,
-                files=files,
+                files={file.relative_to(folder).as_posix(): file.read_bytes() for file in contract.files},
                 shape=contract.shape,
                 format="xml" if contract.checks_xml else "json",
             )

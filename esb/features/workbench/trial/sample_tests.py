@@ -99,10 +99,9 @@ def _write_test(
     ending = PurePath(sample.name).suffix.lower()
     source = name + (ending if _ENDING.fullmatch(ending) else ".txt")
     names = {target: f"{name}.{target}{ending}" for target, (ending, _) in wanted.items()}
-    given = {"file": source, **_describe_source(sample)}
     bodies = {target: name_wanted_file(file) for target, file in names.items()}
     expect = {**expect, "bodies": bodies} if bodies else expect
-    values = {"name": name, "route": route, "given": given, "expect": expect}
+    values = {"name": name, "route": route, "given": {"file": source, **_describe_source(sample)}, "expect": expect}
     text = "[[test]]\n" + "".join(f"{key} = {format_value(value)}\n" for key, value in values.items())
     files = {source: sample.content, **{names[target]: content for target, (_, content) in wanted.items()}}
     return {f"{TESTS_FOLDER}/{file}": content for file, content in {**files, f"{name}.toml": text.encode()}.items()}

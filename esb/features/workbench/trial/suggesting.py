@@ -172,8 +172,8 @@ async def _suggest(job: Job, registry: Registry, schema: Schema | None) -> Sugge
     )
     if schema:
         store_schema(job, schema)
-    text, contract = f"{suggestion.maps}\n{rest.lstrip()}", schema.contract if schema else ""
-    return {"text": text, "offers": _describe_offers(suggestion), "contract": contract}
+    text = f"{suggestion.maps}\n{rest.lstrip()}"
+    return {"text": text, "offers": _describe_offers(suggestion), "contract": schema.contract if schema else ""}
 
 
 def _describe_offers(suggestion: Suggestion) -> dict[str, Offer]:
