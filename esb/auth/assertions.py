@@ -56,8 +56,14 @@ def sign_assertion(spec: AuthSpec, resolve: Resolve, now: float) -> str:
     if request.thumbprint is not None:
         header |= _thumbprint_field(bytes.fromhex(request.thumbprint.replace(":", "")))
     issuer, issued = resolve(spec.id or signing.account, "id"), int(now) - BACKDATED_S
-    claims = {"iss": issuer, "aud": spec.value, "iat": issued, "nbf": issued, "exp": issued + LIFETIME_S}
-    claims["jti"] = str(uuid.uuid4())
+    claims = {
+        "iss": issuer,
+        "aud": spec.value,
+        "iat": issued,
+        "nbf": issued,
+        "exp": issued + LIFETIME_S,
+        "jti": str(uuid.uuid4()),
+    }
     if signing.account is None:
         claims["sub"] = issuer
     elif spec.scope:

@@ -183,10 +183,10 @@ def _check_bus(config: Config) -> list[Finding]:
             make_finding(f"route.{name}", False, f"stopped: {why}") for name, why in config.stopped_routes.items()
         ]
         return [make_finding("bus", False, "not running: esb run", warn=True), *stopped, *_check_ports(config)]
-    findings = [_problem_finding(item) for item in ready["problems"]]
-    findings += added
-    findings += [
-        _check_target(config, name) for name, spec in config.targets.items() if spec.component.probe is not None
+    findings = [
+        *map(_problem_finding, ready["problems"]),
+        *added,
+        *(_check_target(config, name) for name, spec in config.targets.items() if spec.component.probe is not None),
     ]
     return merge_findings(findings) or [make_finding("bus", True, "ready")]
 

@@ -108,8 +108,7 @@ def _explain(
     with previewing(), planning_with(shows_hidden=clear):
         result = replanner.plan(row, listener, outcomes.add)
     listener.add_findings()
-    for handed in result.inner:
-        writer.lines.append(_made_line(result, handed))
+    writer.lines += [_made_line(result, handed) for handed in result.inner]
     writer.lines += outcomes.lines()
     writer.lines += _changing_steps(config, route)
     writer.lines += _guess_lines(config, result.guesses, mask)

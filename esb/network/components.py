@@ -26,8 +26,12 @@ def port_source(
 ) -> Component[Port]:
     """A source that serves a port and answers its senders. `fields` are further fields of the `Component`, at least
     `example`."""
-    usual: dict[str, Any] = {"main": "address", "check": options.check, "exclusive_names": options.exclusive_names}
-    usual["locations"] = lambda given: [] if given.dial else [Location(given.address)]
+    usual: dict[str, Any] = {
+        "main": "address",
+        "check": options.check,
+        "exclusive_names": options.exclusive_names,
+        "locations": lambda given: [] if given.dial else [Location(given.address)],
+    }
     fields = {**usual, "single_node": options.single_node, "answers": True, "calls": options.calls, **fields}
     return Component(kind="source", name=name, about=about, options=options, open=open, **fields)
 

@@ -82,8 +82,11 @@ class XsdKeywords:
 
     def _part(self, field: Field, least: int) -> Keywords:
         """Equal fields of several types are one object, and so are compared once."""
-        part: Keywords = {"shape": field.shape, "nillable": field.shape.nullable}
-        part["own namespace"] = None if field.namespace == self._namespace and field.name[0] != "@" else field.namespace
+        part: Keywords = {
+            "shape": field.shape,
+            "nillable": field.shape.nullable,
+            "own namespace": None if field.namespace == self._namespace and field.name[0] != "@" else field.namespace,
+        }
         if not field.name.startswith("@"):
             part |= {"maxItems": int(field.most)} if field.most != inf else {}
             part |= {"minItems": least} if (least := max(least, field.least)) > 1 else {}

@@ -195,10 +195,8 @@ def describe_route(route: RouteSpec) -> dict[str, Fact]:
         name = "from" if len(route.sources) == 1 else f"source {number}"
         name_fact = {} if source.name is None else {"name": source.name}
         facts[name] = {**_describe_component(source), **name_fact, **describe_struct(source, _IDENTITY_FIELDS)}
-    for key, text in route.keys.items():
-        facts[f"key {key}"] = str(text)
-    for case in route.cases:
-        facts[f"case {case.name}"] = describe_case(case)
+    facts |= {f"key {key}": str(text) for key, text in route.keys.items()}
+    facts |= {f"case {case.name}": describe_case(case) for case in route.cases}
     facts["cases"] = tuple(case.name for case in route.cases)
     return {**facts, "do": _describe_steps(route.do), "to": _describe_recipients(route.to)}
 

@@ -373,9 +373,7 @@ class Writer:
                 batch, OutcomeUnknown(f"the commit failed: {unknown}; the store cannot be read either: {error}")
             )
             return
-        lost: StoreError = OutcomeUnknown(f"the commit failed: {unknown}")
-        if full:
-            lost = StoreFull("the disk is full")
+        lost = StoreFull("the disk is full") if full else OutcomeUnknown(f"the commit failed: {unknown}")
         for item, stored in zip(batch.drafts, found, strict=True):
             if stored:
                 self._resolve_draft(item)

@@ -154,8 +154,11 @@ async def decide(decision: str, visit: Visit) -> web.Response:
     """A refusal shows the draft as it is now, with the texts that were typed."""
     form = await visit.form()
     draft = form.get("draft", "")
-    fields: dict[str, Any] = {"draft": draft, "revision": parse_field(form, "revision", int)}
-    fields["reason"] = form.get("reason", "").strip()
+    fields: dict[str, Any] = {
+        "draft": draft,
+        "revision": parse_field(form, "revision", int),
+        "reason": form.get("reason", "").strip(),
+    }
     if decision == "apply":
         fields |= {"at": with_offset(form.get("at", ""), visit.site.zone()) or None, "update": "update" in form}
     elif decision == "merge":

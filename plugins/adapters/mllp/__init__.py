@@ -41,8 +41,12 @@ def open_source(options: SourceOptions, context: esb.Context) -> AbstractAsyncCo
 def esb_sources() -> list[esb.Component[Any]]:
     about = "Receives HL7 v2 messages over MLLP and acknowledges them"
     example = '[route.admissions]\nfrom = { mllp = "0.0.0.0:2575" }'
-    fields: dict[str, Any] = {"example": example, "sample": MLLP_SAMPLE, "trusted": True}
-    fields["source_fields"] = lambda options: ["type", "event", "control_id", "application", "facility", "peer"]
+    fields: dict[str, Any] = {
+        "example": example,
+        "sample": MLLP_SAMPLE,
+        "trusted": True,
+        "source_fields": lambda options: ["type", "event", "control_id", "application", "facility", "peer"],
+    }
     return [esb.port_source("mllp", about, SourceOptions, open_source, **fields)]
 
 

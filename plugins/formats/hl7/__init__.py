@@ -403,8 +403,7 @@ class Hl7Codec:
         first = Header.read(blocks[0].raw)
         created = text_of(datetime.fromtimestamp(int(envelope.created), UTC), "")
         head = [*(first.field(number) for number in range(2, 7)), created, "", "", "", control_id_of(envelope.id)]
-        lines = [first.line("BHS", *head), *(with_carriage_returns(block) for block in blocks)]
-        lines.append(first.line("BTS", str(len(blocks))))
+        lines = [first.line("BHS", *head), *map(with_carriage_returns, blocks), first.line("BTS", str(len(blocks)))]
         if self._options.file_header:
             lines = [first.line("FHS", *head), *lines, first.line("FTS", "1")]
         return b"".join(lines).replace(b"\r", (self._options.newline or "\r").encode())

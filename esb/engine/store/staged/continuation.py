@@ -194,9 +194,7 @@ def _message_cells(transaction: Transaction, chunk: Chunk, notes: Mapping[int, s
     """The new values of a message's row; counts its end in the accounting."""
     progress, parent, _, left, worst = chunk
     message = progress.message
-    after: str = progress.state
-    if after == "open" and not left:
-        after = STATE_BY_SEVERITY[worst]
+    after = STATE_BY_SEVERITY[worst] if progress.state == "open" and not left else progress.state
     reason = progress.reason or notes.get(message.row, "")
     if progress.has_part_keys and after == "split":
         reason = part_keys.describe_unstored(transaction, message.row, progress.next_index, "duplicates")
