@@ -21,7 +21,7 @@ from esb.cli.client import call_api
 from esb.cli.connection import BusConfig
 from esb.cli.options import combine_options, config_option, json_option, table_options
 from esb.cli.output import CommandError, as_command_errors, print_response, print_table
-from esb.cli.terminal import print_json, print_line
+from esb.cli.terminal import print_json, print_line, print_lines
 from esb.config.durable_write import write_whole
 from esb.errors import counted
 from esb.keys import Key, Keys, parse_keys
@@ -233,5 +233,4 @@ def _print_result(stores: Sequence[VerifiedStore], missing: Sequence[str]) -> No
             named = ", ".join(map(str, redacted[-MAX_NAMED_RECORDS:]))
             notes.append(f"{len(redacted)} redacted: {'..., ' * (len(redacted) > MAX_NAMED_RECORDS)}{named}")
         print_line(f"store {store['id']}: {'; '.join(notes)}")
-    for name in missing:
-        print_line(f"C870 store {name} is in the signed head, and was not found")
+    print_lines(f"C870 store {name} is in the signed head, and was not found" for name in missing)

@@ -286,8 +286,7 @@ def _print_dead_letter(item: HeldDetails) -> None:
     place = f" at {item['place']}" if item["place"] else ""
     code = f", {item['code']}" if item["code"] else ""
     print_line(f"failed in step: {item['step'] or 'none'}, class: {item['class'] or 'none'}{code}{place}")
-    for call in item.get("failed_calls", ()):
-        print_line(f"failed call: {describe_failed_call(call)}")
+    print_lines(f"failed call: {describe_failed_call(call)}" for call in item.get("failed_calls", ()))
     _print_contacts([item])
     if warning := item.get("warning"):
         print_line(f"! {warning}")

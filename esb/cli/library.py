@@ -11,7 +11,7 @@ import click
 
 from esb.cli.options import config_option, table_options
 from esb.cli.output import CommandError, as_command_errors, format_next, print_response, print_table
-from esb.cli.terminal import print_line, print_text
+from esb.cli.terminal import print_line, print_lines, print_text
 from esb.config.file_paths import find_config, plugins_folder
 from esb.config.locations import library_folders
 from esb.config.sections.shared_library import SharedFile, SharedLibrary
@@ -83,8 +83,7 @@ def update(names: Sequence[str], file: Path | None) -> None:
     shared, items = _read_items(file, names)
     outdated = [item for item in items if item.state == "changed there" or (names and item.state == "not taken")]
     shared.copy_files(outdated)
-    for item in outdated:
-        print_line(f"{item.copy} {item.version}".rstrip())
+    print_lines(f"{item.copy} {item.version}".rstrip() for item in outdated)
     changed_here = [item for item in items if item.state.startswith("changed here")]
     for item in changed_here:
         print_line(f"{item.copy} has changes of its own and is not replaced; esb library diff {item.name}", err=True)

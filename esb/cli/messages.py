@@ -285,8 +285,7 @@ def _print_journey(item: TracedMessage) -> None:
     print_lines(left_out_parts(item), prefix="   left out: ")
     if item["waits"] is not None:
         print_line(f"   {item['waits']['why']}; to do: {item['waits']['do']}")
-    for note in cast(list[str], item["trace"].get("notes", [])):
-        print_line(f"   note: {printable(note)}")
+    print_lines(f"   note: {printable(note)}" for note in cast(list[str], item["trace"].get("notes", [])))
     print_cases(item["cases"])
     for row in item["deliveries"]:
         _print_delivery(row, has_rows="rows" in item["trace"])

@@ -170,8 +170,7 @@ def print_explanation(response: ExplanationJson) -> None:
         print_line("! the body is deleted: this is the stored decision")
     for line in response["lines"]:
         _print_line(line)
-    for target, policy in response["retries"]:
-        print_line(f"    when {target} is down: {policy}")
+    print_lines(f"    when {target} is down: {policy}" for target, policy in response["retries"])
     if response["key"] is not None:
         print_line(f"    once: {response['key']}{_DUPLICATE_NOTES[response['duplicate']]}")
     print_line(f"=> {format_outcome(response)}")

@@ -161,10 +161,8 @@ def print_upgrade_plan(response: UpgradePlan) -> None:
     """Prints the upgrade notes, warnings and notices of this version, and its effect on messages."""
     for section, notes in groupby(response["notes"], lambda note: note["section"]):
         print_line(f"{section}, these notes may apply (esb docs upgrade):")
-        for note in notes:
-            print_line(f"  - {note['text']}" + (f" ({', '.join(note['keys'])})" if note["keys"] else ""))
-    for line in response["warnings"]:
-        print_line(f"{line} (warning)")
+        print_lines(f"  - {note['text']}" + (f" ({', '.join(note['keys'])})" if note["keys"] else "") for note in notes)
+    print_lines(f"{line} (warning)" for line in response["warnings"])
     print_lines(response["notices"], prefix="! ")
     if response["running"] != response["wanted"]:
         print_line("! the configuration on disk is not the one that ran last: a difference may come from that change")

@@ -97,8 +97,7 @@ def _read_previews(file: Path | None, kind: str, ids: Sequence[str]) -> dict[str
 def _ask_from_start(previews: Mapping[str, ReleasePreview]) -> dict[str, Any]:
     """Names the writes and asks. Returns the fields of the next request; none for a no."""
     writes = [item for preview in previews.values() for item in preview["writes"]]
-    for item in writes:
-        print_line(f"would repeat the write to {describe_write(item)}")
+    print_lines(f"would repeat the write to {describe_write(item)}" for item in writes)
     is_wanted = click.confirm("Send these writes again? The old ones are not undone.", err=True)
     return {"choice": "from-start", "writes": [item["id"] for item in writes]} if is_wanted else {}
 
@@ -108,8 +107,7 @@ def _ask_changed(previews: Mapping[str, ReleasePreview]) -> dict[str, Any]:
     for preview in previews.values():
         print_lines(describe_changed_writes(preview))
     choices = {name.partition("-")[0]: name for name in CHOICE_EFFECTS}
-    for word, name in choices.items():
-        print_line(f"{word}: {CHOICE_EFFECTS[name]}")
+    print_lines(f"{word}: {CHOICE_EFFECTS[name]}" for word, name in choices.items())
     print_line("The answer covers only these writes. If another one differs later, its message is held again.")
     answer = click.prompt("Your choice", type=click.Choice([*choices, "leave"]), default="leave", err=True)
     writes = [item["id"] for preview in previews.values() for item in preview["changed"]]

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from esb.admin.serializers import body_json
 from esb.cli.output import require_known
 from esb.cli.send import STATE_NAMES
-from esb.cli.terminal import print_json, print_line, print_text
+from esb.cli.terminal import print_json, print_line, print_lines, print_text
 from esb.cli.test import run_in_memory
 from esb.clock import SystemClock
 from esb.config.model import Config, TestSpec
@@ -90,8 +90,7 @@ async def _print_failures(
         items = await find_failed_items(replanner, row)
     for part, text in failures[:MAX_FAILURES]:
         print_line(text, err=True)
-        for line in items.get(part, ()):
-            print_line(f"  in {line.name}: {line.text}", err=True)
+        print_lines((f"  in {line.name}: {line.text}" for line in items.get(part, ())), err=True)
     if len(failures) > MAX_FAILURES:
         print_line(f"and {counted(len(failures) - MAX_FAILURES, 'more failure')}", err=True)
 

@@ -168,8 +168,7 @@ def _print_coverage(coverage: Coverage) -> None:
     """Prints what no test exercises, one line for each place."""
     places = group_pairs(((item.kind, item.place), item.name) for item in coverage.missing)
     print_line(f"coverage {round(coverage.percent, 1)} %{'; not tested:' if places else ''}")
-    for (kind, place), names in places.items():
-        print_line(f"  {kind:<6}{place}: {', '.join(names)}")
+    print_lines(f"  {kind:<6}{place}: {', '.join(names)}" for (kind, place), names in places.items())
 
 
 _encode_json = msgspec.json.Encoder(decimal_format="number").encode

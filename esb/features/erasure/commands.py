@@ -77,8 +77,7 @@ def _print_found(found: Found) -> None:
 
 
 def _print_unseen(places: Sequence[Place]) -> None:
-    for place in places:
-        print_line(f"! not seen: {place['name']}: {place['what']}", err=True)
+    print_lines((f"! not seen: {place['name']}: {place['what']}" for place in places), err=True)
 
 
 def _describe(found: Found | Receipt, verb: str, dropped: str) -> list[str]:

@@ -18,7 +18,7 @@ from esb.cli.config_files import load_config
 from esb.cli.init import machine_zone
 from esb.cli.options import config_option, json_option
 from esb.cli.output import CommandError, format_next, print_response
-from esb.cli.terminal import print_line
+from esb.cli.terminal import print_line, print_lines
 from esb.config.durable_write import write_whole
 from esb.config.loader import load
 from esb.config.marks import Mark, read_marks
@@ -188,8 +188,7 @@ def _print_summary(file: Path, route: str, suggestion: Suggestion, marks: Sequen
     state = f"{kinds['GUESS']} GUESS and {kinds['GAP']} GAP" if marks else "all proven by the samples"
     state = state if marks or suggestion.results else "and the schema requires no others"
     print_line(f"{file}: route {route} with {counted(suggestion.field_count, 'field')}, {state}")
-    for mark in marks[:_SHOWN_MARKS]:
-        print_line(f"  line {mark.line}: {mark.comment.removeprefix('# ')}")
+    print_lines(f"  line {mark.line}: {mark.comment.removeprefix('# ')}" for mark in marks[:_SHOWN_MARKS])
     if len(marks) > _SHOWN_MARKS:
         print_line(f"  and {len(marks) - _SHOWN_MARKS} more")
     for offer in suggestion.lookups:

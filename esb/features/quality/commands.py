@@ -11,7 +11,7 @@ import click
 from esb.cli.client import call_api
 from esb.cli.options import config_option, json_option, table_options
 from esb.cli.output import print_table, print_with_next
-from esb.cli.terminal import print_line
+from esb.cli.terminal import print_line, print_lines
 from esb.errors import counted
 
 if TYPE_CHECKING:
@@ -60,8 +60,7 @@ def _print_quality(response: Quality) -> None:
             counts = f"{counted(item['accepted'], 'accepted message')} became {counted(item['items'], 'part')}"
             print_line(f"{item['name']}: {counts}; quarantined, repaired and bad are numbers of rows", err=True)
     for route in response["drift"]:
-        for new in route["news"]:
-            print_line(f"! {route['name']}: {new['name']}, since {new['first']}")
+        print_lines(f"! {route['name']}: {new['name']}, since {new['first']}" for new in route["news"])
 
 
 def _format_rules(rules: Sequence[NamedCount]) -> str:

@@ -14,7 +14,7 @@ from esb.cli.connection import BusConfig
 from esb.cli.message_names import read_names, typed_file
 from esb.cli.options import config_option, json_option, table_options
 from esb.cli.output import CommandError, print_response, print_table, print_with_next
-from esb.cli.terminal import print_line
+from esb.cli.terminal import print_line, print_lines
 from esb.redaction import printable
 
 if TYPE_CHECKING:
@@ -146,8 +146,7 @@ def print_progress(run: ReplayJson | ReplayResult) -> None:
     if run.get("note"):
         print_line(f"! {printable(run['note'])}")
     names = read_names(typed_file(), [item["id"] for item in (*run["failed"], *run["open"])])
-    for item in run["failed"]:
-        print_line(f"! {names.label(item['id'])} failed again: {printable(item['reason'])}")
+    print_lines(f"! {names.label(item['id'])} failed again: {printable(item['reason'])}" for item in run["failed"])
     for late in run["open"]:
         why = f"{late['target'] or 'its route'} is slow or has a long backlog; use a longer --wait"
         print_line(f"{names.label(late['id'])} has no outcome yet: {why}")

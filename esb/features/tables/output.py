@@ -56,8 +56,7 @@ def print_tables(response: TableList) -> None:
     ]
     print_table(rows, ["table", "kind", "rows", "routes", "editors"])
     for item in response["tables"]:
-        for draft in item["drafts"]:
-            print_line(_format_draft(draft), err=True)
+        print_lines((_format_draft(draft) for draft in item["drafts"]), err=True)
         if item["in_store"]:
             print_line(f"! {item['file']} lacks applied changes: esb tables export", err=True)
 
