@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Collection
+from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final, NamedTuple
 
@@ -234,13 +235,13 @@ class ListeningSource:
             task.add_done_callback(lambda _: self._tasks.pop(connection))
 
 
+@dataclass(eq=False, repr=False)
 class DialingSource:
     """Keeps one connection to its peer while it runs."""
 
-    def __init__(self, dial: Callable[[], Awaitable[Connection]], receiver: Receiver, context: Context) -> None:
-        self._dial = dial
-        self._receiver = receiver
-        self._context = context
+    _dial: Callable[[], Awaitable[Connection]]
+    _receiver: Receiver
+    _context: Context
 
     async def run(self, accept: Accept) -> None:
         delay = MIN_REDIAL_S

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext
+from dataclasses import dataclass
 from typing import Any, Protocol
 
 from esb_plugins.steps.misses import check_miss, resolve_miss
@@ -42,13 +43,13 @@ class DecideOptions(Struct, frozen=True, forbid_unknown_fields=True, kw_only=Tru
     default: Any = None
 
 
+@dataclass(eq=False, repr=False)
 class Decide:
     """Adds the result of the fitting rows. Pure: the rows are part of the configuration."""
 
-    def __init__(self, decision: Decision, into: TreePath, options: DecideOptions) -> None:
-        self._decision = decision
-        self._into = into
-        self._options = options
+    _decision: Decision
+    _into: TreePath
+    _options: DecideOptions
 
     def apply(self, message: Message) -> Sequence[Message]:
         rows = self._decision.matching_rules(message)

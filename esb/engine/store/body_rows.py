@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Sequence
+from dataclasses import dataclass
 
 from msgspec.structs import replace
 
@@ -31,13 +32,13 @@ def body_files(message: NewMessage) -> list[str]:
     return own + [file for made in message.made_messages for file in body_files(made)]
 
 
+@dataclass(eq=False, repr=False)
 class BodyRows:
     """Prepares the bodies of new rows, and reads those of stored rows."""
 
-    def __init__(self, files: BodyFiles, readers: Readers, backlog: Backlog) -> None:
-        self._files = files
-        self._readers = readers
-        self._backlog = backlog
+    _files: BodyFiles
+    _readers: Readers
+    _backlog: Backlog
 
     async def write_large(self, message: NewMessage) -> NewMessage:
         """Writes the large bodies of a planned message to files. Bodies that are written already stay as they are."""

@@ -6,6 +6,7 @@ import csv
 import io
 import re
 from collections.abc import Collection, Iterator, Sequence
+from dataclasses import dataclass, field
 from decimal import Decimal
 from itertools import chain, count
 from typing import Any, Final
@@ -138,16 +139,16 @@ class MapWriter:
         return keys[0].rule
 
 
+@dataclass(eq=False, repr=False)
 class _FieldWriter:
     """Writes the fields of one map."""
 
-    def __init__(self, writer: MapWriter, name: str, names: Names, path: Keys | None) -> None:
-        self._writer = writer
-        self._name = name
-        self._names = names
-        self._path = path
-        self.lists: Final[list[Line]] = []
-        """The named values that are lists."""
+    _writer: MapWriter
+    _name: str
+    _names: Names
+    _path: Keys | None
+    lists: list[Line] = field(default_factory=list)
+    """The named values that are lists."""
 
     def write_sections(self, keys: Keys, node: Fields) -> Iterator[Line]:
         """Objects that have only objects become headers, where that spares long keys."""

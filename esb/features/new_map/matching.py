@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass, field
 from datetime import tzinfo
 from typing import Any, Final
 
@@ -45,18 +46,16 @@ def find_outline(source: Side, wanted: Side, zone: tzinfo, tables: Sequence[Code
     return _Matcher(source, wanted, zone, frozenset(first.lines), tables).match_document() if first.lines else outline
 
 
+@dataclass(eq=False, repr=False)
 class _Matcher:
-    def __init__(
-        self, source: Side, wanted: Side, zone: tzinfo, repeating: frozenset[Keys], tables: Sequence[CodeTable]
-    ) -> None:
-        self._source = source
-        self._wanted = wanted
-        self._zone = zone
-        self._repeating = repeating
-        self._tables = tables
-        self._field_count = 0
-        self.lines: Final[set[Keys]] = set()
-        """The single elements that were taken for the lines of the document."""
+    _source: Side
+    _wanted: Side
+    _zone: tzinfo
+    _repeating: frozenset[Keys]
+    _tables: Sequence[CodeTable]
+    _field_count: int = 0
+    lines: set[Keys] = field(default_factory=set)
+    """The single elements that were taken for the lines of the document."""
 
     def match_document(self) -> Node:
         chooser = FieldChooser(Scope.of_body(self._source, self._repeating), self._zone)

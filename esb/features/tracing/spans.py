@@ -7,6 +7,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager
+from dataclasses import dataclass
 from typing import Any, TypeVar
 
 from msgspec.structs import replace
@@ -102,13 +103,14 @@ def _outcome(error: BaseException | None) -> str:
     return "parked" if isinstance(error, NeedsAttention) else classify(error).kind
 
 
+@dataclass(eq=False, repr=False)
 class TracedAccept:
     """Traces the messages of one source."""
 
-    def __init__(self, tracer: Tracer, accept: ClosableAccept, route: str, source: str) -> None:
-        self._tracer = tracer
-        self._accept = accept
-        self._route, self._source = route, source
+    _tracer: Tracer
+    _accept: ClosableAccept
+    _route: str
+    _source: str
 
     def close(self) -> None:
         self._accept.close()

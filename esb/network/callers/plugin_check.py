@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Mapping
+from dataclasses import dataclass
 from typing import Any, Final
 
 import msgspec
@@ -16,16 +17,14 @@ from esb.plugin.callers import Authenticator, Caller, Credentials
 TIMEOUT_S: Final = 10.0
 
 
+@dataclass(eq=False, repr=False)
 class PluginCheck:
     """A check that fails, hangs or returns no caller admits nobody. `check` is None when its plugin is not loaded."""
 
-    def __init__(
-        self, check: Authenticator | None, options: Mapping[str, Any], secret: Callable[[str], str], outage: Outage
-    ) -> None:
-        self._outage = outage
-        self._check = check
-        self._options = options
-        self._secret = secret
+    _check: Authenticator | None
+    _options: Mapping[str, Any]
+    _secret: Callable[[str], str]
+    _outage: Outage
 
     async def authenticate(self, credentials: Credentials, /) -> Caller:
         """Raises Unauthorized or Busy."""

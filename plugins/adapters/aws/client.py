@@ -11,6 +11,7 @@ import logging
 import os
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import asynccontextmanager, contextmanager
+from dataclasses import dataclass
 from typing import Any, Final
 
 import aiohttp
@@ -57,15 +58,15 @@ for _name in ("botocore", "aiobotocore"):
     logging.getLogger(_name).setLevel(logging.CRITICAL)  # they log requests with their tokens and bodies
 
 
+@dataclass(eq=False, repr=False)
 class Transport:
     """Sends the requests that aiobotocore has signed. Its own transport follows a redirect to any host, with the token
     and the body, and takes the answer from there for that of the service. `send` handles the event `before-send` of a
     client."""
 
-    def __init__(self, http: aiohttp.ClientSession, place: Place, proxy: str | None) -> None:
-        self._http = http
-        self._place = place
-        self._proxy = proxy
+    _http: aiohttp.ClientSession
+    _place: Place
+    _proxy: str | None
 
     async def send(self, request: Any, **_: Any) -> Any:
         """Raises Unavailable for a redirect, unless it names the region of a bucket: then the library signs again."""
@@ -149,13 +150,13 @@ class RoleKeys(AioCredentials):  # type: ignore[misc]
             raise Unauthorized(f"{failure}: {describe(error)}", code="D432") from error
 
 
+@dataclass(eq=False, repr=False)
 class Client:
     """See `Service`."""
 
-    def __init__(self, client: Any, place: Place, options: AwsOptions) -> None:
-        self.place = place
-        self._client = client
-        self._options = options
+    _client: Any
+    place: Place
+    _options: AwsOptions
 
     async def call(self, operation: str, /, **parameters: Any) -> Response:
         with self._translating():

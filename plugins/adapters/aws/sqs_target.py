@@ -6,6 +6,7 @@ import hashlib
 import re
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager
+from dataclasses import dataclass
 from itertools import islice
 from typing import Any, Final
 
@@ -75,16 +76,16 @@ def _check_attribute_name(option: str, name: str) -> None:
         raise OptionError(option, f'SQS takes no attribute with the name "{name}"', _NAME_HINT)
 
 
+@dataclass(eq=False, repr=False)
 class SendBatches:
     """SendMessageBatch: see `Batches`."""
 
     max_bytes = MAX_BYTES
 
-    def __init__(self, queue: Queue, options: SqsTargetOptions, id_attribute: str, passing: HeaderFilter) -> None:
-        self._passing = passing
-        self._queue = queue
-        self._options = options
-        self._id_attribute = id_attribute
+    _queue: Queue
+    _options: SqsTargetOptions
+    _id_attribute: str
+    _passing: HeaderFilter
 
     async def prepare(self) -> None:
         await self._queue.find()

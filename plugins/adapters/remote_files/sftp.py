@@ -8,6 +8,7 @@ import os
 import re
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
+from dataclasses import dataclass
 from posixpath import join
 from typing import Any, Final, TypeVar
 
@@ -54,14 +55,12 @@ _LEGACY_ALGORITHMS: Final[dict[str, Any]] = {
 asyncssh.set_log_level(logging.WARNING)  # it has several lines for each connection at the level INFO
 
 
+@dataclass(eq=False, repr=False)
 class SftpSession:
-    def __init__(
-        self, connection: asyncssh.SSHClientConnection, client: asyncssh.SFTPClient, home: str, seconds: float
-    ) -> None:
-        self.home = home
-        self._connection = connection
-        self._client = client
-        self._seconds = seconds
+    _connection: asyncssh.SSHClientConnection
+    _client: asyncssh.SFTPClient
+    home: str
+    _seconds: float
 
     async def entries(self, folder: str, is_dated: Callable[[str], bool], /) -> list[Entry]:
         return inside(folder, [await self._entry(folder, item, is_dated) for item in await self._listing(folder)])

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, nullcontext
+from dataclasses import dataclass
 
 from esb_plugins.adapters.http.listener import Listener
 from esb_plugins.adapters.http.route_handler import keep_listening, start_listener
@@ -16,11 +17,11 @@ from msgspec.structs import replace
 from esb import Accept, Context, OptionError
 
 
+@dataclass(eq=False, repr=False)
 class SoapReceiver:
-    def __init__(self, route: SoapRoute, endpoint: Endpoint, listener: Listener) -> None:
-        self._route = route
-        self._endpoint = endpoint
-        self._listener = listener
+    _route: SoapRoute
+    _endpoint: Endpoint
+    _listener: Listener
 
     async def run(self, accept: Accept, /) -> None:
         """Serves until cancelled."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
 from datetime import date
 from decimal import Decimal
 from functools import reduce
@@ -249,13 +250,13 @@ class RecordFormat:
         return data.rjust(item.size, self._space) if item.right_aligned else data.ljust(item.size, self._space)
 
 
+@dataclass(eq=False, repr=False)
 class _Position:
     """The position while reading: the row and the group read so far, and the field path for errors."""
 
-    def __init__(self, groups: _Groups, offset: int, path: str) -> None:
-        self.groups = groups
-        self.offset = offset
-        self.path = path
+    groups: _Groups
+    offset: int
+    path: str
 
     def for_field(self, name: str) -> _Position:
         return _Position(self.groups, self.offset, f"{self.path}.{name}")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import marshal
 from collections.abc import Callable, Mapping
+from dataclasses import dataclass
 from typing import Any
 
 from esb_plugins.formats.xml.origin import Namespace, Origin, Path, child_elements
@@ -21,15 +22,15 @@ class CannotPatch(Exception):
     """The change does not fit into the original document. A new document must be written."""
 
 
+@dataclass(eq=False, repr=False)
 class Patch:
     """Edits one document in place. `root` must be parsed with comments, and is changed. `reader` has read the original
     tree. `origin` returns the namespaces of the document."""
 
-    def __init__(self, root: Element, reader: Reader, writer: Writer, origin: Callable[[], Origin]) -> None:
-        self._root = root
-        self._reader = reader
-        self._writer = writer
-        self._origin = origin
+    _root: Element
+    _reader: Reader
+    _writer: Writer
+    _origin: Callable[[], Origin]
 
     def apply(self, old: Any, new: Any) -> None:
         """Changes the content of the root from the old to the new value. After CannotPatch the document is unusable."""

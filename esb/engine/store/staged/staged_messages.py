@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field
 from typing import Any, Final
 
 from msgspec.structs import replace
@@ -33,21 +34,19 @@ Origin = tuple[int, Mapping[str, Any]]
 """The row of a message that gets deliveries or parts, and their `source`."""
 
 
+@dataclass(eq=False, repr=False)
 class StagedMessages:
     """Each commit first writes the large bodies to files."""
 
-    def __init__(
-        self, writer: Writer, readers: Readers, files: BodyFiles, body_rows: BodyRows, numbers: RowNumbers, clock: Clock
-    ) -> None:
-        self._writer = writer
-        self._readers = readers
-        self._files = files
-        self._body_rows = body_rows
-        self._numbers = numbers
-        self._clock = clock
-        self.new_guard: Callable[[], NewerValues] | None = None
-        """Makes a guard for the running configuration. The bus sets it."""
-        self._guards: dict[int, tuple[NewerValues, bool]] = {}
+    _writer: Writer
+    _readers: Readers
+    _files: BodyFiles
+    _body_rows: BodyRows
+    _numbers: RowNumbers
+    _clock: Clock
+    new_guard: Callable[[], NewerValues] | None = None
+    """Makes a guard for the running configuration. The bus sets it."""
+    _guards: dict[int, tuple[NewerValues, bool]] = field(default_factory=dict)
 
     async def open_messages(self, limit: int, after: int = 0) -> list[OpenMessage]:
         """Messages whose planning is not finished, in order."""

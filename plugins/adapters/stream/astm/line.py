@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
 from contextlib import asynccontextmanager, contextmanager, nullcontext, suppress
+from dataclasses import dataclass
 from typing import NamedTuple
 
 from esb_plugins.adapters.stream.astm.frames import Frame, frames_of
@@ -121,15 +122,15 @@ class Peer(NamedTuple):
     idle: float
 
 
+@dataclass(eq=False, repr=False)
 class AstmTarget:
     """Sends each delivery in a session of its own. `size` is the most text in a frame."""
 
-    def __init__(self, line: Line, peer: Peer, size: int, on_nak: OnNak, context: Context) -> None:
-        self._line = line
-        self._peer = peer
-        self._size = size
-        self._on_nak = on_nak
-        self._context = context
+    _line: Line
+    _peer: Peer
+    _size: int
+    _on_nak: OnNak
+    _context: Context
 
     async def __aenter__(self) -> AstmTarget:
         return self

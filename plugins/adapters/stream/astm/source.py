@@ -6,6 +6,7 @@ import asyncio
 import re
 from collections.abc import AsyncIterator, Callable, Coroutine, Sequence
 from contextlib import suppress
+from dataclasses import dataclass
 from decimal import Decimal
 from itertools import count
 from typing import Any, Final, NamedTuple
@@ -105,13 +106,13 @@ class Journal:
         return replace(self._context, name=f"{self._context.name} astm {name}")
 
 
+@dataclass(eq=False, repr=False)
 class Slot:
     """The unfinished message of one connection. `size` is the number of its bytes on disk."""
 
-    def __init__(self, journal: Journal, number: int, size: int = 0) -> None:
-        self.number = number
-        self.size = size
-        self._journal = journal
+    _journal: Journal
+    number: int
+    size: int = 0
 
     async def extend(self, text: bytes | bytearray) -> None:
         """Saves a text that begins with the saved one."""
