@@ -203,15 +203,16 @@ def save_last_good(config: Config) -> None:
     for path in partial.rglob("*"):  # the copy of a read-only folder could not be replaced
         path.chmod(path.stat().st_mode | 0o200)
     texts = {snapshot_name(name): text.encode() for name, text in config.file_texts.items()}
-    _write_files(partial, {**_read_included_companions(config), **texts, **config.stored_tables})
+    write_files(partial, {**_read_included_companions(config), **texts, **config.stored_tables})
     _replace_folder(last_good, partial)
 
 
-def _write_files(folder: Path, files: Mapping[str, bytes]) -> None:
+def write_files(folder: Path, files: Mapping[str, str | bytes]) -> None:
+    """Writes files by their paths below a folder, and makes the folders between. Nothing is synced."""
     for name, content in files.items():
         path = folder / name
         path.parent.mkdir(parents=True, exist_ok=True)
-        path.write_bytes(content)
+        path.write_bytes(content.encode() if isinstance(content, str) else content)
 
 
 def _read_included_companions(config: Config) -> dict[str, bytes]:
@@ -274,7 +275,7 @@ def restore_config(content: bytes, folder: Path) -> ConfigSnapshot:
     definition = msgspec.msgpack.decode(content, type=StoredConfig)
     shutil.rmtree(folder, ignore_errors=True)
     folder.mkdir(parents=True)
-    _write_files(folder, definition.beside)
+    write_files(folder, definition.beside)
     (folder / ENVIRONMENT_FILE).write_text(definition.environment)
     return ConfigSnapshot(definition.texts, folder)
 

@@ -45,10 +45,8 @@ class RouteGraph(Struct, frozen=True):
 
     def feeding(self, ends: Iterable[str]) -> set[str]:
         """These routes, and all whose messages may reach them."""
-        found, preceding = set(ends) & self.routes.keys(), self.preceding()
-        while more := {other for name in found for other in preceding[name]} - found:
-            found |= more
-        return found
+        preceding = self.preceding()
+        return set(shortest_paths(set(ends) & self.routes.keys(), lambda name: preceding[name]))
 
     def _edges_of(self, route: RouteSpec) -> Iterator[str]:
         for to in route.recipients:

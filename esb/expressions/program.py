@@ -21,7 +21,18 @@ from esb.expressions.operator_types import variable_type
 from esb.expressions.repetition_codegen import item_origin
 from esb.expressions.running_part import run_with_parts
 from esb.expressions.selectors import MATCHES, all_matches, is_selection
-from esb.expressions.syntax_tree import Finding, Index, Macro, Name, Select, Selector, children, field_text, is_new
+from esb.expressions.syntax_tree import (
+    Finding,
+    Index,
+    Macro,
+    Name,
+    Select,
+    Selector,
+    children,
+    field_text,
+    is_new,
+    walk,
+)
 from esb.expressions.url_query import AS_PARAMETER, is_parameter, join_filled, parameter_text
 from esb.expressions.value_comparisons import truth_of
 from esb.expressions.values import describe_value
@@ -78,9 +89,7 @@ def fields_of(tree: Any) -> frozenset[str]:
 
 
 def _reads(node: Any, variable: str) -> bool:
-    if isinstance(node, Name):
-        return node.name == variable and not node.local
-    return any(_reads(part, variable) for part in children(node))
+    return any(isinstance(part, Name) and part.name == variable and not part.local for part in walk(node))
 
 
 def root_of(path: str) -> str:

@@ -18,6 +18,7 @@ from msgspec.structs import replace
 
 from esb.clock import Clock, VirtualClock
 from esb.config.loader import load
+from esb.config.locations import write_files
 from esb.config.model import Config, RouteSpec
 from esb.engine.bus import Bus, open_bus
 from esb.engine.delivery.lane import Lane
@@ -409,10 +410,7 @@ def write_config(folder: Path, text: str | Path, files: Mapping[str, str | bytes
     it is."""
     if isinstance(text, Path):
         return text
-    for name, content in {"routes.toml": text, **files}.items():
-        path = folder / name
-        path.parent.mkdir(parents=True, exist_ok=True)
-        path.write_bytes(content.encode() if isinstance(content, str) else content)
+    write_files(folder, {"routes.toml": text, **files})
     return folder / "routes.toml"
 
 

@@ -9,9 +9,9 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from esb.config.contracts.known_fields import KnownFields
+from esb.config.lint.edited_paths import body_path
 from esb.config.model import StepSpec
 from esb.message.shapes.shape import UNKNOWN_SHAPE, Field, Shape
-from esb.message.tree_path import TreePath
 
 MAX_NAMED_CODES: Final = 12
 
@@ -48,10 +48,7 @@ def _with_fields(known: KnownFields, paths: Sequence[str]) -> KnownFields | None
 
 
 def path_keys(path: str) -> tuple[str, ...]:
-    try:
-        return TreePath.parse(path, ("body",), choices=True).keys
-    except ValueError:
-        return ()
+    return () if (parsed := body_path(path)) is None else parsed.keys
 
 
 def is_strict(shape: Shape, keys: Sequence[str]) -> bool:

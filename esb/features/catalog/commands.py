@@ -15,6 +15,7 @@ from esb.cli.options import environment_option, json_option
 from esb.cli.output import CommandError, print_response
 from esb.cli.terminal import print_line
 from esb.clock import SystemClock
+from esb.config.locations import write_files
 from esb.engine.routing.component_services import BusServices
 from esb.errors import EsbError, describe
 from esb.features.catalog.site import GENERATOR, STATIC_FILES, Catalog, registry_files
@@ -73,9 +74,7 @@ def _write_site(folder: Path, files: Mapping[str, bytes]) -> None:
     for name in files:
         if str(Path(name).with_name("index.html")) not in earlier and (folder / name).exists():
             raise CommandError(f"{folder / name} exists and is not part of a catalog; name another folder", 2)
-    for name, content in files.items():
-        (folder / name).parent.mkdir(parents=True, exist_ok=True)
-        (folder / name).write_bytes(content)
+    write_files(folder, files)
     gone = earlier - set(files)
     for name in gone:
         if name.startswith(("bus-", "route-", "contract-")):

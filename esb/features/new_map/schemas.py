@@ -18,6 +18,7 @@ from msgspec import Struct
 from esb.cli.openapi_route import list_operations
 from esb.config.contracts import openapi
 from esb.config.contracts.folder import ContractFolder
+from esb.config.locations import write_files
 from esb.config.toml.writer import format_key
 from esb.errors import ConfigError, EsbError
 from esb.features.new_map.samples import Sample, UnusableSample, find_options
@@ -196,13 +197,6 @@ def _add_pointer(found: Mapping[str, bytes], name: str, definition: str | None) 
     copies = {path: by_name[last] for path in remote if (last := posixpath.basename(path)) in by_name}
     copies = {path: data for path, data in copies.items() if not path.startswith("/")}
     return {file: pointer.encode(), **{f"{name}/{path}": data for path, data in found.items()}, **copies}
-
-
-def write_files(folder: Path, files: Mapping[str, bytes]) -> None:
-    """Writes files into a temporary folder."""
-    for name, content in files.items():
-        (folder / name).parent.mkdir(parents=True, exist_ok=True)
-        (folder / name).write_bytes(content)
 
 
 def _choose(file: str, noun: str, wish: str, usual: Mapping[str, str], others: Mapping[str, str] = {}) -> str:

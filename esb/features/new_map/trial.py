@@ -14,6 +14,7 @@ from msgspec import Struct
 
 from esb.clock import SystemClock
 from esb.config.loader import load
+from esb.config.locations import write_files
 from esb.config.marks import Mark
 from esb.config.model import BusSettings, Config, Defaults
 from esb.config.sections.csv_file import LOOKUPS_FOLDER
@@ -25,7 +26,6 @@ from esb.errors import ConfigError, MessageError
 from esb.features.new_map.map_text import Line
 from esb.features.new_map.project_tables import CodeTable
 from esb.features.new_map.samples import MakeCodec, Sample, Side, UnusableSample, read_tree
-from esb.features.new_map.schemas import write_files
 from esb.features.new_map.scopes import Keys, as_items, child_of, keys_of
 from esb.features.new_map.values import has_value, show
 from esb.message.comparison import DocumentFormat, compare_documents

@@ -12,8 +12,9 @@ from support.contract_messages import message
 from esb.config.contracts.folder import ContractFolder
 from esb.config.contracts.schema_bundle import SchemaBundle
 from esb.config.contracts.schema_files import SchemaFolder, read_json
+from esb.config.locations import write_files
 from esb.features.new_map.commands import _read_if_present, _schemas_near
-from esb.features.new_map.schemas import gather_files, open_schema, write_files
+from esb.features.new_map.schemas import gather_files, open_schema
 
 SCHEMAS = {
     "events/paid.json": {"$id": "events$paid", "properties": {"bill": {"$ref": "types/bill.json"}}},

@@ -12,9 +12,10 @@ import pytest
 from support.workbench import BOOKING, CONFIG, INVOICE, UNITS, document, sample
 from support.workbooks import workbook
 
+from esb.config.locations import write_files
 from esb.expressions.environment import SHIPPED_FUNCTIONS
 from esb.features.new_map import samples
-from esb.features.new_map.schemas import open_schema, write_files
+from esb.features.new_map.schemas import open_schema
 from esb.features.workbench.excerpt import choose_sections, cut_excerpt
 from esb.features.workbench.function_help import list_functions
 from esb.features.workbench.trial import job

@@ -15,7 +15,7 @@ from support import held_items
 from support.small_configs import find_problems, registry, written
 from support.written_bodies import route_config
 
-from esb.features.new_map.schemas import write_files
+from esb.config.locations import write_files
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import open_harness
 
