@@ -114,7 +114,9 @@ def drain(file: Path | None, as_json: bool) -> None:
 def probe(target: str, file: Path | None, as_json: bool) -> None:
     """Connect to a target and log in, without sending a message. An HTTP target gets a HEAD request (OPTIONS if it is
     called with GET). Exits with 1 when the target does not answer, refuses the login, or fails. A kind of
-    target without a probe is reported as not tested, with exit code 0."""
+    target without a probe is reported as not tested, with exit code 0.
+
+    TARGET can also be a connection. Write connection.NAME if a target has the same name."""
     response: Probed = call_api(file, "POST", "/probe", {"target": target, "actor": None}, local=False)
     print_response(
         response, as_json, lambda result: print_line(f"{result['target']}: {printable(str(result['said']))}")

@@ -78,7 +78,8 @@ def next_command(response: BusStatus) -> str:
     held = [f"esb {kind} list" for kind in QUEUES if any(item.held == kind for item in find_problems(response))]
     own = [item["command"] for item in response["problems"] if "command" in item]
     alerts = [item["command"] for item in response.get("alerts", ())]
-    commands = [*halted, *failing, *unbalanced, *held, *own, *alerts, "esb messages"]
+    outages = [item.command for item in find_problems(response) if item.parts]
+    commands = [*outages, *halted, *failing, *unbalanced, *held, *own, *alerts, "esb messages"]
     return commands[0] if response["running"] else "esb run"
 
 

@@ -11,6 +11,7 @@ from esb.admin.access.route_scope import ALL_ROUTES, Fields, Limit
 from esb.admin.changes import applying as config_versions
 from esb.admin.changes.rule_check import require_no_new_breach
 from esb.admin.messages.message_trace import trace_message
+from esb.admin.monitoring.connections import find_connection
 from esb.admin.request_parsing import ONLY_ROUTES, Forbidden
 from esb.admin.store import dead_letter_queries, message_keys, message_queries, waiting_queries
 from esb.config.file_paths import plugins_folder
@@ -69,6 +70,16 @@ async def of_message(limit: Limit, request: Fields) -> Collection[str]:
 async def of_own_target(limit: Limit, request: Fields) -> Collection[str]:
     """An action on a target affects all routes that send to it."""
     return _check_own_target(limit, request["target"])
+
+
+async def of_probed(limit: Limit, request: Fields) -> Collection[str]:
+    """The probe of a connection may use any of its sources and targets. It is refused like an unknown target."""
+    found = await find_connection(limit.control, request["target"])
+    if found and found["routes"] and limit.covers(found["routes"]):
+        targets = (part.removeprefix("target.") for part in found["parts"] if part.startswith("target."))
+        if all(limit.shows_target(name) and limit.covers(limit.senders.get(name, ())) for name in targets):
+            return found["routes"]
+    return await of_own_target(limit, request)
 
 
 async def has_other_backlog(limit: Limit, target: str) -> bool:

@@ -98,6 +98,11 @@ async def in_status(limit: Limit, request: Fields, response: Fields) -> Fields:
         "targets": _of_targets(limit, response["targets"]),
         **{name: _of_components(limit, response[name], "component") for name in ("problems", "information")},
         "alerts": [{**item, "also": []} for item in response["alerts"] if shows_incident(limit, item)],
+        "named_connections": [
+            {**item, "routes": routes, "parts": [part for part in item["parts"] if _shows_component(limit, part)]}
+            for item in response["named_connections"]
+            if (routes := [name for name in item["routes"] if name in limit.routes])
+        ],
         "canary": None,
     }
 

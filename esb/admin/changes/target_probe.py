@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Final
 
 from esb.admin.changes.new_routes import list_new_sources
@@ -16,6 +17,8 @@ from esb.plugin.registry import Registry
 
 PROBE_TIMEOUT_S: Final = 15.0
 """The longest time for the response of a target."""
+MAX_PROBED_PARTS: Final = 3
+"""One part may have a fault of its own, but many logins at once could lock an account."""
 
 
 class TargetsUnreachable(EsbError):
@@ -30,13 +33,15 @@ async def probe_target(spec: TargetSpec, services: BusServices) -> tuple[bool | 
     return await _probe(spec, f"target.{spec.name}", services)
 
 
-async def _probe(spec: ComponentSpec, subject: str, services: BusServices) -> tuple[bool | None, str]:
-    probe = spec.component.probe
+async def _probe(
+    spec: ComponentSpec, subject: str, services: BusServices, fallback: Callable[..., Awaitable[object]] | None = None
+) -> tuple[bool | None, str]:
+    probe = spec.component.probe or fallback
     if probe is None:
         return None, f"not tested: a target of the kind {spec.component.name} has no probe"
     try:
         async with asyncio.timeout(PROBE_TIMEOUT_S):
-            return True, await probe(spec.options, services.context(spec, subject))
+            return True, str(await probe(spec.options, services.context(spec, subject)))
     except (Exception, SystemExit, KeyboardInterrupt, GeneratorExit) as error:
         return False, _describe_failure(error)
 
@@ -60,6 +65,31 @@ async def diagnose_target(
         is_proof,
         f"{detail}; a waiting delivery failed with {last_code} {last_error}; esb now {spec.name} retries it",
     )
+
+
+async def probe_connection(
+    bus: Bus, parts: Sequence[str], adapters: Mapping[str, ComponentSpec]
+) -> tuple[bool | None, str]:
+    """Whether a connection works for one of its first parts. Without any probe, their health shows a failure."""
+    healths = bus.services.healths
+    testable = {name for name, spec in adapters.items() if spec.component.probe or spec.component.lag}
+    if chosen := [part for part in parts if part in testable][:MAX_PROBED_PARTS]:
+        answers = await asyncio.gather(*(_probe_part(adapters[part], part, bus.services) for part in chosen))
+        part, (works, text) = max(zip(chosen, answers, strict=True), key=lambda item: bool(item[1][0]))
+        return works, f"{text} (tested with {part})"
+    paused = {source.name for source in bus.inbound.sources if source.paused is not None}
+    for part in parts:
+        if part in healths and healths[part].state != "up" and part not in paused:
+            return False, f"{part}: {healths[part].reason}"
+    return None, "not tested: it has no source or target with a probe"
+
+
+async def _probe_part(spec: ComponentSpec, part: str, services: BusServices) -> tuple[bool | None, str]:
+    """A source without a probe logs in to read its lag."""
+    if isinstance(spec, TargetSpec):
+        return await diagnose_target(spec, services, "", "")
+    works, text = await _probe(spec, part, services, spec.component.lag)
+    return works, text if spec.component.probe or not works else "it takes connections"
 
 
 def _describe_failure(error: BaseException) -> str:

@@ -111,7 +111,7 @@ OPERATION_ENDPOINTS: Final = (
         path="/probe",
         about="Connects to a target and logs in, without sending a message",
         handler=probe_target,
-        scope=scopes.PAUSE_TARGET,
+        scope=scopes.PROBE,
         request=requests.TargetRequest,
         ask="workers",
     ),

@@ -33,7 +33,7 @@ EDIT_ROUTE: Final = RouteScope(("edit",), named.of_route)
 
 PAUSE_PART: Final = RouteScope(("pause",), named.of_own_part)
 RESUME_PART: Final = RouteScope(("pause",), named.of_own_part, own.in_resumed)
-PAUSE_TARGET: Final = RouteScope(("pause",), named.of_own_target)
+PROBE: Final = RouteScope(("pause",), named.of_probed)
 
 SEE_CONFIG: Final = RouteScope(("apply", "approve"), keep=own.in_config)
 SEE_HISTORY: Final = RouteScope(("apply", "approve"), keep=own.in_history)

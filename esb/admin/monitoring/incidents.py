@@ -3,6 +3,8 @@ the page and the alerts all read `find_incidents`. Pure functions."""
 
 from __future__ import annotations
 
+import re
+from collections import Counter
 from collections.abc import Collection, Iterator, Sequence
 from typing import TYPE_CHECKING, Final, Literal, cast
 
@@ -13,6 +15,7 @@ from esb.admin.api.merge_rules import gaps_of
 
 if TYPE_CHECKING:
     from esb.admin.messages.waiting_reasons import HaltJson
+    from esb.admin.monitoring.connections import ConnectionStatus
     from esb.admin.monitoring.part_status import RouteStatus, TargetStatus
     from esb.admin.monitoring.status import BusStatus, HeldCounts
     from esb.admin.serializers import ProblemJson
@@ -31,6 +34,9 @@ _HELD_WORDS: Final = {
 _OF_ROUTE: Final = frozenset({"route", "source", "drift", "format", "guess", "review", "subscription", "requests"})
 """Kinds of components whose name begins with a route's name."""
 _UNTIL_RESUMED: Final = "; paused until esb resume bus"
+_UNREACHABLE: Final = re.compile(r"\bD4(?:1[1235]|81)\b|connection refused|connect call failed", re.IGNORECASE)
+"""Marks a failure that holds for a whole server. Adapters report their health as text, not always with a code."""
+_NAMED_PARTS: Final = 3
 
 
 class Incident(Struct, frozen=True):
@@ -38,7 +44,7 @@ class Incident(Struct, frozen=True):
 
     `line` is its text in the terminal. It is empty where another line of `esb status` names the cause. `held` is the
     kind of the items, for an incident about held items. `cause` tells apart incidents with one title. `is_repeat`
-    means that another incident stands for it."""
+    means that another incident stands for it. The incident of a connection stands for those of its `parts`."""
 
     severity: Severity
     component: str
@@ -50,6 +56,7 @@ class Incident(Struct, frozen=True):
     held: str = ""
     cause: str = ""
     is_repeat: bool = False
+    parts: tuple[str, ...] = ()
 
     def concerns(self, route: RouteStatus) -> bool:
         """Whether it is about this route, one of its sources, or a target that it sends to."""
@@ -62,7 +69,13 @@ def find_incidents(status: BusStatus) -> list[Incident]:
     of_parts = list(_mark_further_failures(_of_targets_and_routes(status)))
     reported = [replace(item, is_repeat=_is_repeated(item, of_parts)) for item in _of_problems(status)]
     found = [*_of_bus(status), *_of_group(status), *reported, *of_parts]
-    return [*found, *_of_alerts(status, {(item.component, item.severity) for item in found if not item.is_repeat})]
+    shown = {(item.component, item.severity) for item in found if not item.is_repeat}
+    for connection in status.get("named_connections", ()):
+        if shared := _find_shared_failures(connection, found, status):
+            outage = _of_connection(connection, shared, status)
+            shown.add((outage.component, outage.severity))
+            found = [outage, *(_fold_into(outage, item) for item in found)]
+    return [*found, *_of_alerts(status, shown)]
 
 
 def find_problems(status: BusStatus) -> list[Incident]:
@@ -132,6 +145,52 @@ def _is_repeated(problem: Incident, incidents: Sequence[Incident]) -> bool:
     reason = problem.reason.removeprefix("paused: ").removeprefix("stopped: ")
     shown = (item for item in incidents if item.severity != "paused" and not item.is_repeat and not item.held)
     return any(item.component == problem.component and reason in item.reason for item in shown)
+
+
+def _is_failure_of(parts: Collection[str], item: Incident) -> bool:
+    """A lookup that cannot be read only needs attention, because it keeps its rows."""
+    return item.component in parts and (item.severity == "failing" or item.component.startswith("lookup."))
+
+
+def _find_shared_failures(connection: ConnectionStatus, found: Sequence[Incident], status: BusStatus) -> list[Incident]:
+    """All failures if a part does not reach the server, or else those that are alike. A part that would stay
+    halted when the server is back keeps its own incident."""
+    halted = {f"target.{item['name']}" for item in status["targets"] if halt_kind(item) not in ("", "down", "probed")}
+    stopped = {item["name"] for item in status["routes"] if item["stopped"] or item.get("paused_by_bus")}
+    parts = {part for part in connection["parts"] if part not in halted and route_of(part) not in stopped}
+    failures = [item for item in found if _is_failure_of(parts, item) and not item.is_repeat]
+    if unreachable := [item for item in failures if _UNREACHABLE.search(item.reason)]:
+        return [*unreachable, *failures]
+    causes = Counter({item.component: _root_cause(item) for item in failures}.values())
+    alike = {cause for cause, count in causes.most_common(1) if count > 1}
+    return [item for item in failures if _root_cause(item) in alike]
+
+
+def _root_cause(item: Incident) -> str:
+    """The end of a chain of reasons, without the code, the advice and the remarks in brackets."""
+    return re.sub(r"^D\d{3} | \(.*", "", item.reason.partition("; ")[0].rpartition(": ")[2])
+
+
+def _of_connection(connection: ConnectionStatus, failures: Sequence[Incident], status: BusStatus) -> Incident:
+    name, reason = connection["name"], failures[0].reason
+    parts = tuple(dict.fromkeys(item.component for item in failures))
+    is_down = len(parts) == len(connection["parts"]) or _UNREACHABLE.search(reason)
+    component, title = f"connection.{name}", f"Connection {name} {'is down' if is_down else 'fails'}"
+    more = f" and {len(parts) - _NAMED_PARTS} more" if parts[_NAMED_PARTS:] else ""
+    return Incident(
+        "failing",
+        component,
+        title,
+        reason,
+        f"esb probe {component if any(item['name'] == name for item in status['targets']) else name}",
+        min((item.since for item in failures if item.since), default=None),
+        f"{title}: {reason}; it affects {', '.join(parts[:_NAMED_PARTS])}{more}",
+        parts=parts,
+    )
+
+
+def _fold_into(outage: Incident, item: Incident) -> Incident:
+    return replace(item, line="", is_repeat=True) if _is_failure_of(outage.parts, item) else item
 
 
 def _of_problems(status: BusStatus) -> Iterator[Incident]:

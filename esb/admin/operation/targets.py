@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from typing import TypedDict
 
-from esb.admin.changes.target_probe import diagnose_target
+from esb.admin.changes.target_probe import diagnose_target, probe_connection
 from esb.admin.control_bus import ControlBus
 from esb.admin.messages.waiting_reasons import HaltJson, halt_json, last_error_text
+from esb.admin.monitoring.connections import find_connection, list_adapters
 from esb.admin.request_parsing import check_name, parse_action
 from esb.admin.request_types import TargetAction, TargetRequest
 from esb.admin.serializers import WithNext
@@ -38,9 +39,12 @@ async def retry_now(control: ControlBus, request: TargetAction) -> Retried:
 
 
 async def probe_target(control: ControlBus, request: TargetRequest) -> Probed:
-    """Connects to a target and logs in; sends no message."""
-    bus, name = control.require_bus(), check_name("target", request["target"], control.config.targets)
-    spec = control.config.targets[name]
+    """Connects to a target, or to the system of a connection, and logs in; sends no message."""
+    bus, name, config = control.require_bus(), request["target"], control.config
+    if connection := await find_connection(control, name):
+        reachable, text = await probe_connection(bus, connection["parts"], list_adapters(config))
+        return {"target": name, "ok": reachable, "said": text}
+    spec = config.targets[check_name("target", name, [*config.targets, *config.connections])]
     _, last = (await control.query(waiting_queries.retrying)).get(name, (0, None))
     last_error = ("", "") if last is None else (last.code, last_error_text(last))
     reachable, text = await diagnose_target(spec, bus.services, *last_error)

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from esb.admin.messages.waiting_reasons import code_title
 from esb.admin.monitoring.incidents import (
+    Incident,
     count_needing_person,
     halt_kind,
     is_paused_on_purpose,
@@ -36,6 +37,8 @@ MIN_WEEKS: Final = 2
 """Earlier weeks that are needed to know the usual volume of an hour."""
 _ERROR_CODE: Final = re.compile(r"\bD\d{3}\b")
 _CLOSED_HALTS: Final = frozenset({"off", "window"})
+_OF_OUTAGE: Final = frozenset({"down", "problem", "errors", "age", "silent", "lag"})
+"""The kinds of findings that the outage of a connection explains."""
 
 
 class Observation(Struct, frozen=True):
@@ -106,7 +109,42 @@ def check_conditions(seen: Observation) -> tuple[list[Finding], set[FindingKey]]
                     causes=item.causes,
                     routes=tuple(item.routes) or _affected_routes(item.subject, alert.spec, seen.config, senders),
                 )
-    return list(findings.values()), undecided
+    outages = {_subject_of_failure(part): item for item in _list_incidents(seen.status) for part in item.parts}
+    for key, finding in list(findings.items()):
+        if finding.subject in outages and (finding.kind in _OF_OUTAGE or finding.subject.startswith("lookup.")):
+            undecided.add(key)  # an earlier incident of the part is not over
+            _move_to_connection(findings, key, outages[finding.subject])
+    return list(findings.values()), {*undecided, *_list_undecided_connections(seen)}
+
+
+def _move_to_connection(findings: dict[FindingKey, Finding], key: FindingKey, outage: Incident) -> None:
+    """Joins the finding of a part with those of the other parts, so that people get one notification."""
+    moved = replace(
+        findings.pop(key),
+        subject=outage.component,
+        kind="down",
+        title=outage.title,
+        command=outage.command,
+        page="/ui/connections",
+    )
+    routes = (*findings.get(moved.key, moved).routes, *moved.routes)
+    findings[moved.key] = replace(moved, routes=tuple(dict.fromkeys(routes)))
+
+
+def _list_undecided_connections(seen: Observation) -> Iterator[FindingKey]:
+    """Neither a missing member nor the pause of a target that has failed shows that a connection works."""
+    paused = {
+        f"target.{one['name']}" for one in seen.status["targets"] if is_paused_on_purpose(one) and one["retrying"]
+    }
+    for item in seen.status.get("named_connections", ()):
+        if seen.is_partial or paused.intersection(item["parts"]):
+            yield from ((alert, f"connection.{item['name']}", "down") for alert in seen.config.alerts)
+
+
+def _list_incidents(status: BusStatus) -> list[Incident]:
+    """A delivery that keeps failing is worth its alert, also while the target takes others."""
+    targets: list[TargetStatus] = [{**item, "works": False} for item in status["targets"]]
+    return list_incidents({**status, "alerts": [], "targets": targets})
 
 
 def _affected_routes(
@@ -375,9 +413,7 @@ def _list_problems(seen: Observation) -> Iterator[Symptom]:
     same finding as from `held`, so that an alert with both keys tells of them once."""
     status = seen.status
     without_broker = {f"target.{item['name']}" for item in status["targets"] if halt_kind(item) == "broker"}
-    # A delivery that keeps failing is worth its alert, also while the target takes others.
-    targets: list[TargetStatus] = [{**item, "works": False} for item in status["targets"]]
-    for item in list_incidents({**status, "alerts": [], "targets": targets}):
+    for item in _list_incidents({**status, "named_connections": []}):
         command = item.command or "esb status"
         page = f"/ui/routes/{route}" if (route := route_of(item.component)) else "/"
         if item.held:

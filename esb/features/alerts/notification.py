@@ -85,6 +85,8 @@ def list_owners(findings: Sequence[Finding], config: Config) -> list[str]:
     kind, _, name = findings[0].subject.partition(".")
     if kind == "target" and name in config.targets:
         owners.append(config.targets[name].owner)
+    elif kind == "connection" and name in config.connections:
+        owners += [item.owner for item in config.targets.values() if item.place in config.connections[name].uses]
     if not any(owners):
         owners = [config.defaults.owner] if config.defaults.owner else [item.owner for item in config.routes.values()]
     approvers = [without_provider(name, config) for item in findings for name in item.approvers]

@@ -61,7 +61,8 @@ def _describe(route: ApprovedRoute, status: BusStatus, config: Config) -> OwnRou
     figures = next((item for item in status["routes"] if item["name"] == route.name), None)
     if figures is None or route.name not in config.routes:
         return described
-    incidents = [item for item in list_incidents(status) if item.concerns(figures) or item.component in _OF_ALL]
+    of_parts = list_incidents({**status, "named_connections": []})
+    incidents = [item for item in of_parts if item.concerns(figures) or item.component in _OF_ALL]
     severities = {item.severity for item in incidents}
     state: RouteState = "failing" if "failing" in severities else "paused" if "paused" in severities else "running"
     return {

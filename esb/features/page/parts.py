@@ -71,7 +71,7 @@ async def read_part(visit: Visit, scope: Scope) -> dict[str, Any]:
         item
         for item in overview.problems
         if item.stops_bus
-        or item.component == f"{scope}.{name}"
+        or f"{scope}.{name}" in (item.component, *item.parts)
         or (scope == "route" and any(route["name"] == name for route in item.routes))
     ]
     problems = await with_answers(visit, problems)

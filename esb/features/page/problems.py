@@ -27,12 +27,16 @@ _HELD: Final = {
 }
 """For each kind: the name of one item, and what to do."""
 _RETRY_ADVICE: Final = "Check the target. Its deliveries are retried, and go out when it works again."
+_CONNECTION_ADVICE: Final = (
+    "Check that system. When it works again, each source and target continues with its next attempt."
+)
 _CANARY_ADVICE: Final = (
     "All messages take the earlier configuration again. Check those that the trial has sent. "
     "Correct the new configuration, then start another trial."
 )
 _DRIFT_COMMAND: Final = "esb quality"
 _PAGES: Final = {
+    "connection": ("Open the connections", "/ui/connections"),
     "table": ("Open the configuration", "/ui/config"),
     "canary": ("Open the configuration", "/ui/config"),
     "approval": ("Open the configuration", "/ui/config"),
@@ -49,7 +53,8 @@ class Answer(Struct, frozen=True):
 class Problem(Struct, frozen=True, kw_only=True):
     """One problem. `routes` are the affected entries of the status. `messages` is the number of messages that it holds
     up, `impact` says that in words. `page` is the text and the address of the link to its details. `cause`
-    selects the failed attempts or the held items whose `answer` explains it."""
+    selects the failed attempts or the held items whose `answer` explains it. `parts` are the components that fail
+    with a connection."""
 
     id: str
     severity: str
@@ -65,12 +70,14 @@ class Problem(Struct, frozen=True, kw_only=True):
     impact: str = ""
     cause: Mapping[str, str] = {}
     answer: Answer | None = None
+    parts: tuple[str, ...] = ()
 
     @property
     def needs_shell(self) -> bool:
         """Whether it has a command for which no page has a button."""
         return bool(self.command) and (
-            self.page == _SYSTEM_PAGE or self.component.startswith(("drift", "format", "guess", "ack", "canary"))
+            self.page == _SYSTEM_PAGE
+            or self.component.startswith(("drift", "format", "guess", "ack", "canary", "connection"))
         )
 
     @property
@@ -93,6 +100,9 @@ def list_problems(
             problem = _with_held(problem, incident.held, found, routes)
         elif incident.component in targets:
             problem = _with_target(problem, targets[incident.component])
+        elif incident.parts:
+            parts = [_from_incident(replace(incident, component=part), routes, since) for part in incident.parts]
+            problem = _with_parts(problem, parts, targets)
         problems.append(problem)
     return sorted(_with_unique_ids(problems), key=lambda item: (SEVERITIES.index(item.severity), -item.messages))
 
@@ -150,6 +160,19 @@ def _from_incident(
         command=next_command,
         page=page,
         advice=_CANARY_ADVICE if kind == "canary" else "",
+    )
+
+
+def _with_parts(problem: Problem, parts: Sequence[Problem], targets: Mapping[str, TargetStatus]) -> Problem:
+    waiting = sum(targets[part.component]["waiting"] for part in parts if part.component in targets)
+    return replace(
+        problem,
+        parts=tuple(part.component for part in parts),
+        since=min((part.since for part in parts if part.since), default=None),
+        routes=list({route["name"]: route for part in parts for route in part.routes}.values()),
+        advice=_CONNECTION_ADVICE,
+        messages=waiting,
+        impact=format_count(waiting, "delivery waits", "deliveries wait") if waiting else "",
     )
 
 
