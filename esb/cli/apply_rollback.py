@@ -22,6 +22,7 @@ from esb.errors import EsbError, counted
 
 if TYPE_CHECKING:
     from esb.admin.changes.config_versions import Applied, Approved, History, RolledBack
+    from esb.admin.monitoring.status import BusStatus
     from esb.cli.all_nodes import GroupChange
     from esb.cli.connection import BusConfig
     from esb.cli.plan import ShownPlan
@@ -93,7 +94,8 @@ def _request_apply(file: Path | None, fields: dict[str, Any]) -> Applied:
 
 
 def _require_same_environment(file: Path | BusConfig | None) -> None:
-    if other := describe_other_environment(call_api(file, "GET", "/status", local=False)):
+    status: BusStatus = call_api(file, "GET", "/status", local=False)
+    if other := describe_other_environment(status):
         raise CommandError(f"S570 nothing was applied: {other}, also for esb plan", 1)
 
 

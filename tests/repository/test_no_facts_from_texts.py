@@ -35,6 +35,7 @@ EXCEPTIONS = {
     "the same words are not shown twice": """_is_repeated _halt_line list_other_titles list_problems format_rejected
         Scanner._decode message.html supersede_failures read_failed_calls _with_line with_place
         _ListWriter._read_bodies""",
+    "adapters report their health as text, and one outage is shown once": "_is_unreachable _root_cause",
     "the words of a target are found for lists and notifications": "has_words cause_mark",
     "the value is `KIND NAME` or `KIND: TEXT`, and the bus writes the kind": """past_pauses _MENDED erase_from_journal
         audit.html merge_findings format_syslog failed_reply_for count_repairs""",

@@ -159,11 +159,15 @@ def _find_shared_failures(connection: ConnectionStatus, found: Sequence[Incident
     stopped = {item["name"] for item in status["routes"] if item["stopped"] or item.get("paused_by_bus")}
     parts = {part for part in connection["parts"] if part not in halted and route_of(part) not in stopped}
     failures = [item for item in found if _is_failure_of(parts, item) and not item.is_repeat]
-    if unreachable := [item for item in failures if _UNREACHABLE.search(item.reason)]:
+    if unreachable := [item for item in failures if _is_unreachable(item)]:
         return [*unreachable, *failures]
     causes = Counter({item.component: _root_cause(item) for item in failures}.values())
     alike = {cause for cause, count in causes.most_common(1) if count > 1}
     return [item for item in failures if _root_cause(item) in alike]
+
+
+def _is_unreachable(item: Incident) -> bool:
+    return _UNREACHABLE.search(item.reason) is not None
 
 
 def _root_cause(item: Incident) -> str:
@@ -174,7 +178,7 @@ def _root_cause(item: Incident) -> str:
 def _of_connection(connection: ConnectionStatus, failures: Sequence[Incident], status: BusStatus) -> Incident:
     name, reason = connection["name"], failures[0].reason
     parts = tuple(dict.fromkeys(item.component for item in failures))
-    is_down = len(parts) == len(connection["parts"]) or _UNREACHABLE.search(reason)
+    is_down = len(parts) == len(connection["parts"]) or _is_unreachable(failures[0])
     component, title = f"connection.{name}", f"Connection {name} {'is down' if is_down else 'fails'}"
     more = f" and {len(parts) - _NAMED_PARTS} more" if parts[_NAMED_PARTS:] else ""
     return Incident(
