@@ -337,12 +337,20 @@ class Rejected(DeliveryError):
     code = "D440"
     needs_consent = False
     """The delivery is parked instead, and its release is the consent of an operator."""
+    is_about_values = False
+    """The target works, and refuses only the values of this message. Such errors never pause it."""
 
     def __init__(
         self, message: str, *, evidence: bytes | str = b"", code: str | None = None, answer_type: str = ""
     ) -> None:
         super().__init__(message, evidence=evidence, code=code)
         self.answer_type = answer_type
+
+    def with_message(self, message: str) -> Rejected:
+        """A refusal with the same code and effect, and without the frames of this one."""
+        other = Rejected(message, code=self.code)
+        other.needs_consent, other.is_about_values = self.needs_consent, self.is_about_values
+        return other
 
 
 class MaybeSent(DeliveryError):

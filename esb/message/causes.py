@@ -11,7 +11,9 @@ from collections.abc import Mapping, Sequence
 from typing import Final, Literal, NamedTuple, get_args
 
 MessageCause = Literal["conflict", "duplicate", "discarded", "erased", "no-case", "poison"]
-DeliveryCause = Literal["circuit-open", "no-target", "poison", "replayed", "unconfirmed", "unnumbered", "whole-list"]
+DeliveryCause = Literal[
+    "circuit-open", "no-target", "poison", "replayed", "unconfirmed", "undeleted", "unnumbered", "whole-list"
+]
 PauseCause = Literal["circuit-open", "rejections"]
 Cause = Literal["", MessageCause, DeliveryCause, PauseCause, "unknown-request"]
 """Empty: no decision depends on it. docs/concepts/store-format.md describes the others."""

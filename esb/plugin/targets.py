@@ -31,6 +31,7 @@ class Receipt(Struct, frozen=True, kw_only=True):
 
     note: str = ""
     reply: Reply | None = None
+    deletion: tuple[int, Sequence[bytes]] | None = None
 
 
 @runtime_checkable

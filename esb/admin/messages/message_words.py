@@ -79,9 +79,10 @@ def format_rows(message: MessageDetails) -> str:
     if (rows := message.get("rows")) is None:
         return ""
     pruned = f", {rows['pruned']} no longer stored" if rows["pruned"] else ""
+    deleted = f"; {rows['deleted']} deleted from the table" if "deleted" in rows else ""
     return (
         f"{rows['read']} read, {rows['delivered']} delivered, {rows['waiting']} waiting, {rows['held']} held, "
-        f"{rows['dropped']} dropped{pruned}{'' if rows['read_to_end'] else '; not read to the end'}"
+        f"{rows['dropped']} dropped{pruned}{deleted}{'' if rows['read_to_end'] else '; not read to the end'}"
     )
 
 

@@ -1,24 +1,22 @@
 """The account of a split message: how many of its rows were read, and where each of them is now. Never writes."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from enum import IntEnum
 from itertools import accumulate, chain
-from typing import Final, TypedDict
+from typing import Final, NotRequired, TypedDict
 
 from esb.engine.store.outbox.facts import IS_TO_RECIPIENT, Stage
 from esb.engine.store.outbox.rows import read_params, unpack_values
 from esb.engine.store.sqlite.selects import Columns
 from esb.engine.store.sqlite.uid_index import ROW_OF_UID
-from esb.message.delivery_marks import LISTED_KEY
+from esb.message.delivery_marks import DELETED_KEY, LISTED_KEY
 from esb.message.joined_rows import UNSTORED_KEY, DeliveryRows
 
 
 class RowAccount(TypedDict):
     """The other numbers add up to `read`. The store no longer knows the end of a `pruned` row. Without `read_to_end`
-    the message may have more rows."""
+    the message may have more rows. `deleted` is apart from them: the rows that a whole list has deleted in tables."""
 
     read: int
     delivered: int
@@ -27,6 +25,7 @@ class RowAccount(TypedDict):
     dropped: int
     pruned: int
     read_to_end: bool
+    deleted: NotRequired[int]
 
 
 class _Fate(IntEnum):
@@ -80,7 +79,7 @@ def count_rows(db: sqlite3.Connection, uid: str) -> RowAccount | None:
                 fates[number - 1] = max(fates[number - 1], fate)
     delivered, duplicates = unpack_values(whole.trace).get(UNSTORED_KEY, (0, 0))
     duplicates = min(duplicates, fates.count(_Fate.UNKNOWN) - delivered)  # the rows of a whole list are not stored
-    return {
+    account: RowAccount = {
         "read": whole.parts,
         "delivered": fates.count(_Fate.ENDED) + fates.count(_Fate.DELIVERED) + delivered,
         "waiting": fates.count(_Fate.WAITING),
@@ -91,6 +90,9 @@ def count_rows(db: sqlite3.Connection, uid: str) -> RowAccount | None:
         or bool(lists)
         or (Stage.parse(whole.stage).kind == "parts" and not whole.reason),
     }
+    if counts := [count for _, params in lists if (count := read_params(params).values.get(DELETED_KEY))]:
+        account["deleted"] = sum(map(int, counts))
+    return account
 
 
 def _fates_in_lists(lists: Iterable[tuple[str, bytes | None]]) -> Iterator[tuple[Iterable[int], _Fate]]:

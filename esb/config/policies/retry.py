@@ -91,6 +91,7 @@ class Failure(Struct, frozen=True):
     after: float | None = None
     is_answered: bool = False
     is_about_caller: bool = False
+    is_about_values: bool = False
 
 
 class History(Struct, frozen=True):
@@ -140,7 +141,13 @@ def classify(error: BaseException) -> Failure:
         case Unauthorized():
             return Failure("auth", error.code, str(error))
         case Rejected():
-            return Failure("permanent", error.code, str(error), is_about_caller=error.is_about_caller)
+            return Failure(
+                "permanent",
+                error.code,
+                str(error),
+                is_about_caller=error.is_about_caller,
+                is_about_values=error.is_about_values,
+            )
         case BodyDamaged():
             return Failure("permanent", error.code, str(error))
         case Unavailable() | DeliveryError():

@@ -15,7 +15,14 @@ from esb.engine.store.records import StoredDelivery
 from esb.engine.store.store import Store
 from esb.expressions import TemplateProgram
 from esb.expressions.secret_references import SecretWriter
-from esb.message.delivery_marks import AGREED_KEY, JOINING_KEY, REQUEST_ID_KEY, RESPONSE_ROUTE_KEY, ROWS_KEY
+from esb.message.delivery_marks import (
+    AGREED_KEY,
+    JOINING_KEY,
+    REQUEST_ID_KEY,
+    RESPONSE_ROUTE_KEY,
+    ROWS_KEY,
+    UNDELETED_KEY,
+)
 from esb.message.exchange import Exchange
 from esb.message.joined_rows import has_joined_rows
 from esb.message.message import Delivery
@@ -88,6 +95,8 @@ class DeliveryBuilder:
             values = {**values, **self._values_with_secrets(row, exchange.sent_secrets())}
         if self._takes_lists and row.made in ("source", "route", "call") and row.nr == 1:
             values = {**values, "list": "agreed" if AGREED_KEY in row.values else "whole"}
+        elif self._takes_lists and UNDELETED_KEY in row.values:
+            values = {**values, "list": "missing"}
         # Python builds a dict for a call with more than 15 keywords, which is slower.
         delivery = Delivery(
             id=row.id,

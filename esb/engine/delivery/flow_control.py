@@ -279,7 +279,7 @@ class FlowControl:
                 self.record_success()  # a rejection shows that the target works again
             self._failed_in_a_row = 0
             self._circuit.record_success()  # a rejection ends a row of failures too
-            self._rejected_in_a_row += 1
+            self._rejected_in_a_row += not failure.is_about_values
             limit = policy.permanent.in_a_row
             if limit is not None and self._rejected_in_a_row >= limit:
                 reason = f"{limit} messages rejected in a row"

@@ -39,7 +39,7 @@ from esb.engine.store.outbox.early_retries import CIRCUIT_OPEN, RETRY_AFTER
 from esb.engine.store.records import AttemptRecord, Settlement, SettlementResult, StoredDelivery
 from esb.errors import BodyDamaged, DeliveryError, Rejected, StoreError, describe
 from esb.message.causes import Cause
-from esb.message.delivery_marks import LISTED_KEY, RESPONSE_ROUTE_KEY, STALE_KEY, why_unreadable
+from esb.message.delivery_marks import LISTED_KEY, RESPONSE_ROUTE_KEY, STALE_KEY, UNDELETED_KEY, why_unreadable
 from esb.message.exchange import Exchange
 from esb.message.guesses import note_guess
 from esb.message.masking import Mask, searchable_text
@@ -247,7 +247,7 @@ class OutcomeWriter:
             note_if_stale(row, started)
         if not is_marked(row.headers):
             context.counters.delivered(row.route, row.target, ended - started, ended - row.accepted_at)
-        is_request = row.is_request
+        is_request, row.deletion = row.is_request, None if result is None else result.deletion
         spec = reply_spec_for(context.replies, row) if context.replies and not is_request else None
         reply = None if spec is None else delivered_reply(spec, row.uid, result)
         exchange, recorder = self._take_exchange(row)
@@ -288,7 +288,7 @@ class OutcomeWriter:
             sent = recorder.record_all(rows, exchange, started, receipt.reply if receipt else None)
         settlements = []
         for row in rows:
-            row.exchange = None
+            row.exchange, row.deletion = None, None if receipt is None else receipt.deletion
             settlements.append(
                 Settlement(
                     delivery=row, state="delivered", note=note, shadow_answer=shadow_answer, sent=sent.get(row.size)
@@ -314,7 +314,7 @@ class OutcomeWriter:
             self._park(row, str(error), maybe_sent=not isinstance(error, (ValueMissing, BodyDamaged)))
             return
         if isinstance(error, Rejected) and error.needs_consent:
-            self._park(row, str(error), maybe_sent=False, cause="unconfirmed")
+            self._park(row, self.mask_for(row).text(str(error)), maybe_sent=False, cause="unconfirmed")
             return
         if isinstance(error, NotAttempted):
             self._postpone(row, error)
@@ -363,7 +363,7 @@ class OutcomeWriter:
             refusal = Reply(status=502, body=recorder.answer(evidence), media_type=error.answer_type)
         outcome, reply = self._decide(row, failure, disposition, self.policy.complete(row, attempt), batch, refusal)
         if failure.kind == "permanent" and outcome.state in ("dead", "parked") and LISTED_KEY in row.values:
-            outcome = replace(outcome, cause="whole-list")
+            outcome = replace(outcome, cause="undeleted" if UNDELETED_KEY in row.values else "whole-list")
         self.settle(replace(outcome, leaves_batch=batch.leaves_batch, sent=sent), reply)
 
     def _take_exchange(self, row: StoredDelivery) -> tuple[Exchange | None, SentRecorder]:

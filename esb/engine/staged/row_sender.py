@@ -58,7 +58,7 @@ class RowSender:
                 return await self._connection.deliver(delivery if row.round else replace(delivery, id=ids[0]), task)
             except Rejected as error:
                 refusal = error
-        raise Rejected(f"{name_row(sum(rows.index_steps), rows.line)}: {refusal}", code=refusal.code)
+        raise refusal.with_message(f"{name_row(sum(rows.index_steps), rows.line)}: {refusal}")
 
     async def _send_part(
         self, row: StoredDelivery, deliveries: dict[int, Delivery], task: asyncio.Task[Any]
@@ -73,7 +73,7 @@ class RowSender:
             self._refusals.clear()
         for at, error in errors.items():
             if isinstance(error, Rejected):
-                self._refusals[deliveries[at].id] = Rejected(str(error), code=error.code)  # without its frames
+                self._refusals[deliveries[at].id] = error.with_message(str(error))
         row.left_rows = {at: _may_have_arrived(error) for at, error in errors.items()}
         taken = counted(len(deliveries) - len(errors), "row")
         return Receipt(note=f"{taken}; {len(errors)} more failed, and went on alone" if errors else taken)

@@ -268,6 +268,7 @@ class StoredDelivery(Struct):
     exchange: Exchange | None = None  # the adapter's report on the running attempt
     trace_headers: Mapping[str, str] | None = None  # the trace context of that attempt
     left_rows: Mapping[int, bool] | None = None  # of a part of many: those that failed, and if each may have arrived
+    deletion: tuple[int, Sequence[bytes]] | None = None  # of a whole list: the `Receipt.deletion`
 
     def doubt_if_before(self, until: float, wait_s: float, now: float) -> None:
         """Marks the delivery as possibly sent if the store has lost the attempts before `until`. Its question waits

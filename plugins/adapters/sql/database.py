@@ -159,6 +159,13 @@ class CopyingDatabase(Protocol):
     async def copy(self, table: str, columns: Sequence[str], rows: Sequence[Values], /) -> None: ...
 
 
+def bad_value(message: str) -> Rejected:
+    """The refusal of a row for its values, and not for a fault of the configuration."""
+    refusal = Rejected(message)
+    refusal.is_about_values = True
+    return refusal
+
+
 def error_of(state: str, message: str) -> DeliveryError:
     """The error for an SQLSTATE."""
     if state.startswith(("08", "57P")):
@@ -171,4 +178,4 @@ def error_of(state: str, message: str) -> DeliveryError:
         return UnclearError(message)
     if state.startswith(_NOT_ABOUT_THE_ROW) and state not in _ABOUT_THE_ROW:
         return Unavailable(f"the database answered: {message}")
-    return Rejected(f"the database refuses the row: {message}")
+    return bad_value(f"the database refuses the row: {message}")

@@ -9,7 +9,7 @@ from typing import Any
 from esb_plugins.adapters.sql.database import Database
 from esb_plugins.adapters.sql.options import SqlTarget
 from esb_plugins.adapters.sql.row_writers import BoundRow, Fields, TableWriter, Writer, open_table_writer, open_writer
-from esb_plugins.adapters.sql.table_changes import delete_rows, require_known_table
+from esb_plugins.adapters.sql.table_changes import ask_about, delete_rows, require_known_table
 from msgspec import Struct
 from msgspec.structs import replace
 
@@ -17,13 +17,15 @@ from esb import DatabaseZones, Rejected, Unavailable
 
 
 class LineTable(Struct, frozen=True):
-    """The table for the lines in `field`. Its `column` gets the value of the head's column `head_column`."""
+    """The table for the lines in `field`. Its `column` gets the value of the head's column `head_column`.
+    The deletion of a line changes the tables in `cascades`."""
 
     field: str
     table: str
     column: str
     head_column: str
     writer: TableWriter
+    cascades: Sequence[str]
 
     def bind(self, head: Fields) -> list[BoundRow] | None:
         """The lines, still without the id of their head; None if the head lacks the field. XML gives an object for one
@@ -58,7 +60,7 @@ class LineTable(Struct, frozen=True):
         try:
             yield
         except Rejected as error:
-            raise Rejected(f"item {number} of {self.field}: {error}") from error
+            raise error.with_message(f"item {number} of {self.field}: {error}") from error
 
 
 class LineWriter:
@@ -79,12 +81,21 @@ class LineWriter:
         columns = [table.head_column for table in self._tables]
         for _, (head, *lists) in rows:
             ids = await self._head.write_returning(head, columns, is_last_try=is_last_try)
-            for table, lines, head_id in zip(self._tables, lists, ids, strict=True):
-                if self._options.upsert and await self._delete_lines(table, head_id) and lines is None:
-                    # XML without lines lacks the field, but so does a message that changes only the head.
-                    raise Rejected(f"the row has no field {table.field}, but its head has lines; [] deletes them")
+            for at, (table, lines, head_id) in enumerate(zip(self._tables, lists, ids, strict=True)):
+                if self._options.upsert and await self._delete_lines(table, head_id):
+                    self._require_no_loss(at, lists)
                 await table.write(lines or (), head_id, singly=is_last_try)
         return ""
+
+    def _require_no_loss(self, at: int, lists: Sequence[Sequence[BoundRow] | None]) -> None:
+        """Raises Rejected if the old lines of this table must stay. A cascade may reach lines that are written next."""
+        table, later = self._tables[at], zip(self._tables[at + 1 :], lists[at + 1 :], strict=True)
+        if lists[at] is None:  # XML without lines lacks the field, but so does a message that changes only the head
+            raise Rejected(f"the row has no field {table.field}, but its head has lines; [] deletes them")
+        renewed = {other.table.rpartition(".")[2].lower() for other, lines in later if lines is not None}
+        if changed := [name for name in table.cascades if name.lower() not in renewed]:
+            text = f"ON DELETE of a foreign key would change {changed[0]}, also for the lines that stay"
+            raise Rejected(f"{text}; write {table.table} by a target of its own, with upsert and replace")
 
     async def _delete_lines(self, table: LineTable, head_id: Any) -> int:
         dialect = self._database.dialect
@@ -117,4 +128,5 @@ async def _open_table(options: SqlTarget, database: Database, zones: DatabaseZon
         raise Unavailable(
             f"{table}.{column} refers to no single column of {options.table}: give it a foreign key of one column"
         )
-    return LineTable(field, table, column, found.values[0][0], writer)
+    cascades = [name for name, *_ in await ask_about(database, dialect.cascades, table)]
+    return LineTable(field, table, column, found.values[0][0], writer, cascades)

@@ -12,15 +12,17 @@ from msgspec import Struct
 from esb import Codec, DecodeError, Delivery, Rejected
 
 LINES_BEGIN: Final = b'{"esb list":'
+MISSING_LINE: Final = LINES_BEGIN + b'"missing","lines":[0],"rows":[%b]}\n'
 PIECE_ROWS: Final = 1000
 
 
 class Piece(Struct, frozen=True):
     """Rows with their lines; a row without a line has the negative of its number. `sent` rows are written by
     deliveries of their own. `held` rows have only their keys, and `unknown` ones only their lines. An `unended` piece
-    has no rows: it says that the last row of the file may be cut off."""
+    has no rows: it says that the last row of the file may be cut off. A `missing` row is one that its list could not
+    delete."""
 
-    kind: Literal["new", "sent", "held", "unknown", "unended"]
+    kind: Literal["new", "sent", "held", "unknown", "unended", "missing"]
     lines: Sequence[int]
     rows: Sequence[Fields]
 

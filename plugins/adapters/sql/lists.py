@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 from collections.abc import AsyncGenerator, AsyncIterator, Mapping, Sequence
 from contextlib import aclosing
 from typing import Final
 
 from esb_plugins.adapters.sql.connecting import connected
-from esb_plugins.adapters.sql.database import Database, UnclearError
-from esb_plugins.adapters.sql.list_bodies import Piece, read_pieces
+from esb_plugins.adapters.sql.database import Database, UnclearError, bad_value
+from esb_plugins.adapters.sql.list_bodies import MISSING_LINE, Piece, read_pieces
+from esb_plugins.adapters.sql.missing_rows import MissingRows, name_values
 from esb_plugins.adapters.sql.options import SqlTarget, names_of, scope_of
+from esb_plugins.adapters.sql.row_bodies import row_bodies
 from esb_plugins.adapters.sql.row_writers import BoundRow, TableWriter, open_table_writer
 from esb_plugins.adapters.sql.table_changes import (
     TransactionUndone,
@@ -31,6 +34,9 @@ from esb import Context, Delivery, DeliveryError, Receipt, Rejected, Unavailable
 KEYS_TABLE: Final = "esb_listed_keys"
 HELD_TABLE: Final = "esb_held_keys"
 MAX_KNOWN_SCOPES: Final = 50_000
+MAX_HELD_ROWS: Final = 500
+"""Of the rows that one list cannot delete. Its note counts them all."""
+PAGE_ROWS: Final = 50_000
 _MAY_BE_CUT: Final = (
     ". Its last row has no line end, and may be cut off; if the sender never writes one, give the source a trigger"
 )
@@ -38,6 +44,10 @@ _MAY_BE_CUT: Final = (
 
 class ShortList(Rejected):
     needs_consent = True
+
+
+class DeletionRefused(Exception):
+    """The database does not delete all missing rows at once. The transaction cannot go on."""
 
 
 class ListTarget(TableTarget):
@@ -65,24 +75,24 @@ class ListTarget(TableTarget):
             except DeliveryError as error:
                 results[at] = error
 
-    async def _deliver_list(self, delivery: Delivery) -> Receipt:
+    async def _deliver_list(self, delivery: Delivery, *, singly: bool = False) -> Receipt:
         """The end of the connection undoes a transaction that has failed. A repeat after the commit does no harm."""
         options, context = self.options, self.context
         delivery.exchange.address, delivery.exchange.is_unsent = self.address, True
         try:
             async with asyncio.timeout(context.timeout) as timer, connected(options, context) as database:
                 await database.begin()
-                note = await ListWrite(options, context, database, delivery, timer).run()
-                delivery.exchange.is_unsent = False
-                await database.commit()
+                return await ListWrite(options, context, database, delivery, timer).run(singly=singly)
+        except DeletionRefused:
+            return await self._deliver_list(delivery, singly=True)
         except TimeoutError:
             text = f"the database was not done with a step of the list within {context.timeout:g}s"
             raise Unavailable(f"{text}; raise timeout if the table is large", code="D414") from None
-        except ShortList:
-            raise
         except Rejected as refusal:
-            raise Rejected(f"nothing is {'deleted' if options.upsert else 'replaced'}: {refusal}") from refusal
-        return Receipt(note=note)
+            if refusal.needs_consent or delivery.values["list"] == "missing":
+                raise
+            text = f"nothing is {'deleted' if options.upsert else 'replaced'}: {refusal}"
+            raise refusal.with_message(text) from refusal
 
 
 class ListWrite:
@@ -100,16 +110,32 @@ class ListWrite:
         self._name = str(options.table)
         self._count = 0
         self._may_be_cut = False
+        self._zones = zones_of(options, context.time_zone)
 
-    async def run(self) -> str:
-        """Returns the note of the delivery. Raises Rejected, and ShortList unless an operator has agreed."""
+    async def run(self, *, singly: bool) -> Receipt:
+        """Writes and commits. Raises Rejected, and ShortList unless an operator has agreed. Raises DeletionRefused
+        unless the missing rows are deleted `singly`."""
         database, table = self._database, self._name
         await lock_table(database, table)  # an attempt that was given up may still be about to commit
-        writer = await open_table_writer(self._options, database, zones_of(self._options, self._context.time_zone))
+        writer = await open_table_writer(self._options, database, self._zones)
         await require_known_table(database, table)
-        deleted = await (self._keep_equal(writer) if self._options.upsert else self._replace(writer))
+        if self._delivery.values["list"] == "missing":
+            return await self._delete_held(writer)
+        if self._options.upsert:
+            return await self._keep_equal(writer, singly=singly)
+        return self._receipt(await self._replace(writer))
+
+    def _receipt(self, deleted: int, refused: Sequence[bytes] = ()) -> Receipt:
+        rest = f", {len(refused)} cannot be deleted" if refused else ""
+        note = f"the list has {counted_rows(self._count)}; {counted_rows(deleted)} deleted{rest}"
+        return Receipt(note=note, deletion=(deleted, [MISSING_LINE % row for row in sorted(refused)[:MAX_HELD_ROWS]]))
+
+    async def _commit(self, *temporary: str) -> None:
         self._renew_timeout()
-        return f"the list has {counted_rows(self._count)}; {counted_rows(deleted)} deleted"
+        self._delivery.exchange.is_unsent = False
+        for name in temporary:  # a pooler gives the session to others
+            await run_if_any(self._database, self._database.dialect.drop_temporary.format(name=name))
+        await self._database.commit()
 
     async def _replace(self, writer: TableWriter) -> int:
         for other, *_ in await ask_about(self._database, self._database.dialect.cascades, self._name):
@@ -117,12 +143,18 @@ class ListWrite:
                 text = f"ON DELETE of a foreign key would change {other}, also for the rows that stay in the list"
                 raise Rejected(f"{text}; add upsert, which deletes only the missing rows")
         if scope_of(self._options):
-            deleted = await self._delete_scopes(writer)
+            deleted, shrunk = await self._delete_scopes(writer)
         else:
-            deleted = await delete_rows(self._database, self._table)
+            deleted, shrunk = await delete_rows(self._database, self._table), {}
         async with aclosing(self._pieces()) as pieces:
             await self._write_all(writer, ((piece, _bind(writer, piece)) async for piece in pieces))
+        for (names, values), (replaced, listed) in shrunk.items():
+            if self._is_short(replaced, listed):  # the list may have further rows in another spelling
+                self._renew_timeout()
+                left = await count_rows(self._database, f"{self._table} WHERE {writer.has_values(names)}", values)
+                self._require_enough(replaced, left, (names, values))
         self._require_enough(deleted, self._count)
+        await self._commit()
         return deleted
 
     async def _write_all(self, writer: TableWriter, pieces: AsyncIterator[tuple[Piece, list[BoundRow]]]) -> None:
@@ -138,24 +170,29 @@ class ListWrite:
                 raise following
             ready = following
 
-    async def _delete_scopes(self, writer: TableWriter) -> int:
-        """All are deleted before the first insert, because the database may take two spellings for one value."""
+    async def _delete_scopes(self, writer: TableWriter) -> tuple[int, Mapping[BoundRow, tuple[int, int]]]:
+        """All are deleted before the first insert, because the database may take two spellings for one value.
+        Returns the number of deleted rows, and the scopes that shrink, with their numbers of old and of new rows."""
+        shrunk: dict[BoundRow, tuple[int, int]] = {}
         finder, known, deleted = writer.of_columns(scope_of(self._options)), set[BoundRow](), 0
         if name := finder.find_column("float32"):  # MariaDB finds no row by 0.1
             raise Rejected(f"{name} is a FLOAT, which cannot choose the rows that are replaced; make it a DECIMAL")
         async with aclosing(self._pieces()) as pieces:
             async for piece in pieces:
-                for names, values in set(_bind(finder, piece)) - known:
-                    self._renew_timeout()
-                    deleted += await delete_rows(
-                        self._database, f"{self._table} WHERE {writer.has_values(names)}", values
-                    )
-                    known.add((names, values))
+                for scope, count in Counter(_bind(finder, piece)).items():
+                    (names, values), (replaced, listed) = scope, shrunk.pop(scope, (0, 0))
+                    if not replaced and scope not in known:
+                        self._renew_timeout()
+                        rows = f"{self._table} WHERE {writer.has_values(names)}"
+                        deleted += (replaced := await delete_rows(self._database, rows, values))
+                        known.add(scope)
+                    if listed + count < replaced:
+                        shrunk[scope] = replaced, listed + count
                 if len(known) > MAX_KNOWN_SCOPES:
                     known.clear()
-        return deleted
+        return deleted, shrunk
 
-    async def _keep_equal(self, writer: TableWriter) -> int:
+    async def _keep_equal(self, writer: TableWriter, *, singly: bool) -> Receipt:
         """The keys go to a temporary table, so that the database compares them by its own rules. The keys of
         held rows go to a second table, because the scope of such a row may be its fault."""
         database, dialect, table = self._database, self._database.dialect, self._table
@@ -176,12 +213,58 @@ class ListWrite:
         before = await count_rows(database, rows)
         self._renew_timeout()
         known = "".join(f" {dialect.minus} SELECT {dialect.names(key)} FROM {name}" for name in (listed, held))
-        missing = f"SELECT {await self._as_indexed(key)} FROM {rows}{known}"
-        deleted = await delete_rows(database, f"{rows} AND {dialect.is_in(key, missing)}")
-        self._require_enough(before, before - deleted)
-        for name in (listed, held):  # a pooler gives the session to others
-            await run_if_any(database, dialect.drop_temporary.format(name=name))
-        return deleted
+        missing = f"{rows} AND " + dialect.is_in(key, f"SELECT {await self._as_indexed(key)} FROM {rows}{known}")
+        if scope:
+            await self._require_enough_in_each(scope, rows, missing)
+        if singly:
+            bodies = await self._read_rows(needed, missing)
+            self._require_enough(before, before - len(bodies))
+            await delete_rows(database, f"{table} WHERE 1 = 0")  # a missing right is not the fault of a row
+            await self._commit(listed, held)
+            refused = await self._missing_rows(writer).delete_all(bodies)
+            return self._receipt(len(bodies) - len(refused), refused)
+        try:
+            deleted = await delete_rows(database, missing)
+            self._require_enough(before, before - deleted)
+            await self._commit(listed, held)
+        except ShortList:
+            raise
+        except (Rejected, UnclearError) as error:
+            raise DeletionRefused from error
+        return self._receipt(deleted)
+
+    async def _require_enough_in_each(self, scope: Sequence[str], rows: str, missing: str) -> None:
+        """Tests the scope that would lose the largest share of its rows. The texts are those after FROM."""
+        names = self._database.dialect.names(scope)
+        both = f"SELECT {names}, 1 esb_old, 0 esb_gone FROM {rows} UNION ALL SELECT {names}, 0, 1 FROM {missing}"
+        ranked = f"""SELECT SUM(esb_old) esb_before, SUM(esb_gone) esb_deleted, {names},
+ROW_NUMBER() OVER (ORDER BY SUM(esb_gone) * 1e0 / SUM(esb_old) DESC) esb_rank FROM ({both}) esb_both GROUP BY {names}"""
+        worst = await self._database.fetch(f"SELECT * FROM ({ranked}) esb_ranked WHERE esb_rank = 1", (), 1)
+        for before, deleted, *values, _ in worst.values:
+            self._require_enough(int(before), int(before) - int(deleted), (tuple(scope), values))
+        self._renew_timeout()
+
+    async def _read_rows(self, columns: Sequence[str], rows: str) -> list[bytes]:
+        """These columns of each row as JSON, which takes much less memory than the rows of a driver."""
+        names, bodies = self._database.dialect.names(columns), list[bytes]()
+        numbered = f"(SELECT {names}, ROW_NUMBER() OVER (ORDER BY {names}) esb_rank FROM {rows}) esb_ranked"
+        for at in range(0, await count_rows(self._database, rows), PAGE_ROWS):
+            self._renew_timeout()
+            query = f"SELECT {names} FROM {numbered} WHERE esb_rank BETWEEN {at + 1} AND {at + PAGE_ROWS}"
+            bodies += row_bodies(columns, self._zones.read((await self._database.fetch(query, (), PAGE_ROWS)).values))
+        return bodies
+
+    def _missing_rows(self, writer: TableWriter) -> MissingRows:
+        finder = writer.of_columns([*names_of(self._options.upsert), *scope_of(self._options)])
+        return MissingRows(self._database, self._table, finder, self._context.codec("json"), self._renew_timeout)
+
+    async def _delete_held(self, writer: TableWriter) -> Receipt:
+        """Deletes a row that its list could not delete."""
+        if not self._options.upsert:
+            raise Rejected("this deletes one row by its key, but the target has no upsert any more")
+        rows = [row async for piece in self._pieces() for row in piece.rows]
+        deleted = await self._missing_rows(writer).delete(rows)
+        return Receipt(note=f"{counted_rows(deleted)} deleted", deletion=(deleted, ()))
 
     async def _as_indexed(self, key: Sequence[str]) -> str:
         """The columns of the key, compared as the upsert has compared them."""
@@ -212,7 +295,7 @@ class ListWrite:
         try:
             refusal = await try_in_savepoint(self._database, lambda: writer.write(bound))
         except TransactionUndone as error:
-            raise Rejected(f"{piece.place(0)} to {piece.place(len(bound) - 1)}: {error}") from error
+            raise bad_value(f"{piece.place(0)} to {piece.place(len(bound) - 1)}: {error}") from error
         if refusal is not None:
             for at, row in enumerate(bound):
                 self._renew_timeout()
@@ -221,17 +304,21 @@ class ListWrite:
                 except (Rejected, UnclearError) as error:
                     if isinstance(error, UnclearError) and not at and is_first:
                         raise  # the database has taken no other row
-                    raise Rejected(f"{piece.place(at)}: {error}") from error
+                    raise bad_value(f"{piece.place(at)}: {error}") from error
 
-    def _require_enough(self, replaced: int, left: int) -> None:
-        """Fewer rows are `left` than the list has if its keys repeat, or the table lacks them."""
-        is_cut = self._may_be_cut and left < replaced
-        is_short = is_cut or not self._count or 2 * min(left, self._count) < replaced
-        if is_short and self._delivery.values["list"] != "agreed":
-            listed, old = counted_rows(self._count), counted_rows(replaced)
-            counts = f"the list has {listed}, and would replace {old} of {self._options.table}"
+    def _is_short(self, replaced: int, left: int) -> bool:
+        is_short = (self._may_be_cut and left < replaced) or not self._count or 2 * min(left, self._count) < replaced
+        return is_short and self._delivery.values["list"] != "agreed"
+
+    def _require_enough(self, replaced: int, left: int, scope: BoundRow | None = None) -> None:
+        """Tests the whole list, or one scope of it. Fewer rows are `left` than the list has if its keys repeat, or the
+        table lacks them."""
+        if self._is_short(replaced, left):
+            which = f" with {name_values(dict(zip(*scope, strict=True)))}" if scope else ""
+            counts = f"the list has {counted_rows(self._count)}, and would replace {counted_rows(replaced)}"
             rest = f", leaving {left}" if left < self._count else ""
-            raise ShortList(f"{counts}{rest}; nothing is deleted until you release it{_MAY_BE_CUT if is_cut else ''}")
+            cut = _MAY_BE_CUT if self._may_be_cut and left < replaced else ""
+            raise ShortList(f"{counts} of {self._name}{which}{rest}; nothing is deleted until you release it{cut}")
 
     def _renew_timeout(self) -> None:
         self._timer.reschedule(asyncio.get_running_loop().time() + self._context.timeout)
@@ -246,5 +333,5 @@ def _bind(writer: TableWriter, piece: Piece) -> list[BoundRow]:
             try:
                 writer.bind([row], ())
             except Rejected as refusal:
-                raise Rejected(f"{piece.place(at)}: {refusal}") from None
+                raise refusal.with_message(f"{piece.place(at)}: {refusal}") from None
         raise

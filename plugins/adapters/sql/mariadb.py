@@ -21,14 +21,14 @@ from esb_plugins.adapters.sql.address import Address
 from esb_plugins.adapters.sql.byte_limit import limit_received
 from esb_plugins.adapters.sql.column_traits import with_exact_values
 from esb_plugins.adapters.sql.columns import Column, Kind
-from esb_plugins.adapters.sql.database import ConnectionLost, NoResult, Rows, Trait, Values, error_of
+from esb_plugins.adapters.sql.database import ConnectionLost, NoResult, Rows, Trait, Values, bad_value, error_of
 from esb_plugins.adapters.sql.dialects import MARIADB, OF_TABLE, WITHOUT_TRANSACTIONS
 from esb_plugins.adapters.sql.row_bodies import clock_time
 from esb_plugins.adapters.sql.statement_columns import change_of
 from esb_plugins.adapters.sql.statements import PARAMETER, without_end
 from msgspec.structs import replace
 
-from esb import DeliveryError, Rejected, Unavailable
+from esb import DeliveryError, Unavailable
 
 COLUMNS: Final = f"""SELECT column_name, data_type, column_type, coalesce(numeric_scale, datetime_precision),
   character_maximum_length, column_key = 'UNI', is_nullable = 'YES', extra LIKE '%auto_increment%'
@@ -272,7 +272,7 @@ class Mariadb:
 
     async def _run(self, sql: str, values: Values) -> Any:
         if _size(values) > self._max_packet:  # the server would end the connection, in every attempt
-            raise Rejected(f"the row is larger than the max_allowed_packet of the database, {self._max_packet} bytes")
+            raise bad_value(f"the row is larger than the max_allowed_packet of the database, {self._max_packet} bytes")
         await self._renew_zone()
         with _errors():
             return await (await self._prepare(sql)).execute(_parameters(values, self._zone))
@@ -381,7 +381,7 @@ def _local(moment: datetime, zone: timezone) -> datetime:
     try:
         return moment if moment.tzinfo is None else moment.astimezone(zone).replace(tzinfo=None)
     except OverflowError:
-        raise Rejected("a time is outside of the years that the column keeps") from None
+        raise bad_value("a time is outside of the years that the column keeps") from None
 
 
 def _size(values: Values) -> int:

@@ -17,7 +17,7 @@ from typing import Any, Final
 
 from esb_plugins.adapters.sql import dialects, postgresql_types, sqlite
 from esb_plugins.adapters.sql.columns import Column, Kind
-from esb_plugins.adapters.sql.database import CONNECT_TIMEOUT_S, Rows, Values, error_of
+from esb_plugins.adapters.sql.database import CONNECT_TIMEOUT_S, Rows, Values, bad_value, error_of
 from esb_plugins.adapters.sql.literals import literal
 from esb_plugins.adapters.sql.moments import MICROSECOND_DIGITS
 from esb_plugins.adapters.sql.options import is_select
@@ -253,7 +253,7 @@ class OdbcDriver:
 
     def bind(self, values: Values) -> Values:
         if self.product in (SQLITE, POSTGRESQL) and any(type(value) is str and "\0" in value for value in values):
-            raise Rejected("a string has a NUL character, at which the driver would cut it")
+            raise bad_value("a string has a NUL character, at which the driver would cut it")
         if self._is_latin and any(type(value) is str and max(value, default="") > "\xff" for value in values):
             raise Rejected("a string has a character outside of Latin-1, which the driver cannot send")
         if self.product == ORACLE:  # its driver lacks the type by which pyodbc binds more than 32 bits

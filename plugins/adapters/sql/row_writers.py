@@ -12,7 +12,7 @@ from typing import Any, Final, Protocol
 import msgspec
 from esb_plugins.adapters.sql.address import parse_address
 from esb_plugins.adapters.sql.columns import Column, Kind, fit_all
-from esb_plugins.adapters.sql.database import ConnectionLost, CopyingDatabase, Database, Values
+from esb_plugins.adapters.sql.database import ConnectionLost, CopyingDatabase, Database, Values, bad_value
 from esb_plugins.adapters.sql.literals import literals
 from esb_plugins.adapters.sql.moments import UnknownForm
 from esb_plugins.adapters.sql.options import SqlTarget, names_of, only_reads, scope_of
@@ -208,11 +208,11 @@ class TableWriter:
                 columns[self._id_column] = row_ids[len(bound) : len(bound) + len(alike)]
             for name in self._key:
                 if name not in columns or None in columns[name]:
-                    raise Rejected(f"the row has no value for its key {name}")
+                    raise bad_value(f"the row has no value for its key {name}")
                 note_empty_key(columns[name], remedy=_GIVE_KEY.format(name), overwrites=len(self._key) == 1)
             for name in self._scope:
                 if name not in columns or None in columns[name] or "" in columns[name]:
-                    raise Rejected(f"the row has no value for {name}, which chooses the rows that are replaced")
+                    raise bad_value(f"the row has no value for {name}, which chooses the rows that are replaced")
             bound += zip(repeat(tuple(columns)), zip(*columns.values(), strict=True), strict=False)
         return bound
 
@@ -234,7 +234,7 @@ class TableWriter:
 
     def of_columns(self, names: Sequence[str], table: str | None = None) -> TableWriter:
         """A writer that takes only these columns of a row, and needs a value for each."""
-        needed = tuple(map(self.column_name, names))
+        needed = tuple(dict.fromkeys(map(self.column_name, names)))
         options = replace(self._options, table=table or self._table, upsert=(), replace=needed, ignore=("*",))
         return TableWriter(options, self._database, [self._columns[name] for name in needed])
 
@@ -361,7 +361,7 @@ class StatementWriter:
 
 async def _let_database_check(database: Database, field: str, values: Values, column: Column) -> None:
     if (await database.fetch(str(column.check), [list(literals(values))], 1)).values:
-        raise Rejected(f"the field {field!r} does not fit: the column would round or cut it")
+        raise bad_value(f"the field {field!r} does not fit: the column would round or cut it")
 
 
 def _refuse_unused(field: str, reason: str, options: SqlTarget) -> None:
@@ -376,4 +376,4 @@ def _fit(field: str, values: Values, column: Column, *, takes_any_form: bool = F
     except ValueError as error:
         if takes_any_form and isinstance(error, UnknownForm):
             return values
-        raise Rejected(f"the field {field!r:.80} does not fit: {error}") from None
+        raise bad_value(f"the field {field!r:.80} does not fit: {error}") from None

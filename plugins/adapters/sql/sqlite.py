@@ -13,11 +13,11 @@ from pathlib import Path
 from typing import Any, Final
 
 from esb_plugins.adapters.sql.columns import Column, Kind
-from esb_plugins.adapters.sql.database import ConnectionLost, UnclearError, Values
+from esb_plugins.adapters.sql.database import ConnectionLost, UnclearError, Values, bad_value
 from esb_plugins.adapters.sql.statements import PARAMETER, Dialect, parameters
 from esb_plugins.adapters.sql.threaded import ThreadedDatabase
 
-from esb import DeliveryError, Rejected, Unavailable
+from esb import DeliveryError, Unavailable
 
 LOCK_TIMEOUT_S: Final = 5.0
 
@@ -124,7 +124,7 @@ def sqlite_error(code: int, message: str) -> DeliveryError:
     """The error for a result code of SQLite."""
     code &= 0xFF
     if code in _REFUSALS or (code == sqlite3.SQLITE_ERROR and _WRONG_VALUE.search(message)):
-        return Rejected(f"the database refuses the row: {message}")
+        return bad_value(f"the database refuses the row: {message}")
     if code == sqlite3.SQLITE_ERROR and not _WRONG_SQL.search(message):
         return UnclearError(message)
     return Unavailable(f"the database answered: {message}")

@@ -19,6 +19,7 @@ from esb_plugins.adapters.sql.database import (
     Rows,
     TooLarge,
     UnclearError,
+    bad_value,
 )
 from esb_plugins.adapters.sql.line_writer import open_line_writer
 from esb_plugins.adapters.sql.options import SqlTarget, only_reads, responds
@@ -419,7 +420,7 @@ def _settle_unclear(items: Sequence[Item]) -> None:
         if item.unclear is not None:
             if not has_written:
                 raise item.unclear
-            item.result = Rejected(f"the database takes other rows, but not this one; {item.unclear}")
+            item.result = bad_value(f"the database takes other rows, but not this one; {item.unclear}")
 
 
 def counted_rows(count: int) -> str:

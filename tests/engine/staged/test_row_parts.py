@@ -316,9 +316,9 @@ async def test_rows_that_are_refused_beside_good_ones_do_not_pause_the_target(tm
 
 
 @pytest.mark.slow
-async def test_a_table_that_refuses_all_rows_is_paused(tmp_path, caplog):
-    async with running(tmp_path, ("size = 10", "size = 100")) as bus:
-        await load(bus, file_of(30, **{f"A{n}": -1 for n in range(30)}))
+async def test_a_table_that_lacks_a_column_is_paused(tmp_path, caplog):
+    async with running(tmp_path, ("size = 10", "size = 100"), ("n = 'int", "other = 'int")) as bus:
+        await load(bus, file_of(30))
     assert "rejected in a row: paused" in caplog.text
 
 

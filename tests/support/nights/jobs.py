@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence
 from typing import ClassVar, NamedTuple
 
@@ -125,7 +125,9 @@ class ReplaceDays(Job):
         if sent.broken or sent.has(BAD_FOR_MAP):
             return None
         others, count = self._others(sent), len(sent.rows)
-        if sent.has(BAD_FOR_DATABASE) or 2 * count < len(self.rows) - len(others):
+        old, new = (Counter(row.day for row in rows) for rows in (self.rows, sent.rows))
+        has_short_day = type(self) is ReplaceDays and any(2 * new[day] < old[day] for day in new)
+        if sent.has(BAD_FOR_DATABASE) or has_short_day or 2 * count < len(self.rows) - len(others):
             return {"read": count, "held": count}
         self.rows = [*others, *sent.rows]
         return {"read": count, "delivered": count}

@@ -129,7 +129,11 @@ class Site:
         assert len(files) == len(self._accounts)
         for uid, expected in [*zip(files, self._accounts, strict=True)][self._checked :]:
             message = await self._ask(f"/messages/{uid}")
-            rows = {name: count for name, count in message.get("rows", {}).items() if count and name != "read_to_end"}
+            rows = {
+                name: count
+                for name, count in message.get("rows", {}).items()
+                if count and name not in ("read_to_end", "deleted")
+            }
             assert rows == {name: count for name, count in (expected or {}).items() if count}, message["reason"]
             assert expected is not None or message["state"] == "quarantined"
 

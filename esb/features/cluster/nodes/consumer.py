@@ -366,12 +366,13 @@ class DeliveryConsumer:
             sent=item.sent,
             response=item.response,
             left_rows=item.delivery.left_rows,
+            deletion=item.delivery.deletion,
             due=delivery.due,
         )
 
     def _repeat_outcome(self, row: StoredDelivery, receipt: DeliveryReceipt) -> Settlement:
         """The outcome of a known receipt, to be reported once more."""
-        row.left_rows = receipt.left_rows
+        row.left_rows, row.deletion = receipt.left_rows, receipt.deletion
         return Settlement(
             delivery=row,
             state=receipt.state,

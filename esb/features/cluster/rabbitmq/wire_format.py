@@ -96,6 +96,7 @@ class DeliveryReceipt(Struct, frozen=True, array_like=True):
     stated_cause: str | None = None
     """None from an older node, whose facts are only in its texts."""
     left_rows: Mapping[int, bool] | None = None
+    deletion: tuple[int, Sequence[bytes]] | None = None
 
     @property
     def cause(self) -> Cause:

@@ -94,6 +94,22 @@ async def test_none_one_or_many_lines_get_the_id_of_their_head(db: Server, key: 
 
 
 @on_all
+@pytest.mark.parametrize("action", ["CASCADE", "SET NULL"])
+async def test_new_lines_do_not_change_the_rows_that_refer_to_the_old(db: Server, action: str) -> None:
+    db.run(f"""CREATE TABLE orders (id integer PRIMARY KEY);
+        CREATE TABLE notes (id integer PRIMARY KEY, head integer);
+        CREATE TABLE items (head integer, note integer, FOREIGN KEY (note) REFERENCES notes (id) ON DELETE {action})""")
+    head = {"id": 1, "notes": [{"id": 7}]}
+    lines = {"notes": "notes.head", "items": "items.head"}
+    async with opened(db, table="orders", upsert="id", lines=lines) as writer:
+        await writer.deliver(delivery(head))
+        await writer.deliver(delivery({**head, "items": [{"note": 7}]}))
+        with pytest.raises(Rejected, match="ON DELETE of a foreign key would change items"):
+            await writer.deliver(delivery(head))
+    assert db.run("SELECT note FROM items") == ["7"]
+
+
+@on_all
 async def test_a_refused_line_is_named_and_undoes_only_its_own_delivery(db: Server) -> None:
     create_orders(db)
     many = order("B", *["x"] * 59, "bad")

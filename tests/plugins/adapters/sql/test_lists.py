@@ -65,7 +65,7 @@ def mariadb():
 def db(request, tmp_path, monkeypatch):
     monkeypatch.setenv("LISTS_PASSWORD", PASSWORD)
     server = chosen_database(request, tmp_path)
-    server.run(f"DROP TABLE IF EXISTS prices; {TABLE}")
+    server.run(f"DROP TABLE IF EXISTS ordered; DROP TABLE IF EXISTS prices; {TABLE}")
     return server
 
 
@@ -101,7 +101,10 @@ class Shop:
     async def account(self, uid):
         rows = (await self.call("GET", "/messages/{id}", id=uid))["rows"]
         assert rows.pop("read_to_end")
-        return {name: count for name, count in rows.items() if count}
+        return {name: count for name, count in rows.items() if count and name != "deleted"}
+
+    async def deleted(self, uid):
+        return (await self.call("GET", "/messages/{id}", id=uid))["rows"].get("deleted")
 
     def rows(self):
         return " ".join(row.replace("|", "") for row in self.db.run("SELECT sku, n FROM prices ORDER BY sku"))
@@ -123,6 +126,7 @@ async def test_the_table_follows_each_list(tmp_path, db, keys):
         db.run("UPDATE prices SET note = 'ours'")
         uid = await shop.send("A1 C4 D5")
         assert (shop.rows(), await shop.account(uid)) == ("A1 C4 D5", {"read": 3, "delivered": 3})
+        assert await shop.deleted(uid) == (1 if keys == EQUAL else 3)
         assert db.run("SELECT count(note) FROM prices") == ["2" if keys == EQUAL else "0"]
 
 
@@ -262,12 +266,101 @@ async def test_a_list_that_shows_its_end_needs_no_agreement(tmp_path, db, read, 
         assert (shop.rows(), await shop.reasons("held")) == ("A1", [])
 
 
+@EVERYWHERE
 @SCOPED
-async def test_one_day_of_a_list_may_become_much_shorter(tmp_path, db, keys):
+async def test_each_day_of_a_list_is_tested_as_if_it_had_come_alone(tmp_path, db, keys):
     async with open_shop(tmp_path, db, keys) as shop:
-        await shop.send("A1 B1 C1 D1 tue:E1 tue:F1 tue:G1 tue:H1")
-        await shop.send("A2 B2 C2 D2 tue:E2")
-        assert (shop.rows(), await shop.reasons("held")) == ("A2 B2 C2 D2 E2", [])
+        await shop.send("A1 B1 C1 D1 E1 F1")
+        await shop.send("A1 tue:G1 B1 tue:H1 C1")
+        assert (shop.rows(), await shop.reasons("held")) == ("A1 B1 C1 G1 H1", [])
+        uid = await shop.send("tue:G1 A1 tue:H1")
+        (reason,) = await shop.reasons("parked")
+        assert 'would replace 3 rows of prices with day = "mon", leaving 1' in reason
+        assert (shop.rows(), await shop.deleted(uid)) == ("A1 B1 C1 G1 H1", None)
+        await shop.release("parked")
+        assert (shop.rows(), await shop.deleted(uid)) == ("A1 G1 H1", 5 if keys == BY_DAY else 2)
+
+
+@SCOPED
+async def test_the_spellings_of_a_day_count_together_and_a_new_day_hides_no_cut(tmp_path, db, keys):
+    db.run(f"DROP TABLE prices; {TABLE.replace('day varchar(9)', 'day text COLLATE NOCASE')}")
+    async with open_shop(tmp_path, db, keys) as shop:
+        await shop.send("A1 B1 C1")
+        await shop.send("A2 Mon:B2 MON:C2")
+        assert (shop.rows(), await shop.reasons("held")) == ("A2 B2 C2", [])
+        await shop.send("tue:D1 tue:E1 A2 B2", end="")
+        assert ("C2" in shop.rows(), ["no line end" in it for it in await shop.reasons("parked")]) == (True, [True])
+
+
+def order(db, skus, mode=""):
+    db.run(f"CREATE TABLE ordered (sku varchar(9), FOREIGN KEY (sku) REFERENCES prices (sku) {mode})")
+    db.run("INSERT INTO ordered VALUES " + ", ".join(f"('{sku}')" for sku in skus))
+
+
+@EVERYWHERE
+@pytest.mark.parametrize("keys", [EQUAL, EQUAL_BY_DAY], ids=["at once", "deferred"])
+async def test_a_row_that_cannot_be_deleted_is_held_alone(tmp_path, db, keys, request, monkeypatch):
+    monkeypatch.setattr("esb_plugins.adapters.sql.lists.PAGE_ROWS", 2)
+    async with open_shop(tmp_path, db, keys) as shop:
+        await shop.send("A1 B1 C1 D1 E1 F1")
+        order(db, "DF", "" if keys == EQUAL or "mariadb" in request.node.name else "DEFERRABLE INITIALLY DEFERRED")
+        uid = await shop.send("A2 B2 C2")
+        assert (shop.rows(), await shop.deleted(uid)) == ("A2 B2 C2 D1 F1", 1)
+        assert await shop.account(uid) == {"read": 3, "delivered": 3}
+        assert sorted(reason.split('sku = "')[1][0] for reason in await shop.reasons("dead")) == ["D", "F"]
+        db.run("DELETE FROM ordered WHERE sku = 'D'")
+        await shop.release("dead")
+        assert (shop.rows(), await shop.deleted(uid), len(await shop.reasons("dead"))) == ("A2 B2 C2 F1", 2, 1)
+        await shop.send("A3 B3 C3 F3")
+        db.run("DROP TABLE ordered")
+        assert ((await shop.release("dead"))["released"], shop.rows()) == (0, "A3 B3 C3 F3")
+
+
+async def test_rows_that_are_deleted_singly_pass_the_guard_and_may_refer_to_each_other(tmp_path, db):
+    db.run(f"DROP TABLE prices; {TABLE.replace('note varchar(9)', 'note text REFERENCES prices (sku)')}")
+    db.run("INSERT INTO prices (sku, n, note) VALUES ('A', 1, NULL), ('B', 1, 'A'), ('C', 1, 'B'), ('D', 1, NULL)")
+    order(db, "D")
+    async with open_shop(tmp_path, db, EQUAL, 'to = ["db"]') as shop:
+        await shop.send_body('[{"sku": "E", "n": 2}]')
+        assert shop.rows() == "A1 B1 C1 D1"
+        await shop.release("parked")
+        assert (shop.rows(), len(await shop.reasons("held"))) == ("D1 E2", 1)
+        db.run("DROP TABLE ordered")
+        await shop.harness.apply_config((tmp_path / "routes.toml").read_text().replace(EQUAL, BY_DAY))
+        await shop.release("dead")
+        assert (shop.rows(), "no upsert" in (await shop.reasons("dead"))[0]) == ("D1 E2", True)
+
+
+async def test_a_reason_hides_a_masked_key_and_day(tmp_path, db):
+    async with open_shop(tmp_path, db, EQUAL_BY_DAY + '\n[bus]\nhide = ["sku", "day"]') as shop:
+        await shop.send_body("Day,Sku,N\nprivate,a,1\nprivate,b,1\nprivate,hidden,1\n")
+        order(db, ["HIDDEN"])
+        await shop.send("private:A2 private:B2")
+        await shop.send("private:A3")
+        assert ["HIDDEN" in it or "private" in it for it in await shop.reasons("held")] == [False, False]
+
+
+@pytest.mark.parametrize(
+    ("db", "size", "keys"),
+    [
+        *(pytest.param(name, "", "", marks=MARKS[name]) for name in MARKS),
+        ("sqlite", ", size = 50", ""),
+        ("sqlite", "", "batch = { count = 7 }"),
+    ],
+    indirect=["db"],
+)
+async def test_refused_values_pause_no_target_but_a_missing_column_does(tmp_path, db, size, keys):
+    async with open_shop(tmp_path, db, f'upsert = "sku"\n{keys}', ROUTE.replace('"rows"', f'"rows"{size}')) as shop:
+        bad = "Day,Sku,N\n" + "".join(f"mon,s{n},-1\n" for n in range(21))
+        for number in (1, 2):
+            await shop.send_body(bad)
+            await shop.harness.advance(60)
+            if number == 2:
+                db.run("ALTER TABLE prices ADD day varchar(9)")
+            await shop.send(f"A{number}")
+            await shop.harness.advance(60)
+            assert shop.rows() == "A1"
+            db.run("ALTER TABLE prices DROP COLUMN day")
 
 
 @BOTH

@@ -1,0 +1,50 @@
+"""Saves how many rows a whole list has deleted, and gives its message a delivery for each row that it could not
+delete, in the transaction of the list's outcome."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import partial
+from typing import Final
+
+from msgspec.structs import replace
+
+from esb.engine.store.outbox.facts import IS_TO_RECIPIENT, REQUESTS_PER_STEP
+from esb.engine.store.outbox.rows import Draft, add_deliveries, pack, read_params
+from esb.engine.store.outbox.transaction import Transaction
+from esb.engine.store.records import NewBody, NewDelivery, StoredDelivery
+from esb.engine.store.sqlite.body_table import file_of
+from esb.engine.store.sqlite.selects import select_value
+from esb.engine.store.staged.open_messages import stored_messages
+from esb.message.delivery_marks import DELETED_KEY, LISTED_KEY, UNDELETED_KEY
+from esb.message.joined_rows import DeliveryRows
+
+_LAST_NUMBER: Final = f"SELECT max(nr) FROM delivery WHERE message = ? AND target = ? AND {IS_TO_RECIPIENT}"
+_PLACE: Final = """UPDATE delivery SET (due, seq, line) =
+(SELECT iif(line IS NULL, ?, NULL), seq, line FROM delivery WHERE id = ?) WHERE id = ?"""
+
+
+def save(
+    transaction: Transaction, whole: StoredDelivery, count: int, undeleted: Sequence[bytes]
+) -> list[StoredDelivery]:
+    """Returns the new deliveries. They have the age of the list and its place in the line, so that none deletes a row
+    of a later list."""
+    db, now, draft = transaction.db, transaction.now, Draft(None, None)
+    params = read_params(select_value(db, "SELECT params FROM delivery WHERE id = ?", (whole.row,)))
+    params = replace(params, values={**params.values, DELETED_KEY: str(count)})
+    db.execute("UPDATE delivery SET params = ? WHERE id = ?", (pack(params), whole.row))
+    if not undeleted:
+        return []
+    values = DeliveryRows(whole.uid, []).added_to({UNDELETED_KEY: ""}, LISTED_KEY)
+    pattern = NewDelivery(target=whole.target, order_key=whole.order_key, values=values)
+    numbers = range(select_value(db, _LAST_NUMBER, (whole.message, whole.target)) + 1, REQUESTS_PER_STEP)
+    made = [
+        replace(pattern, nr=nr, body=NewBody(data=body, size=len(body), media="application/json"))
+        for nr, body in zip(numbers, undeleted, strict=False)
+    ]
+    (message,) = stored_messages(db, [whole.message], partial(file_of, db))
+    add_deliveries(draft, message, made, whole.message, 0, NewBody(), transaction.numbers, now)
+    transaction.insert([draft], {whole.message: message.accepted_at})
+    db.executemany(_PLACE, [(now, whole.row, row.row) for row in draft.rows])
+    db.execute("UPDATE message SET open = open + ? WHERE id = ?", (len(made), whole.message))
+    return transaction.read_deliveries([row.row for row in draft.rows])

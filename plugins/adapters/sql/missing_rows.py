@@ -1,0 +1,62 @@
+"""Deletes the rows that a list lacks one by one, when the database refuses to delete them all. It uses transactions and
+no savepoints, because a deferred constraint refuses only the commit."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Final
+
+from esb_plugins.adapters.sql.database import Database, UnclearError, bad_value
+from esb_plugins.adapters.sql.row_writers import Fields, TableWriter
+from esb_plugins.adapters.sql.table_changes import delete_rows
+from msgspec import Struct
+
+from esb import Codec, Rejected, quoted
+
+TRANSACTION_ROWS: Final = 50
+
+
+class MissingRows(Struct, frozen=True):
+    """`finder` takes the columns of the key and the scope. `table` is quoted."""
+
+    database: Database
+    table: str
+    finder: TableWriter
+    json: Codec
+    renew_timeout: Callable[[], None]
+
+    async def delete_all(self, bodies: Sequence[bytes]) -> Sequence[bytes]:
+        """Returns the rows that stay. They are tried again while others go, because those may have referred to them."""
+        while len(refused := await self._try_all(bodies, TRANSACTION_ROWS)) < len(bodies):
+            bodies = refused[::-1]
+        return refused
+
+    async def _try_all(self, bodies: Sequence[bytes], size: int) -> list[bytes]:
+        refused: list[bytes] = []
+        for some in (bodies[at : at + size] for at in range(0, len(bodies), size)):
+            await self.database.begin()
+            try:
+                await self.delete([self.json.decode(body).tree for body in some])
+            except Rejected:
+                await self.database.rollback()
+                refused += some if len(some) == 1 else await self._try_all(some, 1)
+        return refused
+
+    async def delete(self, rows: Sequence[Fields]) -> int:
+        """Deletes the rows and commits the open transaction. Returns their number. Raises Rejected."""
+        deleted = 0
+        try:
+            for names, values in self.finder.bind(rows, ()):
+                self.renew_timeout()
+                found = f"{self.table} WHERE {self.finder.has_values(names)}"
+                deleted += await delete_rows(self.database, found, values)
+            await self.database.commit()
+        except (Rejected, UnclearError) as error:
+            named = "; ".join(map(name_values, rows))
+            raise bad_value(f"{named} is no longer in the list, but cannot be deleted: {error}") from error
+        return deleted
+
+
+def name_values(row: Fields) -> str:
+    """The values of a row for a reason, in the form that masking knows."""
+    return ", ".join(f"{name} = {quoted(str(value), 80)}" for name, value in row.items())
