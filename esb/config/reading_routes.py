@@ -1,4 +1,5 @@
-"""Finds the routes whose requests only read. Such a request is worth nothing once its caller has gone."""
+"""Finds the requests that belong to their caller: those that only read, and those that are passed on. Such a request is
+worth nothing once its caller has gone."""
 
 from __future__ import annotations
 
@@ -7,6 +8,7 @@ from itertools import dropwhile
 from typing import Any, Final
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from esb.config.model import Config, RouteSpec, StepSpec
 from esb.config.route_graph import RouteGraph
@@ -24,6 +26,15 @@ class ReadingRoute(Struct, frozen=True):
     methods: tuple[str, ...] = ()
     timeout_s: float = 0.0
     routes: tuple[str, ...] = ()
+    passed_to: str = ""
+    """The target to which the route passes each request on, and whose response the caller gets."""
+    delivers_late: bool = False
+    """Whether a request that is passed on outlives the wait of its caller."""
+
+    @property
+    def belongs_to_callers(self) -> bool:
+        """Whether every request only reads or is only passed on, so that all its work ends with its caller's wait."""
+        return self.is_declared or bool(self.methods and self.passed_to)
 
     @property
     def is_declared(self) -> bool:
@@ -39,18 +50,22 @@ def find_reading(config: Config, route: RouteSpec) -> ReadingRoute:
     """A request only reads if its method says so, its caller waits for a result, and all its work serves that
     result."""
     replies = [source.reply for source in route.sources if source.component.answers]
-    if not replies or any(reply.kind != "from" or reply.late == "deliver" for reply in replies):
+    if not replies or any(reply.kind != "from" for reply in replies):
         return ReadingRoute()
+    target = replies[0].target or ""
+    found = ReadingRoute((), replies[0].timeout, passed_to=target if _passes_on(config, target) else "")
+    if any(reply.late == "deliver" for reply in replies):
+        return replace(found, delivers_late=True)
     reached = RouteGraph(config.routes, ONWARD_EDGES).reached([route.name])
     awaited = {replies[0].target, *(other.call_reply.target for other in reached)}
     # The effects of steps before the first request are stored with the message, and outlive it.
     later = [*dropwhile(lambda step: not step.callees, steps_before_delivery(route, config.targets))]
     later += [step for other in reached[1:] for step in steps_before_delivery(other, config.targets)]
     if any(_has_effect(config, step) for step in later) or not all(_only_reads(config, at, awaited) for at in reached):
-        return ReadingRoute()
+        return found
     is_declared = all("reads" in source.traits for source in route.sources)
     methods = (*READING_METHODS, "") if is_declared else READING_METHODS
-    return ReadingRoute(methods, replies[0].timeout, tuple(other.name for other in reached))
+    return replace(found, methods=methods, routes=tuple(other.name for other in reached))
 
 
 def _has_effect(config: Config, step: StepSpec) -> bool:
@@ -71,5 +86,10 @@ def _only_reads(config: Config, route: RouteSpec, awaited: set[str | None]) -> b
 
 def _target_reads(config: Config, name: str) -> bool:
     """A target that passes a request on does what the caller's method says."""
-    passes_on = name in config.targets and "passes requests" in config.targets[name].traits
-    return passes_on or not target_may_change(config, name)
+    return _passes_on(config, name) or not target_may_change(config, name)
+
+
+def _passes_on(config: Config, name: str) -> bool:
+    """A group passes requests on if all its members do."""
+    names = (config.targets[name].members if name in config.targets else ()) or (name,)
+    return all(one in config.targets and "passes requests" in config.targets[one].traits for one in names)
