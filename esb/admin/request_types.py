@@ -267,6 +267,12 @@ class ChangeRequest(Action, total=False):
     dry: bool
 
 
+class ReloadRequest(ChangeRequest, total=False):
+    """With `lookup`, the name of a SQL lookup that was read, only new rows of such lookups are applied."""
+
+    lookup: str
+
+
 class ApplyRequest(ChangeRequest, total=False):
     plan: Required[str]
     moved: dict[str, str]

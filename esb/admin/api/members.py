@@ -24,8 +24,9 @@ from esb.admin.endpoints import Endpoint, find_endpoint, list_endpoints
 from esb.admin.plain_values import to_plain
 from esb.admin.request_parsing import NotFound
 from esb.admin.serializers import format_time
+from esb.engine.bus import Bus
 from esb.engine.peers import MAX_BODY_BYTES, WORK_TIMEOUT_S, NodeReplies
-from esb.errors import Busy, EsbError
+from esb.errors import Busy, EsbError, describe
 from esb.message.causes import derive_facts
 
 log = logging.getLogger("esb.admin")
@@ -139,6 +140,18 @@ async def call_worker(
     except (OSError, aiohttp.ClientError):
         return 0, None
     return status, json.loads(text) if text[:1] in (b"{", b"[") else text.decode()
+
+
+async def ask_supervisor(bus: Bus, endpoint: Endpoint, fields: Mapping[str, object]) -> Any:
+    """The response of all workers, or the details of a problem."""
+    key = bus.config.raw_values.get("bus", {}).get("admin_key")  # the settings of a worker have none
+    headers = {} if key is None else {"Authorization": f"Bearer {bus.services.secret(key)}"}
+    socket = bus.cluster.workers.folder / SOCKET_NAME
+    try:
+        _, text = await send_request(socket, "POST", *encode_request(endpoint, fields), headers=headers, timeout_s=None)
+    except (OSError, aiohttp.ClientError) as error:
+        return problem(503, "C503", f"its supervisor does not respond: {describe(error)}")
+    return json.loads(text)
 
 
 def encode_request(endpoint: Endpoint, fields: Mapping[str, Any]) -> tuple[str, bytes]:

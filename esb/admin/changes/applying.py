@@ -42,6 +42,7 @@ from esb.config.locations import (
 from esb.config.model import Config
 from esb.config.rules import check_rules
 from esb.config.sections.csv_file import LOOKUPS_FOLDER
+from esb.config.sections.lookups import read_queries
 from esb.config.sections.table_uses import find_table_uses
 from esb.config.tools.affected_routes import affected_routes
 from esb.config.tools.hot_reload_rules import find_restart_problems
@@ -233,27 +234,23 @@ def _hold_back(bus: Bus, files_hash: str, reason: str) -> None:
         reject_files(replace(config, bus=replace(config.bus, data=str(folder))), reason)
 
 
-async def apply_lookup_rows(bus: Bus, files: Collection[str], why: str) -> bool:
-    """Applies the configuration on disk if only these files have changed, whose rows come from a database. Returns
-    False when there are other changes, which need a plan. Raises ConfigError and StoreError."""
+async def apply_lookup_rows(bus: Bus, name: str, *, dry: bool = False) -> Plan:
+    """Applies the configuration on disk after this lookup was read, if only rows from databases have changed. Raises
+    PlanOutdated when there are other changes, ConfigError and StoreError."""
     config, registry = await load_config(bus)
-    if config.hash == bus.config.hash:
-        return True
     plan = Plan(bus.config.hash, config.hash)  # before anything waits: another change may come between
+    if config.hash == bus.config.hash:
+        return plan
     definition = await bus.store.read(engine_queries.definition, bus.config.hash)
     before = {} if definition is None else decode_companion_files(definition)
     now = await asyncio.to_thread(read_companion_files, config)
-    others = {name for name in (*before, *now) if before.get(name) != now.get(name)} - set(files)
+    files = {str(query.result_file(Path())) for query in read_queries(config.raw_values)}
+    others = {file for file in (*before, *now) if before.get(file) != now.get(file)} - files
     if others or registry is not bus.registry or config.file_texts != bus.config.file_texts:
-        return False
-    await apply_config(
-        bus,
-        config,
-        registry,
-        plan,
-        OperatorAction(what=LOOKUP_CHANGE, actor="bus", why=why),
-    )
-    return True
+        raise PlanOutdated("the configuration on disk has other changes too; esb plan, esb apply")
+    action = OperatorAction(what=LOOKUP_CHANGE, actor="bus", why=f"lookup {name} was read")
+    await apply_config(bus, config, registry, plan, action, dry=dry)
+    return plan
 
 
 async def find_earlier(bus: Bus, name: str) -> tuple[str, bytes]:

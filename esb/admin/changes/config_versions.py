@@ -19,9 +19,9 @@ from esb.admin.request_parsing import BadRequest, parse_action, parse_limit
 from esb.admin.request_types import (
     ApplyRequest,
     ApproveRequest,
-    ChangeRequest,
     Limited,
     OutputsRequest,
+    ReloadRequest,
     RollbackRequest,
 )
 from esb.admin.serializers import TargetWaiting, WithNext, format_time
@@ -129,19 +129,20 @@ async def approve_plan(control: ControlBus, request: ApproveRequest) -> Approved
     return {"signed": list(signed), "next": command if is_complete else f"esb approve {words}, another key"}
 
 
-async def reload_config(control: ControlBus, request: ChangeRequest) -> Applied:
-    """Applies the configuration on disk without a plan. Raises BadRequest unless `[bus] reload` is "watch"."""
+async def reload_config(control: ControlBus, request: ReloadRequest) -> Applied:
+    """Applies the configuration on disk without a plan. Raises BadRequest unless `[bus] reload` is "watch", or only
+    the rows of a lookup are asked for."""
     bus = control.require_bus()
+    before, dry = bus.config, bool(request.get("dry"))
+    if lookup := request.get("lookup"):
+        return await _describe_change(bus, before, await config_versions.apply_lookup_rows(bus, lookup, dry=dry))
     if bus.config.bus.reload != "watch":
         raise BadRequest(
             'a changed configuration needs a plan: esb plan; with [bus] reload = "watch" it is '
             "applied when the file changes"
         )
-    before, action = (
-        bus.config,
-        parse_action(request, "reload") if request.get("actor") else config_versions.RELOAD_BY_BUS,
-    )
-    return await _describe_change(bus, before, await config_versions.reload(bus, action, dry=bool(request.get("dry"))))
+    action = parse_action(request, "reload") if request.get("actor") else config_versions.RELOAD_BY_BUS
+    return await _describe_change(bus, before, await config_versions.reload(bus, action, dry=dry))
 
 
 async def roll_back_config(control: ControlBus, request: RollbackRequest) -> RolledBack:

@@ -120,7 +120,7 @@ CONFIGURATION_ENDPOINTS: Final = (
         role="admin",
         about='Applies the configuration on disk without a plan, where [bus] reload = "watch"',
         handler=reload_config,
-        request=requests.ChangeRequest,
+        request=requests.ReloadRequest,
         ask="all_or_none",
     ),
     Endpoint(

@@ -4,16 +4,12 @@ The first worker speaks for its node, and the supervisor changes all workers or 
 
 # No postponed annotations: a TypedDict would not see `Required` and `NotRequired` in them.
 import asyncio
-import json
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any, Final, Literal, Required, TypedDict, cast
 
-import aiohttp
-
-from esb.admin.api.addresses import SOCKET_NAME
-from esb.admin.api.members import encode_request, send_request
-from esb.admin.api.problem_responses import error_response, problem
+from esb.admin.api.members import ask_supervisor
+from esb.admin.api.problem_responses import error_response
 from esb.admin.changes.applying import roll_back
 from esb.admin.changes.approvals import NotApproved
 from esb.admin.changes.node_changes import NodeChange, NodeChanges, without_worker
@@ -23,7 +19,7 @@ from esb.admin.endpoints import Endpoint, find_endpoint
 from esb.admin.request_parsing import parse_action
 from esb.admin.request_types import ChangeRequest, PlanRequest
 from esb.engine.bus import Bus
-from esb.errors import EsbError, describe
+from esb.errors import EsbError
 
 
 class EarlierOfNodesRequest(TypedDict, total=False):
@@ -102,24 +98,12 @@ async def _change(control: ControlBus, request: ChangeNodesRequest, planned: str
         # Every user of the broker can send this request.
         raise NotApproved("with [bus] approve, a rollback or --break-glass must be typed on the node itself")
     is_alone = bus.cluster.workers.own_folder is None
-    result: Any = await (endpoint.run(control, fields) if is_alone else _ask_supervisor(bus, endpoint, fields))
+    result: Any = await (endpoint.run(control, fields) if is_alone else ask_supervisor(bus, endpoint, fields))
     if "title" in result:
         may_have_changed = result["status"] == 503 and not request.get("dry")
         reason = result.get("detail", result["title"])
         return {"state": "unknown" if may_have_changed else "refused", "reason": reason, "code": result["code"]}
     return {"state": "ready"} if request.get("dry") else {"state": "applied", "result": result}
-
-
-async def _ask_supervisor(bus: Bus, endpoint: Endpoint, fields: Mapping[str, object]) -> Any:
-    """The response of all workers, or the details of a problem."""
-    key = bus.config.raw_values.get("bus", {}).get("admin_key")  # the settings of a worker have none
-    headers = {} if key is None else {"Authorization": f"Bearer {bus.services.secret(key)}"}
-    socket = bus.cluster.workers.folder / SOCKET_NAME
-    try:
-        _, text = await send_request(socket, "POST", *encode_request(endpoint, fields), headers=headers, timeout_s=None)
-    except (OSError, aiohttp.ClientError) as error:
-        return problem(503, "C503", f"its supervisor does not respond: {describe(error)}")
-    return json.loads(text)
 
 
 CHANGE_ENDPOINTS: Final = (

@@ -15,8 +15,5 @@ if TYPE_CHECKING:
 def esb_open(bus: Bus) -> None:
     from esb.features.sql_lookups.lookup_refresh import refresh_periodically
 
-    workers = bus.cluster.workers
-    if not bus.is_test and workers.number <= 1:
-        bus.background["lookups from databases"] = partial(
-            refresh_periodically, bus, applies=workers.own_folder is None
-        )
+    if not bus.is_test and bus.cluster.workers.number <= 1:
+        bus.background["lookups from databases"] = partial(refresh_periodically, bus)

@@ -18,11 +18,13 @@ from uuid import UUID, uuid4
 
 from msgspec.structs import replace
 
-from esb.admin.changes.applying import apply_lookup_rows
+from esb.admin.api.members import ask_supervisor
+from esb.admin.changes.applying import PlanOutdated, apply_lookup_rows
+from esb.admin.endpoints import find_endpoint
 from esb.config.locations import rejection_reason
 from esb.config.sections.lookups import SQLITE_PREFIX, LookupQuery, first_fault, postgres_servers, read_queries
 from esb.engine.bus import Bus
-from esb.errors import EsbError, Unavailable, describe
+from esb.errors import Busy, EsbError, Unavailable, describe
 from esb.message.database_zones import DatabaseZones
 from esb.message.guesses import Guess, noting_guesses
 from esb.network.egress import check_egress
@@ -198,14 +200,13 @@ class LookupSchedule:
         self._read[query.name] = query, now
 
 
-async def refresh_periodically(bus: Bus, *, applies: bool = True) -> None:
-    """Reads each lookup that is due and applies the rows. With `applies=False` another worker applies them. Runs until
-    cancelled."""
+async def refresh_periodically(bus: Bus) -> None:
+    """Reads each lookup that is due and applies the rows. Runs until cancelled."""
     schedule = LookupSchedule()
     while True:
         for query in read_queries(bus.config.raw_values):
             if schedule.due(query, bus.clock.now()):
-                await refresh(bus, query, schedule, applies=applies)
+                await refresh(bus, query, schedule)
         await asyncio.sleep(_check_interval(bus.config.raw_values))
 
 
@@ -219,7 +220,7 @@ def _check_interval(values: Mapping[str, object]) -> float:
     )
 
 
-async def refresh(bus: Bus, query: LookupQuery, schedule: LookupSchedule, *, applies: bool) -> None:
+async def refresh(bus: Bus, query: LookupQuery, schedule: LookupSchedule) -> None:
     """Reads one lookup. After an error the old rows stay in use, and status has the reason."""
     name, guesses = f"lookup.{query.name}", set[Guess]()
     why = _postpone_reason(bus)
@@ -228,18 +229,34 @@ async def refresh(bus: Bus, query: LookupQuery, schedule: LookupSchedule, *, app
             raise LookupUnavailable(why)
         with noting_guesses(guesses.add):
             await asyncio.to_thread(fetch, bus.config.folder, query, bus.services.secret)
-        files = {str(one.result_file(Path())) for one in read_queries(bus.config.raw_values)}
-        waits = applies and not await apply_lookup_rows(bus, files, f"lookup {query.name} was read")
+        obstacle = await _apply_rows(bus, query.name)
     except (EsbError, OSError) as error:
-        schedule.failed(query, bus.clock.now())
+        if not isinstance(error, Busy):  # a worker that is starting responds at the next check
+            schedule.failed(query, bus.clock.now())
         old = "the previous rows stay in use" if query.name in bus.config.lookups else "routes that use it are stopped"
         bus.services.health(name, "degraded", f"{describe(error)}; {old}")
         return
     schedule.read(query, bus.clock.now())
     for guess in guesses:
         bus.services.format.report(replace(guess, place=name))
-    notice = "the new rows are not used yet: the configuration on disk has other changes too; esb plan, esb apply"
-    bus.services.health(name, "degraded" if waits else "up", notice if waits else "")
+    bus.services.health(
+        name, "degraded" if obstacle else "up", obstacle and f"the new rows are not used yet: {obstacle}"
+    )
+
+
+async def _apply_rows(bus: Bus, name: str) -> str:
+    """Applies the rows, in all workers or in none. Returns why they have to wait for a plan, if they do."""
+    if bus.cluster.workers.own_folder is None:
+        try:
+            await apply_lookup_rows(bus, name)
+        except PlanOutdated as error:
+            return str(error)
+        return ""
+    result = await ask_supervisor(bus, find_endpoint("POST", "/reload"), {"lookup": name})
+    reason: str = result.get("detail") or result.get("title", "")
+    if reason and result["code"] != PlanOutdated.code:
+        raise Busy(reason) if result["status"] == 503 else LookupUnavailable(reason)
+    return reason
 
 
 def _postpone_reason(bus: Bus) -> str:

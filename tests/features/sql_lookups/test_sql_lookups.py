@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import sqlite3
 from collections.abc import AsyncIterator, Sequence
@@ -10,6 +11,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from support.command_bus import CommandBus
 from support.waiting import until, until_tasks_wait
 
 from esb.admin.changes.applying import reload, roll_back
@@ -233,3 +235,29 @@ async def test_a_time_without_a_zone_makes_a_notice(folder: Path, zone: str, tim
         assert bus.config.lookups["products"].find("A-1")["name"] == time
         await until_tasks_wait()  # a notice is opened in a later turn of the loop
         assert [problem.line for _, problem in bus.notices.list_open()] == lines
+
+
+@pytest.mark.slow
+async def test_workers_use_new_rows_but_no_other_change(folder: Path) -> None:
+    bus = CommandBus(folder, CONFIG.replace('shop = "env:SHOP"', ""))
+    async with bus.running_beside("--workers", "2"):
+
+        async def ask(command: str) -> Any:
+            return json.loads((await asyncio.to_thread(bus.call, command, "--json")).stdout)
+
+        async def has_new_rows() -> bool:
+            status = await ask("status")
+            return status["hash"] != first and not status["problems"]
+
+        async def waits_for_a_plan() -> bool:
+            return "the new rows are not used yet" in str((await ask("status"))["problems"])
+
+        assert (await made_of(folder, "A-1", 1))["name"] == "Bolt"
+        first = (await ask("status"))["hash"]
+        sells(folder, ("A-1", "Screw", 2))
+        await until(has_new_rows, pause=0.2)
+        assert (await made_of(folder, "A-1", 2))["name"] == "Screw"
+        (folder / "routes.toml").write_text((folder / "routes.toml").read_text().replace("tests@", "other@"))
+        sells(folder, ("A-1", "Nail", 3))
+        await until(waits_for_a_plan, pause=0.2)
+        assert (await made_of(folder, "A-1", 3))["name"] == "Screw"
