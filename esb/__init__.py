@@ -227,6 +227,7 @@ __all__ = [
     "misread_number",
     "note_empty_key",
     "note_guess",
+    "note_other_mark",
     "one_line",
     "open_ldap",
     "plain_text",

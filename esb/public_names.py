@@ -36,6 +36,7 @@ from esb.errors import (
     Unroutable,
     describe,
 )
+from esb.expressions.file_numbers import note_other_mark
 from esb.expressions.values import Optional
 from esb.keys import Key, Keys
 from esb.message.arrays import Arrays

@@ -16,7 +16,7 @@ from esb.admin.store import dead_letter_queries
 from esb.engine.store.journeys import AttemptRow, DeliveryRow, MessageRow
 from esb.engine.store.outbox.rows import unpack_values
 from esb.engine.store.records import QUESTION_CLASS
-from esb.message.joined_rows import UNSTORED_KEY, read_part_rows
+from esb.message.joined_rows import ORIGINALS_KEY, UNSTORED_KEY, read_part_rows
 
 
 class TextRedactor(Protocol):
@@ -318,7 +318,9 @@ def decode_decision(trace: bytes) -> dict[str, object]:
     fields = unpack_values(trace or None)
     if rows := read_part_rows(trace):
         fields["rows"] = len(rows.index_steps)
-    return {name: to_plain(value) for name, value in fields.items() if name not in ("leaves", UNSTORED_KEY)}
+    return {
+        name: to_plain(value) for name, value in fields.items() if name not in ("leaves", ORIGINALS_KEY, UNSTORED_KEY)
+    }
 
 
 def to_text(value: Any) -> str:

@@ -5,12 +5,15 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 from decimal import Decimal, InvalidOperation
+from functools import lru_cache
 from typing import Any, Final, Literal
 
 from esb.errors import ExpressionError
 from esb.expressions.cleansing import decimal
 from esb.expressions.conversions import read_decimal, to_double
 from esb.expressions.operators import UnreadableValue
+from esb.expressions.running_part import RUNNING
+from esb.message.guesses import WORK, note_guess
 from esb.message.item_scope import BodyScope, body_scope
 
 Mark = Literal["", ".", ","]
@@ -22,6 +25,11 @@ _THOUSANDS_OR_FRACTION: Final = re.compile(r"[+-]?[1-9]\d{0,2}(\.\d{3})+-?")
 _PLAIN_WITH_COMMA: Final = re.compile(r"[0-9]{1,20}(?:,[0-9]{1,20})?")
 _SCIENTIFIC: Final = re.compile(r"[+-]?\d+(,\d+)?[eE][+-]?\d+")
 _MINUS_AT_END: Final = re.compile(r"\d+(\.\d+)?-")
+_WITH_OTHER_MARK: Final = {
+    mark: re.compile(rf"\s*[+-]?(?:([1-9]\d{{0,2}}[{other}]\d{{3}})|\d*[{other}]\d+)-?\s*")
+    for mark, other in ((",", "."), (".", ","))
+}
+"""For a decimal mark: a number with only the other one. The group is set if that can separate thousands."""
 _DECLARE: Final = 'give its read step or table decimal = ","'
 
 
@@ -47,6 +55,23 @@ def cell_number(text: str, mark: Mark = "", delimiter: str = ",") -> Decimal | N
         return decimal(text, mark)
     except ExpressionError:
         return None
+
+
+def note_other_mark(seen: set[bool], text: str, mark: str, column: str = "") -> None:
+    """Gives a notice when a column with a decimal comma has both 9.99 and 1.125, or the reverse with a point.
+
+    `seen` begins empty for each column of a file."""
+    if len(seen) < 2 and mark in _WITH_OTHER_MARK and (found := _WITH_OTHER_MARK[mark].fullmatch(text)):
+        seen.add(bool(found[1]))
+        if len(seen) == 2:
+            meaning = f"{column or 'a column'} has fractions with the wrong decimal mark, so some are read as thousands"
+            note_guess(meaning, f'send the whole file again with "{mark}" as its decimal mark', is_notice=True)
+
+
+@lru_cache(maxsize=256)
+def _seen_by(call: int, file: str) -> set[bool]:
+    """The `seen` of a call in an expression, for one file."""
+    return set()
 
 
 def _ungrouped_number(text: str) -> Decimal | None:
@@ -86,6 +111,9 @@ def _read(scope: BodyScope, text: str, convert: Callable[[str], Any]) -> Any:
     mark: Any = own if is_own else scope.decimal_mark
     if not mark:
         return convert(text)
+    if is_own and mark not in text and mark != "?":
+        file = (WORK.get().uid or WORK.get().find_uid()).rpartition("-")[0]  # the ids of rows differ only at the end
+        note_other_mark(_seen_by(id(RUNNING.part), file), text, mark)
     try:
         number = cell_number(text.strip(), "" if mark == "?" else mark, ";")
     except ValueError:

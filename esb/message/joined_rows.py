@@ -26,6 +26,8 @@ JOINED_MESSAGES: Final = "joined messages"
 """The same rows, by the state of their messages. The entry "accepted" has all of them."""
 JOINED_DELIVERIES: Final = "joined deliveries"
 """The rows that a target has got, less the deliveries that held them. The entry is their route."""
+ORIGINALS_KEY: Final = "originals"
+"""In the decision log of a returned file of bad rows: the rows in the store that its parts correct."""
 UNSTORED_KEY: Final = "unstored"
 """In the decision log of a split message: how many rows were only counted, as delivered and as duplicates."""
 _FIRST_LINE: Final = re.compile(rb"[^\n]*\n")

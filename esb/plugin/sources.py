@@ -136,13 +136,15 @@ class PlanResult(Struct, frozen=True, kw_only=True):
     """The result of planning a message wholly, with all its parts.
 
     `state` is the message's state in the accounting: "open" while deliveries wait, and when only some of its targets
-    cannot get it. `rejected` are the parts that no target gets, in order: (line, raw, reason).
+    cannot get it. `rejected` are the parts that no target gets, in order: (line, raw, reason). They have the
+    `format` of the read before the split, or are JSON.
     """
 
     state: str
     reason: str = ""
     parts: int = 0
     rejected: Sequence[tuple[int | None, bytes, str]] = ()
+    format: str = ""
 
 
 Outcome = PlanResult
@@ -158,6 +160,7 @@ class RefusedRows(Struct, frozen=True):
     folder: str
     refused: Sequence[int]
     rejected: Sequence[tuple[int | None, bytes, str]] = ()
+    format: str = ""
 
 
 class Accepted(Struct, frozen=True, kw_only=True):

@@ -7,8 +7,10 @@ import re
 from collections.abc import Sequence
 from contextlib import suppress
 from itertools import count
-from typing import Final
+from pathlib import PurePosixPath
+from typing import Final, Protocol
 
+import msgspec
 from esb_plugins.file_kit.new_names import fit_name
 
 from esb import CsvDialect, MessageError
@@ -23,6 +25,18 @@ _BYTE_ORDER_MARKS = ((codecs.BOM_UTF8, "utf-8-sig"), (codecs.BOM_UTF16_LE, "utf-
 
 _WORKBOOK_NAME: Final = re.compile(r"(.*)\.xls[xm](\.\w+)?", re.IGNORECASE | re.DOTALL)
 """Also with the ending of an encryption or a compression."""
+_FORMATS_WITH_CELLS: Final = ("", "csv", "fixed", "copybook", "xlsx")
+"""Their readers remove the line and the reason when a row comes back."""
+
+
+class Rejections(Protocol):
+    """The rejected parts of a file, as in `PlanResult`."""
+
+    @property
+    def rejected(self) -> Sequence[tuple[int | None, bytes, str]]: ...
+
+    @property
+    def format(self) -> str: ...
 
 
 def format_rejected(rejected: Sequence[tuple[int | None, bytes, str]]) -> bytes:
@@ -113,26 +127,47 @@ def is_json_lines(name: str) -> bool:
     return name.lower().endswith((".jsonl", ".ndjson"))
 
 
-def format_rejected_lines(name: str, rejected: Sequence[tuple[int | None, bytes, str]]) -> dict[str, bytes]:
-    """Formats the rejected lines of a JSON Lines file as JSON Lines, so that the corrected file can be read again.
-    Returns `NAME.bad.jsonl` with the lines as they came, and `NAME.bad.jsonl.reason.txt` with their reasons."""
-    stem, _, ending = name.rpartition(".")
-    encoding = "utf-16" if rejected[0][1].startswith(codecs.BOM_UTF16) else "latin-1"  # latin-1 keeps any bytes
-    lines = "".join(f"{raw.decode(encoding)}\n" for _, raw, _ in rejected).encode(encoding)
-    name = fit_name(stem, f".bad.{ending}")
+def _join_parts(raws: Sequence[bytes], format: str) -> bytes:
+    """One document of this format with the parts as they came. In JSON a line break is only a space."""
+    if format == "xml":
+        return b"<rejected>\n%b\n</rejected>\n" % b"\n".join(raws)
+    if format == "yaml":
+        return b"".join(raw if raw.startswith(b"---") else b"---\n" + raw for raw in raws)
+    if format not in ("json", "text"):
+        return b"".join(raws)
+    encoding = "utf-16" if raws[0].startswith(codecs.BOM_UTF16) else "latin-1"  # latin-1 keeps any bytes
+    return "".join(re.sub(r"\r?\n", " ", raw.decode(encoding)) + "\n" for raw in raws).encode(encoding)
+
+
+def _in_own_format(name: str, rejected: Sequence[tuple[int | None, bytes, str]], format: str) -> dict[str, bytes]:
+    """Returns `NAME.bad.ENDING` with the parts, and `NAME.bad.ENDING.reason.txt` with their reasons."""
+    stem, ending = PurePosixPath(name).stem, PurePosixPath(name).suffix
+    if not is_json_lines(name) and (format == "json" or ending.lower() in ("", ".csv", ".gz")):
+        ending = ".jsonl" if format == "json" else f".{format}"
+    name = fit_name(stem, f".bad{ending}")
     reasons = "".join(f"{reason}\n" if line is None else f"line {line}: {reason}\n" for line, _, reason in rejected)
-    return {name: lines, fit_name(name, ".reason.txt"): reasons.encode()}
+    return {name: _join_parts([raw for _, raw, _ in rejected], format), fit_name(name, ".reason.txt"): reasons.encode()}
 
 
-def rejected_files(name: str, rejected: Sequence[tuple[int | None, bytes, str]]) -> dict[str, bytes]:
-    """The content of each file by its name: JSON Lines or a workbook for a file with such an ending, else CSV."""
-    if is_json_lines(name):
-        return format_rejected_lines(name, rejected)
-    if workbook := _WORKBOOK_NAME.fullmatch(name):
+def _is_made_by_step(line: int | None, raw: bytes) -> bool:
+    """Whether a part is an item of a tree. Such a part is JSON, and has no line in the file."""
+    with suppress(ValueError, RecursionError):
+        return line is None and bool(msgspec.json.decode(raw, type=msgspec.Raw))
+    return False
+
+
+def rejected_files(name: str, rejected: Sequence[tuple[int | None, bytes, str]], format: str = "") -> dict[str, bytes]:
+    """The content of each file by its name. `format` is that of the read: only rows with cells become CSV."""
+    line, raw, _ = rejected[0]
+    if format == "jsonl" or is_json_lines(name) or _is_made_by_step(line, raw):
+        return _in_own_format(name, rejected, "json")
+    if (workbook := _WORKBOOK_NAME.fullmatch(name)) or format == "xlsx":
         with suppress(ImportError, MessageError):  # another codec has made the rows
             from esb_plugins.formats.xlsx import row_parts
 
-            return {fit_name(workbook[1], ".bad.xlsx"): row_parts.format_rejected(rejected)}
+            return {fit_name(workbook[1] if workbook else name, ".bad.xlsx"): row_parts.format_rejected(rejected)}
+    if format not in _FORMATS_WITH_CELLS or (format == "copybook" and line is None):  # binary records
+        return _in_own_format(name, rejected, format)
     return {fit_name(name.removesuffix(".csv"), ".bad.csv"): format_rejected(rejected)}
 
 

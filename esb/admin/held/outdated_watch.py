@@ -15,6 +15,7 @@ from itertools import groupby
 from operator import attrgetter
 from typing import Final, NamedTuple
 
+from esb.admin.held.older_files import OlderFiles, list_orders
 from esb.admin.held.overwritten_places import HeldMessage, OverwrittenPlaces, Write, are_known
 from esb.admin.held.running_release import in_batches
 from esb.engine.bus import Bus
@@ -90,6 +91,11 @@ class OutdatedWatch:
     def __init__(self, bus: Bus) -> None:
         self.places = OverwrittenPlaces(bus)
         self._store = bus.store
+        self._older_files = [
+            OlderFiles(bus, self.places, name)
+            for name, planner in bus.planners.all().items()
+            if planner.route.targets & self.places.keys.keys() and list_orders(planner.spec)
+        ]
         self._names = json.dumps(list(self.places.keys)), json.dumps(self.places.routes)
         self._counts: tuple[object, object] = (None, None)
         self._writes: dict[_Item, Sequence[Write]] = {}
@@ -106,6 +112,8 @@ class OutdatedWatch:
         query, before = self._store.query, self._counts
         if not self.places.keys:
             return 0
+        for files in self._older_files:
+            await files.check()
         self._counts = await query(self._read_counts)
         if self._counts == before:
             return 0

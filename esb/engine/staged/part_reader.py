@@ -3,6 +3,7 @@ so."""
 
 from __future__ import annotations
 
+import re
 from collections import deque
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from contextlib import closing, suppress
@@ -52,8 +53,8 @@ MAX_BAD: Final = "max_bad"
 """The name under which an operator waives the limit for one message."""
 _NAMED_PARTS: Final = 10
 _NAMED_FINDINGS: Final = 3
-_RETURNED_ENDINGS: Final = (".bad.jsonl", ".bad.ndjson")
-"""Rejected lines of JSON are returned as they came, so only the name of their file shows what they are."""
+_RETURNED_NAME: Final = re.compile(r"\.bad\.\w+$", re.IGNORECASE)
+"""Rejected parts without cells are returned as they came, so only the name of their file shows what they are."""
 
 
 MAX_CHUNK_BYTES = 2_000_000
@@ -143,15 +144,16 @@ class PartReader:
         self._pattern = self._message  # the values that all parts share
         self._whole_source = self._message.source
         self._about: Mapping[str, Any] = {}
-        is_file = bool(file_name(row.source)) and row.made == "source" and PROBE_HEADER not in row.headers
+        self._is_file = bool(file_name(row.source)) and row.made == "source" and PROBE_HEADER not in row.headers
         self._alike: AlikeRows | None = None
         size = part_size(planner.spec)
         self.usual_rows = max(size, MAX_CHUNK_PARTS // size * size)  # of a chunk
         self.is_list = False  # after `start`: its rows are a whole list for a target that takes one
+        self.returned_head: bytes | None = None  # after `start`: the beginning of bad rows that have come back
         self.may_have_bad_parts = False  # one that it has planned has ended, or waits at a later stage
         self.may_write = any(to.may_change for step in planner.route.steps for to in step.request_targets.values())
         may_double = planner.route.part_once is None and (self.may_write or not planner.route.only_overwrites)
-        self.has_digests = is_file and may_double and planner.route.rejoin_index() is None
+        self.has_digests = self._is_file and may_double and planner.route.rejoin_index() is None
 
     def start(self, skip: int, *, whole: bool = False) -> MessageError | None:
         """Opens the body and skips the parts that are made already. Returns the error of a body that cannot be used.
@@ -163,7 +165,9 @@ class PartReader:
             if allows_bad is not None:
                 self._require_few_bad(allows_bad)
             self._watchdog.guard_in_thread(f"route {self._row.route}", self._row.size, self._start, skip)
-            self.is_list = bool(self._planner.route.list_targets) and not self._is_excerpt()
+            takes_lists = bool(self._planner.route.list_targets) and PROBE_HEADER not in self._row.headers
+            self.returned_head = self._read_returned() if takes_lists or self._is_file else None
+            self.is_list = takes_lists and self.returned_head is None
         except MessageError as error:
             return error
         return None
@@ -175,14 +179,16 @@ class PartReader:
             if isinstance(stream := self._streams.pop(), Generator):
                 stream.close()
 
-    def _is_excerpt(self) -> bool:
-        """Whether the rows are a test message, or rejected rows that have come back."""
+    def _read_returned(self) -> bytes | None:
+        if _RETURNED_NAME.search(file_name(self._row.source)):
+            return self.read_head(READ_BYTES)
         is_returned = CodecMembers.of(self._message.codec).is_returned
-        return (
-            PROBE_HEADER in self._row.headers
-            or file_name(self._row.source).lower().endswith(_RETURNED_ENDINGS)
-            or (is_returned is not None and is_returned(self.read_head(READ_BYTES)))
-        )
+        return head if is_returned is not None and is_returned(head := self.read_head(READ_BYTES)) else None
+
+    def add_source(self, fields: Mapping[str, Any]) -> None:
+        """Gives all parts these source fields, after `start`."""
+        self._whole_source = {**fields, **self._whole_source}
+        self._renew_pattern(self._about)
 
     def may_be_cut(self) -> bool:
         """Whether the body is lines of cells, of which the last has no line end, and nothing else shows its end."""

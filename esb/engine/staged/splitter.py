@@ -259,7 +259,13 @@ class Splitter:
             return PlanResult(state="done")
         rejected = await self._read_rejected(uid, state.route) if state.parts else ()
         final = "open" if state.has_recipients and state.state == "quarantined" else state.state
-        return PlanResult(state=final, reason=state.reason, parts=state.parts, rejected=rejected)
+        return PlanResult(
+            state=final,
+            reason=state.reason,
+            parts=state.parts,
+            rejected=rejected,
+            format=self._format_of(state.route) if rejected else "",
+        )
 
     async def next_refused(self, source: str, returned: RefusedRows | None) -> RefusedRows | None:
         """The bad rows of the next file of which a target has refused rows. The source has written `returned`."""
@@ -267,7 +273,17 @@ class Splitter:
         if returned is not None:
             await store.staged.save_returned(returned)
         found = await store.read(unreturned_rows.find_file, source, self._context.clock.now())
-        return found and replace(found, rejected=await self._read_rejected(found.message, found.route, found.refused))
+        return found and replace(
+            found,
+            rejected=await self._read_rejected(found.message, found.route, found.refused),
+            format=self._format_of(found.route),
+        )
+
+    def _format_of(self, name: str) -> str:
+        """The format that a route reads before its split."""
+        routes = (planner.route for planner in self._context.current_planners(name))
+        steps = (step for route in routes for step in reversed(route.steps[: route.split_index]))
+        return next((step.step.format for step in steps if step.kind == "read"), "")
 
     async def _read_rejected(
         self, uid: str, route: str, refused: Sequence[int] = ()
@@ -316,6 +332,9 @@ class Splitter:
             with self._context.track(row, RESUMING if done else 0):
                 if (fault := await thread.run(reader.start, done, whole=whole)) is not None:
                     raise fault
+                if reader.returned_head is not None:
+                    row = await self._context.store.staged.mark_returned(row, reader.returned_head)
+                    reader.add_source(row.source)
                 correction = await self._find_correction(planner, row, reader, thread)
             lists = await read_lists(self._context, planner, row) if reader.is_list else WholeLists()
         except MessageError as unreadable:

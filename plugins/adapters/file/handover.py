@@ -25,7 +25,7 @@ from esb_plugins.file_kit.archives import Member, Unpack
 from esb_plugins.file_kit.bad_files import BadFiles
 from esb_plugins.file_kit.file_names import display_name
 from esb_plugins.file_kit.new_names import fit_name, numbered_names
-from esb_plugins.file_kit.rejected_files import REFUSAL_LOG_TEXT, has_rows_of, rejected_files
+from esb_plugins.file_kit.rejected_files import REFUSAL_LOG_TEXT, Rejections, has_rows_of, rejected_files
 from esb_plugins.file_kit.source_rules import MAX_BATCH_FILES, TODAY_PLACEHOLDER
 from esb_plugins.file_kit.unpacking import member_file_name, member_message
 from msgspec import Struct
@@ -270,7 +270,7 @@ class Handover:
         if accepted.planned is not None:
             outcome = await accepted.planned()
             if outcome.rejected:
-                await self._context.thread(self._write_rejected, item.folder, item.name, outcome.rejected)
+                await self._context.thread(self._write_rejected, item.folder, item.name, outcome)
             if outcome.state == "quarantined":
                 return await self._on_refused(item, outcome.reason, accepted.id)
         if item.member:
@@ -289,16 +289,16 @@ class Handover:
         try:
             async for file in self._context.refused_rows():
                 folder = self._root / file.folder
-                await self._context.thread(self._write_rejected, folder, file.name, file.rejected, True)
+                await self._context.thread(self._write_rejected, folder, file.name, file, True)
         except (OSError, StoreError) as error:
             self.return_problem = f"refused rows cannot be returned: {describe(error)}"
 
-    def _write_rejected(self, folder: Path, name: str, rejected: Any, extends: bool = False) -> None:
+    def _write_rejected(self, folder: Path, name: str, parts: Rejections, extends: bool = False) -> None:
         """Writes the rejected rows to the bad folder, numbered if the name is in use. A repeat after a crash writes
         nothing. With `extends` they replace the newest file of that name, if they include its rows."""
         place = self._bad.path_at(folder, self._context.clock.now())
         place.mkdir(parents=True, exist_ok=True)
-        for bad_name, content in rejected_files(name, rejected).items() if rejected else ():
+        for bad_name, content in rejected_files(name, parts.rejected, parts.format).items() if parts.rejected else ():
             used = list(takewhile(Path.is_file, map(place.joinpath, numbered_names(bad_name)))) if extends else []
             if used and used[-1].stat().st_size <= len(content) and has_rows_of(content, used[-1].read_bytes()):
                 durable_files.replace_file(used[-1], content)

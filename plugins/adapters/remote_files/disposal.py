@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections import deque
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator
 from datetime import datetime
 from pathlib import Path
 from posixpath import basename, join
@@ -18,7 +18,7 @@ from esb_plugins.adapters.remote_files.session import CHUNK_BYTES, Refused, Sess
 from esb_plugins.file_kit.bad_files import BadFiles
 from esb_plugins.file_kit.file_names import display_name
 from esb_plugins.file_kit.new_names import fit_name, numbered_names
-from esb_plugins.file_kit.rejected_files import REFUSAL_LOG_TEXT, has_rows_of, rejected_files
+from esb_plugins.file_kit.rejected_files import REFUSAL_LOG_TEXT, Rejections, has_rows_of, rejected_files
 from esb_plugins.file_kit.source_rules import RECHECK_FACTOR, TODAY_PLACEHOLDER
 from msgspec import Struct
 
@@ -129,13 +129,13 @@ class Disposal:
         session: Session,
         file: RemoteFile,
         name: str,
-        rejected: Sequence[tuple[int | None, bytes, str]],
+        parts: Rejections,
         *,
         extends: bool = False,
     ) -> None:
         """Writes the rejected rows of a file, or of its member of this name, into `bad`. With `extends` they replace
         the newest file of that name, if they include its rows."""
-        for bad_name, content in rejected_files(name, rejected).items() if rejected else ():
+        for bad_name, content in rejected_files(name, parts.rejected, parts.format).items() if parts.rejected else ():
             newest, path = await _last_paths(session, await self._folder(session, self._options.bad, file), bad_name)
             if extends and newest and await _is_included(session, newest, content):
                 await session.remove(path := newest)

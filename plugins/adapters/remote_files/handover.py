@@ -62,9 +62,10 @@ class Returned(Struct, frozen=True):
     """The parts of a message that go back to its sender: all of it for a `reason`, or some rows."""
 
     reason: str | None = None
-    rows: Sequence[tuple[int | None, bytes, str]] = ()
+    rejected: Sequence[tuple[int | None, bytes, str]] = ()
     is_held: bool = False
     """The bus holds them too."""
+    format: str = ""
 
 
 class Handover:
@@ -119,7 +120,7 @@ class Handover:
                 continue
             with self._problems.reporting(item.file.path, "cannot be moved or deleted"):
                 returned = await _returned(item, outcome)
-                await self._disposal.return_rows(session, item.file, item.file.name, returned.rows)
+                await self._disposal.return_rows(session, item.file, item.file.name, returned)
                 if returned.reason is not None:
                     await self._disposal.refuse(session, item.file, returned.reason, is_held=returned.is_held)
                 elif isinstance(outcome, Accepted):
@@ -164,7 +165,7 @@ class Handover:
         with self._problems.reporting(archive.file.path, "cannot be moved or deleted"):
             for number, (member, outcome) in enumerate(zip(members, outcomes, strict=True), 1):
                 name, returned = member_file_name(member, number), await _returned(archive, outcome)
-                await self._disposal.return_rows(session, archive.file, name, returned.rows)
+                await self._disposal.return_rows(session, archive.file, name, returned)
                 if returned.reason is not None:
                     await self._disposal.return_member(
                         session, archive.file, name, member, returned.reason, is_held=returned.is_held
@@ -186,7 +187,9 @@ async def _returned(item: Fetched, outcome: Accepted | Exception) -> Returned:
         return Returned()
     planned = await outcome.planned()
     reason = f"{planned.reason}\nmessage {outcome.id}: esb quarantine show {outcome.id}"
-    return Returned(reason if planned.state == "quarantined" else None, planned.rejected, is_held=True)
+    return Returned(
+        reason if planned.state == "quarantined" else None, planned.rejected, is_held=True, format=planned.format
+    )
 
 
 def _raise_temporary(outcomes: Sequence[Accepted | Exception]) -> None:

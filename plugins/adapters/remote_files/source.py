@@ -251,7 +251,7 @@ class RemoteSource:
             async for item in self._context.refused_rows():
                 if self._options.moves:
                     file = RemoteFile(join(self._root, item.folder) if item.folder else self._root, item.name, 0, 0.0)
-                    await self._disposal.return_rows(session, file, item.name, item.rejected, extends=True)
+                    await self._disposal.return_rows(session, file, item.name, item, extends=True)
 
     async def _list(self, session: Session, folder: str, depth: int) -> list[list[RemoteFile]]:
         """The files of a folder, and with `recursive` of each subfolder."""

@@ -101,6 +101,9 @@ class CopybookCodec:
         """Whether this codec writes the format that `codec` reads, so that unchanged bytes can be sent as they are."""
         return isinstance(codec, CopybookCodec) and (codec._options, codec._record) == (self._options, self._record)
 
+    def is_returned(self, head: bytes, /) -> bool:
+        return any(CsvDialect.without_reason(line) != line for line in head.decode("latin-1").splitlines()[:1])
+
     def parts(self, chunks: Iterable[bytes], path: str, /) -> Iterator[Part | BadPart]:
         """Yields each record. An invalid record is a BadPart when its length is known, else it ends the stream."""
         if path not in ("rows", ""):

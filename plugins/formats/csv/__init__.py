@@ -107,9 +107,9 @@ class Options(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     false: str = "false"
     dates: DateFormat | None = None
     """The format of days and times, as in `formatDate`, also for reading columns of the type date."""
-    formula: Literal["text", "keep", "quote", "refuse"] = "text"
+    formula: Literal["text", "keep", "quote", "refuse"] | None = None
     """Reading: a cell `="00123"` is the text `00123`, except with "keep". Writing: the handling of texts that a
-    spreadsheet would run as a formula; "text" and "keep" write them unchanged."""
+    spreadsheet would run as a formula; "text" and "keep" write them unchanged. None is "text" with a notice."""
 
 
 class CsvCodec:
@@ -131,7 +131,7 @@ class CsvCodec:
             options.null,
         )
         self._options = options
-        self._format = replace(options, foot=options.foot or None)
+        self._format = replace(options, foot=options.foot or None, formula=options.formula or "text")
         self._count_total = count
         self._sum_totals = sums
         self._has_totals = count is not None or bool(sums)

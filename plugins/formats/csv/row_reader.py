@@ -21,6 +21,7 @@ from esb import (
     as_declared,
     cell_number,
     note_guess,
+    note_other_mark,
     spell_columns,
     with_decimal_mark,
 )
@@ -84,6 +85,8 @@ class RowReader:
         self._unnamed_count = 0
         self._long_rows: dict[int, tuple[int, int]] = {}  # for a number of cells: how many rows, and the last line
         self._bad_count = self._split_count = 0
+        numbers = (name for name, kind in options.types.items() if options.decimal and kind in ("decimal", "int"))
+        self._other_marks = {name: set[bool]() for name in numbers}
         self.row_count = 0
         self.sums = dict.fromkeys(options.sums, Decimal(0))
         self.first_fault: DecodeError | None = None
@@ -347,6 +350,9 @@ class RowReader:
     def _convert_types(self, values: dict[str, Any], line: int) -> None:
         """Converts texts to the declared types. Null stays null."""
         options = self._options
+        for column, seen in self._other_marks.items():
+            if values[column] and options.decimal not in values[column]:
+                note_other_mark(seen, values[column], options.decimal, column)
         for column, kind in options.types.items():
             if values[column] is not None:
                 try:

@@ -18,6 +18,9 @@ _FORMULA_STARTS: Final = ("=", "+", "-", "@", "\t", "\r", "＝", "＋", "－", "
 _NEVER_ESCAPED: Final = re.compile(r"[\r\n\x1a\ufeff]")
 _ISO_DAY: Final = re.compile(r"\d{4}-\d\d-\d\d")
 _NUMBER: Final = re.compile(r"[+-]?\d+([.,]\d+)?")
+_COMPUTATION: Final = re.compile(r"[=＝] *[\w(+\-@'\"]|.*(?:[A-Za-z]\(|\| *')")
+"""An equation, a function or a call of a program. `@anna` and `- one item` only show an error in a spreadsheet."""
+_ONE_CELL: Final = CsvDialect("\0")
 
 
 class WriteOptions(Struct, frozen=True, kw_only=True):
@@ -36,7 +39,7 @@ class WriteOptions(Struct, frozen=True, kw_only=True):
     false: str = "false"
     dates: DateFormat | None = None
     zone: tzinfo | None = None
-    formula: Literal["keep", "quote", "refuse"] = "keep"
+    formula: Literal["keep", "quote", "refuse"] | None = "keep"
     comment: str = ""
 
 
@@ -202,6 +205,12 @@ class Writer:
     def _escape_formula(self, text: str, place: str) -> str:
         """The text in a form that a spreadsheet does not run as a formula (ASVS 1.2.10)."""
         if _NUMBER.fullmatch(text):
+            return text
+        if self._options.formula is None:
+            if _ONE_CELL.guard_formulas(text.lstrip()).startswith("'"):
+                meaning = "a cell that a spreadsheet would run as a formula is written as it is"
+                remedy = 'write formula = "quote" if people open the file, or else formula = "keep"'
+                note_guess(meaning, remedy, is_notice=True, is_information=not _COMPUTATION.match(text.lstrip()))
             return text
         if self._options.formula == "refuse":
             message = f"a string that begins with {text[0]!r} is a formula to a spreadsheet (option formula)"

@@ -26,12 +26,13 @@ from esb.engine.store.outbox import ordering, transitions
 from esb.engine.store.outbox.facts import IS_NO_SLIP, IS_TO_RECIPIENT
 from esb.engine.store.outbox.home_records import read_claims
 from esb.engine.store.outbox.outdated_marks import has_mark
+from esb.engine.store.outbox.rows import unpack_values
 from esb.engine.store.outbox.transaction import Transaction, read_deliveries
 from esb.engine.store.records import StoredDelivery
 from esb.engine.store.sqlite.body_table import file_of
 from esb.engine.store.sqlite.selects import Columns, select_value
 from esb.errors import StoreError
-from esb.message.joined_rows import ANY_KEY, DeliveryRows
+from esb.message.joined_rows import ANY_KEY, ORIGINALS_KEY, DeliveryRows
 from esb.plugin.component import ListKey
 from esb.plugin.registry import is_shipped_file
 
@@ -43,9 +44,7 @@ _EVERY_KEY: Final = ""
 _NO_KEY: Final = "\0"
 """The key of a write that overwrites nothing: no delivery has it."""
 
-_CELLS: Final = Columns(
-    "d.id, d.target, d.nr, d.round, d.state, d.order_key, d.edited, d.message, m.uid, m.parent, m.part"
-)
+_CELLS: Final = Columns("d.id, d.target, d.nr, d.round, d.state, d.order_key, d.edited, d.message, m.uid, m.parent")
 _FROM: Final = f"SELECT {_CELLS} FROM delivery d JOIN message m ON m.id = d.message"
 _LISTED: Final = "IN (SELECT value FROM json_each(?))"
 _KEYED: Final = f"d.target {_LISTED} AND d.{IS_NO_SLIP} AND d.{IS_TO_RECIPIENT}"
@@ -57,7 +56,7 @@ _LAST_MESSAGE: Final = "SELECT coalesce(max(id), 0) FROM message"
 
 Age = tuple[int, ...]
 """The row of the message that came in, then the numbers of the parts. The row of a delivery or of a part would not do:
-a release makes new rows for old values."""
+a release makes new rows for old values. A row of a returned file comes right after the bad row that it corrects."""
 _decode_rows = msgspec.json.Decoder(list[msgspec.Raw]).decode
 
 
@@ -177,10 +176,13 @@ class NewerValues:
         return [found for uid, some in values.items() if (found := self._judge(db, uid, some, True))]
 
     def has_later(self, db: sqlite3.Connection, message: int) -> bool:
-        """Whether a target that overwrites has a value that came in after this message."""
-        values = [Value(target, ANY_KEY, (*age_reader(db)(message), sys.maxsize)) for target in self.targets]
+        """Whether a target that overwrites has a value that came in after this message. True for a returned
+        file, each of whose rows has an age of its own."""
+        originals = _read_originals(db, message)
+        age = (*age_reader(db)(min(originals, default=message)), sys.maxsize)
+        values = [Value(target, ANY_KEY, age) for target in self.targets]
         self._read_later(db, values)
-        return self._judge(db, "", values, True) is not None
+        return bool(originals) or self._judge(db, "", values, True) is not None
 
     def hold_outdated(self, transaction: Transaction, due: list[StoredDelivery]) -> list[StoredDelivery]:
         """Makes a dead letter of each outdated delivery that this transaction has made of an old message. Returns the
@@ -235,7 +237,7 @@ class NewerValues:
     def _read_values(
         self, db: sqlite3.Connection, item: Any, age_of: Callable[[int], Age], new_key: str | None = None
     ) -> list[Value]:
-        age = _age(age_of, item.message, item.parent, item.part)
+        age = age_of(item.message)
         if item.order_key != ANY_KEY and (new_key or item.edited is None):
             return [Value(item.target, new_key or item.order_key, age)]
         (stored,) = read_deliveries(db, (item.id,))
@@ -286,23 +288,30 @@ def split_rows(body: bytes) -> list[bytes]:
 def sort_by_age(db: sqlite3.Connection, rows: Sequence[int]) -> list[int]:
     """These deliveries, the oldest value first."""
     age_of, found = age_reader(db), map(_CELLS.read, db.execute(f"{_FROM} WHERE d.id {_LISTED}", (json.dumps(rows),)))
-    return [it.id for it in sorted(found, key=lambda it: (_age(age_of, it.message, it.parent, it.part), it.id))]
+    return [it.id for it in sorted(found, key=lambda it: (age_of(it.message), it.id))]
 
 
 def _name(item: Any) -> str:
     return delivery_id(item.uid, item.target, item.nr, item.round)
 
 
-def _age(age_of: Callable[[int], Age], row: int, parent: int | None, part: int | None) -> Age:
-    return (row,) if parent is None else age_of(parent) if part is None else (*age_of(parent), part)
+def _read_originals(db: sqlite3.Connection, row: int) -> list[int]:
+    return [*unpack_values(select_value(db, "SELECT trace FROM message WHERE id = ?", (row,))).get(ORIGINALS_KEY, ())]
 
 
 def age_reader(db: sqlite3.Connection) -> Callable[[int], Age]:
     """A function that gives the age of a message by its row."""
 
     @cache
+    def read_whole(row: int) -> tuple[Age, Sequence[int]]:
+        return age_of(row), _read_originals(db, row)
+
     def age_of(row: int) -> Age:
-        found = db.execute("SELECT parent, part FROM message WHERE id = ?", (row,)).fetchone()
-        return _age(age_of, row, *(found or (None, None)))
+        parent, part = db.execute("SELECT parent, part FROM message WHERE id = ?", (row,)).fetchone() or (None, None)
+        if parent is None or part is None:
+            return (row,) if parent is None else age_of(parent)
+        age, originals = read_whole(parent)
+        of_original = (*age_of(originals[min(part, len(originals)) - 1]), sys.maxsize) if originals else ()
+        return *of_original, *age, part
 
     return age_of

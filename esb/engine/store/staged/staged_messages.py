@@ -12,12 +12,12 @@ from msgspec.structs import replace
 from esb.clock import Clock
 from esb.engine.store.body_rows import BodyRows, has_large_bodies
 from esb.engine.store.outbox.newer_values import NewerValues
-from esb.engine.store.outbox.rows import RowNumbers
+from esb.engine.store.outbox.rows import RowNumbers, pack, unpack_values
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.reader import Readers
 from esb.engine.store.records import NewMessage, StoredDelivery
 from esb.engine.store.sqlite.body_files import MAX_INLINE_BYTES, BodyFiles
-from esb.engine.store.staged import aggregates, faulty_files, step_requests, unreturned_rows
+from esb.engine.store.staged import aggregates, faulty_files, returned_files, step_requests, unreturned_rows
 from esb.engine.store.staged.aggregates import AggregationCommit
 from esb.engine.store.staged.continuation import commit_progress, draft_ahead
 from esb.engine.store.staged.failed_calls import supersede_failures
@@ -25,6 +25,8 @@ from esb.engine.store.staged.open_messages import message_with_answers, open_mes
 from esb.engine.store.staged.stages import OpenMessage, Progress, SplitFile
 from esb.engine.store.writer import Writer
 from esb.message.delivery_marks import RELEASED_KEY, ROWS_KEY
+from esb.message.guesses import note_guess
+from esb.message.joined_rows import ORIGINALS_KEY
 from esb.plugin.sources import RefusedRows
 
 GUARD_LIFETIME_S: Final = 60.0
@@ -113,6 +115,19 @@ class StagedMessages:
         origins = [(item.message.row, item.message.source) for item in prepared]
         origins += [(parent, new.source) for parent, new in made]
         return await self._commit(lambda transaction: aggregates.commit(transaction, ready), origins)
+
+    async def mark_returned(self, file: OpenMessage, head: bytes) -> OpenMessage:
+        """Gives the rows of a returned file the age of their originals, and lets them pass the guard of a release."""
+        if self.new_guard is None or not self.new_guard().targets:
+            return file
+        trace = unpack_values(file.trace)
+        originals = trace.get(ORIGINALS_KEY) or await self._readers.read(returned_files.find_originals, file, head)
+        if not originals:
+            remedy = "send the newest file again if it has the same keys"
+            note_guess("returned rows count as new, because their file is not known", remedy, is_information=True)
+        file = replace(file, trace=pack({**trace, ORIGINALS_KEY: originals}))
+        number = await self._writer.enqueue_transaction(lambda it: returned_files.save_originals(it, file))
+        return replace(file, source={**file.source, RELEASED_KEY: number})
 
     async def is_passed(self, message: OpenMessage) -> bool:
         """Whether this is a released message, and later values have gone to a target that overwrites."""

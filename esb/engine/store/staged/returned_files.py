@@ -1,0 +1,75 @@
+"""Finds the bad rows that a returned file corrects, so that its rows have their age.
+
+Only lines, names and cells connect the two files. The reason of a bad row is lost when an operator discards it."""
+
+from __future__ import annotations
+
+import re
+import sqlite3
+from collections import Counter
+from collections.abc import Mapping
+from typing import Final
+
+from esb.engine.store.outbox.facts import IS_TO_RECIPIENT
+from esb.engine.store.outbox.file_names import received_name
+from esb.engine.store.outbox.rows import part_line, unpack_values
+from esb.engine.store.outbox.transaction import Transaction
+from esb.engine.store.sqlite import body_table
+from esb.engine.store.staged import inherited
+from esb.engine.store.staged.faulty_files import origin_of
+from esb.engine.store.staged.stages import OpenMessage
+
+MAX_ORIGINALS: Final = 5000
+"""Further rows have the age of the last of these."""
+_LINE_IN_REASON: Final = re.compile(rb"^.*\bline (\d+)\b", re.MULTILINE)
+_WORD: Final = re.compile(rb"\w+")
+_ENDINGS: Final = re.compile(r"(\.bad)?\.\w+$")
+_COPY_NUMBER: Final = re.compile(r"^([^.]*)-\d+\b")
+_FILES: Final = f"""SELECT m.id, {inherited.SOURCE} FROM file_name f CROSS JOIN message m ON m.id = f.message
+WHERE f.message < ? AND m.route = ? AND m.parts"""
+_BAD_ROWS: Final = f"""SELECT m.id, m.trace, {body_table.content()} FROM message m LEFT JOIN body b ON b.id = m.body
+WHERE m.parent = ? AND m.made = 'part' AND (m.edited IS NOT NULL OR (+m.state NOT IN ('open', 'done')
+AND m.cause IS NOT 'duplicate' AND (m.state <> 'dropped' OR m.cause <> ''
+OR EXISTS (SELECT 1 FROM delivery WHERE message = m.id AND {IS_TO_RECIPIENT}))))
+ORDER BY m.part LIMIT {MAX_ORIGINALS}"""
+
+
+def find_originals(db: sqlite3.Connection, returned: OpenMessage, head: bytes) -> list[int]:
+    """The rows in the store that the rows of a returned file correct, in its order; none if their file is not known.
+    That file is chosen by the lines of its bad rows, then by its name, then by their cells. Of equal files the last
+    one counts, because each has returned these rows."""
+    head = head.replace(b"\0", b"")  # UTF-16
+    lines, words = [int(line[:18]) for line in _LINE_IN_REASON.findall(head)], set(_WORD.findall(head))
+    stem, origin = _stem(received_name(returned.source)), origin_of(returned.route, returned.source)
+    best: tuple[tuple[float, ...], list[int]] = ((), [])
+    for file, packed in db.execute(_FILES, (returned.row, returned.route)).fetchall():
+        source, bad = unpack_values(packed), db.execute(_BAD_ROWS, (file,)).fetchall()
+        by_line = {part_line(trace): row for row, trace, *_ in bad}
+        named = [by_line[line] for line in lines if line in by_line]
+        has_name = _stem(received_name(source)) in (stem, _COPY_NUMBER.sub(r"\1", stem))
+        if (named or has_name or (bad and not lines)) and origin_of(returned.route, source) == origin:
+            cells = {row: set(_WORD.findall((raw or b"").replace(b"\0", b""))) for row, _, raw, _ in bad}
+            own = set[bytes]().union(*cells.values())
+            fit = (len(named), bool(bad), has_name, len(own & words) / (len(own | words) or 1), file)
+            if fit > best[0]:
+                best = fit, [*dict.fromkeys([*(named or _pair_by_cells(cells, head)), *cells])] or [file]
+    return best[1]
+
+
+def _pair_by_cells(cells: Mapping[int, set[bytes]], head: bytes) -> list[int]:
+    """For each returned line, the bad row with which it shares most words that no other bad row has."""
+    counts = Counter(word for words in cells.values() for word in words)
+    owners = {word: row for row, words in cells.items() for word in words if counts[word] == 1}
+    votes = (Counter(owners[word] for word in _WORD.findall(line) if word in owners) for line in head.splitlines())
+    return [row for found in votes for row, _ in found.most_common(1)]
+
+
+def _stem(name: str) -> str:
+    """The part of a name that a file and its bad rows have in common."""
+    return _ENDINGS.sub("", name.replace("/", "-").casefold())
+
+
+def save_originals(transaction: Transaction, returned: OpenMessage) -> int:
+    """Saves the decision log that names the originals. Returns the number for RELEASED_KEY."""
+    transaction.db.execute("UPDATE message SET trace = ? WHERE id = ?", (returned.trace, returned.row))
+    return transaction.numbers.next_delivery()

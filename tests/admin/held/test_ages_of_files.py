@@ -1,0 +1,184 @@
+"""Returned bad rows have the age of their file, and an older file that overwrites a newer one gives a notice."""
+
+import json
+import sqlite3
+from contextlib import asynccontextmanager, closing
+from datetime import UTC, datetime
+from io import BytesIO
+
+import openpyxl
+import pytest
+from esb_plugins.file_kit.rejected_files import rejected_files
+
+from esb.admin.control_bus import create_control_bus
+from esb.admin.endpoints import find_endpoint
+from esb.admin.held.outdated_watch import OutdatedWatch
+from esb.testing.harness import open_harness
+
+pytestmark = pytest.mark.slow
+
+CONFIG = """esb = 2
+[defaults]
+owner = "tests@example.org"
+[target.db]
+sql = "sqlite:///shop.db"
+table = "prices"
+{job}
+[map.row]
+sku = 'body.sku'
+n = 'int(body.n)'
+[route.r]
+from = {{ file = "in"{order} }}
+do = [{{ read = "{form}" }}, {{ split = "rows"{split} }}, {{ map = "row" }}, {{ write = "json" }}]
+to = ["db"]
+"""
+UPSERT, REPLACE = 'upsert = "sku"\n', 'replace = "all"\n'
+SIZE = ", size = 50"
+
+
+class Shop:
+    def __init__(self, harness, file, form):
+        self.harness, self.file, self.form = harness, file, form
+        self.watch = OutdatedWatch(harness.bus)
+
+    async def put(self, name, body, age_s=0):
+        """Returns the file of bad rows, if there is one."""
+        mtime = datetime.fromtimestamp(self.harness.bus.clock.now() - age_s, UTC)
+        about = {"name": name, "path": f"in/{name}", "size": len(body), "mtime": mtime}
+        accepted = await self.harness.send("r", body, about=about)
+        await self.harness.settled()
+        rejected = await self.harness.bus.store.staged.rejected_parts(accepted.id)
+        return rejected and next(iter(rejected_files(name, rejected, self.form).items()))
+
+    async def send(self, rows, stem="prices", age_s=0):
+        lines = ["sku,n", *rows.split()]
+        if self.form == "jsonl":
+            lines = [json.dumps({"sku": row[0], "n": row[2:]}) for row in rows.split()]
+        return await self.put(f"{stem}.{self.form}", "\n".join([*lines, ""]).encode(), age_s)
+
+    async def put_back(self, bad, n):
+        return await self.put(bad[0].replace(".bad.csv", ".csv"), bad[1].replace(b"ask", n).replace(b"-1", n))
+
+    async def repair(self, verb, kind, **fields):
+        request = {"kind": kind, "all": True, "reason": "test", **fields}
+        await find_endpoint("POST", f"/held/{{kind}}/{verb}").handler(create_control_bus(self.harness.bus), request)
+        await self.harness.settled()
+
+    async def problems(self):
+        await self.watch.check()
+        await self.harness.settled()
+        return [it.message for made, it in self.harness.bus.notices.list_open() if not made.guess.is_information]
+
+    def prices(self):
+        with closing(sqlite3.connect(self.file)) as db:
+            return dict(db.execute("SELECT sku, n FROM prices"))
+
+
+@asynccontextmanager
+async def open_shop(folder, job=UPSERT, split="", form="csv", order=""):
+    with closing(sqlite3.connect(file := folder / "shop.db")) as db:
+        db.execute("CREATE TABLE prices (sku TEXT PRIMARY KEY, n INTEGER CHECK (n >= 0))")
+    text = CONFIG.format(job=job, split=split, form=form, order=order)
+    async with open_harness(text, folder=folder, real=["db"]) as harness:
+        yield Shop(harness, file, form)
+
+
+@pytest.mark.parametrize(
+    ("split", "form", "fault", "discarded"),
+    [("", "csv", "ask", "quarantine"), (SIZE, "csv", "ask", ""), (SIZE, "csv", "-1", "dead"), ("", "jsonl", "ask", "")],
+)
+async def test_returned_rows_overwrite_newer_values_only_if_the_operator_insists(
+    tmp_path, split, form, fault, discarded
+):
+    async with open_shop(tmp_path, split=split, form=form) as shop:
+        await shop.send("A,0 B,0 C,0")
+        bad = await shop.send(f"A,1 B,{fault} C,{fault}")
+        if discarded:
+            await shop.repair("discard", discarded)
+        await shop.send("B,2 D,none E,none")
+        await shop.put_back(bad, b"1")
+        await shop.repair("release", "dead", keep_newer=True)
+        assert shop.prices() == {"A": 1, "B": 2, "C": 1}
+        await shop.repair("release", "dead", keep_newer=False)
+        assert shop.prices()["B"] == 1
+
+
+async def test_a_returned_workbook_has_the_age_of_its_file_under_any_name(tmp_path):
+    def workbook(*rows):
+        book, content = openpyxl.Workbook(), BytesIO()
+        for row in ["sku,n", *rows]:
+            book.active.append(row.split(","))
+        book.save(content)
+        return content.getvalue()
+
+    async with open_shop(tmp_path, form="xlsx") as shop:
+        _, bad = await shop.put("monday.xlsx", workbook("A,1", "B,ask", "C,ask"))
+        await shop.put("tuesday.xlsx", workbook("B,2", "D,none"))
+        book, content = openpyxl.load_workbook(BytesIO(bad)), BytesIO()
+        book.active["B2"] = book.active["B3"] = 1
+        book.save(content)
+        await shop.put("corrected.xlsx", content.getvalue())
+        assert shop.prices() == {"A": 1, "B": 2, "C": 1}
+
+
+async def test_a_returned_row_does_not_bring_back_what_a_later_list_lacks(tmp_path):
+    async with open_shop(tmp_path, UPSERT + REPLACE) as shop:
+        bad = await shop.send("A,1 B,ask")
+        await shop.send("A,2")
+        await shop.put_back(bad, b"1")
+        assert shop.prices() == {"A": 2}
+
+
+async def test_a_row_that_is_bad_each_night_can_be_corrected_twice(tmp_path):
+    async with open_shop(tmp_path, UPSERT + REPLACE) as shop:
+        await shop.send("A,1 B,ask")
+        bad = await shop.send("A,2 B,ask")
+        for n in (20, 2):
+            await shop.put_back(bad, b"%d" % n)
+            assert shop.prices() == {"A": 2, "B": n}
+
+
+async def test_a_row_keeps_its_place_in_its_file_also_when_it_is_returned_twice(tmp_path):
+    async with open_shop(tmp_path) as shop:
+        bad = await shop.send("A,1 A,ask B,ask B,4")
+        await shop.put_back(await shop.put_back(bad, b"-1"), b"3")
+        assert shop.prices() == {"A": 3, "B": 4}
+
+
+@pytest.mark.parametrize(("job", "split"), [(UPSERT, ""), (UPSERT, SIZE), (REPLACE, ""), (UPSERT + REPLACE, "")])
+async def test_an_older_file_is_a_problem_until_its_values_are_replaced_and_is_found_again_in_the_store(
+    tmp_path, job, split
+):
+    async with open_shop(tmp_path, job, split) as shop:
+        await shop.send("A,2 B,2", "april", 3600)
+        await shop.send("A,1 B,1", "march", 90000)
+        (problem,) = await shop.problems()
+        assert "march.csv has overwritten" in problem
+        shop.harness.bus.notices.clear()
+        shop.watch = OutdatedWatch(shop.harness.bus)
+        assert await shop.problems() == [problem]
+        await shop.send("A,2 B,2", "april", 3600)
+        assert await shop.problems() == []
+
+
+@pytest.mark.parametrize(
+    ("job", "rows", "age_s", "order"),
+    [
+        (UPSERT, "B,1", 90000, ""),
+        ('replace = ["sku"]', "B,1", 90000, ""),
+        (UPSERT, "A,1", 30, ""),
+        (UPSERT, "A,1", 90000, ', order = "filename"'),
+    ],
+)
+async def test_other_keys_a_few_seconds_and_a_stated_order_of_names_are_no_problem(tmp_path, job, rows, age_s, order):
+    async with open_shop(tmp_path, job, order=order) as shop:
+        await shop.send("A,2", "a")
+        await shop.send(rows, "b", age_s)
+        assert (await shop.problems(), shop.prices()[rows[0]]) == ([], 1)
+
+
+async def test_a_correction_is_not_newer_than_the_next_file(tmp_path):
+    async with open_shop(tmp_path) as shop:
+        await shop.put_back(await shop.send("A,1 B,ask", age_s=90000), b"1")
+        await shop.send("B,2", age_s=3600)
+        assert (await shop.problems(), shop.prices()["B"]) == ([], 2)

@@ -1,0 +1,44 @@
+"""Only rows that can come back as CSV are in a file called `.bad.csv`."""
+
+import pytest
+from esb_plugins.file_kit.rejected_files import rejected_files
+
+from esb.testing.harness import open_harness
+
+pytestmark = pytest.mark.slow
+
+CONFIG = """esb = 2
+[defaults]
+owner = "tests@example.org"
+[target.out]
+memory = "out"
+[map.bad]
+n = 'int(message.id)'
+[map.all]
+rows = 'body.rows'
+[route.r]
+from = { memory = "r" }
+do = [STEPS, { map = "bad" }, { write = "json" }]
+to = ["out"]
+"""
+HL7 = b"MSH|^~\\&|A|B|C|D|20260101||ADT^A01|1|P|2.5\rPID|1\r"
+
+
+@pytest.mark.parametrize(
+    ("form", "step", "path", "body", "ending", "content"),
+    [
+        ("csv", '{ map = "all" },', "rows", b"n\na\nb\n", "jsonl", b'{"n":"a"}\n{"n":"b"}\n'),
+        ("json", "", "rows", b'{"rows":[{"n":\n1},{"n":2}]}', "jsonl", b'{"n": 1}\n{"n":2}\n'),
+        ("xml", "", "body.a.b", b"<a><b>1</b><b>2</b></a>", "xml", b"<rejected>\n<b>1</b>\n<b>2</b>\n</rejected>\n"),
+        ("yaml", "", "rows", b"rows:\n- a: 1\n- a: 2\n", "yaml", b"---\na: 1\n---\na: 2\n"),
+        ("hl7", "", "body.messages", 2 * HL7, "hl7", 2 * HL7),
+    ],
+)
+async def test_other_parts_keep_their_format(form, step, path, body, ending, content):
+    async with open_harness(
+        CONFIG.replace("STEPS", f'{{ read = "{form}" }}, {step} {{ split = "{path}" }}')
+    ) as harness:
+        planned = await harness.bus.staged.wait_planned((await harness.send("r", body)).id)
+    files = rejected_files(f"day.{form}", planned.rejected, planned.format)
+    assert files.pop(f"day.bad.{ending}.reason.txt").count(b"\n") == 2
+    assert files == {f"day.bad.{ending}": content}
