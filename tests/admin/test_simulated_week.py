@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 from support.week.actions import ACTIONS, clear_up, send
 from support.week.kinds import JOB_PAIRS, PAIRS
+from support.week.lists import LIST_ACTIONS, LIST_PAIRS, ListWorld
 from support.week.world import World
 
 pytestmark = pytest.mark.slow
@@ -20,22 +21,24 @@ NIGHT_S = 20 * 3600
 ROUNDS = 50
 """A round has one week for each pair of a source and a target."""
 JOB_SEEDS = range(2000, 2000 + ROUNDS * len(JOB_PAIRS))
-SEEDS_IN_CI = {*range(0, len(PAIRS), 2), 48, *JOB_SEEDS[: len(JOB_PAIRS) : 3]}
+LIST_SEEDS = range(3000, 3000 + 10 * len(LIST_PAIRS))
+SEEDS_IN_CI = {*range(0, len(PAIRS), 2), 48, *JOB_SEEDS[: len(JOB_PAIRS) : 3], *LIST_SEEDS[:1]}
 """Each source and each target, and a week in which a row is corrected after it has made a write."""
 
 
 def week(seed: int):
-    pairs = JOB_PAIRS if seed in JOB_SEEDS else PAIRS
+    pairs = LIST_PAIRS if seed in LIST_SEEDS else JOB_PAIRS if seed in JOB_SEEDS else PAIRS
     source, target = pairs[seed % len(pairs)]
     marks = [] if seed in SEEDS_IN_CI else [pytest.mark.soak]
     return pytest.param(source, target, seed, id=f"{source.name}-{target.name}-seed{seed:04}", marks=marks)
 
 
 async def live_week(world: World) -> None:
+    actions = ACTIONS | (LIST_ACTIONS if isinstance(world, ListWorld) else {})
     # With the same weights for all weeks, a rare action would hardly ever meet another rare one.
-    weights = [weight * world.random.choice([0.2, 1, 1, 3]) for weight in ACTIONS.values()]
+    weights = [weight * world.random.choice([0.2, 1, 1, 3]) for weight in actions.values()]
     for day in range(1, DAYS + 1):
-        for action in world.random.choices([*ACTIONS], weights, k=ACTIONS_A_DAY):
+        for action in world.random.choices([*actions], weights, k=ACTIONS_A_DAY):
             world.log.append(f"day {day}: {action.__name__}")
             await action(world)
             await world.check()
@@ -53,12 +56,12 @@ async def live_week(world: World) -> None:
 
 
 @pytest.mark.parametrize(
-    ("source", "target", "seed"), [week(seed) for seed in (*range(ROUNDS * len(PAIRS)), *JOB_SEEDS)]
+    ("source", "target", "seed"), [week(seed) for seed in (*range(ROUNDS * len(PAIRS)), *JOB_SEEDS, *LIST_SEEDS)]
 )
 async def test_after_a_week_of_repairs_nothing_is_lost_repeated_or_outdated_r13_r14_r19_r21(
     source, target, seed: int, tmp_path: Path
 ) -> None:
-    world = World(tmp_path, source, target, seed)
+    world = (ListWorld if seed in LIST_SEEDS else World)(tmp_path, source, target, seed)
     try:
         await world.start()
         await live_week(world)

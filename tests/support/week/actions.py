@@ -24,7 +24,7 @@ _UNKNOWN_CODE = re.compile(r"new\d+")
 # Traffic and faults
 
 
-def _new_rows(world: World, bad_share: float) -> list[Row]:
+def new_rows(world: World, bad_share: float) -> list[Row]:
     rows, random = [], world.random
     for at in range(random.randint(2, 5) if world.source.split else 1):
         number = len(world.judge.rows) + at
@@ -35,11 +35,11 @@ def _new_rows(world: World, bad_share: float) -> list[Row]:
 
 
 async def send(world: World) -> None:
-    await world.send(_new_rows(world, 0))
+    await world.send(new_rows(world, 0))
 
 
 async def send_bad_data(world: World) -> None:
-    await world.send(_new_rows(world, 0.4 if world.source.split else 1))
+    await world.send(new_rows(world, 0.4 if world.source.split else 1))
 
 
 async def begin_or_end_refusal(world: World) -> None:
@@ -78,11 +78,11 @@ async def _choose(world: World) -> list[Item]:
     return [item for item in items if item.kind == chosen.kind] if world.random.random() < 0.3 else [chosen]
 
 
-def _mend(text: str) -> str:
+def mend(text: str) -> str:
     return _UNKNOWN_CODE.sub("B", text.replace(BAD_QTY, "1").replace(REFUSED_TERMS, "net"))
 
 
-async def _discard(world: World, item: Item) -> None:
+async def discard_item(world: World, item: Item) -> None:
     world.log.append(f"  {item}")
     await world.post("/held/{kind}/discard", kind=item.kind, ids=[item.id])
 
@@ -95,12 +95,12 @@ async def _release(world: World, items: Sequence[Item], **options: object) -> No
         await _release(world, [item for item in items if item.id in undecided], **options, choice="keep-answers")
     for item in items:
         if item.id in response.get("outdated", ()):
-            await _discard(world, item)
+            await discard_item(world, item)
 
 
 async def _edit(world: World, item: Item) -> None:
     """A part of many rows cannot be edited. After its release the refused rows are held alone."""
-    if (body := _mend(item.body)) != item.body and not body.startswith("["):
+    if (body := mend(item.body)) != item.body and not body.startswith("["):
         await world.post("/held/{kind}/edit", kind=item.kind, id=item.id, body=base64.b64encode(body.encode()).decode())
 
 
@@ -148,7 +148,7 @@ async def redirect(world: World) -> None:
 async def discard(world: World) -> None:
     for item in (await _choose(world))[:1]:
         world.judge.given_up.update(world.judge.with_fellows(item.row))
-        await _discard(world, item)
+        await discard_item(world, item)
 
 
 async def add_row(world: World) -> None:
@@ -184,19 +184,19 @@ async def _find_correctable(world: World) -> list[Row]:
         row = world.judge.rows[item.row]
         # A sender who has sent a newer value of the key does not send the old one again.
         is_current = not world.judge.has_newer(row.id, world.judge.rows)
-        if _mend_row(row) != row and is_current:
+        if mend_row(row) != row and is_current:
             rows.append(row)
     return rows
 
 
-def _mend_row(row: Row) -> Row:
-    return Row(*map(_mend, row))
+def mend_row(row: Row) -> Row:
+    return Row(*map(mend, row))
 
 
 async def correct_row(world: World) -> None:
     """Only `once` tells esb that a row which comes alone corrects an earlier one."""
     if world.source.has_once and (rows := await _find_correctable(world)):
-        await _send_correction(world, [_mend_row(world.random.choice(rows))])
+        await _send_correction(world, [mend_row(world.random.choice(rows))])
 
 
 async def correct_file(world: World) -> None:
@@ -206,10 +206,10 @@ async def correct_file(world: World) -> None:
         chosen = world.random.choice(rows)
         file = max((sent for sent in world.sent if chosen in sent), key=len)
         # A stated limit: without `once`, only its good rows connect a file with a correction of another name.
-        if not world.source.has_once and all(_mend_row(row) != row for row in file):
+        if not world.source.has_once and all(mend_row(row) != row for row in file):
             return
         latest = [world.judge.rows[row.id] for row in file]
-        await _send_correction(world, [_mend_row(row) if row in rows else row for row in latest])
+        await _send_correction(world, [mend_row(row) if row in rows else row for row in latest])
 
 
 async def _send_correction(world: World, rows: Sequence[Row]) -> None:
@@ -225,10 +225,10 @@ async def _send_correction(world: World, rows: Sequence[Row]) -> None:
         if is_doubt and item.row in corrected and "; bad rows of" not in item.reason:  # that warns of a release
             for old in before:
                 if old.row == item.row:
-                    await _discard(world, old)
+                    await discard_item(world, old)
             await _release(world, [item])
         elif is_doubt or item.reason.startswith(("duplicate", "corrected by", "bad rows of")):
-            await _discard(world, item)
+            await discard_item(world, item)
 
 
 ACTIONS = {

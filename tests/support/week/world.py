@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
+from datetime import UTC, datetime
 from pathlib import Path
 from random import Random
 from typing import Any, NamedTuple
@@ -38,6 +39,10 @@ class Item(NamedTuple):
 
 
 class World:
+    more_config = ""
+    more_targets: tuple[str, ...] = ()
+    """Further routes with their real targets. With them the sources run."""
+
     def __init__(self, folder: Path, source: Source, target: Target, seed: int) -> None:
         self.folder, self.source, self.target = folder, source, target
         self.random, self.clock = Random(seed), VirtualClock()
@@ -45,9 +50,17 @@ class World:
         self.settings = Settings(parks_unknown=self.random.random() < 0.5)
         self.sent: list[Sequence[Row]] = []
         """The rows of each message, in the order of sending."""
+        self.accepted: dict[str, str] = {}
+        """The id of the message of each file."""
+        self.returned: set[str] = set()
+        """The rows that have come back in a file of bad rows."""
         self.log: list[str] = []
         self._running = AsyncExitStack()
-        write_config(folder, config_text(source, target, self.settings), {"lookups/plants.csv": "code,plant\nB,Bonn\n"})
+        write_config(
+            folder,
+            config_text(source, target, self.settings) + self.more_config,
+            {"lookups/plants.csv": "code,plant\nB,Bonn\n"},
+        )
 
     async def start(self) -> None:
         """Starts as `esb run` does."""
@@ -56,7 +69,13 @@ class World:
         doubles = self.system.doubles
         self.harness = await self._running.enter_async_context(
             open_config_harness(
-                config, registry, self.folder, clock=self.clock, real=() if doubles else PLACES, doubles=doubles
+                config,
+                registry,
+                self.folder,
+                clock=self.clock,
+                real=(() if doubles else PLACES) + self.more_targets,
+                doubles=doubles,
+                sources=bool(self.more_config),
             )
         )
         await begin(self.harness.bus)
@@ -72,16 +91,20 @@ class World:
         self.clock.advance(seconds)
         await self.harness.settled()
 
-    async def send(self, rows: Sequence[Row]) -> None:
+    async def send(self, rows: Sequence[Row], age_s: float = 0) -> None:
         self.log.append(f"  send {'; '.join(' '.join(row) for row in rows)}")
         self.sent.append(rows)
         self.judge.add(rows)
-        await self._hand_over(len(self.sent) - 1)
+        await self._hand_over(len(self.sent) - 1, age_s)
 
-    async def _hand_over(self, number: int) -> None:
-        body, name = self.source.encode(self.sent[number]), f"{number}.txt"
+    async def _hand_over(self, number: int, age_s: float = 0) -> None:
+        name = f"{number}.txt"
+        self.accepted[name] = await self.put_file(name, self.source.encode(self.sent[number]), age_s, name)
+
+    async def put_file(self, name: str, body: bytes, age_s: float = 0, source_id: str | None = None) -> str:
         about = {"name": name, "path": f"in/{name}", "size": len(body), "sha256": hashlib.sha256(body).hexdigest()}
-        await self.harness.send("rows", body, about=about, source_id=name)
+        about["mtime"] = datetime.fromtimestamp(self.clock.now() - age_s, UTC)
+        return (await self.harness.send("rows", body, about=about, source_id=source_id)).id
 
     async def get(self, path: str, **request: Any) -> Any:
         return await find_endpoint("GET", path).handler(self._control, request)
@@ -96,7 +119,7 @@ class World:
     async def apply(self, settings: Settings) -> None:
         self.log.append(f"  {settings}")
         self.settings, bus = settings, self.harness.bus
-        bus.config.file.write_text(config_text(self.source, self.target, settings))
+        bus.config.file.write_text(config_text(self.source, self.target, settings) + self.more_config)
         await self.post("/apply", plan=requested_plan(bus.config, load(bus.config.file, bus.registry), {}).hash)
 
     async def held(self) -> list[Item]:
