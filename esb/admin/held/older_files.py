@@ -83,21 +83,18 @@ class OlderFiles:
 
     def _follow_files(self, db: sqlite3.Connection) -> None:
         last = select_value(db, "SELECT coalesce(max(message), 0) FROM file_name")
-        for found in map(_CELLS.read, reversed(db.execute(_FILES, (self._last_row, last, self._route)).fetchall())):
-            if db.execute(_IS_OPEN, (json.dumps([found.id]),)).fetchone():
-                last = found.id - 1
+        for file in _read_files(db, self._last_row, last, self._route):
+            newer = [it for it in self._before if it.mtime > file.mtime + CLEARLY_OLDER_S]
+            if list_orders(self._planner.spec) <= {"name", "filename"}:  # the route says that the names tell the age
+                newer = [it for it in newer if it.name >= file.name]
+            if (newer or self._overwritten) and db.execute(_IS_OPEN, (json.dumps([file.row]),)).fetchone():
+                last = file.row - 1
                 break
-            source = unpack_values(found.source)
-            # The time of returned rows is that of their correction.
-            if isinstance(mtime := source.get("mtime"), datetime) and ORIGINALS_KEY not in unpack_values(found.trace):
-                self._compare(db, _File(found.id, found.uid, source["name"], min(mtime.timestamp(), found.accepted_at)))
+            self._compare(db, file, newer)
         self._last_row = last
 
-    def _compare(self, db: sqlite3.Connection, file: _File) -> None:
+    def _compare(self, db: sqlite3.Connection, file: _File, newer: Sequence[_File]) -> None:
         """Forgets the places that this file has written again, and finds those that a newer file had written."""
-        newer = [it for it in self._before if it.mtime > file.mtime + CLEARLY_OLDER_S]
-        if list_orders(self._planner.spec) <= {"name", "filename"}:  # the route says that the names tell the age
-            newer = [it for it in newer if it.name >= file.name]
         self._before.append(file)
         if self._overwritten:
             wanted = {place for places in self._overwritten.values() for pair in places.items() for place in pair}
@@ -120,6 +117,14 @@ class OlderFiles:
         deliveries = (delivery for row in rows for delivery in read_deliveries(db, [row]))
         writes = (write for delivery in deliveries for write in self._places.of_delivery(db, delivery, ()))
         return (((it.target, it.key, it.detail), (it.target, it.scope, ())) for it in writes if it.key != ANY_KEY)
+
+
+def _read_files(db: sqlite3.Connection, after: int, last: int, route: str) -> Iterator[_File]:
+    """The files in the order of their arrival. Returned rows are left out: their time is that of their correction."""
+    for found in map(_CELLS.read, reversed(db.execute(_FILES, (after, last, route)).fetchall())):
+        source = unpack_values(found.source)
+        if isinstance(mtime := source.get("mtime"), datetime) and ORIGINALS_KEY not in unpack_values(found.trace):
+            yield _File(found.id, found.uid, source["name"], min(mtime.timestamp(), found.accepted_at))
 
 
 def _list_delivered(db: sqlite3.Connection, files: Sequence[_File]) -> Iterator[tuple[int, str | None]]:

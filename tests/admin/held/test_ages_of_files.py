@@ -177,6 +177,14 @@ async def test_other_keys_a_few_seconds_and_a_stated_order_of_names_are_no_probl
         assert (await shop.problems(), shop.prices()[rows[0]]) == ([], 1)
 
 
+async def test_a_parked_list_does_not_hide_a_later_older_file(tmp_path):
+    async with open_shop(tmp_path, REPLACE) as shop:
+        await shop.send("A,2 B,2")
+        await shop.send("")
+        await shop.send("A,1 B,1", age_s=90000)
+        assert (len(await shop.problems()), shop.prices()["A"]) == (1, 1)
+
+
 async def test_a_correction_is_not_newer_than_the_next_file(tmp_path):
     async with open_shop(tmp_path) as shop:
         await shop.put_back(await shop.send("A,1 B,ask", age_s=90000), b"1")

@@ -128,7 +128,8 @@ async def send_late_file(world: ListWorld) -> None:
     places, earlier = ({(it.target, judge.rows[it.id].sku) for it in writes} for writes in (own, older))
     found = await world.find_older_files()
     assert found <= set(world.late_files)
-    if places & earlier and await world.harness.run_until_done(0):
+    is_waiting = any(item.kind == "parked" for item in await world.held())  # then the status is red for that
+    if places & earlier and not is_waiting and await world.harness.run_until_done(0):
         assert name in found
 
 
