@@ -22,8 +22,8 @@ ROUNDS = 50
 """A round has one week for each pair of a source and a target."""
 JOB_SEEDS = range(2000, 2000 + ROUNDS * len(JOB_PAIRS))
 LIST_SEEDS = range(3000, 3000 + 10 * len(LIST_PAIRS))
-SEEDS_IN_CI = {*range(0, len(PAIRS), 2), 48, *JOB_SEEDS[: len(JOB_PAIRS) : 3], *LIST_SEEDS[:1]}
-"""Each source and each target, and a week in which a row is corrected after it has made a write."""
+SEEDS_IN_CI = {*range(0, len(PAIRS), 2), 48, *JOB_SEEDS[: len(JOB_PAIRS) : 3], 3008}
+"""Each source and each target, a week in which a row is corrected after a write, and one with all of LIST_ACTIONS."""
 
 
 def week(seed: int):
