@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import shutil
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
@@ -77,26 +77,31 @@ def read_format_and_zone(file: Path) -> tuple[int, str]:
 def hash_files(file: Path) -> str:
     """The SHA-256 (hex) of the configuration's files on disk, local plugins and companion files included. The files
     need not be valid. The hash does not depend on how the path of their folder is written."""
-    return _hash_files(file, lambda path: relative_name(path, file.parent))
+    return _hash_files(list_config_files(file), file.parent)
 
 
 def list_config_files(file: Path) -> list[Path]:
     """The files of a configuration, with local plugins and companion files. They need not be valid, or exist."""
+    names = [relative_name(path, file.parent) for path in included_files(file)]
+    return [*_list_main_files(file), *included_companions(names, file.parent, file.parent).values()]
+
+
+def _list_main_files(file: Path) -> list[Path]:
+    """Leaves out the companion files beside included files."""
     plugins = plugins_folder(file)
     local = [] if plugins is None else folder_files(plugins)
-    environment = current_environment()
-    overlays = [overlay_path(file, environment)] if environment else []
+    overlays = [overlay_path(file, name)] if (name := current_environment()) else []
     return [file, *included_files(file), *overlays, *companion_files(file.parent), *local]
 
 
-def _hash_files(file: Path, name_of: Callable[[Path], str], replaced: Mapping[Path, bytes] = {}) -> str:
+def _hash_files(paths: list[Path], folder: Path | None, replaced: Mapping[Path, bytes] = {}) -> str:
     digest = hashlib.sha256()
-    for path in list_config_files(file):
+    for path in paths:
         try:
             content = replaced[path] if path in replaced else path.read_bytes()
         except OSError:
             content = b"?"
-        digest.update(f"{name_of(path)}\0{len(content)}\0".encode() + content)
+        digest.update(f"{relative_name(path, folder) if folder else path}\0{len(content)}\0".encode() + content)
     return digest.hexdigest()
 
 
@@ -154,7 +159,7 @@ def accept_files(config: Config) -> None:
 def extend_rejection(config: Config, replaced: Mapping[Path, bytes]) -> None:
     """Keeps rejected files rejected when some of them get these contents."""
     if reason := rejection_reason(config.file):
-        after = _hash_files(config.file, lambda path: relative_name(path, config.folder), replaced)
+        after = _hash_files(list_config_files(config.file), config.folder, replaced)
         for folder in {config.data_folder, bus_data_folder(config.data_folder)}:
             write_whole(folder / _REJECTED_FILE, f"{hash_files(config.file)} {after}\n{reason}")
 
@@ -177,8 +182,10 @@ def rejection_reason(file: Path) -> str:
     """The reason not to load the files on disk; "" when they are accepted or have changed since."""
     place = data_folder(file) / _REJECTED_FILE
     files, _, reason = place.read_text().partition("\n") if place.is_file() else ("", "", "")
-    # Earlier versions hashed absolute paths.
-    return reason if files and {hash_files(file), _hash_files(file.absolute(), str)} & {*files.split()} else ""
+    # Earlier versions hashed fewer files, and some their absolute paths.
+    forms = ((file, file.parent), (file.absolute(), None))
+    earlier = (_hash_files(_list_main_files(main), folder) for main, folder in forms)
+    return reason if files and {hash_files(file), *earlier} & {*files.split()} else ""
 
 
 class ConfigSnapshot(Struct, frozen=True):

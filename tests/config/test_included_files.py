@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
+import asyncio
 from pathlib import Path
 
 import msgspec
 import pytest
+from support.certificates import Authority
 from support.dry_runs import run_command
+from support.ports import free_port
 from support.small_configs import registry
 
 from esb.config import locations
 from esb.config.loader import load, load_with_problems
 from esb.config.tools.diff import compare_configs
 from esb.engine.store.outbox import engine_queries
+from esb.network.tls import client_context
 from esb.testing.harness import open_harness
 
 SALES = """
@@ -112,3 +116,38 @@ def test_a_path_of_the_environment_that_starts_at_an_included_file_is_reported(t
     (tmp_path / "routes.prod.toml").write_text(f"[target.erp]\n{line}")
     monkeypatch.setenv("ESB_ENV", "prod")
     assert ("W278" in [item.code for item in load_with_problems(file, registry(), {})[1]]) == warns
+
+
+def test_an_edit_beside_an_included_file_ends_a_rollback(tmp_path):
+    config = load(write_project(tmp_path, {"routes.d/sales.toml": SALES}), registry())
+    config.data_folder.mkdir()
+    locations.reject_files(config, "rolled back")
+    assert locations.rejection_reason(config.file) == "rolled back"
+    (tmp_path / "routes.d/maps/letter.txt").write_text("corrected")
+    assert locations.rejection_reason(config.file) == ""
+
+
+def test_a_rollback_that_did_not_cover_the_files_beside_an_include_stays(tmp_path):
+    config = load(write_project(tmp_path, {"routes.d/sales.toml": SALES}), registry())
+    config.data_folder.mkdir()
+    aside = (tmp_path / "routes.d/maps").rename(tmp_path / "aside")
+    locations.reject_files(config, "rolled back")
+    aside.rename(tmp_path / "routes.d/maps")
+    assert locations.rejection_reason(config.file) == "rolled back"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("folder", [".", "routes.d"])
+async def test_an_included_route_finds_the_certificate_of_its_listener(tmp_path, folder):
+    (tmp_path / "routes.d").mkdir()
+    authority, port = Authority(tmp_path / folder), free_port()
+    pair = authority.issue("bus")
+    tls = f'{{ cert = "{pair.cert.name}", key = "{pair.key.name}" }}'
+    route = 'route.r = { from.http = "POST /r", to = ["t"] }\ntarget.t.memory = "t"'
+    main = f'listener.default = {{ bind = "127.0.0.1:{port}", tls = {tls} }}'
+    async with open_harness(write_project(tmp_path, {"routes.d/a.toml": route}, main), sources=True) as harness:
+        await harness.settled()
+        _, writer = await asyncio.open_connection("127.0.0.1", port, ssl=client_context(authority.cert))
+        assert writer.get_extra_info("peercert")
+        writer.close()
+        await writer.wait_closed()

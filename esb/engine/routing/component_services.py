@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import os
 from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, AbstractContextManager, AsyncExitStack
@@ -541,7 +542,9 @@ class BusServices(Services):
         if found is None:
             known = ", ".join(self.config.listeners)
             raise OptionError("listener", f'no listener named "{name}"', f"listeners are {known}", code="E214")
-        return found
+        sources = (source for route in self.config.routes.values() for source in route.sources)
+        folders = [self.config.folder_of(item) for item in sources if item.option("listener") == name]
+        return _with_certificate_folder(found, [*folders, self.config.folder])
 
     @cached_property
     def numberings(self) -> Mapping[str, Numbering]:
@@ -649,3 +652,12 @@ def _option_error(problems: ExpressionProblems) -> OptionError:
 
 def _seconds(value: float | None) -> float | None:
     return None if value is None else float(value)
+
+
+def _with_certificate_folder(listener: Listener, folders: Sequence[Path]) -> Listener:
+    """Its files count from the first folder that has the certificate, whichever source opens the port."""
+    if (tls := listener.tls) is None:
+        return listener
+    folder = next((item for item in folders if os.path.lexists(item / tls.cert)), folders[-1]).absolute()
+    files = {key: str(folder / name) for key, name in msgspec.structs.asdict(tls).items() if name}
+    return msgspec.structs.replace(listener, tls=msgspec.structs.replace(tls, **files))
