@@ -13,13 +13,15 @@ from esb.config.model import Config, RouteSpec, SourceSpec, TargetSpec
 from esb.config.route_graph import RouteGraph
 from esb.config.sections.option_values import leaves
 from esb.config.toml.diagnostics import Diagnostics
+from esb.config.tools.affected_routes import places_of_route
 
+_READERS = ("route", "steps", "map")
 PASS_HINT = 'write pass_headers = ["*"] in the target, or pass_headers = [] to send only the body'
 
 
 class LeftOut(Struct, frozen=True):
     """A `field` of `source` that `target` does not send. `recipient` is that target, or its group. With `ends_replies`
-    it is the reply address, and no other target of the route sends it."""
+    it is the reply address, and no other target of the message sends it."""
 
     recipient: str
     target: str
@@ -38,25 +40,26 @@ class SenderProperties(Struct, frozen=True):
 def find_sender_properties(config: Config, route: RouteSpec) -> SenderProperties | None:
     """None for a route whose sources have no such properties."""
     feeding = RouteGraph(config.routes, ("handover", "call")).feeding([route.name]) if route.from_route else ()
-    names = sorted({route.name, *feeding})
-    sources = [source for name in names for source in config.routes[name].sources if source.properties]
+    sources = [it for name in sorted({route.name, *feeding}) for it in config.routes[name].sources if it.properties]
     if not sources:
         return None
     expirations = {source.properties["expiration"] for source in sources if "expiration" in source.properties}
-    left_out = [item for source in sources for item in _find_left_out(config, route, source, names)]
+    left_out = [item for source in sources for item in _find_left_out(config, route, source)]
     return SenderProperties(sorted(expirations), left_out)
 
 
-def _find_left_out(config: Config, route: RouteSpec, source: SourceSpec, feeding: Sequence[str]) -> Iterator[LeftOut]:
-    """A source that replies by itself, and a route that reads the field, have made use of it."""
+def _find_left_out(config: Config, route: RouteSpec, source: SourceSpec) -> Iterator[LeftOut]:
+    """A source that replies by itself, and a route or map that reads the field, have made use of it."""
     named = [config.targets[to.target] for to in route.recipients if to.target in config.targets]
     targets = [(it.name, config.targets.get(name, it)) for it in named for name in it.members or [it.name]]
-    sections = {name: config.raw_values["route"].get(name) for name in feeding}
+    places = places_of_route(config, str(source.place[1]))
+    sections = [config.raw_values.get(str(kind), {}).get(name) for kind, name, *_ in places if kind in _READERS]
+    reached = [target for target in config.targets.values() if target.place in places]
     for role, field in source.properties.items() if source.reply.kind == "stored" else ():
         if role == "expiration" or _reads(sections, field):
             continue
         without = [(name, target) for name, target in targets if not _sends(config, target, role, field)]
-        ends_replies = role == "reply_to" and len(without) == len(targets)
+        ends_replies = role == "reply_to" and not any(_sends(config, target, role, field) for target in reached)
         for name, target in without:
             if "broker" in target.traits and config.raw_values["target"][target.name].get("pass_headers") != []:
                 yield LeftOut(name, target.name, field, ends_replies, target.component.name == source.component.name)
@@ -74,7 +77,8 @@ def _names_headers(config: Config, target: str) -> bool:
 
 
 def _reads(section: object, field: str) -> bool:
-    return any(re.search(rf"\bsource\W+{field}\b", str(value)) for _, value in leaves(section))
+    texts = (str(value) for path, value in leaves(section) if path[-1] not in ("about", "note"))
+    return any(re.search(rf"\bsource\W+{field}\b", text) for text in texts)
 
 
 def check_sender_properties(config: Config, diagnostics: Diagnostics) -> None:

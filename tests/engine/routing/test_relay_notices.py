@@ -77,11 +77,24 @@ async def test_a_relay_says_once_what_it_leaves_out_until_it_passes_it_on(source
 
 BOTH = [("reply_to", True), ("correlation_id", False)]
 COPY = '[target.copy]\nlike = "out"\nrouting_key = "copy"\n'
+WRAP = 'answer = "source.reply_to"\nid = "source.correlation_id"'
+FURTHER = '[route.b]\nfrom = { route = true }\nto = ["copy"]'
 ROUTES = {
     "no broker": (relay(target="http"), [], False),
     "the source replies": (relay(reply=', reply = "200 after delivered"'), [], False),
     "own values": (relay(keys='reply_to = "mine"\nheaders = { id = "{source.correlation_id}" }'), [], False),
     "like": (relay(keys=f"pass_headers = []\n{COPY}", route='to = ["out", "copy"]'), [], False),
+    "a map": (
+        relay(route=f'do = [{{ read = "text" }}, {{ map = "m" }}, {{ write = "json" }}]\n{TO}\n[map.m]\n{WRAP}'),
+        [],
+        False,
+    ),
+    "a further route passes them": (
+        relay(keys=f'{COPY}pass_headers = ["*"]', route=f'to = ["out", "route:b"]\n{FURTHER}'),
+        [("reply_to", False), ("correlation_id", False)],
+        True,
+    ),
+    "a remark": (relay(route=f'about = "ignores source.reply_to"\n{TO}'), BOTH, True),
     "own headers": (relay(keys='headers = { a = "b" }'), BOTH, False),
     "other headers": (relay(keys='pass_headers = ["tenant"]'), BOTH, False),
     "a second route": (relay(route=f'to = ["route:b"]\n[route.b]\nfrom = {{ route = true }}\n{TO}'), BOTH, True),
@@ -161,3 +174,11 @@ async def test_an_expiration_of_0_allows_an_immediate_delivery_and_the_wait_for_
         await bus.send("in", "late", about={"expiration": "5000ms", "waited": 6.0})
         await bus.settled()
         assert bus.targets["out"].bodies == [b"now"]
+
+
+async def test_a_late_delivery_behind_the_first_of_a_batch_is_reported():
+    async with open_harness(relay(target="http", keys='batch = { count = 3, wait = "10s" }')) as bus:
+        await bus.send("in", "1")
+        await bus.send("in", "2", about={"expiration": "2000ms"})
+        await bus.advance(20)
+        assert await notices(bus) == [("expiration", True)]
