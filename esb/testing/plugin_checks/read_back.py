@@ -63,7 +63,7 @@ async def check_read_back(trial: Trial) -> None:
         arrived = _parts_of(message, reader)
         if altered := [name for name in sent if arrived[name] != sent[name]]:
             changes = (f"the {name} {sent[name]!r:.60} became {arrived[name]!r:.60}" for name in altered)
-            raise Violation("; ".join(changes))
+            raise Violation(f"{'; '.join(changes)} (if the protocol cannot carry that, write {READ_BACK} = false)")
         seen += [f"the target has no option to send a {name}" for name in arrived if name not in sent]
 
 
@@ -107,7 +107,7 @@ async def _relay(sender: targets.Session, reader: Trial, *, is_queue: bool) -> t
                 bodies.update(await _send(sender, reader.sample.body))
         troubles = [health.reason for health in session.healths.values() if health.state != "up"]
     if trouble := describe(session.failure) if session.failure else "; ".join(troubles):
-        raise Violation(f"the source cannot read: {trouble}")
+        raise Violation(f"the source cannot read: {trouble}; give its options in [{READ_BACK}], or {READ_BACK} = false")
     raise Violation("lost: the server has confirmed the message, and the source does not get it")
 
 

@@ -47,7 +47,7 @@ async def test_each_part_that_does_not_come_back_is_named(tmp_path, server):
     put = server.put
     server.put = lambda body, *_: put(body + "0a", {})
     finding = await read_back(tmp_path, server)
-    assert not finding.passed
+    assert not finding.passed and "read_back = false" in finding.detail
     assert [part.split()[1] for part in finding.detail.split("; ")] == ["media", "header", "key", "body"]
 
 
