@@ -86,7 +86,7 @@ def check_config(file: Path, registry: Registry) -> tuple[Config | None, list[Pr
         verdict = check_rules(config, SystemClock().now())
         remaining, waived = [*remaining, *verdict.problems], [*waived, *verdict.waived]
     remaining.sort(key=lambda problem: (problem.file or "", problem.line or 0, problem.column or 0))
-    return config, remaining, waived
+    return config, config.source_map.without_repeats(remaining) if config.source_map else remaining, waived
 
 
 def _select_errors(problems: list[Problem]) -> list[Problem]:

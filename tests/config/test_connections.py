@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from support.config_schema import fits
 from support.small_configs import errors, found, lint_messages, loaded, registry, written
 
+from esb.cli.check import check_config
 from esb.config.loader import load
 from esb.config.model import Config
 from esb.config.tools.affected_routes import affected_routes, changed_routes
@@ -154,7 +155,7 @@ def test_a_use_cannot_leave_its_connection(connection: str, own: str) -> None:
     ],
 )
 def test_an_error_is_at_the_line_that_has_it(old: str, new: str, begin: str) -> None:
-    assert {error[: len(begin)] for error in errors(BROKER.replace(old, new))} == {begin}
+    assert [error[: len(begin)] for error in errors(BROKER.replace(old, new))] == [begin]
 
 
 def test_render_names_both_lines_of_an_address_with_a_path() -> None:
@@ -165,6 +166,32 @@ def test_render_names_both_lines_of_an_address_with_a_path() -> None:
 def test_a_problem_keeps_the_place_that_a_waiver_names() -> None:
     (problem,) = (item for item in found(BROKER.replace('"5s"', "[]")) if item.severity == "error")
     assert (problem.line, problem.place) == (9, "target.export.timeout")
+
+
+@pytest.mark.parametrize(("at", "left"), [("target.none", 1), ("route.orders", 1), ("connection.mq", 0)])
+def test_a_warning_is_shown_once_until_each_use_is_waived(at: str, left: int, tmp_path: Path) -> None:
+    text = with_target(f'{ERP}, ca = "none.pem"', 'method = "PUT"').replace(".c =", ".mq =").replace('"c"', '"mq"')
+    text += 'route.orders = { from = { connection = "mq", method = "GET", every = "1m" }, to = ["t"] }\n'
+    text += f'[[waive]]\ncode = "W511"\nat = "{at}"\nreason = "only in production"\nuntil = 2999-01-01'
+    assert [item.code for item in check_config(written(tmp_path, text), registry())[1]].count("W511") == left
+
+
+@pytest.mark.parametrize("nested", [False, True])
+def test_http_and_soap_take_the_same_certificates(nested: bool, tmp_path: Path) -> None:
+    files = {"ca": "ca.pem", "cert": "own.pem", "key": "own.key"}
+    example = Example(registry().components["target", "soap"])
+    section = {"http": "https://erp.example.org"} | ({"tls": files} if nested else files)
+    example.change({"connection": "c"}, {"connection": {"c": section}})
+    example.document["target"]["rest"] = {"connection": "c", "method": "PUT"}
+    targets = example.load(tmp_path, registry()).targets
+    for options in (targets["erp"].options.tls, targets["rest"].options):
+        assert {key: getattr(options, key) for key in files} == files
+
+
+@pytest.mark.parametrize("key", ["verify = false", 'login = { user = "a" }', "port = 8443", 'url = "https://prod"'])
+def test_a_key_that_no_use_takes_is_a_warning(key: str) -> None:
+    (warning,) = lint_messages(with_target(f"{ERP}, {key}", 'method = "POST", id_header = "Id"'))
+    assert f'W309 connection "c": {key.split()[0]} has no effect' in warning
 
 
 def test_an_unused_connection_is_a_warning() -> None:
@@ -178,7 +205,8 @@ def test_a_lookup_takes_the_database_and_does_not_ignore_tls() -> None:
     text += 'sql = "postgresql://esb@db/shop"\npassword = "secret:mq"\n'
     assert loaded(text).raw_values["lookup"]["l"]["password"] == "secret:mq"
     assert fits(text)
-    assert any("tls" in error for error in errors(text + 'tls.ca = "ca.pem"'))
+    assert loaded(text + 'tls.ca = "ca.pem"').raw_values["lookup"]["l"]["tls"] == {"ca": "ca.pem"}
+    assert any("server_name" in error for error in errors(text + 'tls.server_name = "a"'))
     assert "tls" not in loaded(text.replace("key =", "tls = false, key =") + 'tls.ca = "a"').raw_values["lookup"]["l"]
 
 
@@ -213,6 +241,9 @@ def test_a_plugin_needs_no_change_and_keeps_its_own_options() -> None:
         ('tcp = "host:1", tls.ca = "ca.pem"', "", 'tcp = "host:1", tls.ca = "../ca.pem"'),
         ('http = "https://a", ca = "c"', 'http = "PUT /b"', 'http = "PUT https://a/b", ca = "../c"'),
         ('fax = "fax:1"', "", 'fax = "fax:1"'),
+        ('file = "sales", owner = "sales"', "", 'file = "../sales", owner = "sales"'),
+        ('file = "out"', "name = false", 'file = "../out"'),
+        ('http = "PUT https://a", tls.ca = "c"', "", 'http = "PUT https://a", ca = "../c"'),
     ],
 )
 def test_paths_start_at_the_file_of_the_connection(connection: str, own: str, before: str, tmp_path: Path) -> None:
@@ -222,6 +253,20 @@ def test_paths_start_at_the_file_of_the_connection(connection: str, own: str, be
     assert_no_change(
         old, load(written(tmp_path, main, routes_d__a=f'target.t = {{ connection = "c", {own} }}'), plugins)
     )
+
+
+@pytest.mark.parametrize("done", ["old/{today}", "in/old", "in/old/{today}"])
+def test_a_source_moves_its_files_to_the_folder_that_the_connection_means(done: str) -> None:
+    main = f'{HEAD}include = "routes.d/*"\ntarget.t.memory = "t"\nconnection.c = {{ file = "in", done = "{done}" }}'
+    use = 'route.r = { from = { connection = "c", match = "*.csv" }, to = ["t"] }'
+    options = loaded(main, routes_d__a=use).routes["r"].sources[0].options
+    assert (options.folder, options.done) == ("../in", done.replace("in/", "../in/"))
+
+
+def test_a_list_of_files_starts_at_the_connection() -> None:
+    main = f'{HEAD}include = "routes.d/*"\nconnection.c = {{ soap = "contracts/a.wsdl", trust = ["a.pem"] }}'
+    options = loaded(main, routes_d__a='target.t = { connection = "c", operation = "A" }').targets["t"].options
+    assert (options.soap, options.trust) == ("../contracts/a.wsdl", ("../a.pem",))
 
 
 def test_a_plugin_that_may_name_a_folder_starts_at_the_connection() -> None:

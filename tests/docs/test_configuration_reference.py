@@ -123,6 +123,7 @@ BESIDE = {
             "url": 'sql = "SELECT 1"\n',
             "password": 'sql = "SELECT 1"\nurl = "sqlite:shop.db"\n',
             "every": 'sql = "SELECT 1"\nurl = "sqlite:shop.db"\n',
+            "tls": 'sql = "SELECT 1"\nurl = "postgresql://esb@127.0.0.1:1/shop"\n',
             "time_zone": 'sql = "SELECT 1"\nurl = "sqlite:shop.db"\n',
         }.items()
     },

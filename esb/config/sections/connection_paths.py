@@ -31,8 +31,8 @@ def join_address(base: Any, added: Mapping[str, Any], *, is_local: bool) -> str:
     for name, value in added.items():
         if not isinstance(value, str):
             raise OptionError(name, f"{name} must be a string", "write it in quotes")
-    base_method, start = _split_method(str(base))
-    method, path = _split_method("" if key == "method" else added[key])
+    base_method, start = _METHOD.findall(str(base))[0]
+    method, path = _METHOD.findall("" if key == "method" else added[key])[0]
     method, is_url = added.get("method") or method or base_method, "://" in start
     fixed, has_query, _ = _PLACEHOLDER.sub("x", path).partition("?")
     takes_path = isinstance(base, str) and (is_url or not start or (is_local and not _SERVER.search(start)))
@@ -48,11 +48,6 @@ def join_address(base: Any, added: Mapping[str, Any], *, is_local: bool) -> str:
     return f"{method} {joined}" if method else joined
 
 
-def _split_method(text: str) -> tuple[str, str]:
-    method, rest = _METHOD.findall(text)[0]
-    return method, rest
-
-
 def move_paths(
     adapter: Component[Any],
     given: dict[str, Any],
@@ -66,7 +61,7 @@ def move_paths(
     start, home = source_map.folder(origin), source_map.folder(("esb",) if place[0] == "lookup" else place)
     if start == home:
         return given
-    reach = _read_reach(adapter, {**own, **given})
+    reach = _read_reach(adapter, {key: item for key, item in {**own, **given}.items() if item is not False})
     is_unknown = reach.programs or (adapter.reach is None and not adapter.trusted)
     if is_unknown and adapter.calls is None and not _SERVER.search(str(given.get(adapter.name))):
         for inner, folder in ((place, start), ((*place, "do"), home), ((*place, "accepts"), home)):
@@ -77,14 +72,18 @@ def move_paths(
     def move(value: Any, path: tuple[str, ...]) -> Any:
         if isinstance(value, Mapping):
             return {key: move(item, (*path, key)) for key, item in value.items()}
+        if isinstance(value, list):
+            return [move(item, path) for item in value]
         scheme, slashes, name = str(value).rpartition(":///")
         fixed = name.partition("{")[0].rpartition("/")[0] if "{" in name and path == (adapter.name,) else name
         is_file = os.path.normpath(fixed) in names or (path[0] == "tls" and path[-1] in CERTIFICATE_KEYS)
-        if not is_file or not isinstance(value, str) or name.startswith(("/", "secret:")):
+        is_dated = "/{today}" in name and any(known.startswith(name.partition("{")[0]) for known in names)
+        if not (is_file or is_dated) or not isinstance(value, str) or name.startswith(("/", "secret:")):
             return value
         return scheme + slashes + os.path.relpath(start.resolve() / name, home.resolve())
 
-    return {key: move(item, (key,)) for key, item in given.items()}
+    options = {adapter.name, *adapter.options.__struct_encode_fields__}
+    return {key: move(item, (key,)) if key in options else item for key, item in given.items()}
 
 
 def _read_reach(adapter: Component[Any], values: Mapping[str, Any]) -> Reach:

@@ -22,6 +22,7 @@ from esb.plugin.component import Component, Kind
 Values = Mapping[str, Any]
 
 _KINDS: Final[tuple[Kind, ...]] = ("target", "source")
+_CERTIFICATES: Final = frozenset({"ca", "cert", "key"})
 BUS_KEYS: Final = {
     "source": keys.SOURCE - {"name"},
     "target": keys.TARGET - NOT_INHERITED - {"do", "accepts", "like", "policy"},
@@ -39,6 +40,7 @@ class Connections:
         self._sections = _list_sections(merged, CONNECTION)
         self._adapters = {name: find_adapters(section, components) for name, section in self._sections.items()}
         self._uses: dict[str, list[Place]] = defaultdict(list)
+        self._taken: dict[str, set[str]] = defaultdict(set)
 
     def apply(self) -> tuple[Values, dict[str, ConnectionSpec]]:
         """Returns the values in which each use has the keys of its connection, and the connections."""
@@ -49,13 +51,16 @@ class Connections:
         return result, {name: self._read(name, section) for name, section in self._sections.items()}
 
     def _read(self, name: str, section: Values) -> ConnectionSpec:
-        """Reports unknown keys. An unknown adapter is reported at each use, since only this machine may lack it."""
+        """Reports unknown and idle keys. The uses report an unknown adapter, since only this machine may lack it."""
         place, adapter, address = (CONNECTION, name), "", ""
         if adapters := self._adapters[name]:
             adapter = adapters[0].name
             address = str(section.get(_address_key(adapters[0]), section[adapter]))
             allowed = {"about"}.union(*map(_given_keys, adapters))
             keys.check_keys(self._diagnostics, place, section, allowed, suggest_name, message_prefix(place))
+            for key in section.keys() & allowed - self._taken.get(name, allowed) - {"about"}:
+                message = f"{message_prefix(place)}{key} has no effect: nothing that uses the connection has this key"
+                self._diagnostics.warn((*place, key), "W309", message, "leave it out", key=True)
         return ConnectionSpec(adapter, address, str(section.get("about", "")), tuple(self._uses[name]))
 
     def _visit(self, value: Any, place: Place) -> Any:
@@ -95,7 +100,8 @@ class Connections:
         base_key = address if adapter.name == adapters[0].name else _address_key(adapters[0])
         taken = {base_key, *_system_keys(adapters), *(() if place[0] == "lookup" else _given_keys(adapter))}
         given = {address if key == base_key else key: item for key, item in section.items() if key in taken}
-        given = move_paths(adapter, given, own, place, origin, source_map)
+        self._taken[name] |= taken
+        given = move_paths(adapter, _with_certificates(adapter, given), own, place, origin, source_map)
         if place[0] == "lookup":
             given, address = _for_lookup(given, address, own), "url"
         # Any other `false` has already removed a key of `like`, or of the file below an environment.
@@ -148,7 +154,18 @@ def _system_keys(adapters: list[Component[Any]]) -> set[str]:
     targets, sources = (
         {key for item in adapters if item.kind == kind for key in _option_keys(item)} for kind in _KINDS
     )
-    return {"auth", *targets & sources}
+    return {"auth", *targets & sources, *({"tls"} & targets if "ca" in targets else ())}
+
+
+def _with_certificates(adapter: Component[Any], given: dict[str, Any]) -> dict[str, Any]:
+    """Writes `ca`, `cert` and `key` as the adapter takes them: SOAP has them in `tls`, and HTTP has not."""
+    options, tls = _option_keys(adapter), given.get("tls", {})
+    if not isinstance(tls, Mapping):
+        return given
+    if "ca" in options and "tls" not in options and tls.keys() <= _CERTIFICATES:
+        return {key: item for key, item in {**tls, **given}.items() if key != "tls"}
+    files = {key: item for key, item in given.items() if key in _CERTIFICATES - options and "tls" in options}
+    return {key: item for key, item in given.items() if key not in files} | ({"tls": {**tls, **files}} if files else {})
 
 
 def _for_lookup(given: Values, address: str, own: Values) -> dict[str, Any]:

@@ -30,6 +30,7 @@ from esb.config.toml import structs as values
 from esb.config.toml.diagnostics import Diagnostics, SourceMap, TomlFile, message_prefix, suggest_name
 from esb.errors import DecodeError
 from esb.message.config_format import ConfigFormat
+from esb.network.tls import Tls
 from esb.plugin.option_types import Duration, Secret, decode_option
 from esb.plugin.registry import Registry
 from esb.plugin.remote import Remote
@@ -50,6 +51,7 @@ class LookupOptions(FileForm, frozen=True, forbid_unknown_fields=True, kw_only=T
     sql: str = ""
     url: str = ""
     password: Secret | None = None
+    tls: Tls | None = None
     every: Duration | None = None
     time_zone: str | None = None
     key: str | tuple[str, ...]
@@ -175,6 +177,10 @@ def _check_source(options: LookupOptions, place: Place, diagnostics: Diagnostics
         message, hint = "encoding, sheet and range are only for files", "leave them out"
     elif options.csv and (options.url or options.password or options.every or options.time_zone):
         message, hint = "url, password, every and time_zone need sql", "leave them out"
+    elif options.tls and (options.csv or options.url.startswith(SQLITE_PREFIX)):
+        message, hint = "tls is for PostgreSQL", "leave it out"
+    elif (tls := options.tls) and (tls.server_name or tls.client_ca or bool(tls.cert) != bool(tls.key)):
+        message, hint = "tls takes ca, and cert with key", "write both or neither, and no server_name or client_ca"
     elif options.time_zone is not None and options.time_zone not in available_timezones():
         message, hint = f'no time zone "{options.time_zone}"', 'write a name such as "Europe/Berlin"'
     elif _URL_WITH_PASSWORD.match(options.url):

@@ -55,7 +55,7 @@ def apply_waivers(problems: Sequence[Problem], config: Config, today: date) -> W
     left = list(problems)
     whole = not any(problem.severity == "error" for problem in problems)  # after an error not everything was checked
     for waiver in config.waivers:
-        covered = [problem for problem in problems if _matches(problem, waiver)]
+        covered = [problem for problem in problems if _matches(problem, waiver, config)]
         if waiver.until < today:
             message = f"the waiver of {waiver.code} at {waiver.at} ended on {waiver.until}"
             left.append(_warning(config, waiver, "W329", message, "solve the problem, or set a later date"))
@@ -70,12 +70,15 @@ def apply_waivers(problems: Sequence[Problem], config: Config, today: date) -> W
 
 def is_waived(problem: Problem, config: Config, today: date) -> bool:
     """Whether a waiver covers the warning on this day."""
-    return any(waiver.until >= today and _matches(problem, waiver) for waiver in config.waivers)
+    return any(waiver.until >= today and _matches(problem, waiver, config) for waiver in config.waivers)
 
 
-def _matches(problem: Problem, waiver: Waiver) -> bool:
+def _matches(problem: Problem, waiver: Waiver, config: Config) -> bool:
+    """The waiver of a connection also covers its uses."""
     at = waiver.at.strip()
-    return problem.code == waiver.code and f"{problem.place}.".startswith(f"{at}.")
+    uses = (use for name, spec in config.connections.items() if at == f"connection.{name}" for use in spec.uses)
+    places = (at, *(".".join(map(str, use)) for use in uses))
+    return problem.code == waiver.code and any(f"{problem.place}.".startswith(f"{place}.") for place in places)
 
 
 def _warning(config: Config, waiver: Waiver, code: str, message: str, hint: str) -> Problem:

@@ -121,6 +121,7 @@ class SourceMap:
         self._overridden: dict[Place, Location] = {}
         self._expansions: dict[Place, Expansion] = {}
         self._folders: dict[Place, Path] = {}
+        self._of_connections: set[tuple[str | None, int | None, int | None]] = set()
         self.main: TomlFile | None = None
         self.stored_tables: dict[str, bytes] = {}  # read in place of the files with these names
 
@@ -213,7 +214,16 @@ class SourceMap:
         line, column = position or (1, 1)
         if expansion is not None and path[0] == "connection":  # so that a waiver of the use still covers it
             path = (*expansion.route.path[:-1], *path[2:])
+            self._of_connections.add((file.name, line, column))
         return replace(problem, file=file.name, line=line, column=column, place=".".join(map(str, path)))
+
+    def without_repeats(self, problems: Iterable[Problem]) -> list[Problem]:
+        """Each problem once. One in a value of a connection is kept for its first use."""
+        first: dict[object, Problem] = {}
+        for item in problems:
+            position = item.file, item.line, item.column
+            first.setdefault((position, item.code) if position in self._of_connections else item, item)
+        return list(first.values())
 
 
 _ABSENT_VALUE_CODES = ("E216", "E224", "E355", "E821")
@@ -312,9 +322,11 @@ class Diagnostics:
         return [item for item in self.problems if item.severity == "error" and item not in self._machine_problems]
 
     def sorted(self) -> list[Problem]:
-        """Each problem once, sorted by file, line and column."""
+        """Each problem once, sorted by file, line and column. A connection's warning stays for each use, since a
+        waiver may cover only some."""
         ordered = sorted(self.problems, key=lambda found: (found.file or "", found.line or 0, found.column or 0))
-        return list(dict.fromkeys(ordered))
+        first = set(self.source_map.without_repeats(ordered))
+        return [item for item in dict.fromkeys(ordered) if item in first or item.severity != "error"]
 
 
 def _section_of(what: str, name: str) -> str:

@@ -133,7 +133,7 @@ def build_schema(registry: Registry) -> Schema:
 
 def _lookup_schema() -> Schema:
     schema = type_schema(LookupOptions)
-    given = _closed_object({key: {} for key in (*schema["properties"], "connection", "tls", "auth")}, ["connection"])
+    given = _closed_object({key: {} for key in (*schema["properties"], "connection", "auth")}, ["connection"])
     return {"anyOf": [schema, given]}
 
 

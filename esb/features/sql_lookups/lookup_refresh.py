@@ -13,6 +13,7 @@ from contextlib import closing
 from datetime import date, time
 from decimal import Decimal
 from pathlib import Path
+from ssl import SSLContext
 from typing import Any, Final
 from uuid import UUID, uuid4
 
@@ -28,6 +29,7 @@ from esb.errors import Busy, EsbError, Unavailable, describe
 from esb.message.database_zones import DatabaseZones
 from esb.message.guesses import Guess, noting_guesses
 from esb.network.egress import check_egress
+from esb.network.tls import Tls
 from esb.plugin.extras import install_hint
 from esb.redaction import shown
 
@@ -49,7 +51,14 @@ class LookupUnavailable(EsbError):
 
 
 def read_rows(
-    url: str, sql: str, password: str | None, folder: Path, zone: str | None = None, bus_zone: str = "UTC"
+    url: str,
+    sql: str,
+    password: str | None,
+    folder: Path,
+    zone: str | None = None,
+    bus_zone: str = "UTC",
+    *,
+    tls: Tls | None = None,
 ) -> bytes:
     """Reads the rows of a lookup from SQLite, or from PostgreSQL with the extra `postgres` (`[lookup.NAME] sql`).
     Returns them as a CSV file. The same rows give the same file, in whatever order they arrive. The connection is
@@ -61,7 +70,7 @@ def read_rows(
         else:
             for server in postgres_servers(url):
                 check_egress(server.host, server.port)
-            columns, rows = asyncio.run(_postgres(url, sql, password, zones))
+            columns, rows = asyncio.run(_postgres(url, sql, password, zones, tls.client(folder) if tls else None))
     except Unavailable as error:
         raise LookupUnavailable(str(error)) from error
     except ImportError as error:
@@ -95,14 +104,16 @@ def _sqlite(file: Path, sql: str, zones: DatabaseZones) -> tuple[Sequence[str], 
         return columns, lines
 
 
-async def _postgres(url: str, sql: str, password: str | None, zones: DatabaseZones) -> tuple[Sequence[str], list[str]]:
+async def _postgres(
+    url: str, sql: str, password: str | None, zones: DatabaseZones, tls: SSLContext | None
+) -> tuple[Sequence[str], list[str]]:
     import asyncpg
 
     try:
         async with asyncio.timeout(QUERY_TIMEOUT_S):
             # Behind a pooler the session may have the prepared statements of other clients, under the driver's names.
             db = await asyncpg.connect(
-                url, password=password, timeout=10.0, command_timeout=QUERY_TIMEOUT_S, statement_cache_size=0
+                url, password=password, ssl=tls, timeout=10.0, command_timeout=QUERY_TIMEOUT_S, statement_cache_size=0
             )
             try:
                 # In its binary form the driver makes 0.10000000149 of a real 0.1.
@@ -157,7 +168,7 @@ def fetch(folder: Path, query: LookupQuery, secret: Callable[[str], str]) -> boo
     options = query.options
     url = secret(options.url) if options.url.startswith("secret:") else options.url
     password = None if options.password is None else secret(options.password)
-    found = read_rows(url, options.sql, password, folder, options.time_zone, query.bus_zone)
+    found = read_rows(url, options.sql, password, folder, options.time_zone, query.bus_zone, tls=options.tls)
     file = query.result_file(folder)
     if file.is_file() and file.read_bytes() == found:
         return False

@@ -63,6 +63,7 @@ def refusal(folder: Path, draft: str, disk: str = "", registry: Registry = REGIS
         ('[lookup.l]\nsql = "SELECT 1"\nurl = "sqlite:../other/a"', "../other"),
         ('[lookup.l]\nsql = "SELECT 1"\nurl = "postgresql://a@127.0.0.1/a?passfile=/other/a"', "/other"),
         ('[lookup.l]\nsql = "SELECT 1"\nurl = "postgresql://a@127.0.0.1/a?a=b&sslkey=%2Fother/a"', "/other"),
+        ('[lookup.l]\nsql = "SELECT 1"\nurl = "postgresql://a@127.0.0.1/a"\ntls.key = "../other/a"', "../other"),
         ('[auth.a]\napi-key = "file:../other/a"', "../other"),
         ('[[probe]]\ngiven.file = "../other/a"', "../other"),
     ],

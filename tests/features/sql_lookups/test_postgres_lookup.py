@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from support.certificates import Authority
 from support.ports import free_port
 from support.servers.databases import PASSWORD, postgresql_server
 
@@ -39,8 +40,13 @@ to = ["out"]
 
 
 @pytest.fixture(scope="module")
-def port() -> Iterator[int]:
-    with postgresql_server() as server:
+def authority(tmp_path_factory: pytest.TempPathFactory) -> Authority:
+    return Authority(tmp_path_factory.mktemp("tls"))
+
+
+@pytest.fixture(scope="module")
+def port(authority: Authority) -> Iterator[int]:
+    with postgresql_server(authority.issue("postgresql")) as server:
         server.run(
             "CREATE TABLE product (sku text, price numeric(9, 2), since date, sold boolean);"
             "INSERT INTO product VALUES ('B', 1.10, '2026-03-01', true), ('A', NULL, NULL, false);"
@@ -59,6 +65,16 @@ def test_rows_come_from_postgresql_with_the_password_by_reference(port: int, tmp
     found = load(tmp_path / "routes.toml", registry).lookups["products"]
     assert str(found.find("B")["price"]) == "1.10"
     assert not fetch(tmp_path, query, {"secret:shop": PASSWORD}.__getitem__)
+
+
+def test_tls_checks_the_server(port: int, authority: Authority, tmp_path: Path) -> None:
+    other = Authority(tmp_path).cert
+    (tmp_path / "routes.toml").write_text(CONFIG.format(port=port).replace("key =", f'tls.ca = "{other.name}"\nkey ='))
+    (query,) = read_queries(load(tmp_path / "routes.toml", load_plugins()).raw_values)
+    with pytest.raises(LookupUnavailable, match="certificate"):
+        fetch(tmp_path, query, lambda _: PASSWORD)
+    other.write_bytes(authority.cert.read_bytes())
+    assert fetch(tmp_path, query, lambda _: PASSWORD)
 
 
 def test_a_real_has_the_digits_that_the_server_shows(port: int, tmp_path: Path) -> None:

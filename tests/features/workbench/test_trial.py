@@ -302,3 +302,14 @@ async def test_a_bus_takes_a_header_only_if_it_has_its_contract() -> None:
     tried = await run_new(text=text, samples=[sample()])
     faults = [(fault["code"], fault["place"]) for fault in tried["faults"]]
     assert faults == [("M230", ""), ("GAP", "No"), ("GAP", "Day")]
+
+
+async def test_a_route_is_tried_with_the_connection_that_its_excerpt_names() -> None:
+    main = f'{CONFIG}\n[connection.share]\nfile = "share"\n[connection.other]\nfile = "other"\n'
+    text = '[route.fresh]\nfrom = { connection = "share", path = "in" }\nto = ["copy"]\n'
+    text += '[target.copy]\nconnection = "share"\npath = "out"\n'
+    work = {"route": "fresh", "file": "routes.toml", "sections": [], "text": text, "samples": [sample()]}
+    request = {"action": "try", "main_file": str(Path("routes.toml").absolute()), "texts": {"routes.toml": main}}
+    answer = await RUNNER.run(json.dumps({**request, "is_guarded": True, "work": work}).encode())
+    tried = msgspec.to_builtins(answer["result"])
+    assert (list_faults(tried), len(tried["outputs"])) == ([], 1)

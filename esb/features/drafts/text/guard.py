@@ -63,7 +63,12 @@ def list_claims(outline: Outline) -> Iterator[Claim]:
         file = url.removeprefix(SQLITE_PREFIX) if url.startswith(SQLITE_PREFIX) else None
         sql = "" if url.startswith(POSTGRES_PREFIXES) else str(lookup.get("sql", ""))
         reach = Reach(
-            reads=[file, str(Path(LOOKUPS_FOLDER, name)) if "/" in name else None, *_list_postgres_files(url)],
+            reads=[
+                file,
+                str(Path(LOOKUPS_FOLDER, name)) if "/" in name else None,
+                *_list_postgres_files(url),
+                *map(str, section_of(lookup, "tls").values()),
+            ],
             programs=Reach.of_sqlite(file, sql).programs,
         )
         yield from _to_claims(outline, reach, "lookup", repr(lookup), ("lookup", name, "url"), start=("esb",))
