@@ -130,11 +130,11 @@ class SearchPage(TypedDict):
     before: str | None
     limit: int
     unsearched: NotRequired[int]
+    held_incomplete: NotRequired[bool]
 
 
 class SearchResult(SearchPage):
     by_key: bool
-    held_incomplete: NotRequired[bool]
 
 
 async def search_messages(control: ControlBus, request: SearchRequest) -> SearchResult:
