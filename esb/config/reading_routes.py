@@ -3,6 +3,7 @@ worth nothing once its caller has gone."""
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from itertools import dropwhile
 from typing import Any, Final
@@ -12,11 +13,13 @@ from msgspec.structs import replace
 
 from esb.config.model import Config, RouteSpec, StepSpec
 from esb.config.route_graph import RouteGraph
+from esb.config.sections.option_values import leaves
 from esb.config.sections.unavailable import steps_before_delivery
 from esb.config.writes import ONWARD_EDGES, may_change, target_may_change
 from esb.plugin.remote_steps import requested_route
 
 READING_METHODS: Final = ("GET", "HEAD", "OPTIONS")
+_HEADER: Final = re.compile(r"""\bheader[.\[]\??["']?([\w-]+)""")
 
 
 class ReadingRoute(Struct, frozen=True):
@@ -30,6 +33,13 @@ class ReadingRoute(Struct, frozen=True):
     """The target to which the route passes each request on, and whose response the caller gets."""
     delivers_late: bool = False
     """Whether a request that is passed on outlives the wait of its caller."""
+    passed_headers: tuple[str, ...] = ()
+    """Patterns for the caller's headers that `passed_to` sends beside the standard ones."""
+
+    @property
+    def has_callers(self) -> bool:
+        """Whether callers wait for work that only reads, whatever their method is, or that is passed on."""
+        return bool(self.methods or self.passed_to)
 
     @property
     def belongs_to_callers(self) -> bool:
@@ -52,8 +62,9 @@ def find_reading(config: Config, route: RouteSpec) -> ReadingRoute:
     replies = [source.reply for source in route.sources if source.component.answers]
     if not replies or any(reply.kind != "from" for reply in replies):
         return ReadingRoute()
-    target = replies[0].target or ""
-    found = ReadingRoute((), replies[0].timeout, passed_to=target if _passes_on(config, target) else "")
+    found = ReadingRoute(timeout_s=replies[0].timeout)
+    if _passes_on(config, target := replies[0].target or ""):
+        found = replace(found, passed_to=target, passed_headers=_passed_headers(config, target))
     if any(reply.late == "deliver" for reply in replies):
         return replace(found, delivers_late=True)
     reached = RouteGraph(config.routes, ONWARD_EDGES).reached([route.name])
@@ -93,3 +104,10 @@ def _passes_on(config: Config, name: str) -> bool:
     """A group passes requests on if all its members do."""
     names = (config.targets[name].members if name in config.targets else ()) or (name,)
     return all(one in config.targets and "passes requests" in config.targets[one].traits for one in names)
+
+
+def _passed_headers(config: Config, name: str) -> tuple[str, ...]:
+    targets = [config.targets[one] for one in config.targets[name].members or (name,)]
+    listed = [pattern for target in targets for pattern in target.option("pass_headers", ())]
+    read = [one for target in targets for _, text in leaves(target.options) for one in _HEADER.findall(str(text))]
+    return tuple(map(str.lower, (*listed, *read)))

@@ -249,7 +249,7 @@ class AcceptedFormat(Struct, frozen=True, kw_only=True):
     `follows_charset`: the route reads a body in the charset of its media type. `has_own_reader`: a step with an unknown
     effect, such as a program, gets the bytes first. `versions`: those that the contract accepts, the newest first.
     `is_ordered`: the messages reach a topic, or a target that keeps an order. `reads_cookie`: the route may need the
-    header `Cookie`.
+    header `Cookie`. `answers_head`: a GET only reads or is passed on, so a HEAD may run the route too.
 
     Of the source: `version` has the days of its end, and `limit_policies` its limits as items of `RateLimit-Policy`."""
 
@@ -265,6 +265,7 @@ class AcceptedFormat(Struct, frozen=True, kw_only=True):
     version: Version | None = None
     limit_policies: Sequence[str] = ()
     reads_cookie: bool = True
+    answers_head: bool = False
 
 
 @runtime_checkable

@@ -19,6 +19,14 @@ def check_reading_requests(config: Config, diagnostics: Diagnostics) -> None:
         for source in (source for source in route.sources if "reads" in source.traits):
             _check_reply(config, route, source, diagnostics)
             _check_unknown_keys(config, route, diagnostics)
+        _check_idle_keys(config, route, diagnostics)
+
+
+def _check_idle_keys(config: Config, route: RouteSpec, diagnostics: Diagnostics) -> None:
+    for key in sorted(written_keys(config, route.place).keys() & {"once_for", "duplicate"}):
+        if find_reading(config, route).is_declared:
+            message = f'route "{route.name}": {key} has no effect: a request that only reads is never a duplicate'
+            diagnostics.warn((*route.place, key), "W309", message, "remove it", key=True)
 
 
 def _check_reply(config: Config, route: RouteSpec, source: SourceSpec, diagnostics: Diagnostics) -> None:

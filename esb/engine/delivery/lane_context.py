@@ -104,6 +104,8 @@ class LaneContext(Struct, frozen=True, kw_only=True):
     clock: Clock
     counters: DeliveryCounters
     pending_replies: PendingReplies
+    has_waiting_caller: Callable[[str], bool]
+    """Returns whether a caller waits at this node for the message with this uid."""
     replies: Mapping[str, ReplySpec]
     """The reply settings of routes whose senders wait."""
     policies: Mapping[str, RetryPolicy]

@@ -37,7 +37,8 @@ from esb.engine.routing.relay_notices import note_if_stale
 from esb.engine.routing.reply_correlation import delivered_reply, encode_reply, failed_reply, reply_spec_for
 from esb.engine.store.outbox.early_retries import CIRCUIT_OPEN, RETRY_AFTER
 from esb.engine.store.records import AttemptRecord, Settlement, SettlementResult, StoredDelivery
-from esb.errors import BodyDamaged, DeliveryError, Rejected, StoreError, describe
+from esb.errors import BodyDamaged, DeliveryError, Rejected, StoreError, Throttled, describe
+from esb.message.caller_rules import CALLER_HEADER, asks_for_retry, is_callers_fault
 from esb.message.causes import Cause
 from esb.message.delivery_marks import LISTED_KEY, RESPONSE_ROUTE_KEY, STALE_KEY, UNDELETED_KEY, why_unreadable
 from esb.message.exchange import Exchange
@@ -151,7 +152,9 @@ class OutcomeWriter:
         """Whether a delivery may be sent. One that has expired ends here. One that was under way when a process ended
         is parked, where an operator has to decide. So is one that cannot be read."""
         if row.row in self._context.store.erased_deliveries:
-            self.settle(Settlement(delivery=row, state="dropped", reason="erased", counts=False))
+            ended = Settlement(delivery=row, state="dropped", reason="erased", counts=False)
+            # This outcome may overtake the write that ends the request of a caller who has left.
+            self.settle(replace(ended, state="expired", reason="expired") if CALLER_HEADER in row.headers else ended)
             return False
         if damage := why_unreadable(row.values, row.headers):
             self._park(row, damage, maybe_sent=False)
@@ -238,6 +241,8 @@ class OutcomeWriter:
             note_guess(
                 '"not found" is a dead letter, and no response', remedy, f"target.{row.target}", is_information=True
             )
+        if CALLER_HEADER in row.headers and isinstance(result, Receipt):
+            result = self._unless_put_off(row, result)
         if isinstance(result, Exception):
             self.failed(row, result, started, REJECTED_APART)
             return
@@ -327,10 +332,8 @@ class OutcomeWriter:
         def mask(text: str) -> str:
             return fields.text(recorder.without_secrets(text))
 
-        failure = classify(error)
+        failure = self._classify(row, error, exchange)
         failure = replace(failure, text=mask(failure.text))
-        if self._settings.spec.ask_first is not None and _may_have_acted(failure, exchange):
-            failure = replace(failure, kind="unknown")
         self._counters(row).failed(row.route, row.target, failure.kind)
         self._log_failure(row, failure, error, fields)
         evidence = error.evidence if isinstance(error, DeliveryError) and batch.keeps_evidence else b""
@@ -365,6 +368,25 @@ class OutcomeWriter:
         if failure.kind == "permanent" and outcome.state in ("dead", "parked") and LISTED_KEY in row.values:
             outcome = replace(outcome, cause="undeleted" if UNDELETED_KEY in row.values else "whole-list")
         self.settle(replace(outcome, leaves_batch=batch.leaves_batch, sent=sent), reply)
+
+    def _classify(self, row: StoredDelivery, error: BaseException, exchange: Exchange | None) -> Failure:
+        failure, spec = classify(error), self._settings.spec
+        if spec.ask_first is not None and _may_have_acted(failure, exchange):
+            return replace(failure, kind="unknown")
+        has_caller = CALLER_HEADER in row.headers and not row.is_released and self._is_awaited(row)
+        # The record of an attempt does not show a login that belongs to the connection.
+        if has_caller and is_callers_fault(failure.kind, None if spec.auth or spec.members else exchange):
+            return replace(failure, kind="permanent", is_about_values=True)
+        return failure
+
+    def _unless_put_off(self, row: StoredDelivery, receipt: Receipt) -> Receipt | Throttled:
+        """With `late = "deliver"` the bus repeats a request in place of a caller who no longer waits."""
+        spec, reply = reply_spec_for(self._context.replies, row), receipt.reply
+        is_late = spec is not None and spec.late == "deliver" and not self._context.has_waiting_caller(row.uid)
+        if not is_late or reply is None or not asks_for_retry(reply.status, reply.headers):
+            return receipt
+        after = reply.headers.get("retry-after", "")
+        return Throttled(f"answered {reply.status}", after=float(after) if after.isdecimal() else None)
 
     def _take_exchange(self, row: StoredDelivery) -> tuple[Exchange | None, SentRecorder]:
         """The exchange of the attempt that has ended, and its recorder. Removes the response from the row."""

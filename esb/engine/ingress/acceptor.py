@@ -25,7 +25,7 @@ class Acceptor:
     ) -> None:
         waiter = None
         if reply.kind != "stored":
-            waiter = ReplyWaiter(context.store, context.pending_replies, reply, find_planner)
+            waiter = ReplyWaiter(context, reply, find_planner)
         self.route = route
         self.name = name or source_name(route, 0)
         self.context = context

@@ -86,7 +86,7 @@ class Committer:
             stored = await self._stages.stage("commit", message, self._store.accept(acceptance))
             notify_stored(message)
             return self._result(message, acceptance, stored, started, None)
-        commit = self._reply_waiter.commit(acceptance, partial(notify_stored, message))
+        commit = self._reply_waiter.commit(acceptance, partial(notify_stored, message), message.is_abandoned)
         waiting = self._context.await_reply(acceptance.message, commit, message.is_abandoned)
         stored, reply = await self._stages.stage("reply", message, waiting)
         return self._result(message, acceptance, stored, started, reply)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from asyncio import Future
 from collections.abc import Awaitable, Callable
 from typing import Protocol, TypeVar
 
@@ -66,6 +67,8 @@ class IngressContext(Struct, frozen=True, kw_only=True):
     """Waits until a message is planned completely."""
     await_reply: Callable[[NewMessage, Replied, Callable[[], bool] | None], Replied]
     """Stands around the wait for a reply: see `ReadingRequests.answer`."""
+    await_passed: Callable[[NewMessage, Future[Reply], Callable[[], bool] | None], Awaitable[Reply]]
+    """Waits for the reply to a request below a prefix: see `ReadingRequests.await_passed`."""
     watchdog: Watchdog
     """Limits the time of planning."""
     forwarding: Forwarding = NoForwarding()

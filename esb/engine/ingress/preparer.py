@@ -23,6 +23,7 @@ from esb.engine.store.records import Acceptance, MessageOrigin, NewBody, Origina
 from esb.engine.store.sqlite.body_files import MAX_INLINE_BYTES
 from esb.engine.store.sqlite.inflight_journal import MAX_CRASHES, encode_entry
 from esb.errors import Closing, Conflict, EsbError, Invalid, NotReady, Refusal, StoreError
+from esb.message.caller_rules import CALLER_HEADER, key_of_caller
 from esb.message.ids import new_uid, uid_of_source_id
 from esb.message.message import HOPS_HEADER, REQUEST_HEADER, TOMBSTONE_TYPE, Headers, Message
 from esb.message.passed_headers import header_forms
@@ -260,6 +261,8 @@ class Preparer:
             journal.leave(slot)
         if incoming.once is not None and planner.route.reading.applies_to(incoming.about):
             incoming = replace(incoming, once=None)  # a repeat needs a new result, above all after a 503
+        elif incoming.once is not None and (passed := planner.route.reading.passed_headers):
+            incoming = replace(incoming, once=key_of_caller(incoming.once, message.headers, passed))
         return Planning(incoming, message, body, payload, entry, planner, context.may_reject(incoming))
 
     async def _run_planner(self, item: Planning) -> Plan:
@@ -398,6 +401,8 @@ class Preparer:
             headers.update(header_forms(incoming.headers, incoming.header_types, properties))
         if "passed_request" in incoming.about:
             headers[REQUEST_HEADER] = str(incoming.about["passed_request"])
+        if self._waits_for_reply and self._last_planner is not None and self._last_planner.route.reading.has_callers:
+            headers[CALLER_HEADER] = "true"
         if hops:
             headers[HOPS_HEADER] = str(hops)
         if self._context.mark is not None:

@@ -1,10 +1,11 @@
-"""Requests that only read: their callers get 503 or 504 in place of a promise, and their work ends with their wait."""
+"""Requests that only read, or are passed on: their callers get 503 or 504 in place of a promise, and their work ends
+with their wait."""
 
 from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Any, Final
@@ -22,7 +23,7 @@ from esb.engine.routing.reply_correlation import PendingReplies, as_expired, ope
 from esb.engine.store.outbox.accounting import WAITING_STATES
 from esb.engine.store.outbox.facts import step_of_request
 from esb.engine.store.outbox.rows import HELD_STATES
-from esb.engine.store.records import NewMessage, Stored
+from esb.engine.store.records import NewMessage, Stored, StoredDelivery
 from esb.engine.store.staged import unfinished_work
 from esb.engine.store.staged.open_messages import stored_messages
 from esb.engine.store.staged.stages import OpenMessage
@@ -41,6 +42,7 @@ CRASH_MARGIN_S: Final = 60.0
 FAILURE_SHOWN_S: Final = 900.0
 """Time for which the status shows the last failure of a route."""
 GONE: Final = "its caller has gone"
+STOPPED: Final = "the bus was stopped while its caller waited"
 
 
 class FailedRead(Struct, frozen=True):
@@ -53,7 +55,7 @@ class FailedRead(Struct, frozen=True):
 
 
 class ReadingRequests:
-    """Accompanies the requests that only read. `failures` are for the status, by route."""
+    """Accompanies the requests that belong to their callers. `failures` are for the status, by route."""
 
     def __init__(
         self,
@@ -92,6 +94,52 @@ class ReadingRequests:
         if watcher.done():
             return stored, await self._fail(message, reading, 503, watcher.result())
         return stored, await self._conclude(message, reading, reply)
+
+    async def await_passed(
+        self, message: NewMessage, future: asyncio.Future[Reply], is_abandoned: Callable[[], bool] | None
+    ) -> Reply:
+        """Waits for the reply. A write that is passed on, and was not sent, ends with the wait of its last caller."""
+        uid, reading = message.uid, await self._find_reading(message.route, message.config_hash)
+        if is_abandoned is None or not reading.passed_to or reading.applies_to(message.source):
+            return await self._pending_replies.wait(future, uid, reading.timeout_s)
+        ends = self._clock.now() + reading.timeout_s
+        while not future.done() and not is_abandoned() and self._clock.now() < ends:
+            await self._pending_replies.wait(future, uid, CHECK_INTERVAL_S)
+        if future.done():
+            return future.result()
+        future.cancel()
+        why = ("D461", GONE) if is_abandoned() else ("D462", f"no result within {reading.timeout_s:g} s")
+        with suppress(StoreError):  # the request expires with its timeout
+            while not await self._end_unsent(message, reading, *why) and self._clock.now() < ends:
+                await self._clock.sleep(CHECK_INTERVAL_S)
+        return open_reply(uid)
+
+    async def _end_unsent(
+        self, message: NewMessage | OpenMessage, reading: ReadingRoute, code: str, reason: str
+    ) -> bool:
+        """Ends a request that is passed on, unless its target may have it. False: an attempt must end first."""
+        uid, target = message.uid, reading.passed_to
+        rows = await self._store.read(unfinished_work.read_undelivered, uid, ())
+        unsent = {row.id for row in rows if row.target == target and unfinished_work.is_unsent(row)}
+        if reading.delivers_late or self._pending_replies.is_awaited(uid):
+            return True
+        if (lane := self._outbound.lanes.get(target)) is not None:
+            if lane.spec.partitions and lane.queue is not self._outbound.relay.windows.get(target):
+                return True  # the broker may have it
+            if not unsent.isdisjoint(lane.outcomes.under_way):
+                return False
+        expire = partial(unfinished_work.expire_unsent, uid=uid, target=target, routes=reading.routes, reason=reason)
+        self._store.erased_deliveries |= unsent  # before the write, during which a lane could begin
+        try:
+            ended, promoted = await self._store.write(partial(expire, stopped=unsent))
+        finally:
+            self._store.erased_deliveries -= unsent
+        self._store.erased_deliveries.update(ended)
+        self._withdraw(ended, promoted)
+        if ended:
+            self._report(message, code, reason)
+            self._pending_replies.resolve(uid, unanswered_reply(uid, 503))  # for a repeat that has come meanwhile
+        return True
 
     async def _find_reading(self, route: str, config_hash: str) -> ReadingRoute:
         planner = await self._planners.planner(route, config_hash)
@@ -187,6 +235,10 @@ class ReadingRequests:
         except StoreError as error:
             log.warning("request %s cannot be ended now, and expires with its timeout: %s", uid, error)
             return
+        self._withdraw(ended, promoted)
+
+    def _withdraw(self, ended: Mapping[int, str], promoted: Sequence[StoredDelivery]) -> None:
+        """Takes ended deliveries out of their lanes, and gives these the deliveries that were blocked."""
         self._outbound.relay.enqueue(promoted)
         for row, target in ended.items():  # in a paused lane each of them would use up a probe
             window = self._outbound.relay.windows.get(target)
@@ -206,11 +258,13 @@ class ReadingRequests:
     async def expire_interrupted(self, routes: Sequence[str]) -> None:
         """Ends the requests whose callers were waiting when the last run ended. Call it before the lanes start."""
         for route in routes:
-            if not (current := await self._find_reading(route, "")).methods:
+            if not (current := await self._find_reading(route, "")).has_callers:
                 continue
             rows = await self._store.read(unfinished_work.read_last_requests, route, current.timeout_s + CRASH_MARGIN_S)
             for row in await self._store.read(stored_messages, rows, self._store.bodies.file):
                 reading = await self._find_reading(route, row.config_hash)
                 left = await self._store.read(unfinished_work.read_unfinished, row.uid, reading.routes)
                 if left and reading.applies_to(row.source):
-                    await self._fail(row, reading, 503, "the bus was stopped while its caller waited")
+                    await self._fail(row, reading, 503, STOPPED)
+                elif left and reading.passed_to:
+                    await self._end_unsent(row, reading, "D461", STOPPED)

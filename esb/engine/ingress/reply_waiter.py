@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from asyncio import Future
 from collections.abc import Callable
 
 from msgspec.structs import replace
@@ -9,9 +10,9 @@ from msgspec.structs import replace
 from esb.config.model import ReplySpec
 from esb.config.sections.callable_routes import has_answers_step
 from esb.config.sections.unavailable import steps_before_delivery
+from esb.engine.ingress.ingress_context import IngressContext
 from esb.engine.ingress.preparer import FindPlanner
 from esb.engine.routing.reply_correlation import (
-    PendingReplies,
     accepted_reply,
     decode_reply,
     failed_reply_for,
@@ -22,10 +23,10 @@ from esb.engine.routing.reply_correlation import (
     limit_made_messages,
     open_reply,
 )
-from esb.engine.store.outbox.engine_queries import message_state
+from esb.engine.store.outbox.idempotency import read_end
 from esb.engine.store.records import Acceptance, NewMessage, Stored
 from esb.engine.store.staged.replies import no_reply_reason
-from esb.engine.store.store import Store
+from esb.message.caller_rules import CALLER_HEADER
 from esb.message.message import REQUEST_HEADER
 from esb.plugin.remote_steps import requested_route
 from esb.plugin.targets import Reply
@@ -34,15 +35,16 @@ from esb.plugin.targets import Reply
 class ReplyWaiter:
     """Commits messages for one source whose `reply` is not "stored"."""
 
-    def __init__(
-        self, store: Store, pending_replies: PendingReplies, reply: ReplySpec, find_planner: FindPlanner
-    ) -> None:
+    def __init__(self, context: IngressContext, reply: ReplySpec, find_planner: FindPlanner) -> None:
         self._find_planner = find_planner
-        self._store = store
-        self._pending_replies = pending_replies
+        self._store = context.store
+        self._await_passed = context.await_passed
+        self._pending_replies = context.pending_replies
         self._reply = reply
 
-    async def commit(self, acceptance: Acceptance, on_stored: Callable[[], None]) -> tuple[Stored, Reply]:
+    async def commit(
+        self, acceptance: Acceptance, on_stored: Callable[[], None], is_abandoned: Callable[[], bool] | None
+    ) -> tuple[Stored, Reply]:
         """Commits the message and returns the reply for its sender: the stored one of a duplicate, or the outcome of
         the deliveries; 202 when the time is over first. `on_stored` is called between the commit and the wait.
 
@@ -56,7 +58,7 @@ class ReplyWaiter:
                 return stored, decode_reply(stored.answer)
             if stored.is_own_message:
                 return stored, self._pending_replies.duplicate_reply(stored.uid, stored.state)
-            if future.done():
+            if future.done() and stored.uid == uid:
                 return stored, future.result()
             if stored.duplicate and stored.state != "open" and (ended := await self._ended_reply(stored)) is not None:
                 return stored, ended
@@ -66,14 +68,18 @@ class ReplyWaiter:
                 return stored, immediate
             if self._has_skipped_reply(message):
                 return stored, accepted_reply(stored.uid)
-            if stored.uid == uid or stored.duplicate:
-                reply = await self._pending_replies.wait(future, uid, self._reply.timeout)
-                ends_here = (self._reply.kind, self._reply.late) == (
-                    "from",
-                    "expire",
-                ) and REQUEST_HEADER in message.headers
-                return stored, gateway_timeout_reply(uid) if ends_here and reply == open_reply(uid) else reply
-        return stored, await self._wait_for_new_uid(stored.uid)
+            if stored.uid == uid:
+                return stored, await self._wait(message, future, is_abandoned)
+        return stored, await self._wait_for_new_uid(replace(message, uid=stored.uid), is_abandoned)
+
+    async def _wait(self, message: NewMessage, future: Future[Reply], is_abandoned: Callable[[], bool] | None) -> Reply:
+        uid, has_prefix = message.uid, REQUEST_HEADER in message.headers
+        if has_prefix and CALLER_HEADER in message.headers:
+            reply = await self._await_passed(message, future, is_abandoned)
+        else:
+            reply = await self._pending_replies.wait(future, uid, self._reply.timeout)
+        ends_here = has_prefix and (self._reply.kind, self._reply.late) == ("from", "expire")
+        return gateway_timeout_reply(uid) if ends_here and reply == open_reply(uid) else reply
 
     def _has_skipped_reply(self, message: NewMessage) -> bool:
         """Whether the reply had to come from a step of the message's own route, and all steps have run without one."""
@@ -82,13 +88,15 @@ class ReplyWaiter:
         planner = self._find_planner(message.route)
         return planner is not None and not has_answers_step(steps_before_delivery(planner.spec, {}))
 
-    async def _wait_for_new_uid(self, uid: str) -> Reply:
-        """Waits for a message that got another uid in the commit: its key was used again after its lifetime."""
-        with self._pending_replies.expect(uid) as future:
-            state = await self._store.read(message_state, uid)
-            if state is not None and state.state != "open" and not future.done():
-                return final_reply(uid, state.state, state.reason)
-            return await self._pending_replies.wait(future, uid, self._reply.timeout)
+    async def _wait_for_new_uid(self, message: NewMessage, is_abandoned: Callable[[], bool] | None) -> Reply:
+        """Waits for a message that got another uid in the commit: its key was used again after its end. The state is
+        read by the writer, so that the reply of an earlier commit comes first."""
+        with self._pending_replies.expect(message.uid) as future:
+            found = await self._store.write(lambda transaction: read_end(transaction.db, message.uid))
+            if found is not None and not future.done():
+                state, reason, saved = found
+                return final_reply(message.uid, state, reason) if saved is None else decode_reply(saved)
+            return await self._wait(message, future, is_abandoned)
 
     def _limit_awaited(self, acceptance: Acceptance) -> Acceptance:
         """Lets an awaited delivery expire together with the sender's request, unless `late = "deliver"`."""

@@ -64,7 +64,9 @@ class RouteFormat:
         if planner is not None and planner is not self._known[0]:
             found, source = accepted_format(planner.route), self._source
             found = replace(found, version=source.version, limit_policies=source.limit_policies)
-            found = replace(found, reads_cookie=planner.route.reads_cookie)
+            found = replace(
+                found, reads_cookie=planner.route.reads_cookie, answers_head=planner.route.reading.has_callers
+            )
             has_topic = any(to.topic is not None for to in planner.route.spec.recipients)
             self._known = planner, replace(found, is_ordered=planner.route.is_ordered or has_topic)
         return self._known[1]

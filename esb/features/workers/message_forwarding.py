@@ -11,12 +11,14 @@ from hashlib import sha256
 from pathlib import Path
 from time import monotonic
 from typing import Final, cast
+from uuid import uuid4
 
 from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.admin.store.source_positions import query_each, read_highest_positions
 from esb.engine.ingress.forwarding import KnownOutcome, Repeats
+from esb.engine.ingress.reading_requests import CHECK_INTERVAL_S
 from esb.engine.store.outbox import positions
 from esb.engine.store.outbox.idempotency import has_other_body, key_scope, stored_payload
 from esb.engine.store.records import SAVED_ELSEWHERE, Acceptance, NewBody, Stored
@@ -111,6 +113,14 @@ class AcceptRequest(Struct, frozen=True, tag="take"):
     route: str
     source: str
     messages: Sequence[ForwardedMessage]
+    ticket: str = ""
+    """Names the request in `CallerGone`."""
+
+
+class CallerGone(Struct, frozen=True, tag="gone"):
+    """Says that the caller of a forwarded message no longer waits."""
+
+    ticket: str
 
 
 class OutcomeRequest(Struct, frozen=True, tag="planned"):
@@ -138,7 +148,7 @@ class KeyRequest(Struct, frozen=True, tag="has_key"):
         return stored is not None and self.payload in (None, stored)
 
 
-WorkerRequest = AcceptRequest | OutcomeRequest | StatusRequest | KeyRequest | KeyClaim
+WorkerRequest = AcceptRequest | CallerGone | OutcomeRequest | StatusRequest | KeyRequest | KeyClaim
 
 
 class MessageForwarding:
@@ -211,17 +221,30 @@ class MessageForwarding:
         """Returns the owner's result for each message once it has committed them. While the owner is away every result
         is Busy."""
         files: list[str] = []
+        is_abandoned = messages[0].is_abandoned if len(messages) == 1 else None
+        ticket = uuid4().hex if is_abandoned else ""
+        watcher = is_abandoned and asyncio.ensure_future(self._watch_caller(owner, ticket, is_abandoned))
         try:
             packed = [await self._pack(message, files) for message in messages]
-            results = await self._workers.request(owner, AcceptRequest(route, source, packed), list[AcceptResult])
+            results = await self._workers.request(
+                owner, AcceptRequest(route, source, packed, ticket), list[AcceptResult]
+            )
         except (Busy, StoreError) as error:
             return [error] * len(messages)
         finally:
             self._store.bodies.remove(files)
+            if watcher:
+                watcher.cancel()
         for message, result in zip(messages, results, strict=True):
             if not result.kind:
                 self.save_checkpoint(source, message)
         return [self._to_accepted(owner, message, result) for message, result in zip(messages, results, strict=True)]
+
+    async def _watch_caller(self, owner: int, ticket: str, is_abandoned: Callable[[], bool]) -> None:
+        """Tells the owner when the caller has gone. A large message may reach the owner after the first try."""
+        with suppress(Busy, StoreError):
+            while not (is_abandoned() and await self._workers.request(owner, CallerGone(ticket), bool)):
+                await self._store.clock.sleep(CHECK_INTERVAL_S)
 
     def save_checkpoint(self, source: str, message: Incoming) -> None:
         """Saves the position of the source after a message that is on disk, for the worker that runs the source

@@ -29,6 +29,7 @@ from esb.features.cluster.nodes.member_list import local_member
 from esb.features.cluster.nodes.membership import Membership
 from esb.features.workers.message_forwarding import (
     AcceptRequest,
+    CallerGone,
     KeyRequest,
     MessageForwarding,
     OutcomeRequest,
@@ -58,15 +59,15 @@ class RequestHandler:
         self._handlers = handlers
         self._store = store
         self._accept = accept
+        self._waiting: dict[str, AcceptRequest] = {}
         self._wait_for_outcome = wait_for_outcome
 
     async def __call__(self, request: Raw) -> Any:
         match self._decode(request):
-            case AcceptRequest(route, source, messages):
-                return [
-                    to_result(item)
-                    for item in await self._accept_messages(route, source, [to_incoming(item) for item in messages])
-                ]
+            case AcceptRequest() as asked:
+                return list(map(to_result, await self._accept_messages(asked)))
+            case CallerGone(ticket):
+                return self._waiting.pop(ticket, None) is not None
             case OutcomeRequest(uid):
                 return await self._wait_for_outcome(uid)
             case StatusRequest(uid):
@@ -78,12 +79,19 @@ class RequestHandler:
             case other:
                 return await self._handlers[type(other)](other)
 
-    async def _accept_messages(self, route: str, source: str, messages: Any) -> Any:
+    async def _accept_messages(self, request: AcceptRequest) -> Any:
+        messages = list(map(to_incoming, request.messages))
         try:
-            accept = self._accept(route, source)
+            accept = self._accept(request.route, request.source)
         except KeyError:
-            return [StoreError(f"route {route} does not run here")] * len(messages)
-        return await accept.many(messages)
+            return [StoreError(f"route {request.route} does not run here")] * len(messages)
+        if request.ticket:
+            self._waiting[request.ticket] = request
+            messages = [replace(item, is_abandoned=lambda: request.ticket not in self._waiting) for item in messages]
+        try:
+            return await accept.many(messages)
+        finally:
+            self._waiting.pop(request.ticket, None)
 
 
 class AllWorkers:

@@ -34,6 +34,8 @@ class StatusHandler(Protocol):
     route: str
     login: Login
 
+    def refuses_head(self, handler: object) -> bool: ...
+
     async def find_message(self, uid: str) -> Any: ...
     def status_response(self, uid: str, found: Any) -> web.Response: ...
 
@@ -170,7 +172,7 @@ class Listener:
             return response
         try:
             path = request.rel_url.raw_path
-            match = self._router.match(request.method, path)
+            match = self._match(request.method, path)
         except UnicodeDecodeError:
             return RequestRefused("A316", "the path is not UTF-8").response()
         if isinstance(match, tuple):
@@ -183,6 +185,15 @@ class Listener:
         if request.method == "GET" and path == OPENAPI_PATH and self.settings.openapi:
             return await self._document(request)
         return RequestRefused("A310").response()
+
+    def _match(self, method: str, path: str) -> tuple[Handler, dict[str, str]] | set[str]:
+        """As `Router.match`. A HEAD without a route of its own goes to that of the GET (RFC 9110, 9.3.2)."""
+        match = self._router.match(method, path)
+        if isinstance(match, tuple) or not isinstance(of_get := self._router.match("GET", path), tuple):
+            return match
+        if any(route.refuses_head(of_get[0]) for route in self.status_handlers.values()):
+            return match
+        return of_get if method == "HEAD" else match | {"HEAD"}
 
     async def _document(self, request: web.BaseRequest) -> web.Response:
         """Returns the OpenAPI document for the caller. Without credentials it contains only the public routes."""

@@ -17,7 +17,7 @@ from esb_plugins.adapters.http.body import BodyLimits, check_beginning, check_si
 from esb_plugins.adapters.http.event_ids import EventIds
 from esb_plugins.adapters.http.listener import Listener
 from esb_plugins.adapters.http.login import Login, credentials_of
-from esb_plugins.adapters.http.options import HttpSource, Verify
+from esb_plugins.adapters.http.options import FRAMING_HEADERS, HttpSource, Verify
 from esb_plugins.adapters.http.passed_request import hop_by_hop, write_request
 from esb_plugins.adapters.http.problems import RequestRefused, build_response, error_response
 from esb_plugins.adapters.http.request import (
@@ -174,6 +174,10 @@ class RouteHandler:
             response.force_close()
         return response
 
+    def refuses_head(self, handler: object) -> bool:
+        """Whether this is the route of the handler, and its GET has an effect, which a link checker must not cause."""
+        return handler == self.handle and not self._context.accepted_format().answers_head
+
     async def find_message(self, uid: str) -> Any:
         """Returns the status of a message of any route; None for an unknown one."""
         return await self._context.message_status(uid) if len(uid) == MESSAGE_ID_CHARS else None
@@ -226,7 +230,7 @@ class RouteHandler:
             "query": parse_query(url.raw_query_string, "backslashreplace" if self._pattern.rest else "strict"),
             "peer": connection.peer,
             "key": caller.id,
-            "method": request.method,
+            "method": request.method if request.method in self._pattern.methods else "GET",
             "url": url.raw_path_qs,
             **caller.about(),
         }
@@ -263,6 +267,7 @@ class RouteHandler:
             may_differ=may_differ,
             caller=caller.id,
             media_type=media,
+            notes=_note_dropped(headers, forwarded) if self._pattern.rest else (),
             on_headers=more.update,
             is_abandoned=lambda: connection.transport is None,
         )
@@ -351,6 +356,12 @@ def stored_headers(headers: Mapping[str, str], context: Context) -> dict[str, st
     if "cookie" in stored and not context.accepted_format().reads_cookie:
         del stored["cookie"]
     return stored
+
+
+def _note_dropped(headers: Mapping[str, str], kept: Mapping[str, str]) -> list[str]:
+    """Names for the trace the headers that no target can pass on, because the message does not have them."""
+    names = sorted(headers.keys() - kept.keys() - FRAMING_HEADERS)
+    return [f"headers that are left out: {', '.join(names)}"] if names else []
 
 
 def send_continue(request: web.BaseRequest, headers: Mapping[str, str], limit: int) -> None:

@@ -11,6 +11,7 @@ from weakref import WeakSet
 from esb_plugins.adapters.http.client import Client, keep_alive_of, parse_url, unpack
 from esb_plugins.adapters.http.connection import ClientConnection, Response
 from esb_plugins.adapters.http.login_session import LoginSession, Request, open_login_session
+from msgspec.structs import replace
 
 from esb import Context, Unauthorized
 
@@ -28,11 +29,19 @@ class NtlmAuth(Protocol):
 
 
 class Session:
-    """Sends requests with the cookies that the server has set, and with NTLM or a login call. Each is optional."""
+    """Sends requests with the cookies that the server has set, and with NTLM or a login call. Each is optional.
+    Without `takes_cookies` the cookies of responses are dropped: they may be the session of esb or of one caller."""
 
     def __init__(
-        self, client: Client, cookies: Cookies | None, login: NtlmAuth | None, calls: LoginSession | None = None
+        self,
+        client: Client,
+        cookies: Cookies | None,
+        login: NtlmAuth | None,
+        calls: LoginSession | None = None,
+        *,
+        takes_cookies: bool = True,
     ) -> None:
+        self._takes_cookies = takes_cookies
         self._calls = calls
         self._client = client
         self._cookies = cookies
@@ -85,7 +94,7 @@ class Session:
         return await self._client.acquire(parse_url(request.url)[0], request.seconds_left)
 
     def _last(self, response: Response, url: str) -> Response:
-        if response.status == 401 and self._cookies is not None:
+        if response.status == 401 and self._cookies is not None and self._takes_cookies:
             self._cookies.clear()
             self._cookies.store(response, url)
         return response
@@ -102,6 +111,9 @@ class Session:
         response = await connection.exchange(
             head, request.body, seconds=request.seconds_left, limit=request.limit, bodyless=request.method == "HEAD"
         )
+        if not self._takes_cookies:
+            others = {name: value for name, value in response.headers.items() if name != "set-cookie"}
+            response = replace(response, headers=others, cookies=())
         if self._cookies is not None:
             self._cookies.store(response, request.url)
         connection.keep_alive_s = keep_alive_of(response)
@@ -131,14 +143,20 @@ class Session:
         return response, True
 
 
-async def open_session(client: Client, cookies: bool | str, context: Context) -> Session | None:
+async def open_session(
+    client: Client, cookies: bool | str, context: Context, *, takes_cookies: bool = True
+) -> Session | None:
     """None for a component without cookies, NTLM and a login call. `cookies` is the option: all components that give it
     the same name share one jar."""
     login = context.auth if isinstance(context.auth, NtlmAuth) else None
     calls = open_login_session(client, context.auth, context)
     if not cookies or (calls is not None and calls.login.keeps_cookies):
-        return None if login is None and calls is None else Session(client, None, login, calls)
+        return (
+            None
+            if login is None and calls is None
+            else Session(client, None, login, calls, takes_cookies=takes_cookies)
+        )
     from esb_plugins.adapters.http.cookies import Cookies
 
     jar = Cookies() if cookies is True else await context.shared(("cookies", cookies), lambda: nullcontext(Cookies()))
-    return Session(client, jar, login, calls)
+    return Session(client, jar, login, calls, takes_cookies=takes_cookies)

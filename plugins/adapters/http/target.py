@@ -86,7 +86,8 @@ class HttpCaller:
         redirects: Redirects | None = None,
     ) -> None:
         self._redirects = redirects
-        self._passing = header_filter(options.pass_headers, context, passes_requests=options.passes_requests) or None
+        passing = header_filter(options.pass_headers, context, passes_requests=options.passes_requests)
+        self._passing = passing if passing or options.passes_requests else None
         fields = () if options.upload is None else options.upload.fields.values()
         self.has_secret_body = bool(options.secrets) or any("secret:" in text for text in fields)
         """Whether a redirect must not take the body to another server."""
@@ -129,8 +130,6 @@ class HttpCaller:
             return self._check(delivery, response)
         if response.status in self._options.auth_status and self._auth is not None:
             self._auth.invalidate_token()
-        if self._session is not None:  # the session is esb's, not the caller's
-            response = replace(response, cookies=())
         return passed_receipt(response, method, base, prefix)
 
     def _check(self, delivery: Delivery, response: Response) -> Receipt:
@@ -164,7 +163,7 @@ class HttpCaller:
             seconds -= took
         has_body = method not in BODILESS or (self._options.passes_requests and delivery.size > 0)
         body, size = await self._body(delivery, headers) if has_body else (b"", 0)
-        remark = None if self._passing is None else _pass_on(self._passing, delivery, headers)
+        remark = None if self._passing is None else self._pass_on(self._passing, delivery, headers)
         exchange.request(f"{method} {url}", headers | remark if remark else headers, logins=logins, has_body=has_body)
         deadline = 0.0 if self._redirects is None else asyncio.get_running_loop().time() + seconds
         response = await self._send(method, url, headers, body, size=size, seconds=seconds, limit=self._limit)
@@ -184,6 +183,17 @@ class HttpCaller:
         if response.status == 206 and "range" not in map(str.lower, headers):
             response = without_part(response)
         return self._received(response, delivery)
+
+    def _pass_on(self, passing: HeaderFilter, delivery: Delivery, headers: dict[str, str]) -> dict[str, str]:
+        """Adds the headers of `pass_headers`. Returns the remark about those that are left out."""
+        hop_by_hop = map(str.strip, delivery.headers.get("connection", "").split(","))
+        passed = passing.select(delivery, [*headers, *NEVER_PASSED, *hop_by_hop])
+        headers |= passed.texts
+        if self._options.passes_requests:
+            others = delivery.headers.keys() - NEVER_PASSED - set(map(str.lower, [*headers, *passed.left_out]))
+            unlisted = {name: "not in pass_headers" for name in sorted(others) if not name.startswith("esb-")}
+            passed = replace(passed, left_out={**passed.left_out, **unlisted})
+        return passed.remark
 
     async def _body(self, delivery: Delivery, headers: dict[str, str]) -> tuple[Body, int]:
         """The body and its size. `headers` gets its type."""
@@ -307,14 +317,6 @@ class HttpCaller:
         return is_proof, summary if is_proof else f"{summary}, which does not test the login"
 
 
-def _pass_on(passing: HeaderFilter, delivery: Delivery, headers: dict[str, str]) -> dict[str, str]:
-    """Adds the headers of `pass_headers`. Returns the remark about those that are left out."""
-    hop_by_hop = map(str.strip, delivery.headers.get("connection", "").split(","))
-    passed = passing.select(delivery, [*headers, *NEVER_PASSED, *hop_by_hop])
-    headers |= passed.texts
-    return passed.remark
-
-
 async def _follow(redirects: Redirects, call: Call, response: Response, delivery: Delivery) -> Response:
     """Follows redirects, and names them in the record of the attempt, also when it fails."""
     steps: list[str] = []
@@ -347,7 +349,7 @@ async def open_target(options: HttpTarget, context: Context) -> AsyncIterator[Ht
     async with Client(settings) as client, Client(settings.for_strangers()) as plain:
         if context.auth is not None:
             context.auth.set_token_client(partial(post_form, settings=settings, seconds=min(10.0, context.timeout / 2)))
-        session = await open_session(client, options.cookies, context)
+        session = await open_session(client, options.cookies, context, takes_cookies=not options.passes_requests)
         redirects = Redirects(session or client, plain, options.hosts, options.classes) if options.redirects else None
         yield HttpCaller(options, context, client, classifier, session, redirects)
 

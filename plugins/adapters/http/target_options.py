@@ -9,7 +9,7 @@ from typing import Final, Literal
 from esb_plugins.adapters.http.address import parse_origin
 from esb_plugins.adapters.http.body_secrets import check_fields
 from esb_plugins.adapters.http.call_url import ROOT, check_secret_place
-from esb_plugins.adapters.http.options import HEADER_NAME
+from esb_plugins.adapters.http.options import FRAMING_HEADERS, HEADER_NAME
 from esb_plugins.adapters.http.outcome import OutcomeClass
 from esb_plugins.adapters.http.upload import Upload
 from msgspec import Struct
@@ -117,11 +117,26 @@ def check_options(options: HttpTarget) -> None:
 
 
 def option_warnings(options: HttpTarget) -> Iterator[OptionError]:
-    """Warns of a POST for which any document behind a redirect counts as its result."""
+    """Warns of a POST for which any document behind a redirect counts as its result, and of idle options."""
+    if options.passes_requests:
+        yield from _idle_when_passing(options)
     if options.redirects and options.http.startswith("POST") and options.ok is None and "302" not in options.classes:
         message = "after a 302 any document counts as the result of the POST, also if the server has not processed it"
         hint = 'write an ok that recognises the result, or classes = { 302 = "permanent" }'
         yield OptionError("redirects", message, hint, code="W314")
+
+
+def _idle_when_passing(options: HttpTarget) -> Iterator[OptionError]:
+    if options.cookies:
+        message = "with the method * cookies keeps no cookie of a response, because all callers would share its session"
+        yield OptionError("cookies", message, 'remove it, and write pass_headers = ["cookie"]', code="W309")
+    for name in ("response_headers", "partial"):
+        if getattr(options, name) not in (None, False):
+            message = f"{name} has no effect: with the method * the caller gets the whole response"
+            yield OptionError(name, message, "remove it", code="W309")
+    for name in sorted((_RESERVED_HEADERS | FRAMING_HEADERS).intersection(map(str.lower, options.pass_headers))):
+        message = f'"{name}" has no effect in pass_headers: it is about the connection to esb'
+        yield OptionError("pass_headers", message, "remove it", code="W309")
 
 
 def _check_passing(options: HttpTarget) -> None:

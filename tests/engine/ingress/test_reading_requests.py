@@ -138,6 +138,18 @@ async def test_a_refused_request_gives_502_and_leaves_nothing_to_release(tmp_pat
         assert caplog.messages[-1].endswith("it has expired, and nothing waits for an operator")
 
 
+@each_route
+async def test_refusals_pause_the_target_only_if_no_caller_gets_them(tmp_path, route):
+    more = '\n[route.bulk]\nfrom = { memory = "bulk" }\nto = ["price"]\n[retry.strict]\npermanent = { pause_after = "2 in a row" }'
+    async with open_shop(tmp_path, route + more, 'retry = "strict"') as harness:
+        harness.targets["price"].answer("400", "400", FOUND, "400", "400")
+        assert [(await request(harness))[0].status for _ in range(3)] == [502, 502, 200]
+        for _ in range(2):
+            await harness.send("bulk", b"")
+        await harness.settled()
+        assert harness.bus.outbound.lanes["price"].flow.is_paused
+
+
 async def test_a_single_failure_is_retried_while_the_caller_waits(tmp_path):
     async with open_shop(tmp_path, ROUTES["enrich"]) as harness:
         harness.targets["price"].answer("500", FOUND)

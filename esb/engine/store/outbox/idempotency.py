@@ -72,6 +72,8 @@ _END_OF_KEYS = f"{_END_STATES} ledger.message = m.uid AND {IS_KEY} AND ledger.st
 _END_OF_SOURCE_IDS = f"{_END_STATES} message_row = m.id AND ledger.state <> m.state"
 _REPLY = f"""UPDATE ledger SET answer_body = :value
 WHERE (message = :key AND {IS_KEY}) OR message_row = {row_of(":key")}"""
+_END = f"""SELECT m.state, m.reason, l.answer_body FROM message m LEFT JOIN ledger l ON l.message = m.uid AND {IS_KEY}
+WHERE m.id = {ROW_OF_UID} AND m.state <> 'open'"""
 _ID, _UID, _PARENT, _REASON, _BODY = MESSAGE_CELLS.places("id", "uid", "parent", "reason", "body")
 _OF_MESSAGE, _DELIVERY_BODY = DELIVERY_CELLS.places("message", "body")
 
@@ -595,6 +597,16 @@ def save_key(transaction: Transaction, name: ScopedKey, payload: bytes, uid: str
 def save_reply(transaction: Transaction, uid: str, data: bytes) -> None:
     """Saves the reply of a message for duplicates of its key."""
     transaction.db.execute(_REPLY, {"value": data, "key": uid})
+
+
+def read_end(db: sqlite3.Connection, uid: str) -> Any:
+    """The state, the reason and the saved reply of a message that has ended, else None."""
+    return db.execute(_END, (uid,)).fetchone()
+
+
+def release_keys(transaction: Transaction, uid: str) -> None:
+    """Forgets the idempotency keys of a request that had no effect, so that its repeat is a new message."""
+    transaction.db.execute(f"DELETE FROM ledger WHERE message = ? AND {IS_KEY}", (uid,))
 
 
 def save_end_states(transaction: Transaction, rows: bytes) -> None:

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import Any, Final
 
 import msgspec
 
-from esb.engine.store.outbox import transitions
+from esb.engine.store.outbox import idempotency, transitions
 from esb.engine.store.outbox.accounting import WAITING_STATES
 from esb.engine.store.outbox.rows import HELD_STATES
 from esb.engine.store.outbox.transaction import Transaction
@@ -23,11 +23,12 @@ WHERE m.made IN {AWAITED_ORIGINS} AND m.route IN (SELECT value FROM json_each(?)
 _MESSAGE: Final = Columns("m.id, m.state, m.reason")
 _UNFINISHED: Final = f"""{_FAMILY} SELECT {_MESSAGE} FROM family CROSS JOIN message m ON m.id = family.id
 WHERE m.state IN {_UNFINISHED_STATES}"""
-_DELIVERY: Final = Columns("d.id, d.target, d.nr, d.state, d.expires, m.route, a.class AS kind, a.code")
+_DELIVERY: Final = Columns("d.id, d.target, d.nr, d.state, d.expires, d.maybe_sent, m.route, a.class AS kind, a.code")
 _UNDELIVERED: Final = f"""{_FAMILY} SELECT {_DELIVERY} FROM family CROSS JOIN message m ON m.id = family.id
 CROSS JOIN delivery d ON d.message = m.id
 LEFT JOIN attempt a ON a.delivery = d.id AND a.n = (SELECT max(n) FROM attempt WHERE delivery = d.id)
 WHERE d.state <> 'delivered'"""
+_IS_STAGED: Final = f"""SELECT 1 FROM message m WHERE id = {ROW_OF_UID} AND state = 'open' AND stage <> ''"""
 _LAST: Final = f"""SELECT id FROM message m INDEXED BY message_time WHERE route = ? AND made = 'source'
 AND accepted_at >= (SELECT accepted_at FROM message ORDER BY id DESC LIMIT 1) - ?
 AND (state IN {_UNFINISHED_STATES} OR EXISTS (SELECT 1 FROM message WHERE parent = m.id))"""
@@ -60,3 +61,27 @@ def expire_unfinished(
     for message in read_unfinished(db, uid, routes):
         transitions.expire_message(transaction, message.id, message.reason or reason)
     return ended, [row for row in promoted if row.row not in ended]
+
+
+def is_unsent(row: Any) -> bool:
+    """Whether an undelivered row waits for an attempt within its caller's time, and no earlier one can have arrived."""
+    return row.state == "due" and row.expires is not None and not row.maybe_sent
+
+
+def expire_unsent(
+    transaction: Transaction, uid: str, target: str, routes: Sequence[str], stopped: Collection[int], reason: str
+) -> tuple[dict[int, str], list[StoredDelivery]]:
+    """Like `expire_unfinished`, for a request that is passed on to `target`. Nothing ends if it may have arrived, or if
+    lanes may still send it: they do not send the rows `stopped`. Without `routes` its other work goes on."""
+    own = [row for row in read_undelivered(transaction.db, uid, routes) if row.target == target]
+    if not all(row.id in stopped and is_unsent(row) for row in own):
+        return {}, []
+    if own:
+        ended = {row.id: target for row in own}
+        promoted = [due for row in ended for due in transitions.end_delivery(transaction, row, "expired", reason)]
+    elif routes and transaction.db.execute(_IS_STAGED, (uid,)).fetchone():
+        ended, promoted = expire_unfinished(transaction, uid, routes, reason)
+    else:
+        return {}, []
+    idempotency.release_keys(transaction, uid)
+    return ended, promoted

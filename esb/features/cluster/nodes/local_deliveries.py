@@ -14,6 +14,7 @@ from esb.config.sections.part_keys import has_order
 from esb.engine.delivery.outbox_relay import PrefetchWindow
 from esb.engine.store.records import StoredDelivery
 from esb.errors import StoreError, describe
+from esb.message.caller_rules import CALLER_HEADER
 
 log = logging.getLogger("esb.cluster")
 
@@ -36,7 +37,10 @@ class LocalDeliveries:
 
     def stays_home(self, row: StoredDelivery) -> bool:
         """Whether the store of a home keeps its order. The broker may hand out an old frame again after a newer one, to
-        a node that does not know its outcome. A limit that other nodes share still needs the broker."""
+        a node that does not know its outcome. A limit that other nodes share still needs the broker. A request
+        that belongs to its caller stays too, because nobody could take it back from there."""
+        if CALLER_HEADER in row.headers and row.target in self._free_targets:
+            return True
         is_ordered = row.order_key is not None or row.route in self._ordered_routes
         return bool(self._home_resources) and (
             f"target {row.target}" in self._home_resources or (is_ordered and row.target in self._free_targets)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import gzip
 import json
 import sqlite3
@@ -9,19 +10,24 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, closing
 from pathlib import Path
 from typing import Any
+from urllib.parse import urlsplit
+from uuid import uuid4
 
 import aiohttp
 import pytest
 from esb_plugins.adapters.http.passed_request import read_request
 from esb_plugins.adapters.http.router import METHODS, Router, parse_pattern
+from support.bus_process import ESB, BusProcess
 from support.http_peer import Close, answer, ask, peer
 from support.ports import free_port
 from support.servers.nginx import FILES, Nginx
+from support.servers.rabbit import Rabbit
 from support.waiting import connect_when_open, until
 
 from esb import ConfigError, Rejected
-from esb.config.loader import load
+from esb.config.loader import load, load_with_warnings
 from esb.engine.bus import open_bus
+from esb.engine.delivery.flow_control import Pause
 from esb.plugin.registry import Registry, load_plugins
 
 pytestmark = pytest.mark.slow
@@ -30,6 +36,7 @@ CONFIG = """
 esb = 2
 [bus]
 http = "127.0.0.1:{port}"
+{bus}
 [defaults]
 owner = "integration@example.org"
 [secrets]
@@ -45,7 +52,14 @@ from = {{ http = "{source}"{reply} }}
 to = ["old"]
 {route}
 """
-DEFAULTS = {"base": "/api", "source": "* /old/{rest...}", "reply": ', reply = "from:old"', "target": "", "route": ""}
+DEFAULTS = {
+    "base": "/api",
+    "source": "* /old/{rest...}",
+    "reply": ', reply = "from:old"',
+    "target": "",
+    "route": "",
+    "bus": "",
+}
 KEY = "k3y-of-the-bus-4711"
 WAYS_OUT = [
     r"../private",
@@ -93,14 +107,24 @@ class Gateway:
 
     @asynccontextmanager
     async def open(self, backend: int, **parts: str) -> AsyncIterator[int]:
-        async with open_bus(self.load(backend, **parts), self.registry):
+        async with open_bus(self.load(backend, **parts), self.registry) as self.bus:
             (await connect_when_open(self.port))[1].close()
             yield self.port
 
     def states(self) -> list[str]:
-        [file] = self.folder.rglob("*.db")
-        with closing(sqlite3.connect(file)) as db:
-            return [state for (state,) in db.execute("SELECT state FROM delivery")]
+        found = []
+        for file in self.folder.rglob("*.db"):
+            with closing(sqlite3.connect(file)) as db:
+                found += [state for (state,) in db.execute("SELECT state FROM delivery ORDER BY id")]
+        return found
+
+    async def begin_post(self, key: str = "k") -> asyncio.StreamWriter:
+        """The connection of a caller whose request is stored."""
+        before = len(self.states())
+        _, writer = await connect_when_open(self.port)
+        writer.write(f"POST /old/x HTTP/1.1\r\nHost: esb\r\nIdempotency-Key: {key}\r\n\r\n".encode())
+        await until(lambda: len(self.states()) > before)
+        return writer
 
     def stored(self) -> bytes:
         return b"".join(file.read_bytes() for file in self.folder.rglob("*.db*"))
@@ -391,3 +415,214 @@ async def test_each_cookie_of_nginx_goes_back_and_none_is_stored(gateway: Gatewa
     assert cookies == ["session=s3ss10n-of-a-caller; Expires=Wed, 21 Oct 2099 07:28:00 GMT", "sizes=a,b=c"]
     assert b"/login" in gateway.stored()
     assert b"s3ss10n" not in gateway.stored()
+
+
+PATIENT = ', reply = { from = "old", timeout = "10m" }'
+LATE = ', reply = { from = "old", timeout = "10m", late = "deliver" }'
+
+
+async def test_an_unsent_post_ends_when_its_caller_leaves_and_its_key_is_free(gateway: Gateway) -> None:
+    async with peer(answer(201)) as backend, gateway.open(backend.port, reply=PATIENT) as port:
+        flow = gateway.bus.outbound.lanes["old"].flow
+        flow.stop(Pause("maintenance", by="anna"))
+        for _ in range(3):
+            (await gateway.begin_post()).close()
+            await until(lambda: set(gateway.states()) == {"expired"})
+        flow.resume()
+        assert [(await ask(port, "POST /old/x", idempotency_key="k"))[0] for _ in range(2)] == [201, 201]
+    assert len(backend.seen) == 1
+
+
+async def test_a_post_that_waits_for_the_rate_limit_ends_with_its_caller(gateway: Gateway) -> None:
+    async with peer() as backend, gateway.open(backend.port, reply=PATIENT, target='limit = "1/h"') as port:
+        await ask(port, "POST /old/x")
+        (await gateway.begin_post()).close()
+        await until(lambda: gateway.states() == ["delivered", "expired"])
+
+
+async def test_a_copy_outlives_the_caller_of_a_post(gateway: Gateway) -> None:
+    route = 'do = [{ tap = "audit" }]\n[target.audit]\nfile = "audit"\npaused = "maintenance"'
+    async with gateway.open(free_port(), reply=PATIENT, route=route):
+        (await gateway.begin_post()).close()
+        await until(lambda: sorted(gateway.states()) == ["due", "expired"])
+
+
+async def test_a_post_that_waits_for_a_lookup_ends_with_its_caller(gateway: Gateway) -> None:
+    route = 'do = [{ enrich = "user", with = "A", into = "local.user" }]\n[target.user]\npaused = "maintenance"\n'
+    route += f'http = "GET http://127.0.0.1:{free_port()}/"'
+    async with gateway.open(free_port(), reply=PATIENT, route=route):
+        (await gateway.begin_post()).close()
+        await until(lambda: gateway.states() == ["expired"])
+
+
+async def test_a_post_that_is_under_way_keeps_its_result_for_the_repeat(gateway: Gateway) -> None:
+    async def answer_when_gone(_: object, writer: asyncio.StreamWriter) -> None:
+        await until(lambda: not any(map(replies.is_awaited, replies._waiting)))
+        writer.write(answer(201))
+
+    async with peer(answer_when_gone) as backend, gateway.open(backend.port, reply=PATIENT) as port:
+        replies = gateway.bus.pending_replies
+        caller = await gateway.begin_post()
+        await until(lambda: backend.seen)
+        caller.close()
+        await until(lambda: gateway.states() == ["delivered"])
+        assert (await ask(port, "POST /old/x", idempotency_key="k"))[0] == 201
+    assert len(backend.seen) == 1
+
+
+async def test_a_post_goes_on_while_its_repeat_waits(gateway: Gateway) -> None:
+    async with peer(answer(503), answer(201)) as backend, gateway.open(backend.port, reply=PATIENT) as port:
+        await ask(port, "POST /old/x", idempotency_key="k")
+        flow, waiting = gateway.bus.outbound.lanes["old"].flow, gateway.bus.pending_replies._waiting
+        flow.stop(Pause("maintenance", by="anna"))
+        first = await gateway.begin_post()
+        second = asyncio.ensure_future(ask(port, "POST /old/x", idempotency_key="k"))
+        await until(lambda: list(map(len, waiting.values())) == [2])
+        first.close()
+        await until(lambda: list(map(len, waiting.values())) == [1])
+        flow.resume()
+        assert (await second)[0] == 201
+
+
+async def test_a_late_post_outlives_its_caller_and_a_response_that_asks_for_a_retry(gateway: Gateway) -> None:
+    async with (
+        peer(answer(503, retry_after="0"), answer(201)) as backend,
+        gateway.open(backend.port, reply=LATE) as port,
+    ):
+        flow = gateway.bus.outbound.lanes["old"].flow
+        flow.stop(Pause("maintenance", by="anna"))
+        (await gateway.begin_post()).close()
+        await until(lambda: not gateway.bus.pending_replies._waiting)
+        flow.resume()
+        await until(lambda: gateway.states() == ["delivered"])
+        assert len(backend.seen) == 2
+        assert (await ask(port, "POST /old/x", idempotency_key="k"))[0] == 201
+
+
+async def test_an_unsent_post_ends_at_the_worker_that_owns_its_key(gateway: Gateway) -> None:
+    gateway.load(free_port(), reply=PATIENT, target='paused = "maintenance"')
+    bus = BusProcess(gateway.folder, [*ESB, "run", "--workers", "2"])
+    async with bus.running(gateway.port):
+        for key in "abcdefgh":
+            (await gateway.begin_post(key)).close()
+        await until(lambda: gateway.states() == ["expired"] * 8)
+
+
+async def test_an_unsent_post_ends_on_a_node(gateway: Gateway, broker: Rabbit, monkeypatch: pytest.MonkeyPatch) -> None:
+    url = urlsplit(broker.url)
+    monkeypatch.setenv("BACKEND_KEY", url.password)
+    bus = f"""name = "g{uuid4().hex[:8]}"
+    broker = "amqp://{url.hostname}:{url.port}{url.path}"
+    broker_user = "{url.username}"
+    broker_password = "secret:key"
+    """
+    async with gateway.open(free_port(), reply=PATIENT, bus=bus):
+        with closing(await gateway.begin_post()):
+            await until(lambda: gateway.bus.outbound.lanes["old"].outcomes.outage.has_failed)
+        await until(lambda: gateway.states() == ["expired"])
+
+
+async def test_an_unsent_post_ends_after_a_crash(gateway: Gateway) -> None:
+    gateway.load(free_port(), reply=PATIENT, target='paused = "maintenance"')
+    bus = BusProcess(gateway.folder)
+    async with bus.running(gateway.port):
+        with closing(await gateway.begin_post()):
+            bus.kill()
+            bus.start()
+            await bus.ready(gateway.port)
+            await until(lambda: gateway.states() == ["expired"])
+
+
+@pytest.mark.parametrize("reply", [PATIENT, LATE], ids=["expire", "deliver"])
+async def test_a_response_that_asks_for_a_retry_is_not_saved_for_the_key(gateway: Gateway, reply: str) -> None:
+    script = [answer(503), answer(429), answer(408), answer(409, retry_after="1"), answer(500)]
+    async with peer(*script) as backend, gateway.open(backend.port, reply=reply) as port:
+        statuses = [(await ask(port, "POST /old/x", idempotency_key="k"))[0] for _ in range(6)]
+    assert statuses == [503, 429, 408, 409, 500, 500]
+
+
+@pytest.mark.parametrize(
+    ("target", "name"),
+    [
+        ('pass_headers = ["Cookie"]', "cookie"),
+        ('pass_headers = ["*"]', "x_tenant"),
+        ("""headers = { User = "{header['x-user']}" }""", "x_user"),
+    ],
+)
+async def test_a_repeated_key_does_not_get_the_response_of_another_caller(
+    gateway: Gateway, target: str, name: str
+) -> None:
+    async with (
+        peer(answer(body="ann"), answer(body="bob")) as backend,
+        gateway.open(backend.port, target=target) as port,
+    ):
+        for number, user in enumerate(["ann", "bob", "ann"]):
+            headers = {name: user, "idempotency_key": "1", "x_request_id": str(number)}
+            assert (await ask(port, "POST /old/x", **headers))[2] == user.encode()
+
+
+@pytest.mark.parametrize("jar", ["true", '"erp"'])
+async def test_the_session_of_a_caller_is_not_sent_for_the_next(gateway: Gateway, jar: str) -> None:
+    login = answer(Set_Cookie="session=ann; Path=/")
+    async with peer(login) as backend, gateway.open(backend.port, target=f"cookies = {jar}") as port:
+        await ask(port, "POST /old/login")
+        await ask(port, "GET /old/account")
+    assert "cookie" not in backend.seen[1].headers
+
+
+@pytest.mark.parametrize(
+    "parts",
+    [
+        {},
+        {"target": "cookies = true"},
+        {"target": "response_headers = []"},
+        {"target": "partial = true"},
+        {"target": 'pass_headers = ["Host", "x-*"]'},
+        {"source": "GET /old/{rest...}", "route": 'once_for = "1h"'},
+    ],
+)
+def test_a_setting_without_effect_gets_a_warning(gateway: Gateway, parts: dict[str, str]) -> None:
+    gateway.load(**parts)
+    _, warnings = load_with_warnings(gateway.folder / "routes.toml", gateway.registry, {}, gateway.folder)
+    assert [problem.code for problem in warnings].count("W309") == bool(parts)
+
+
+async def test_the_headers_that_are_left_out_are_recorded_by_name(gateway: Gateway) -> None:
+    async with peer() as backend, gateway.open(backend.port) as port:
+        await ask(port, "GET /old/x", x_tenant="7", authorization="Basic x", cookie="a=1", accept="*/*")
+    assert b"x-tenant (not in pass_headers)" in gateway.stored()
+    assert b"left out: authorization, cookie" in gateway.stored()
+
+
+async def test_a_get_route_answers_head_unless_it_has_an_effect(gateway: Gateway) -> None:
+    routes = """[route.own]
+    from = { http = "GET /own", reply = "from:route:own" }
+    do = [{ reply = "{source.method}" }]
+    [route.hook]
+    from = { http = "GET /hook" }
+    to = ["audit"]
+    [target.audit]
+    file = "audit"
+    """
+    async with peer() as backend, gateway.open(backend.port, source="GET /old/{rest...}", route=routes) as port:
+        _, of_get, _ = await ask(port, "GET /own")
+        status, headers, body = await ask(port, "HEAD /own")
+        assert (status, headers["content-length"], body) == (200, of_get["content-length"], b"")
+        assert [(await ask(port, f"HEAD {path}"))[0] for path in ("/old/x", "/hook")] == [200, 405]
+        assert [(await ask(port, f"PUT {path}"))[1]["allow"] for path in ("/own", "/hook")] == ["GET, HEAD", "GET"]
+    assert [seen.line for seen in backend.seen] == ["HEAD /api/x HTTP/1.1"]
+
+
+@pytest.mark.parametrize(("token", "is_paused"), [("{source.query.token}", False), ("{secret:key}", True)])
+async def test_only_a_refused_login_of_the_bus_pauses_a_lookup(gateway: Gateway, token: str, is_paused: bool) -> None:
+    async with peer(*[answer(401)] * 3) as backend:
+        routes = f"""[route.me]
+        from = {{ http = "GET /me", reply = "from:me" }}
+        to = ["me"]
+        [target.me]
+        http = "GET {backend.url()}"
+        headers = {{ X-User = "{token}" }}
+        """
+        async with gateway.open(backend.port, route=routes) as port:
+            await asyncio.gather(*(ask(port, "GET /me?token=wrong") for _ in range(3)))
+            assert (gateway.bus.outbound.lanes["me"].flow.pause is not None) == is_paused

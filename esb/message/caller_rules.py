@@ -1,0 +1,43 @@
+"""The rules for a request that belongs to its caller, because it only reads or is passed on. Pure functions."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping, Sequence
+from fnmatch import fnmatchcase
+from hashlib import sha256
+from typing import Final
+
+from esb.message.exchange import Exchange
+
+CALLER_HEADER: Final = "esb-caller-waits"
+"""Marks such a request, also in the routes behind its own and on other nodes. No sender can set it."""
+
+_RETRY_STATUSES: Final = (408, 425, 429, 503)
+_OF_ONE_ATTEMPT: Final = re.compile(
+    r"(?:esb|cf|x-forwarded|x-real|x-b3|x-envoy|x-datadog|amz-sdk)-.*|host|via|forwarded|b3|baggage|idempotency-key"
+    r"|.*\b(?:(?:request|correlation|span)-?id|trace\w*|retry|attempt|date|time\w*|start|nonce|signature)\b.*"
+)
+"""Headers that clients and proxies write anew for a repeat."""
+
+
+def is_callers_fault(kind: str, exchange: Exchange | None) -> bool:
+    """Whether a failure of this class refuses the caller's input. A refused login does, if esb has sent none."""
+    if kind == "auth" and exchange is not None:
+        return bool(exchange.status) and not exchange.logins and exchange.secrets is None
+    return kind == "permanent"
+
+
+def asks_for_retry(status: int, headers: Mapping[str, str]) -> bool:
+    """Whether a response says that the request should come again. After any other 5xx the work may have been done."""
+    return status in _RETRY_STATUSES or (status >= 400 and "retry-after" in headers)
+
+
+def key_of_caller(key: str, headers: Mapping[str, str], passed: Sequence[str]) -> str:
+    """Binds an idempotency key to the headers that match `passed`, because the backend may know its caller by them."""
+    own = sorted(
+        (name, value)
+        for name, value in headers.items()
+        if any(fnmatchcase(name, pattern) for pattern in passed) and not _OF_ONE_ATTEMPT.fullmatch(name)
+    )
+    return f"{key} {sha256(ascii([key, own]).encode()).hexdigest()[:32]}" if own else key
