@@ -7,7 +7,7 @@ import re
 import zlib
 from base64 import b64decode, b64encode
 from collections.abc import Mapping, Sequence
-from itertools import accumulate
+from itertools import accumulate, repeat
 from operator import sub
 from typing import Final
 
@@ -57,8 +57,8 @@ def join_bodies(bodies: Sequence[bytes]) -> tuple[bytes, Layout]:
     """One body for all. A first line that they share, such as the header of CSV, is kept once."""
     is_array = bodies[0].startswith((b"{", b"["))
     line = None if is_array else _FIRST_LINE.match(bodies[0][:-1])
-    head = line[0] if line and all(body.startswith(line[0]) for body in bodies) else b""
-    rests = [body[len(head) :] for body in bodies] if head else bodies
+    head = line[0] if line and all(map(bytes.startswith, bodies, repeat(line[0]))) else b""
+    rests = list(map(bytes.removeprefix, bodies, repeat(head))) if head else bodies
     joined = b"[%b]" % b",".join(rests) if is_array else head + b"".join(rests)
     return joined, Layout(is_array, len(head), list(map(len, rests)), zlib.crc32(joined))
 

@@ -233,8 +233,12 @@ def plain_tree(tree: Any) -> Any:
 
 def tree_from(codec: object, tree: Any) -> Any:
     """A tree that a codec has read. The strings of a codec without `wants_types` get its `decimal_mark` here."""
-    mark = getattr(codec, "decimal_mark", "")
-    return with_decimal_mark(tree, mark) if mark and not _wants_types(codec) else tree
+    return with_decimal_mark(tree, mark_to_add(codec)) if getattr(codec, "decimal_mark", "") else tree
+
+
+def mark_to_add(codec: object) -> str:
+    """The decimal mark that `tree_from` gives to the strings of a codec, or ""."""
+    return "" if _wants_types(codec) else getattr(codec, "decimal_mark", "")
 
 
 def tree_for(codec: object, tree: Any) -> Any:

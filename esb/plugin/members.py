@@ -181,6 +181,8 @@ class StepMembers(_Members, frozen=True, kw_only=True):
     """A trusted step without effects, after a split with `size`. It gets a message that stands for many rows, and a
     function that makes the message of the current row. It returns a function from the body of a row to its new body,
     and the message that stands for the results; or None if it must see each message."""
+    write_rows: Callable[[list[Any]], list[bytes] | None] | None = None
+    """Beside `for_rows`: the JSON of each flat row, or None."""
     fields_read: Callable[[], Iterable[str]] | None = None
     """The paths of the body that the step reads. `esb explain` names the other fields as never used."""
     programs: Sequence[Any] = ()
@@ -202,6 +204,7 @@ class StepMembers(_Members, frozen=True, kw_only=True):
         "explain_result": _METHOD,
         "fields_read": _METHOD,
         "for_rows": _METHOD,
+        "write_rows": _METHOD,
         "allows_bad": _METHOD,
         "key_ends": _METHOD,
         "apply_with_version": _METHOD,

@@ -166,6 +166,13 @@ class Write:
 
         return encode, message.with_(body=b"")
 
+    def write_rows(self, trees: list[Any]) -> list[bytes] | None:
+        """Writes one list, and cuts it between the rows. That gives too many pieces if a string has these signs."""
+        if self.format != "json" or not self._has_default_options or self._encode_plain is None:
+            return None
+        bodies = self._encode_plain(trees)[1:-1].replace(b"},{", b"}\n{").split(b"\n")
+        return bodies if len(bodies) == len(trees) else None
+
     def _without_empty(self, tree: Any, memory: Any) -> Any:
         """The root element of XML and the rows of JSON Lines stay, also when they are empty."""
         is_named = "root" in self._options.codec_options or getattr(memory, "is_part", False)

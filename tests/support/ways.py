@@ -138,7 +138,9 @@ WAYS = (
 
 
 ALIKE_ROWS = Way(
-    "alike rows", (alike_rows.AlikeRows, "to_row"), off=[(part_reader, "treats_rows_alike", lambda route: False)]
+    "alike rows",
+    (alike_rows.AlikeRows, "_write_at_once"),
+    off=[(part_reader, "treats_rows_alike", lambda route: False)],
 )
 """Needs a split with `size`, and so has routes of its own."""
 

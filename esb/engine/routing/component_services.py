@@ -199,7 +199,9 @@ class ScopedMapping:
 
     def for_rows(self, message: Message, own: Callable[[], Message], /) -> Callable[[Any], Any]:
         """Like `apply`, for the bodies of many rows. See `StepMembers.for_rows`."""
-        scope, apply, composed = RowScope(self._services.scope(message), own), self._mapping.apply, self._composed
+        scope, mapping, composed = RowScope(self._services.scope(message), own), self._mapping, self._composed
+        # No error need name its field, because a row that fails is planned again alone.
+        apply = mapping.prepare() if isinstance(mapping, CompiledMap) else mapping.apply
 
         def convert(body: Any) -> Any:
             scope["body"] = body

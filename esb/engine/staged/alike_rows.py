@@ -5,6 +5,7 @@ for which that fails gets a plan of its own."""
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Any
 
 from msgspec.structs import replace
@@ -15,9 +16,10 @@ from esb.engine.routing.plan_record import Unplanned
 from esb.engine.routing.planner import Planner
 from esb.engine.routing.step_runner import PLUGIN_ERRORS
 from esb.engine.staged.row_parts import Row
+from esb.message.flat_rows import are_read_back, list_numbers
 from esb.message.guesses import WORK, Work
-from esb.message.joined_rows import RowPlace
 from esb.message.message import Message, Part, RowScope
+from esb.message.typed_values import mark_to_add
 from esb.plugin.watchdog import GuardedCall
 
 
@@ -42,6 +44,7 @@ class AlikeRows:
         self._planner = planner
         self._begin = begin
         self._finders = {name: to.overwrite_key for name, to in planner.route.row_targets.items() if to.overwrite_key}
+        self._keeps_trees = all(to.merges_rows for to in planner.route.list_targets.values())  # else no part is sent
         self.source: object = None
 
     def follow(self, model: Row, pattern: Message) -> None:
@@ -50,7 +53,8 @@ class AlikeRows:
         has_keys = all(item.order_key for item in model.plan.deliveries if item.target in self._finders)
         if not (model.is_usual and has_keys and model.plan.source is pattern.source):
             return
-        self._model, self._scope = model, RowScope(planner.scope(pattern), self._own_message)
+        self.model, self._scope = model, RowScope(planner.scope(pattern), self._own_message)
+        self.needs_marks = bool(mark_to_add(pattern.codec))
         work = replace(planner.work_on(""), find_uid=self._find_uid)
         self._stages: list[tuple[Work, Callable[[Any], Any]]] = (
             [(work, self._fill_keys)] if planner.route.part_keys else []
@@ -60,28 +64,47 @@ class AlikeRows:
             if not found or planner.is_watched(step):
                 return
             self._stages.append((replace(work, place=step.spec.place), found[0]))
-            message = found[1]
+            message, self._write, self._write_rows = found[1], found[0], step.members.write_rows
         if self._finders:
             self._stages.append((work, self._find_order_keys))
         self.source = pattern.source
 
-    def to_row(self, part: Part, place: RowPlace, tree: Any) -> Row:
-        """A row for `plan`. Its `data` is its body between the steps."""
-        return Row(self._model.plan, self._model.kind, place, part.raw, {}, tree, None, part)
-
     def plan(self, items: list[Row | Unplanned], call: GuardedCall) -> None:
         """Passes the rows through one stage after the other, each row within a time limit. One that fails is replaced
         by an `Unplanned`: its own plan has the error again, and names the cause. The caller restores `WORK`."""
+        size, meter = max([len(row.raw) for row in items if type(row) is Row], default=0), call.meter
         for work, convert in self._stages if self.source is not None else ():
             WORK.set(work)
+            call.renew(size * len(items))
+            if convert is self._write and self._write_at_once([row for row in items if type(row) is Row]):
+                continue
+            renewed_s = None
             for at, row in enumerate(items):
                 if type(row) is Row:
                     self._row = row
-                    call.renew(len(row.raw))
+                    if meter.used_s != renewed_s:  # it moves only ten times a second
+                        renewed_s = meter.used_s
+                        call.renew(size)
                     try:
                         row.data = convert(row.data)
                     except PLUGIN_ERRORS:
-                        items[at] = self._begin_alone()
+                        items[at], renewed_s = self._begin_alone(), None
+        for row in items:
+            if type(row) is Row:
+                row.part = None  # its memory is used again for the next rows, while it is still in the cache
+
+    def _write_at_once(self, rows: list[Row]) -> bool:
+        """Returns False if each row must be written alone, for example to find the one with an error."""
+        trees: list[Any] = [row.data for row in rows]
+        bodies = None
+        if self._write_rows is None or (numbers := list_numbers(trees)) is None:
+            return False
+        with suppress(*PLUGIN_ERRORS):
+            bodies = self._write_rows(trees)
+        is_kept = bodies is not None and self._keeps_trees and are_read_back(numbers)
+        for row, tree, body in zip(rows, trees, bodies or (), strict=False):
+            row.data, row.tree = body, tree if is_kept else None
+        return bodies is not None
 
     def _fill_keys(self, body: Any) -> Any:
         self._scope["body"] = body

@@ -544,14 +544,17 @@ class PartReader:
         return last, room
 
     def _to_row(self, part: Part | BadPart, last: bool) -> Row | Unplanned:
-        """A row can share the plan of the model if it differs from that only in its tree and its place."""
+        """A row can share the plan of the model if it differs from that only in its tree and its place. Its
+        `data` is its body between the steps."""
         alike, index, pattern = self._alike, self._index, self._pattern
         if alike is None or alike.source is not pattern.source or type(part) is not Part:
             return self._to_message(part, last)
-        if self._has_new_about(part) or part.memory is not None or part.annotate is not None:
+        is_other = part.about is not self._about and self._has_new_about(part)
+        if is_other or part.memory is not None or part.annotate is not None:
             return self._to_message(part, last)
         place = index, self._count or part.count, last, part.line
-        return alike.to_row(part, place, tree_from(pattern.codec, part.tree))
+        tree = tree_from(pattern.codec, part.tree) if alike.needs_marks else part.tree
+        return Row(alike.model.plan, alike.model.kind, place, part.raw, {}, tree, None, part)
 
     def _has_new_about(self, part: Part) -> bool:
         return part.about is not self._about and bool(part.about or self._about)

@@ -18,6 +18,7 @@ from esb.engine.routing.step_runner import DecisionLog
 from esb.engine.store.outbox.rows import HELD_STATES, pack
 from esb.engine.store.records import BusinessKeys, NewBody, NewDelivery, NewMessage
 from esb.engine.store.staged.stages import OpenMessage
+from esb.message.flat_rows import FlatRows
 from esb.message.ids import NumberedUids
 from esb.message.joined_rows import ANY_KEY, DeliveryRows, PartRows, RowPlace, join_bodies, name_row, to_steps
 from esb.message.message import PROBE_HEADER, Part
@@ -38,6 +39,8 @@ class Row(Struct):
     data: bytes | None = None
     order_keys: Mapping[str, str | None] | None = None
     part: Part | None = None
+    tree: Mapping[str, Any] | None = None
+    """Exactly what a reader of JSON would make of `data`, if that is known."""
 
     @property
     def is_usual(self) -> bool:
@@ -76,10 +79,12 @@ class Row(Struct):
 
 
 class PlannedRows(Sequence[NewMessage]):
-    """The plans of `rows`. Each is made only when it is asked for, which `join_rows` does not need."""
+    """The plans of `rows`. Each is made only when it is asked for, which `join_rows` does not need. That adds
+    the `trees` of the rows in each joined body."""
 
     def __init__(self, rows: Sequence[Row]) -> None:
         self.rows = rows
+        self.trees: dict[bytes, FlatRows] = {}
 
     def __len__(self) -> int:
         return len(self.rows)
@@ -99,6 +104,10 @@ def join_rows(
     span = 1 if each_alone else span or len(rows)
     groups = [group for at in range(0, len(rows), span) for group in _group(route, rows[at : at + span])]
     parts = [_join(rows) if len(rows) > 1 else _with_line(_alone(rows[0]), rows[0].name) for rows in groups]
+    for group, part in zip(groups, parts, strict=True):
+        trees = [row.tree for row in group if row.tree is not None]
+        if isinstance(plans, PlannedRows) and len(trees) == len(group) > 1:
+            plans.trees[(part.deliveries[0].body or part.body).data or b""] = trees
     return [with_any_key(route, part) for part in parts]
 
 

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Mapping
+from collections.abc import Awaitable, Iterator, Mapping
+from functools import cached_property
 from itertools import accumulate
 from typing import Any, Final
 
@@ -16,11 +17,50 @@ from esb.engine.store.body_rows import BodyRows
 from esb.engine.store.records import StoredDelivery
 from esb.errors import DeliveryError, MaybeSent, Rejected, Unavailable, counted
 from esb.message.delivery_marks import JOINING_KEY, ROWS_KEY, planned_values
-from esb.message.joined_rows import DeliveryRows, Layout, name_row
+from esb.message.flat_rows import FlatRows
+from esb.message.joined_rows import DeliveryRows, name_row
 from esb.message.message import Delivery
 from esb.plugin.targets import Receipt
 
 MAX_REFUSALS: Final = 10_000
+
+
+class RowDeliveries(Mapping[int, Delivery]):
+    """The delivery of each row of a part, by its place. They are made on demand, because a table needs only the `part`
+    with its `trees`, or else with its `bodies`."""
+
+    def __init__(self, part: Delivery, rows: DeliveryRows, prefix: str, trees: FlatRows | None) -> None:
+        assert rows.layout is not None
+        self.part, self._places = part, rows.sent_places()
+        self._rows, self._layout, self._prefix = rows, rows.layout, prefix
+        self.trees = trees if len(trees or ()) == len(self._places) else None
+        if self.trees is None:
+            _ = self.bodies  # raises BodyDamaged before the target is called
+
+    @cached_property
+    def bodies(self) -> list[bytes]:
+        return list(map(self._layout.divide(self.part.content or b"").__getitem__, self._places))
+
+    @cached_property
+    def _deliveries(self) -> dict[int, Delivery]:
+        numbers = list(accumulate(self._rows.index_steps))
+        return {
+            at: replace(self.part, id=f"{self._prefix}/{numbers[at]}", content=body, size=len(body))
+            for at, body in zip(self._places, self.bodies, strict=True)
+        }
+
+    def __getitem__(self, at: int) -> Delivery:
+        return self._deliveries[at]
+
+    def __iter__(self) -> Iterator[int]:
+        return iter(self._places)
+
+    def __len__(self) -> int:
+        return len(self._places)
+
+    def clear(self) -> None:
+        """Frees the rows."""
+        vars(self).clear()
 
 
 class RowSender:
@@ -43,26 +83,25 @@ class RowSender:
     async def _send_rows(self, row: StoredDelivery, task: asyncio.Task[Any]) -> Receipt | None:
         rows = DeliveryRows.of(row.values)
         assert rows is not None
+        kept, trees = self._bodies.kept.take(row.body_file or row.content)
         async with self._reading:  # the parts reach the target in their order, also if a later one is read faster
-            body = await self._bodies.read(row.body_id) if row.content is None else row.content
+            body = kept or (await self._bodies.read(row.body_id) if row.content is None else row.content)
         delivery = self._builder.build(replace(row, values=planned_values(row.values), content=body))
         delivery = replace(delivery, joining=row.values.get(JOINING_KEY, ""))
         row.exchange, row.left_rows = delivery.exchange, None
         prefix = replace(row, uid=rows.whole, round=row.round or rows.round).id
-        ids = [f"{prefix}/{index}" for index in accumulate(rows.index_steps)]
         if rows.layout is not None:
-            return await self._send_part(row, _divide(delivery, rows.layout, ids, rows.sent_places()), task)
-        refusal = self._refusals.pop(ids[0], None)
+            return await self._send_part(row, RowDeliveries(delivery, rows, prefix, trees), task)
+        name = f"{prefix}/{rows.index_steps[0]}"
+        refusal = self._refusals.pop(name, None)
         if refusal is None or row.attempts or row.since or row.round:
             try:
-                return await self._connection.deliver(delivery if row.round else replace(delivery, id=ids[0]), task)
+                return await self._connection.deliver(delivery if row.round else replace(delivery, id=name), task)
             except Rejected as error:
                 refusal = error
         raise refusal.with_message(f"{name_row(sum(rows.index_steps), rows.line)}: {refusal}")
 
-    async def _send_part(
-        self, row: StoredDelivery, deliveries: dict[int, Delivery], task: asyncio.Task[Any]
-    ) -> Receipt:
+    async def _send_part(self, row: StoredDelivery, deliveries: RowDeliveries, task: asyncio.Task[Any]) -> Receipt:
         """A part of which the target has taken nothing fails as a whole, unless each row was refused."""
         errors = await self._try_all(row, deliveries, task)
         others = [error for error in errors.values() if not isinstance(error, Rejected)]
@@ -96,11 +135,6 @@ class RowSender:
         except Exception as error:
             results = {at: results.get(at, error) for at in deliveries}
         return {at: result for at in deliveries if isinstance(result := results[at], Exception)}
-
-
-def _divide(part: Delivery, layout: Layout, ids: list[str], places: list[int]) -> dict[int, Delivery]:
-    bodies = layout.divide(part.content or b"")
-    return {at: replace(part, id=ids[at], content=bodies[at], size=len(bodies[at])) for at in places}
 
 
 def _may_have_arrived(error: Exception) -> bool:

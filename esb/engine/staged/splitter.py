@@ -24,7 +24,7 @@ from esb.engine.staged.corrected_files import Correction, find_correction
 from esb.engine.staged.part_reader import LONG_CHUNK_ROWS, PartReader, TooManyBadParts
 from esb.engine.staged.reader_thread import ReaderThread
 from esb.engine.staged.resume import plan_released, plan_unsplit, to_progress
-from esb.engine.staged.row_parts import join_rows
+from esb.engine.staged.row_parts import PlannedRows, join_rows
 from esb.engine.staged.stage_context import (
     RESUMING,
     WHOLE_SPLIT,
@@ -412,6 +412,7 @@ class Splitter:
                     each_alone = await context.store.staged.is_passed(row)
                     parts = await thread.run(join_rows, route, made, each_alone, reader.usual_rows)
                     chunk = replace(chunk, made=parts, joined_rows=len(made) - len(parts))
+                    context.store.body_rows.kept.add(made.trees if isinstance(made, PlannedRows) else {})
                 if finished or error is not None:
                     return chunk, error
                 writing = asyncio.create_task(self._commit(replace(chunk, stage=row.stage), planner))

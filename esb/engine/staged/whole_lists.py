@@ -7,6 +7,7 @@ without rows can say that the last row may be cut off (`unended`)."""
 
 from __future__ import annotations
 
+import asyncio
 import re
 import time
 from collections.abc import AsyncIterator, Sequence
@@ -99,10 +100,15 @@ class _ListWriter:
     async def pieces(self, thread: ReaderThread) -> AsyncIterator[bytes]:
         if (fault := await thread.run(self.reader.start, 0)) is not None:
             raise fault
-        is_finished = False
-        while not is_finished:
-            piece, is_finished = await thread.run(self._next_piece)
-            yield piece
+        is_finished, planning = False, asyncio.create_task(thread.run(self._next_piece))
+        try:
+            while not is_finished:
+                piece, is_finished = await planning
+                if not is_finished:  # the next piece is planned while this one is written
+                    planning = asyncio.create_task(thread.run(self._next_piece))
+                yield piece
+        finally:
+            planning.cancel()
         if self._held and not self._target.merges_rows:
             counts = f"{self._held_count} of {self.rows} rows are invalid"
             raise TooManyBadParts(f"nothing is replaced, because {counts}: {'; '.join(self._held)}")

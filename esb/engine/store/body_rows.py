@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from msgspec.structs import replace
 
@@ -15,6 +15,7 @@ from esb.engine.store.records import NewBody, NewDelivery, NewMessage
 from esb.engine.store.sqlite import body_table
 from esb.engine.store.sqlite.body_files import MAX_INLINE_BYTES, BodyFiles
 from esb.errors import StoreError
+from esb.message.flat_rows import KeptRows
 
 
 def has_large_bodies(message: NewMessage) -> bool:
@@ -39,6 +40,7 @@ class BodyRows:
     _files: BodyFiles
     _readers: Readers
     _backlog: Backlog
+    kept: KeptRows = field(default_factory=KeptRows)
 
     async def write_large(self, message: NewMessage) -> NewMessage:
         """Writes the large bodies of a planned message to files. Bodies that are written already stay as they are."""
@@ -81,7 +83,9 @@ class BodyRows:
         """Writes a body over the inline limit to a file."""
         if body.data is None or len(body.data) <= MAX_INLINE_BYTES:
             return body
-        return replace(await self._files.write(body.data), media=body.media)
+        written = await self._files.write(body.data)
+        self.kept.move(body.data, str(written.file))
+        return replace(written, media=body.media)
 
     async def read_new(self, body: NewBody) -> bytes:
         """The bytes of a body that `BodyFiles.write` returned."""

@@ -46,11 +46,11 @@ def exact(value: Any, scale: int | None) -> int | Decimal:
 
 def all_exact(values: Sequence[Any], scale: int | None) -> list[int | Decimal | None]:
     """`exact` of each value but None. Numbers in their usual spelling are checked by one pattern."""
-    if (scale is None or scale >= 0) and set(map(type, values)) <= {str, Decimal}:
+    if (scale is None or scale >= 0) and (types := set(map(type, values))) <= {str, Decimal}:
         fraction = "" if scale == 0 else rf"(?:\.[0-9]{{1,{min(scale or 18, 18)}}})?"
         text = ",".join(map(str, values)) + ","
         if text.count(",") == len(values) and re.fullmatch(rf"(?>-?[0-9]{{1,18}}{fraction},)*+", text):
-            return list(map(int, values)) if scale == 0 else list(map(Decimal, values))
+            return list(map(int, values)) if scale == 0 else list(map(Decimal, values) if str in types else values)
     return [None if value is None else exact(value, scale) for value in values]
 
 

@@ -256,11 +256,17 @@ async def _open(login: dict[str, Any], *, is_pooled: bool) -> Postgresql:
 
 def _copied_texts(values: Values) -> Sequence[str]:
     """The values of a column in the text format of COPY."""
+    with suppress(TypeError):  # most columns have only strings
+        if not _needs_escapes("".join(values)):
+            return values
     texts: list[Any] = list(literals(values))
-    joined = "".join(filter(None, texts))
-    if any(chr(code) in joined for code in _COPY_ESCAPES):
+    if _needs_escapes("".join(filter(None, texts))):
         texts = [text and text.translate(_COPY_ESCAPES) for text in texts]
-    return ["\\N" if text is None else text for text in texts] if None in texts else texts
+    return texts if all(texts) else ["\\N" if text is None else text for text in texts]
+
+
+def _needs_escapes(text: str) -> bool:
+    return any(chr(code) in text for code in _COPY_ESCAPES)
 
 
 def _numbered(sql: str, casts: Sequence[str]) -> str:

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Mapping, Sequence
 from itertools import pairwise
 from traceback import clear_frames
-from typing import Final
+from typing import Final, Protocol, cast
 
 from esb_plugins.adapters.sql.address import parse_address
 from esb_plugins.adapters.sql.column_traits import with_partial_dates
@@ -135,10 +135,18 @@ class Session(Struct):
     timer: asyncio.Timeout
 
 
+class RowsOfPart(Protocol):
+    """The further members of the deliveries of one part of many rows. `trees` are known only at the first attempt."""
+
+    part: Delivery
+    bodies: Sequence[bytes]
+    trees: Sequence[Fields] | None
+
+
 class Item(Struct):
     """A delivery, its rows, and its result when it has one. `unclear` is an error that the delivery has caused alone,
     but that may be the fault of the database. `is_unsent` is not read from the exchange, which the rows of a part
-    share."""
+    share. A whole part stands for `count` deliveries."""
 
     delivery: Delivery
     rows: Sequence[Fields] = ()
@@ -146,6 +154,7 @@ class Item(Struct):
     result: Result | None = None
     unclear: UnclearError | None = None
     is_unsent: bool = True
+    count: int = 1
 
 
 class RowTarget:
@@ -179,7 +188,8 @@ class RowTarget:
     async def deliver_many(self, batch: Sequence[Delivery]) -> Sequence[Result]:
         items = await self._read(batch)
         try:
-            await self._deliver_waiting(items)
+            async with self._free:
+                await self._deliver_waiting(items)
         except DeliveryError as error:
             if all(item.result is None for item in items):
                 raise
@@ -202,16 +212,14 @@ class RowTarget:
         while self._idle:
             await disconnect(self._idle.pop().database, self._context)
 
-    async def _deliver_waiting(self, items: Sequence[Item]) -> None:
+    async def _deliver_waiting(self, items: Sequence[Item], *, is_probe: bool = False) -> None:
         """Writes the items in their order, in as few transactions as the time allows. After a timeout one item goes
         alone: if the table is locked, halving down to that item would hide the lock for many timeouts."""
-        is_probe = False
         try:
-            async with self._free:
-                while waiting := [item for item in items if item.result is None]:
-                    if self._closing is not None and self.keeps_timeout(len(items)):
-                        raise self._closing
-                    is_probe = not await self._is_in_time(waiting[: 1 if is_probe else self._size.most])
+            while waiting := [item for item in items if item.result is None]:
+                if self._closing is not None and self.keeps_timeout(len(items)):
+                    raise self._closing
+                is_probe = not await self._is_in_time(waiting[: 1 if is_probe else self._size.most])
         except MaybeSent:
             for item in items:
                 if item.result is None and item.is_unsent:
@@ -222,20 +230,20 @@ class RowTarget:
         """Tries one transaction. Returns False if it has run out of time, and can be tried again in halves. Items that
         the database may have are never tried again here: their retry policy decides."""
         loop, timeout = asyncio.get_running_loop(), self._context.timeout
-        started = loop.time()
+        started, count = loop.time(), sum([item.count for item in items])
         try:
             async with asyncio.timeout(timeout) as timer:
                 await self._deliver(items, timer)
         except (TimeoutError, OutOfTime) as cause:
             error = self._error_of_timeout(items, cause)
-            if len(items) > 1 and isinstance(error, OutOfTime | MaybeSent):
-                self._size.ran_out(len(items), min(loop.time() - started, timeout))
+            if count > 1 and isinstance(error, OutOfTime | MaybeSent):
+                self._size.ran_out(count, min(loop.time() - started, timeout))
                 text = "%s: a transaction of %d deliveries ran out of time; the next ones have at most %d"
-                self._context.logger("sql").warning(text, self._context.name, len(items), self._size.most)
+                self._context.logger("sql").warning(text, self._context.name, count, self._size.most)
                 if self._is_undone and isinstance(error, OutOfTime):
                     return False
             raise error from cause.__cause__
-        self._size.committed(len(items), loop.time() - started)
+        self._size.committed(count, loop.time() - started)
         return True
 
     def _error_of_timeout(self, items: Sequence[Item], cause: Exception) -> DeliveryError:
@@ -249,9 +257,11 @@ class RowTarget:
             return OutOfTime(f"the database was not done within {limit}; nothing was written", code="D414")
         return Unavailable(f"not connected within {limit}; nothing was sent", code="D414")
 
-    async def _read(self, batch: Sequence[Delivery]) -> list[Item]:
+    async def _read(self, batch: Sequence[Delivery], trees: Sequence[Fields] | None = None) -> list[Item]:
         for delivery in batch:
             delivery.exchange.address, delivery.exchange.is_unsent = self.address, True
+        if trees is not None:
+            return [Item(delivery, (tree,)) for delivery, tree in zip(batch, trees, strict=True)]
         bodies = [(item.content or await item.body()) if item.size <= MAX_BODY_BYTES else b"" for item in batch]
         items = []
         for delivery, body, rows in zip(batch, bodies, rows_of(bodies, self._json), strict=True):
@@ -321,8 +331,8 @@ class RowTarget:
             await session.database.rollback()
             _set_unsent(items, True)
             has_key = self._options.id_column is not None or bool(self._options.upsert or self._options.lines)
-            if len(items) == 1 and (is_last_try or not has_key):
-                if isinstance(refusal, UnclearError):
+            if len(items) == 1 and (is_last_try or not has_key or items[0].count > 1):
+                if isinstance(refusal, UnclearError) and items[0].count == 1:
                     items[0].unclear = refusal
                 else:
                     items[0].result = refusal.plain if isinstance(refusal, RowRefused) else refusal
@@ -377,16 +387,38 @@ class TableTarget(RowTarget):
     may commit by itself, and would run again after the refusal of another row."""
 
     async def deliver_pipelined(self, deliveries: Mapping[int, Delivery], results: dict[int, Result | None]) -> None:
-        items = await self._read(list(deliveries.values()))
+        part = cast(RowsOfPart, deliveries) if hasattr(deliveries, "trees") else None
+        items = [] if part else await self._read(list(deliveries.values()))
+        if part:
+            part.part.exchange.address, part.part.exchange.is_unsent = self.address, True
         try:
-            await self._deliver_waiting(items)
+            async with self._free:  # held between both ways, so that no later part overtakes this one
+                result = await self._try_whole(part, len(deliveries)) if part else None
+                if isinstance(result, Receipt):
+                    results |= dict.fromkeys(deliveries, result)
+                    return
+                items += await self._read(list(deliveries.values()), part.trees) if part else ()
+                await self._deliver_waiting(items, is_probe=isinstance(result, OutOfTime))
         except DeliveryError as error:
             # A driver's errors are in reference cycles: in an outage their frames would keep the rows of many attempts.
             clear_frames(error.__traceback__)
             raise
         finally:
-            results |= {at: item.result for at, item in zip(deliveries, items, strict=True) if item.result is not None}
+            results |= {at: item.result for at, item in zip(deliveries, items, strict=False) if item.result is not None}
             items.clear()
+
+    async def _try_whole(self, part: RowsOfPart, count: int) -> Result | None:
+        """Writes a part without a delivery for each row. Without a receipt nothing is written."""
+        is_apart = self._options.id_column or self._closing or part.part.size > MAX_BODY_BYTES
+        if is_apart or not 1 < count <= self._size.most:
+            return None
+        rows = list(part.trees or ())
+        for found in () if rows else rows_of(part.bodies, self._json):
+            if isinstance(found, Rejected):
+                return found
+            rows += found
+        item = Item(part.part, rows, count=count)
+        return item.result if await self._is_in_time([item]) else OutOfTime("the part ran out of time")
 
 
 async def _respond(responder: Responder, session: Session, item: Item, known: set[str]) -> Receipt:
@@ -454,7 +486,7 @@ def _bind(writer: Writer, items: Sequence[Item]) -> None:
         rows += item.rows
         if item.rows:
             ids.append(item.delivery.id)
-        if len(item.rows) > 1:
+        if len(item.rows) > 1 and item.count == 1:  # a whole part is written only without ids
             ids += [f"{item.delivery.id}/{number}" for number in range(2, len(item.rows) + 1)]
     bound, end = writer.bind(rows, ids), 0
     for item in items:

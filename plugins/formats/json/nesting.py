@@ -22,7 +22,8 @@ def count_byte(body: bytes, byte: bytes) -> int:
 
 def is_deeper(body: bytes, depth: int) -> bool:
     """Whether brackets nest deeper than `depth`. For invalid JSON the result can be either."""
-    if count_byte(body, b"[") + count_byte(body, b"{") <= depth:
+    opened = count_byte(body, b"[") + count_byte(body, b"{")
+    if opened <= depth or opened - body.count(b"},{") <= depth:  # the next row of a list adds no level
         return False
     structure = b"".join(_structure(body))
     brackets = b"".join(structure.split(b'"')[::2]).translate(_CURLY_TO_SQUARE)

@@ -117,7 +117,7 @@ class Reader:
         if is_deeper(body, self._depth):
             raise DecodeError(f"nested deeper than {self._depth} levels (option depth)", code="M214", line=1)
         shape = body.translate(_DIGITS_TO_ZERO)
-        if _LONG_NUMBER in shape or b"0e" in shape or b"\\ud" in shape:
+        if _LONG_NUMBER in shape or b"0e" in shape or (_BACKSLASH in body and b"\\ud" in shape):
             tree = self._parse_slowly(body, self._parse_checked, escapes=b"\\ud" in shape)
             return tree, Original(body) if _EXPONENT.search(body) or _has_own_escapes(body) else None
         return self._parse_quickly(body), Original(body) if _BACKSLASH in body and _has_own_escapes(body) else None

@@ -6,9 +6,13 @@ import random
 import sqlite3
 from contextlib import asynccontextmanager, closing
 from itertools import chain
+from unittest.mock import AsyncMock
 
 import pytest
+from esb_plugins.adapters.sql import target as sql_target
+from esb_plugins.adapters.sql.row_writers import TableWriter
 from esb_plugins.adapters.sql.target import TableTarget
+from esb_plugins.steps.write import Write
 from support import held_items
 
 from esb.admin.store import message_queries
@@ -18,6 +22,7 @@ from esb.engine.store.journeys import read_journey
 from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.engine.store.staged.staged_messages import StagedMessages
 from esb.errors import BodyDamaged, ConfigError, MaybeSent, StoreError, Unavailable
+from esb.message import flat_rows
 from esb.message.joined_rows import join_bodies
 from esb.message.message import Delivery
 from esb.testing.harness import open_harness
@@ -305,6 +310,49 @@ async def test_a_row_that_shares_no_part_has_its_line_and_the_id_of_a_row(tmp_pa
         assert [reason[:8] for reason in await reasons(bus, "dead")] == ["line 12:"]
         whole = await load(bus, "sku,n\nB,1\n")
     assert query(tmp_path, "SELECT delivery_id FROM stock WHERE sku = 'B'") == [(f"{whole.message.uid}.db/1",)]
+
+
+KEPT_VALUES = ["1.50", "-0.0", "-9223372036854775807", "true", "null", '"ä\\n\\t\\\\"', '"NaN 1E+3"', '""']
+READ_VALUES = ["9223372036854775808", "5e0", "1e3", "1.5e-9", "1e60", '"},{"', "[1.0]", '{"a": 1e2}']
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("key", ["", *UPSERT])
+async def test_a_table_gets_the_same_rows_from_the_planner_as_from_the_store(tmp_path, monkeypatch, key):
+    """The first ten rows bring the model. Each further value has a batch and a part of its own."""
+    monkeypatch.setattr("esb.engine.staged.part_reader.BATCH_PARTS", 10)
+    values = [value for value in ("1", *KEPT_VALUES, *READ_VALUES) for _ in range(10)]
+    rows = (json.dumps({"sku": f"A{at}", "n": value}, ensure_ascii=False) for at, value in enumerate(values))
+    text, results = "\n".join(rows), []
+    changes = [('"csv"', '"jsonl"'), (UPSERT[0], key), ("int(body.n)", "parseJson(body.n)")]
+    bind, rows_of, take = TableWriter.bind, sql_target.rows_of, flat_rows.KeptRows.take
+    bound, read, stored = [], [], []
+    monkeypatch.setattr(TableWriter, "bind", lambda it, rows, ids: bound.extend(rows) or bind(it, rows, ids))
+    monkeypatch.setattr(sql_target, "rows_of", lambda bodies, codec: read.extend(bodies) or rows_of(bodies, codec))
+    monkeypatch.setattr(flat_rows.KeptRows, "take", lambda it, body: stored.append(body) or take(it, body))
+    for way in ("planner", "retry", "row by row"):
+        if way == "row by row":
+            monkeypatch.delattr(Write, "write_rows")
+            monkeypatch.setattr(sql_target.TableTarget, "_try_whole", AsyncMock(return_value=None))
+        async with running(tmp_path / way, *changes) as bus:
+            query(tmp_path / way, "DROP TABLE stock")
+            if way == "retry":
+                await load(bus, text)
+            query(tmp_path / way, "CREATE TABLE stock (sku TEXT PRIMARY KEY, n, delivery_id TEXT UNIQUE)")
+            await (bus.advance(600) if way == "retry" else load(bus, text))
+        results.append((sorted(map(repr, bound)), set(stored), stock(tmp_path / way)))
+        assert way != "planner" or (len(read), len(results[0][2])) == (10 + 10 * len(READ_VALUES), len(values))
+        del bound[:], stored[:]
+    assert results[0] == results[1] == results[2]
+
+
+def test_only_the_rows_of_the_newest_parts_are_kept_and_only_for_one_attempt(monkeypatch):
+    monkeypatch.setattr(flat_rows, "MAX_KEPT_BYTES", 4)
+    kept = flat_rows.KeptRows()
+    for body in (b"aa", b"bb", b"bb", b"cc"):
+        kept.add({body: [{"n": 1}]})
+    kept.move(b"cc", "file")
+    assert [kept.take(key)[0] for key in (b"aa", b"bb", "file", "file")] == [None, b"bb", b"cc", None]
 
 
 @pytest.mark.slow
