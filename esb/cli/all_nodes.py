@@ -21,7 +21,7 @@ from esb.admin.changes.node_changes import (
     names_in,
     with_responses,
 )
-from esb.cli.bus_config import find_bus
+from esb.cli.bus_config import describe_wrong_environment, find_bus
 from esb.cli.client import call_api
 from esb.cli.output import CommandError, format_next, print_response, print_table, require_known
 from esb.cli.plan_output import print_changes
@@ -56,6 +56,8 @@ class GroupChange:
         running: ConfigJson = call_api(self._config, "GET", "/config", local=False)
         if Path(running["file"]).name != self._config.file.name:
             raise CommandError(f"--all-nodes plans the file that each node runs, here {running['file']}", 2)
+        if other := describe_wrong_environment(running):
+            raise CommandError(f"S570 nothing was changed: {other}", 1)
         self._options += [f"--move={move}" for move in moves]
         self._collect("plan", {"move": ",".join(moves), "last": last})
 

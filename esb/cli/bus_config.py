@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import os
 import time
+from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, TypedDict
+from typing import TYPE_CHECKING, Any, TypedDict
 
 from esb.admin.api.addresses import DISK_PATH, admin_addresses
 from esb.cli.connection import ApiError, BusConfig, NotConnected, request_address
@@ -16,15 +17,16 @@ from esb.config.file_paths import (
     LAST_GOOD_FOLDER,
     current_environment,
     data_folder,
+    describe_environment,
     find_config,
     overlay_path,
     read_bus_section,
+    suggest_environment,
 )
 from esb.config.head import ConfigHead, equals_snapshot, is_host_and_port, read_config_head
 from esb.errors import ConfigError, SecretMissing
 
 if TYPE_CHECKING:
-    from esb.admin.monitoring.status import BusStatus
     from esb.config.model import Config
 
 
@@ -116,15 +118,19 @@ def load_reachable_config(file: Path | None) -> tuple[Config, list[str]]:
         return last_good[0], _print_errors(error.message)
 
 
-def describe_other_environment(status: BusStatus) -> str:
+def describe_other_environment(response: Mapping[str, Any]) -> str:
     """Says that the bus runs with another environment than this command; "" if both agree."""
     typed = current_environment()
-    running = status.get("environment", typed)  # an older bus has no such field
+    running = response.get("environment", typed)  # an older bus has no such field
     if running == typed:
         return ""
-    of_bus, of_command = (f"the environment {name}" if name else "no environment" for name in (running, typed))
-    advice = f"use --env {running}" if running else "leave out --env and ESB_ENV"
-    return f"the bus runs with {of_bus}, but this command has {of_command}: {advice}"
+    of_bus, of_command = map(describe_environment, (running, typed))
+    return f"the bus runs with {of_bus}, but this command has {of_command}: {suggest_environment(running)}"
+
+
+def describe_wrong_environment(response: Mapping[str, Any]) -> str:
+    """The same for a command that reads no files, and so needs no `--env`."""
+    return current_environment() and describe_other_environment(response)
 
 
 def _print_errors(text: str) -> list[str]:

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, cast
 import click
 
 from esb.admin.changes.waiting_report import list_unreached
-from esb.cli.bus_config import find_bus
+from esb.cli.bus_config import describe_wrong_environment, find_bus
 from esb.cli.client import call_api
 from esb.cli.options import config_option, json_option
 from esb.cli.output import CommandError, print_next, print_response, print_with_next
@@ -121,5 +121,9 @@ def probe(target: str, file: Path | None, as_json: bool) -> None:
     print_response(
         response, as_json, lambda result: print_line(f"{result['target']}: {printable(str(result['said']))}")
     )
+    if other := describe_wrong_environment(response):
+        print_line(f"! {other}", err=True)
+    elif environment := response.get("environment"):  # an older bus has no such field
+        print_line(f"environment {environment}", err=True)
     if response["ok"] is False:
         raise CommandError(f"{target} cannot be reached, or does not work", 1)

@@ -19,6 +19,7 @@ from msgspec.structs import replace
 
 from esb.admin.api.http_api import serve_api
 from esb.admin.changes.applying import set_files_notice
+from esb.admin.changes.environment_switch import refuse_other_addresses
 from esb.admin.changes.trial_components import open_components
 from esb.admin.monitoring.metrics import Metrics
 from esb.admin.monitoring.recent_log import RecentLog
@@ -75,6 +76,9 @@ OPEN_WAIT_S, OPEN_POLL_S = 5.0, 0.02
     default=1,
     help="The number of processes that share the work on this machine.",
 )
+@click.option(
+    "--switch-env", is_flag=True, help="Send the waiting messages of another environment to the addresses of this one."
+)
 @click.option("--worker", hidden=True, help="The number of this worker and the number of all workers.")
 @click.option(
     "--again", is_flag=True, hidden=True, help="The worker has run before, and the other workers are running."
@@ -85,6 +89,7 @@ def run(
     use_last_good: bool,
     broker: str | None,
     workers: int,
+    switch_env: bool,
     worker: str | None,
     again: bool,
     as_json: bool,
@@ -113,6 +118,8 @@ def run(
 
     with as_command_errors():
         refuse_unfinished_restore(config.data_folder)
+        if group is None and not switch_env:
+            refuse_other_addresses(config, registry)
         config = adapt_config(config)
         if group is None and (workers > 1 or set(find_stores(config.data_folder)) - {0}):
             words = ["run", *_worker_arguments(config.file, use_last_good, broker, as_json)]

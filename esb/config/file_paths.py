@@ -45,6 +45,14 @@ def current_environment(snapshot_folder: Path | None = None) -> str:
     return place.read_text() if place.is_file() else ""
 
 
+def describe_environment(name: str) -> str:
+    return f"the environment {name}" if name else "no environment"
+
+
+def suggest_environment(name: str) -> str:
+    return f"use --env {name}" if name else "leave out --env and ESB_ENV"
+
+
 def overlay_path(file: Path, environment: str) -> Path:
     """The file with the values of an environment."""
     return file.parent / f"{file.stem}.{environment}{file.suffix}"

@@ -276,7 +276,7 @@ class ConfigBuilder:
             var=settings.read_variables(self._section("var"), self._diagnostics),
             targets={name: spec for name, spec in targets.items() if spec is not None},
             maps=read_maps(dict(self._subsections("map")), self._diagnostics, self._format) | context.inline_maps,
-            lookups=self._read_csv_sections("lookup", read_lookup),
+            lookups=self._read_csv_sections("lookup", partial(read_lookup, environment=files.environment)),
             decisions=self._read_csv_sections("decision", read_decision),
             topics=read_topics(self._subsections("topic"), context),
             routes=routes,

@@ -31,6 +31,8 @@ so `*` alone does not pass it."""
 LEFT_OUT: Final = "(left out)"
 """Stands for the name of a header in the record of an attempt. Its value names the headers that were not sent."""
 MAX_LOGGED_NAMES: Final = 200
+_MESSAGE_ID: Final = f"{BY_NAME_PREFIX}message-id"
+"""Client libraries and esb set it unasked, so only the trace says that `*` leaves it out."""
 
 HeaderKind = Literal["text", "number", "boolean", "bytes", "escaped bytes", "json", "lost"]
 
@@ -121,7 +123,7 @@ class HeaderFilter:
         self._repeats = repeats
         self._properties = properties
         self._restores = restores
-        self._logged: set[str] = set()
+        self._logged = {_MESSAGE_ID} if not self._is_named(_MESSAGE_ID) else set()
 
     def __bool__(self) -> bool:
         return self._is_used
@@ -149,7 +151,7 @@ class HeaderFilter:
         for name, reason in left_out.items():
             if name not in self._logged and len(self._logged) < MAX_LOGGED_NAMES:
                 self._logged.add(name)
-                self._log.warning('D550 the header "%.200s" is left out: %s', name, reason)
+                self._log.warning('target %s: D550 the header "%.200s" is left out: %s', delivery.target, name, reason)
         return PassedHeaders(chosen, left_out, properties)
 
     def _needs_name(self, header: PassedHeader) -> bool:

@@ -216,7 +216,7 @@ def test_times_ids_counters_and_encrypted_fields_make_no_difference(jobs: Shop) 
     impact = jobs.impact()
     assert (impact["groups"], impact["looked"], impact["same"]) == ([], COMPARED, COMPARED)
     assert [line.split(":")[0] for line in impact["left_out"]] == ["receiving", "sending"]
-    assert f"not everything was compared; no difference was found in {COMPARED} messages\n" in jobs.text()
+    assert f"not everything was compared; routing and content stay the same for {COMPARED} messages\n" in jobs.text()
 
 
 @pytest.mark.parametrize(

@@ -274,7 +274,7 @@ LEFT_OUT = {
 async def test_a_part_that_was_not_compared_is_named_and_the_plan_does_not_say_none(name: str) -> None:
     *change, part = LEFT_OUT[name]
     _, lines = await plan(*change)
-    assert lines[0].startswith("not everything was compared; no difference was found in"), lines
+    assert lines[0].startswith("not everything was compared; routing and content stay the same for"), lines
     assert has(lines, f"not compared: {part}"), lines
 
 

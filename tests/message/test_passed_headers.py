@@ -37,7 +37,7 @@ def test_each_header_that_is_left_out_is_named_and_logged_once(caplog: pytest.Lo
         passed = passing.select(delivery, room=1)
     names = "a b (a blank), d (the target takes no more headers), Deep (its source could not read it)"
     assert (passed.texts, passed.remark) == ({"c": "2"}, {"(left out)": names})
-    assert [record.args[0] for record in caplog.records] == ["a b", "d", "Deep"]
+    assert [record.args[1] for record in caplog.records] == ["a b", "d", "Deep"]
 
 
 def test_a_name_from_a_step_keeps_its_capitals_and_the_type() -> None:
@@ -49,3 +49,10 @@ def test_a_name_from_a_step_keeps_its_capitals_and_the_type() -> None:
 @pytest.mark.parametrize("forms", ['{"cookie": ["c", "text", ""]}', "[", '{"cookie": 1}'])
 def test_a_sender_cannot_rename_a_header_so_that_it_passes(forms: str) -> None:
     assert HeaderFilter(["c"], LOG).select(delivery_of({"cookie": "x", "esb-header-forms": forms}, {})).headers == []
+
+
+def test_the_log_names_the_target_and_leaves_the_first_message_id_to_the_trace(caplog) -> None:
+    headers = header_forms({}, {}, {"source-message-id": "1", "source-app-id": "shop"})
+    delivery = Delivery(id="d", message_id="m", route="r", target="erp", headers=headers)
+    assert len(HeaderFilter(["*"], logging.getLogger()).select(delivery).left_out) == 2
+    assert caplog.messages == ['target erp: D550 the header "source-app-id" is left out: it passes only by its name']

@@ -41,8 +41,8 @@ from esb.config.locations import (
 )
 from esb.config.model import Config
 from esb.config.rules import check_rules
+from esb.config.sections.config_files import QUERY_RESULT_SUFFIX
 from esb.config.sections.csv_file import LOOKUPS_FOLDER
-from esb.config.sections.lookups import read_queries
 from esb.config.sections.table_uses import find_table_uses
 from esb.config.tools.affected_routes import affected_routes
 from esb.config.tools.hot_reload_rules import find_restart_problems
@@ -244,7 +244,7 @@ async def apply_lookup_rows(bus: Bus, name: str, *, dry: bool = False) -> Plan:
     definition = await bus.store.read(engine_queries.definition, bus.config.hash)
     before = {} if definition is None else decode_companion_files(definition)
     now = await asyncio.to_thread(read_companion_files, config)
-    files = {str(query.result_file(Path())) for query in read_queries(config.raw_values)}
+    files = {file for file in (*before, *now) if file.endswith(QUERY_RESULT_SUFFIX)}
     others = {file for file in (*before, *now) if before.get(file) != now.get(file)} - files
     if others or registry is not bus.registry or config.file_texts != bus.config.file_texts:
         raise PlanOutdated("the configuration on disk has other changes too; esb plan, esb apply")

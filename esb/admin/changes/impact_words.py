@@ -81,4 +81,8 @@ def is_complete(impact: ImpactJson) -> bool:
 
 
 def _describe_same(count: int) -> str:
-    return f"no difference was found in {counted(count, 'message')}" if count else "no message was compared to its end"
+    return (
+        f"routing and content stay the same for {counted(count, 'message')}"
+        if count
+        else "no message was compared to its end"
+    )

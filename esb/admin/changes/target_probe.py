@@ -3,8 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import os
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from functools import partial
 from typing import Final
+
+from msgspec import Struct
 
 from esb.admin.changes.new_routes import list_new_sources
 from esb.config.model import ComponentSpec, Config, TargetSpec
@@ -13,6 +17,7 @@ from esb.engine.bus import Bus
 from esb.engine.delivery.outage import NOT_CONNECTED
 from esb.engine.routing.component_services import BusServices
 from esb.errors import EsbError, describe
+from esb.plugin.reach import Reach
 from esb.plugin.registry import Registry
 
 PROBE_TIMEOUT_S: Final = 15.0
@@ -28,6 +33,12 @@ class TargetsUnreachable(EsbError):
     admin_status = 409
 
 
+class LookupProbe(Struct, frozen=True):
+    """A part of the bus. `connect` logs in to the database of the lookup with this name. It blocks."""
+
+    connect: Callable[[str], object]
+
+
 async def probe_target(spec: TargetSpec, services: BusServices) -> tuple[bool | None, str]:
     """Whether the target responds, and its response. None when targets of this kind cannot be probed."""
     return await _probe(spec, f"target.{spec.name}", services)
@@ -39,9 +50,13 @@ async def _probe(
     probe = spec.component.probe or fallback
     if probe is None:
         return None, f"not tested: a target of the kind {spec.component.name} has no probe"
+    return await _attempt(lambda: probe(spec.options, services.context(spec, subject)))
+
+
+async def _attempt(probe: Callable[[], Awaitable[object]]) -> tuple[bool, str]:
     try:
         async with asyncio.timeout(PROBE_TIMEOUT_S):
-            return True, str(await probe(spec.options, services.context(spec, subject)))
+            return True, str(await probe())
     except (Exception, SystemExit, KeyboardInterrupt, GeneratorExit) as error:
         return False, _describe_failure(error)
 
@@ -77,11 +92,33 @@ async def probe_connection(
         answers = await asyncio.gather(*(_probe_part(adapters[part], part, bus.services) for part in chosen))
         part, (works, text) = max(zip(chosen, answers, strict=True), key=lambda item: bool(item[1][0]))
         return works, f"{text} (tested with {part})"
+    lookup = next((part for part in parts if part.startswith("lookup.")), None)
+    if lookup and (probe := bus.parts.find(LookupProbe)):
+        works, text = await _attempt(partial(asyncio.to_thread, probe.connect, lookup.removeprefix("lookup.")))
+        return works, f"{'connected' if works else text} (tested with {lookup})"
     paused = {source.name for source in bus.inbound.sources if source.paused is not None}
     for part in parts:
         if part in healths and healths[part].state != "up" and part not in paused:
             return False, f"{part}: {healths[part].reason}"
+    if specs := [spec for name, spec in adapters.items() if name in parts and spec.component.name == "file"]:
+        return await _attempt(partial(asyncio.to_thread, _check_folders, bus.config, specs))
     return None, "not tested: it has no source or target with a probe"
+
+
+def _check_folders(config: Config, specs: Sequence[ComponentSpec]) -> str:
+    """Writes nothing, because a receiver would take the file. A target makes its missing folders. Raises OSError."""
+    missing = ""
+    for spec in specs:
+        folder = config.folder_of(spec).absolute() / str(
+            (spec.component.reach or Reach.nothing)(spec.options).writes[0]
+        )
+        is_target = isinstance(spec, TargetSpec)
+        found = next(filter(os.path.lexists, (folder, *folder.parents))) if is_target else folder
+        if not (found.is_dir() and os.access(found, os.W_OK if is_target else os.R_OK)):
+            raise OSError(f"{found} is not a folder that esb can {'write to' if is_target else 'read'}")
+        if found != folder:
+            missing = f"; {folder} does not exist yet"
+    return f"esb has access to its folders{missing}"
 
 
 async def _probe_part(spec: ComponentSpec, part: str, services: BusServices) -> tuple[bool | None, str]:

@@ -15,7 +15,7 @@ from typing import Final
 import msgspec
 
 from esb.admin.changes.approvals import ChangeState
-from esb.config.file_paths import current_environment, plugins_folder
+from esb.config.file_paths import current_environment, describe_environment, overlay_path, plugins_folder
 from esb.config.head import read_file_versions
 from esb.config.locations import StoredConfig, bus_data_folder, differs_from_disk, read_companion_files, read_disk_texts
 from esb.config.model import Config
@@ -67,7 +67,7 @@ def _compare_disk(bus: Bus, config: Config, definition: bytes) -> list[str]:
     stored = read_stored_tables(config.folder, bus_data_folder(config.data_folder))
     beside = read_companion_files(msgspec.structs.replace(config, snapshot_folder=None, stored_tables=stored))
     on_disk = StoredConfig(read_disk_texts(config.file), beside)
-    names = _list_changed(_decode_files(definition), _join_files(on_disk))
+    names = _list_changed(_join_files(_decode(definition)), _join_files(on_disk))
     if config.bus.plugins and not is_unchanged(bus.registry, plugins_folder(config.file)):
         names.append(f"{config.bus.plugins}/")
     return names
@@ -94,8 +94,8 @@ def _format_age(seconds: float) -> str:
     return next((f"{seconds // size:.0f} {unit} ago" for unit, size in units if seconds >= size), "just now")
 
 
-def _decode_files(definition: bytes) -> dict[str, bytes]:
-    return _join_files(msgspec.msgpack.decode(definition, type=StoredConfig))
+def _decode(definition: bytes) -> StoredConfig:
+    return msgspec.msgpack.decode(definition, type=StoredConfig)
 
 
 def _join_files(config: StoredConfig) -> dict[str, bytes]:
@@ -117,17 +117,24 @@ async def log_start_changes(bus: Bus, last: str) -> str:
     )
     if old is None or new is None:
         return ""
-    before, after = _decode_files(old), _decode_files(new)
-    text = "; ".join(f"{name} {_compare(before.get(name), after.get(name))}" for name in _list_changed(before, after))
-    if before == after:
-        text = "the plugins have changed"
-    if text:
+    if text := _describe_changes(bus.config.file, _decode(old), _decode(new)):
         log.warning("this start applies changes to configuration %s: %s", last[:12], text)
         # The old configuration may need a plugin or a file that is gone.
         with suppress(ConfigError, OSError), TemporaryDirectory(prefix="esb-start-") as folder:
             earlier = await asyncio.to_thread(load_definition, bus.config.file, bus.registry, old, Path(folder))
             log_leftovers(earlier, bus.config)
     return text
+
+
+def _describe_changes(file: Path, old: StoredConfig, new: StoredConfig) -> str:
+    before, after = _join_files(old), _join_files(new)
+    texts = {name: f"{name} {_compare(before.get(name), after.get(name))}" for name in _list_changed(before, after)}
+    if old.environment != new.environment:
+        texts.pop(overlay_path(file, old.environment).name, None)
+        texts[overlay_path(file, new.environment).name] = (
+            f"{describe_environment(new.environment)} in place of {describe_environment(old.environment)}"
+        )
+    return "the plugins have changed" if before == after else "; ".join(texts.values())
 
 
 def log_leftovers(before: Config, after: Config) -> None:

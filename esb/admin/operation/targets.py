@@ -23,6 +23,7 @@ class Probed(TypedDict):
     target: str
     ok: bool | None
     said: str
+    environment: str
 
 
 async def retry_now(control: ControlBus, request: TargetAction) -> Retried:
@@ -43,9 +44,9 @@ async def probe_target(control: ControlBus, request: TargetRequest) -> Probed:
     bus, name, config = control.require_bus(), request["target"], control.config
     if connection := await find_connection(control, name):
         reachable, text = await probe_connection(bus, connection["parts"], list_adapters(config))
-        return {"target": name, "ok": reachable, "said": text}
+        return {"target": name, "ok": reachable, "said": text, "environment": config.environment}
     spec = config.targets[check_name("target", name, [*config.targets, *config.connections])]
     _, last = (await control.query(waiting_queries.retrying)).get(name, (0, None))
     last_error = ("", "") if last is None else (last.code, last_error_text(last))
     reachable, text = await diagnose_target(spec, bus.services, *last_error)
-    return {"target": name, "ok": reachable, "said": text}
+    return {"target": name, "ok": reachable, "said": text, "environment": config.environment}

@@ -1,4 +1,4 @@
-"""Finds an address that an environment replaces in one place and leaves in another."""
+"""Finds an address that an environment replaces in one place and leaves in another, and a forgotten connection."""
 
 from __future__ import annotations
 
@@ -32,12 +32,20 @@ def warn_of_kept_addresses(
         if (place, old) not in new:  # the address counts up to its first part that has changed
             starts = (old[:length] for length in range(1, len(old)) if old[:length] != now[:length])
             replaced.setdefault(next(starts, old), place)
+    written = {place for place, _ in new if diagnostics.source_map.require_location(place).file.name == file}
+    settled = {place[:2] for place in written}
     for place, address in new:
         other = next((found for start, found in replaced.items() if address[: len(start)] == start), None)
-        if other is not None and diagnostics.source_map.require_location(place).file.name != file:
+        if other is not None and place not in written:
             message = f"{message_prefix(place)}the environment keeps this address, but replaces it in "
             hint = "name it once in a [connection.NAME], or write it in the file of the environment too"
             diagnostics.warn(place, "W277", f'{message}{other[0]} "{other[1]}"', hint)
+        elif (
+            replaced and place[0] == "connection" and place[:2] not in settled and not address[0].startswith("secret:")
+        ):
+            settled.add(place[:2])
+            message = f"{message_prefix(place)}the environment keeps this address, but replaces others"
+            diagnostics.warn(place, "W277", message, "replace it in the file of the environment, or repeat it there")
 
 
 def _list_addresses(values: Mapping[str, Any], components: ComponentNames) -> Iterator[tuple[Place, Address]]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import os
 import re
 from collections.abc import Callable, Mapping
@@ -76,10 +77,32 @@ class LookupQuery(Struct, frozen=True):
     name: str
     options: LookupOptions
     bus_zone: str = "UTC"
+    environment: str = ""
+
+    @property
+    def url(self) -> str:
+        """The address, with one spelling for the path of a file."""
+        url = self.options.url
+        return f"{SQLITE_PREFIX}{Path(url.removeprefix(SQLITE_PREFIX))}" if url.startswith(SQLITE_PREFIX) else url
+
+    @property
+    def database_id(self) -> str:
+        """A secret is not read while loading, and may name another database in each environment."""
+        scope = self.environment if self.url.startswith("secret:") else ""
+        return hashlib.sha256(f"{self.url}\0{scope}".encode()).hexdigest()[:12]
+
+    def origin_file(self, folder: Path) -> Path:
+        """The file with the id of the database that owns NAME.sql.csv. With this suffix it is copied and hashed like
+        the rows."""
+        return folder / LOOKUPS_FOLDER / f"{self.name}.origin{QUERY_RESULT_SUFFIX}"
 
     def result_file(self, folder: Path) -> Path:
-        """The file with the rows of the last query."""
-        return folder / LOOKUPS_FOLDER / f"{self.name}{QUERY_RESULT_SUFFIX}"
+        """The file with the rows of the last query to this database. The first database has NAME.sql.csv, as has any
+        while the origin of that file is unknown."""
+        origin = self.origin_file(folder)
+        is_taken = origin.is_file() and origin.read_bytes().strip() != self.database_id.encode()
+        stem = f"{self.name}.{self.database_id}" if is_taken else self.name
+        return origin.with_name(stem + QUERY_RESULT_SUFFIX)
 
 
 def postgres_servers(url: str) -> list[Remote]:
@@ -94,17 +117,19 @@ def postgres_servers(url: str) -> list[Remote]:
     return [Remote.of_url(f"postgres://{address}", "url") for address in addresses]
 
 
-def read_queries(raw_values: Mapping[str, Any]) -> list[LookupQuery]:
+def read_queries(raw_values: Mapping[str, Any], environment: str = "") -> list[LookupQuery]:
     """The lookups of a valid configuration whose rows come from a database."""
     lookups, zone = raw_values.get("lookup", {}), raw_values.get("bus", {}).get("time_zone", "UTC")
     return [
-        LookupQuery(name, msgspec.convert(value, LookupOptions, dec_hook=decode_option), zone)
+        LookupQuery(name, msgspec.convert(value, LookupOptions, dec_hook=decode_option), zone, environment)
         for name, value in lookups.items()
         if "sql" in value
     ]
 
 
-def read_lookup(folder: Path, name: str, value: Mapping[str, Any], diagnostics: Diagnostics) -> Lookup | None:
+def read_lookup(
+    folder: Path, name: str, value: Mapping[str, Any], diagnostics: Diagnostics, environment: str
+) -> Lookup | None:
     """Reads the rows by their keys. None when something is wrong, which is reported."""
     place: Place = ("lookup", name)
     values.check_name(name, place, diagnostics)
@@ -112,7 +137,7 @@ def read_lookup(folder: Path, name: str, value: Mapping[str, Any], diagnostics: 
     if options is None or place in diagnostics.unresolved or not _check_source(options, place, diagnostics):
         return None
     if options.sql:
-        return _load_query_result(folder, LookupQuery(name, options), diagnostics)
+        return _load_query_result(folder, LookupQuery(name, options, environment=environment), diagnostics)
     keys = options.key_columns
     file = read_csv_file(
         folder, options.csv, options, (*place, "csv"), diagnostics, mark=options.decimal, wanted=options.named_columns

@@ -9,8 +9,8 @@ from typing import Any, Literal
 from msgspec import Struct
 
 from esb.config.model import Config, Place
-from esb.config.sections.config_files import QUERY_RESULT_SUFFIX
 from esb.config.sections.holidays import FUNCTION, is_named
+from esb.config.sections.lookups import read_queries
 from esb.config.sections.option_values import leaves
 from esb.config.sections.users import check_listed_names, is_person
 from esb.config.toml.diagnostics import Diagnostics, suggest_name
@@ -44,8 +44,10 @@ def find_table_uses(config: Config) -> Iterator[TableUse]:
             yield from _holidays(source, ("route", name, "from"))
     for name, options in values.get("decision", {}).items():
         yield TableUse("decision", options["csv"], ("decision", name), options)
+    folder = config.snapshot_folder or config.folder
+    results = {query.name: query.result_file(folder).name for query in read_queries(values, config.environment)}
     for name, options in values.get("lookup", {}).items():
-        yield TableUse("lookup", options.get("csv") or name + QUERY_RESULT_SUFFIX, ("lookup", name), options)
+        yield TableUse("lookup", options.get("csv") or results[name], ("lookup", name), options)
     for section in ("target", "alert"):
         for name, options in values.get(section, {}).items():
             yield from _holidays(options, (section, name))

@@ -9,6 +9,7 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from esb.config.model import ClassRetention, Config, Listener, MapSpec
+from esb.config.sections.lookups import read_queries
 from esb.config.tables.decision import Decision
 from esb.config.tables.lookup import Lookup
 from esb.config.tools import describe as facts
@@ -16,7 +17,7 @@ from esb.config.tools.describe import Fact
 from esb.config.tools.hot_reload_rules import NO_RESTART, same_source, same_target
 from esb.message.masking import Mask
 from esb.message.topic_names import TOPIC_PREFIX
-from esb.redaction import one_line
+from esb.redaction import mask_login, one_line
 
 _HIDDEN: Final = "changed, the value is hidden"
 Effect = Literal["in place", "drain", "refuse"]
@@ -107,7 +108,38 @@ def compare_configs(before: Config, after: Config) -> list[Change]:
     shown."""
     mask = Mask({*before.bus.hide, *after.bus.hide})
     changes = [change for kind in _KINDS for change in _compare_kind(kind, before, after, mask)]
-    return [*changes, *_compare_class_limits(before, after, mask)]
+    connections = _compare_connections(before, after, mask) if changes else ()
+    return [*connections, *changes, *_compare_class_limits(before, after, mask)]
+
+
+def _compare_connections(before: Config, after: Config, mask: Mask) -> Iterator[Change]:
+    """Only another address counts, because a move to a connection is no change. Its uses show the effect."""
+    for name, new in after.connections.items():
+        old_facts, new_facts = (
+            {"address": _describe_address(item.address)} for item in (before.connections.get(name, new), new)
+        )
+        for difference in compare_facts(old_facts, new_facts):
+            yield Change("connection", name, _format_difference(difference, mask), "in place")
+
+
+def _describe_address(address: str) -> str:
+    return mask_login(facts.describe_value(address))
+
+
+def _list_lookups(config: Config) -> dict[str, tuple[Mapping[str, Fact], Lookup | None]]:
+    """The facts and the rows of each lookup, also of one that has not been read."""
+    found: dict[str, Mapping[str, Fact]] = {name: {"key": item.key} for name, item in config.lookups.items()}
+    for query in read_queries(config.raw_values):
+        found[query.name] = {
+            "key": query.options.key_columns,
+            "url": _describe_address(query.url),
+            "sql": query.options.sql,
+            "every": facts.describe_value(query.options.every),
+            "rows": "read"
+            if query.name in config.lookups
+            else "not read yet (its routes stop until then; esb lookups)",
+        }
+    return {name: (item, config.lookups.get(name)) for name, item in found.items()}
 
 
 def _compare_class_limits(before: Config, after: Config, mask: Mask) -> Iterator[Change]:
@@ -170,7 +202,8 @@ def _compare_kind(kind: str, before: Config, after: Config, mask: Mask) -> Itera
             yield Change(kind, name, "is removed", _effect(kind, name, (), before, after))
         elif old[name] != new[name]:
             changed = compare_facts(facts_of(old[name]), facts_of(new[name]))
-            changed += _compare_rows(old[name], new[name]) if kind == "lookup" else []
+            if kind == "lookup" and name in before.lookups and name in after.lookups:
+                changed += _compare_rows(before.lookups[name], after.lookups[name])
             for difference in changed or [Difference((), _HIDDEN)]:
                 yield Change(
                     kind,
@@ -223,7 +256,7 @@ _KINDS: Final[Mapping[str, tuple[Callable[[Config], Mapping[str, Any]], Callable
     "route": (lambda config: config.routes, facts.describe_route),
     "target": (lambda config: config.targets, facts.describe_target),
     "map": (lambda config: config.named_maps, _describe_map),
-    "lookup": (lambda config: config.lookups, lambda item: {"key": item.key}),
+    "lookup": (_list_lookups, lambda item: item[0]),
     "decision": (lambda config: config.decisions, _describe_decision),
     "topic": (lambda config: config.topics, facts.describe_struct),
     "probe": (lambda config: {item.name: replace(item, place=()) for item in config.probes}, facts.describe_probe),

@@ -16,7 +16,10 @@ _MAX_NOTE_CHARS = 1000
 
 
 def describe_leftovers(before: Config, after: Config) -> list[str]:
-    """One line for each leftover that only `before` has. A whole stands for its parts."""
+    """One line for each leftover that only `before` has. A whole stands for its parts. Another environment still
+    needs its own."""
+    if before.environment != after.environment:
+        return []
     users: dict[tuple[str, ...], dict[str, ComponentSpec]] = defaultdict(dict)
     for spec, item in _list_leftovers(after):
         users[_key(spec, item)][item.server] = spec

@@ -23,6 +23,7 @@ from esb.config.durable_write import write_whole
 from esb.config.loader import load
 from esb.config.marks import Mark, read_marks
 from esb.config.model import Config
+from esb.config.sections.table_uses import find_table_uses
 from esb.config.toml.structs import NAME_PATTERN
 from esb.errors import ConfigError, counted
 from esb.features.new_map.project import NEW_PROJECT, list_files
@@ -78,7 +79,8 @@ def new_map(name: str, sources: Sequence[str], results: Sequence[str], file: Pat
     from esb.features.new_map.schema_route import suggest_route
 
     config, registry = _open_project(file, name)
-    tables = read_tables(config.folder, config.raw_values.get("lookup", {}))
+    uses = (use for use in find_table_uses(config) if use.kind == "lookup")
+    tables = read_tables(config.folder, {str(use.place[1]): {**use.options, "csv": use.file} for use in uses})
     try:
         source = _read_given(sources, config.folder, {}, is_input=True)
         target = _read_given(results, config.folder, source.schema.files if source.schema else {}, is_input=False)

@@ -26,7 +26,7 @@ def lookups(names: Sequence[str], file: Path | None, as_json: bool) -> None:
 
     A running bus reads them by itself, as often as `every` says."""
     config, _ = load_config(file)
-    known = {query.name: query for query in read_queries(config.raw_values)}
+    known = {query.name: query for query in read_queries(config.raw_values, config.environment)}
     for name in names:
         if name not in known:
             raise CommandError(f'no lookup "{name}" comes from a database; {suggest_name(name, known)}', 2)

@@ -9,7 +9,7 @@ import io
 import os
 import sqlite3
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from datetime import date, time
 from decimal import Decimal
 from pathlib import Path
@@ -162,17 +162,37 @@ def _format_cell(value: Any) -> str:
     )
 
 
-def fetch(folder: Path, query: LookupQuery, secret: Callable[[str], str]) -> bool:
-    """Reads the rows into the file of the lookup, and returns whether they have changed. Blocks. Raises
-    LookupUnavailable when there are none, or none that the lookup can use; then the file stays as it was."""
+def _run_query(folder: Path, query: LookupQuery, sql: str, secret: Callable[[str], str]) -> bytes:
     options = query.options
     url = secret(options.url) if options.url.startswith("secret:") else options.url
     password = None if options.password is None else secret(options.password)
-    found = read_rows(url, options.sql, password, folder, options.time_zone, query.bus_zone, tls=options.tls)
+    return read_rows(url, sql, password, folder, options.time_zone, query.bus_zone, tls=options.tls)
+
+
+def probe_database(bus: Bus, name: str) -> None:
+    """Logs in to the database of a lookup. Blocks. Raises LookupUnavailable."""
+    (query,) = (query for query in read_queries(bus.config.raw_values) if query.name == name)
+    _run_query(bus.config.folder, query, "SELECT 1", bus.services.secret)
+
+
+def _claim_result_file(folder: Path, query: LookupQuery) -> None:
+    """Records the first database that is read. A read-only folder is an error only when rows must be written."""
+    origin = query.origin_file(folder)
+    origin.parent.mkdir(exist_ok=True)
+    if os.access(origin.parent, os.W_OK):
+        with suppress(FileExistsError), origin.open("xb", buffering=0) as writing:
+            writing.write(query.database_id.encode())
+            os.fsync(writing.fileno())
+
+
+def fetch(folder: Path, query: LookupQuery, secret: Callable[[str], str]) -> bool:
+    """Reads the rows into the file of the lookup, and returns whether they have changed. Blocks. Raises
+    LookupUnavailable when there are none, or none that the lookup can use; then the file stays as it was."""
+    found = _run_query(folder, query, query.options.sql, secret)
+    _claim_result_file(folder, query)
     file = query.result_file(folder)
     if file.is_file() and file.read_bytes() == found:
         return False
-    file.parent.mkdir(exist_ok=True)
     part = file.with_suffix(".part")
     try:
         with part.open("wb") as writing:
@@ -215,7 +235,7 @@ async def refresh_periodically(bus: Bus) -> None:
     """Reads each lookup that is due and applies the rows. Runs until cancelled."""
     schedule = LookupSchedule()
     while True:
-        for query in read_queries(bus.config.raw_values):
+        for query in read_queries(bus.config.raw_values, bus.config.environment):
             if schedule.due(query, bus.clock.now()):
                 await refresh(bus, query, schedule)
         await asyncio.sleep(_check_interval(bus.config.raw_values))

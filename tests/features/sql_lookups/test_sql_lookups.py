@@ -164,7 +164,7 @@ async def test_rows_that_the_lookup_cannot_use_change_nothing(folder: Path) -> N
         await until(lambda: lookup_problem(bus))
         assert 'the key "A-1" is already in line' in lookup_problem(bus)
         assert (folder / "lookups" / "products.sql.csv").read_bytes() == before
-        assert [file.name for file in (folder / "lookups").iterdir()] == ["products.sql.csv"]
+        assert {file.name for file in (folder / "lookups").iterdir()} == {"products.sql.csv", "products.origin.sql.csv"}
 
 
 def test_the_same_rows_are_the_same_file_in_whatever_order_they_come(folder: Path) -> None:

@@ -83,6 +83,11 @@ def definition(db: sqlite3.Connection, name: str) -> bytes | None:
     return None if found is None else bytes(found)
 
 
+def count_staged(db: sqlite3.Connection) -> int:
+    """The messages whose planning goes on without a person."""
+    return int(select_value(db, "SELECT count(*) FROM message WHERE stage <> '' AND state = 'open'"))
+
+
 def waiting_by_target(db: sqlite3.Connection) -> dict[str, tuple[int, int]]:
     """Rows and bytes that wait, by target."""
     return {name: (rows, size) for name, rows, size in db.execute("SELECT target, rows, bytes FROM waiting")}

@@ -1,0 +1,95 @@
+"""A lookup uses only rows of its own database."""
+
+from __future__ import annotations
+
+import sqlite3
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+from support.command_bus import CommandBus
+from support.small_configs import registry
+from support.waiting import until
+
+from esb.config.loader import load
+from esb.config.model import Config
+from esb.config.sections.table_uses import find_table_uses
+from esb.config.tools.diff import compare_configs
+from esb.engine.bus import open_bus
+
+CONFIG = """
+esb = 2
+secrets.db = "env:DB"
+[lookup.names]
+url = "sqlite:dev.db"
+sql = "SELECT k, v FROM t"
+key = "k"
+value = "v"
+"""
+
+
+@pytest.fixture
+def project(tmp_path: Path) -> CommandBus:
+    for name in ("dev", "prod"):
+        (tmp_path / f"routes.{name}.toml").write_text(f'lookup.names.url = "sqlite:{name}.db"')
+        with closing(sqlite3.connect(tmp_path / f"{name}.db")) as db:
+            db.execute(f"CREATE TABLE t AS SELECT 'a' AS k, '{name}' AS v")
+    return CommandBus(tmp_path, CONFIG)
+
+
+def config_of(project: CommandBus, environment: str = "") -> Config:
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("ESB_ENV", environment)
+        return load(project.folder / "routes.toml", registry())
+
+
+def values(config: Config) -> list[str]:
+    return [value for lookup in config.lookups.values() for value in lookup.rows.values()]
+
+
+def test_each_database_keeps_its_own_rows(project: CommandBus) -> None:
+    project.json("lookups")
+    assert (values(config_of(project, "dev")), values(config_of(project, "prod"))) == (["dev"], [])
+    project.json("lookups", "--env", "prod")
+    project.json("lookups")
+    assert (values(config_of(project)), values(config_of(project, "prod"))) == (["dev"], ["prod"])
+    (table,) = find_table_uses(config_of(project, "prod"))
+    assert "prod" in (project.folder / "lookups" / table.file).read_text()
+
+
+def test_a_secret_address_is_another_database_in_each_environment(project: CommandBus, monkeypatch) -> None:
+    monkeypatch.setenv("DB", "sqlite:prod.db")
+    for name in ("dev", "prod"):
+        (project.folder / f"routes.{name}.toml").write_text('lookup.names.url = "secret:db"')
+    project.json("lookups", "--env", "prod")
+    assert (values(config_of(project, "dev")), values(config_of(project, "prod"))) == ([], ["prod"])
+
+
+def test_rows_of_an_earlier_version_are_used_until_their_database_is_known(project: CommandBus) -> None:
+    (project.folder / "lookups").mkdir()
+    (project.folder / "lookups" / "names.sql.csv").write_text('"k","v"\n"a","prod"\n')
+    assert values(config_of(project, "prod")) == ["prod"]
+    assert project.json("lookups", "--env", "prod")[0]["state"] == "the same"
+    assert values(config_of(project)) == []
+
+
+def test_a_plan_names_another_database_but_no_move_to_a_connection(project: CommandBus) -> None:
+    project.json("lookups")
+    before = config_of(project)
+    text = CONFIG.replace('url = "sqlite:dev.db"', 'connection = "db"') + '[connection.db]\nsql = "sqlite:///./dev.db"'
+    (project.folder / "routes.toml").write_text(text)
+    moved = config_of(project)
+    assert (values(moved), compare_configs(before, moved)) == (["dev"], [])
+    (project.folder / "routes.toml").write_text(text.replace("dev.db", "prod.db"))
+    assert [f"{item.kind} {item.text}" for item in compare_configs(moved, config_of(project))] == [
+        "connection address: sqlite:///./prod.db, was sqlite:///./dev.db",
+        "lookup url: sqlite:prod.db, was sqlite:dev.db",
+        "lookup rows: not read yet (its routes stop until then; esb lookups), was read",
+    ]
+
+
+async def test_a_bus_applies_its_rows_although_another_environment_has_read(project: CommandBus, monkeypatch) -> None:
+    monkeypatch.setenv("ESB_ENV", "prod")
+    async with open_bus(config_of(project, "prod"), registry()) as bus:
+        project.json("lookups", "--env", "dev")
+        await until(lambda: values(bus.config) == ["prod"])
