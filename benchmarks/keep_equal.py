@@ -51,17 +51,21 @@ to = ["database"]
 
 def processor_s(pid: int) -> float:
     """The time of a process and of all that it has started."""
-    ticks, below = 0, 0.0
-    with suppress(OSError):  # it has just ended
-        ticks = sum(map(int, Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[11:15]))
-        below = sum(processor_s(int(child)) for child in Path(f"/proc/{pid}/task/{pid}/children").read_text().split())
-    return ticks / os.sysconf("SC_CLK_TCK") + below
+    stats = {}
+    for file in Path("/proc").glob("[0-9]*/stat"):
+        with suppress(OSError):  # it has just ended
+            stats[file.parent.name] = file.read_text().rpartition(")")[2].split()
+
+    def ticks(name: str) -> int:
+        return sum(map(int, stats[name][11:15])) + sum(ticks(child) for child in stats if stats[child][1] == name)
+
+    return ticks(str(pid)) / os.sysconf("SC_CLK_TCK")
 
 
 def is_done(folder: Path) -> bool:
     busy = "SELECT 1 FROM message WHERE stage <> '' UNION ALL SELECT 1 FROM delivery WHERE state = 'due' LIMIT 1"
     with closing(sqlite3.connect(f"file:{folder}/var/esb.db?mode=ro", uri=True, timeout=60)) as store:
-        return not (folder / "in/list.csv").exists() and not store.execute(busy).fetchall()
+        return bool(store.execute("SELECT 1 FROM message LIMIT 1").fetchall()) and not store.execute(busy).fetchall()
 
 
 async def measure(db: Server, rows: int, folder: Path) -> tuple[float, float, float, float]:

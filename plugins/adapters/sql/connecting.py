@@ -79,7 +79,9 @@ async def _connect(address: Address, options: SqlOptions, context: Context) -> D
             from esb_plugins.adapters.sql.odbc import connect_odbc
 
             marks = isinstance(options, SqlSource) and options.growing is None
-            return await connect_odbc(address.name, password, locks=marks)
+            # These targets write the rows of a refused block again, one by one.
+            in_blocks = isinstance(options, SqlTarget) and bool(options.upsert or options.replace or options.lines)
+            return await connect_odbc(address.name, password, locks=marks, in_blocks=in_blocks)
 
 
 async def _with_zone(database: Mariadb, options: SqlOptions, context: Context) -> Mariadb:

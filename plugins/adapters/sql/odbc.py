@@ -21,7 +21,7 @@ from esb_plugins.adapters.sql.database import CONNECT_TIMEOUT_S, Rows, Values, b
 from esb_plugins.adapters.sql.literals import literal
 from esb_plugins.adapters.sql.moments import MICROSECOND_DIGITS
 from esb_plugins.adapters.sql.options import is_select
-from esb_plugins.adapters.sql.statements import PARAMETER, Dialect, without_end, words_of
+from esb_plugins.adapters.sql.statements import MAX_PARAMETERS, PARAMETER, Dialect, without_end, words_of
 from esb_plugins.adapters.sql.table_changes import run_if_any
 from esb_plugins.adapters.sql.threaded import ThreadedDatabase
 from msgspec.structs import replace
@@ -34,6 +34,8 @@ VIRTUOSO: Final = "OpenLink Virtuoso"
 SQLITE: Final = "SQLite"
 SQL_SERVER: Final = "Microsoft SQL Server"
 ORACLE: Final = "Oracle"
+MAX_BLOCK_ROWS: Final = 50
+MAX_BLOCK_CHARS: Final = 200_000
 DATETIMEOFFSET: Final = -155
 """A type of SQL Server that pyodbc does not read by itself."""
 
@@ -88,8 +90,8 @@ _CHECKED_MARIADB: Final = replace(dialects.MARIADB, obstacle=dialects.WITHOUT_TR
 _DIALECTS: Final = {
     SQL_SERVER: dialects.SQL_SERVER,
     ORACLE: dialects.ORACLE,
-    POSTGRESQL: dialects.POSTGRESQL,
-    MARIADB: _CHECKED_MARIADB,
+    POSTGRESQL: replace(dialects.POSTGRESQL, block="{}"),
+    MARIADB: replace(_CHECKED_MARIADB, block="BEGIN NOT ATOMIC {}; END"),
     "MySQL": _CHECKED_MARIADB,
     # Its driver returns rows only for a statement that begins like a query.
     SQLITE: replace(sqlite.DIALECT, returning="WITH esb AS (SELECT 1) " + sqlite.DIALECT.returning),
@@ -283,9 +285,28 @@ class OdbcDatabase(ThreadedDatabase):
     """The driver of PostgreSQL gives a `timestamptz` in the zone of the session, and without an offset. So a query
     asks for such columns in UTC. The session keeps its zone, on which `now()` in other columns depends."""
 
-    def __init__(self, driver: OdbcDriver) -> None:
+    def __init__(self, driver: OdbcDriver, *, in_blocks: bool = False) -> None:
         super().__init__(driver)
         self._odbc = driver
+        self._in_blocks = in_blocks
+
+    async def execute_many(self, sql: str, rows: Sequence[Values]) -> None:
+        """With `in_blocks` one request has the statements of many small rows. The arrays of parameters that pyodbc
+        offers are not used, because they convert values in another way."""
+        if not (self._in_blocks and self.dialect.block):
+            await super().execute_many(sql, rows)
+            return
+        size = max(min(MAX_BLOCK_ROWS, MAX_PARAMETERS // sql.count(PARAMETER)), 1)
+        for begin in range(0, len(rows), size):
+            part = rows[begin : begin + size]
+            values = [value for row in part for value in row]
+            if (
+                len(part) > 1
+                and sum(len(value) for value in values if isinstance(value, str | bytes)) < MAX_BLOCK_CHARS
+            ):
+                await self.execute(self.dialect.block.format("; ".join([sql] * len(part))), values)
+            else:
+                await super().execute_many(sql, part)
 
     async def fetch(self, sql: str, values: Values, count: int) -> Rows:
         if self._odbc.product != POSTGRESQL or not is_select(words_of(sql, "postgresql")):
@@ -326,9 +347,11 @@ class OdbcDatabase(ThreadedDatabase):
         return f"SELECT {columns} FROM {query} AS {found}", names, are_zoned
 
 
-async def connect_odbc(connection_string: str, password: str | None, *, locks: bool) -> ThreadedDatabase:
+async def connect_odbc(
+    connection_string: str, password: str | None, *, locks: bool, in_blocks: bool = False
+) -> ThreadedDatabase:
     """Raises Unavailable or Unauthorized."""
-    return await OdbcDatabase(OdbcDriver(connection_string, password, locks=locks)).open()
+    return await OdbcDatabase(OdbcDriver(connection_string, password, locks=locks), in_blocks=in_blocks).open()
 
 
 def _names_psqlodbc(connection_string: str) -> bool:

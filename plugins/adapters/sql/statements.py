@@ -12,6 +12,8 @@ from msgspec import Struct
 PARAMETER: Final = "\0"
 """Each driver replaces it by its own mark. Unlike `?` or `%s` it cannot be part of a name, a text or an operator."""
 MAX_LIST_VALUES: Final = 512
+MAX_PARAMETERS: Final = 2000
+"""SQL Server takes 2100 in a request."""
 
 _COMMON: Final = r"""'[^']*'|"[^"]*"|--[^\n]*|/\*.*?\*/|(?<![:\w]):(?P<name>[^\W\d]\w*)"""
 _ESCAPED: Final = r"'(?:[^'\\]|\\.)*'"

@@ -11,7 +11,7 @@ from typing import Final
 
 from esb_plugins.adapters.sql.columns import Column
 from esb_plugins.adapters.sql.database import Database, Values
-from esb_plugins.adapters.sql.statements import PARAMETER, Dialect, parameters
+from esb_plugins.adapters.sql.statements import MAX_PARAMETERS, PARAMETER, Dialect, parameters
 from esb_plugins.adapters.sql.table_changes import count_rows
 
 from esb import Rejected
@@ -19,9 +19,6 @@ from esb import Rejected
 MIN_SET_ROWS: Final = 4
 MAX_SET_ROWS: Final = 500
 """Oracle takes 1000 values after IN."""
-MAX_BLOCK_ROWS: Final = 50
-MAX_PARAMETERS: Final = 2000
-"""SQL Server takes 2100 in a request."""
 
 
 def equal_to_parameters(dialect: Dialect, columns: Sequence[Column]) -> str:
@@ -78,9 +75,9 @@ class Upsert:
         for exists, group in groupby(planned, itemgetter(0)):
             alike = list(map(itemgetter(1), group))
             if not exists:
-                await self._send(self._insert, alike)
+                await self._database.execute_many(self._insert, alike)
             elif self._update:
-                await self._send(self._update, _chosen(alike, self._update_places))
+                await self._database.execute_many(self._update, _chosen(alike, self._update_places))
         if await count_rows(self._database, f"({search}) written", values) != len(known):
             raise Rejected("the table has not one row for each key")
 
@@ -88,16 +85,6 @@ class Upsert:
         if self._has_key == f"{self._key} = {PARAMETER}":
             return f"{self._key} IN ({parameters(count)})"
         return " OR ".join([f"({self._has_key})"] * count)
-
-    async def _send(self, sql: str, rows: Sequence[Values]) -> None:
-        block = self._database.dialect.block
-        if not block:
-            await self._database.execute_many(sql, rows)
-            return
-        size = max(min(MAX_BLOCK_ROWS, MAX_PARAMETERS // len(rows[0])), 1)
-        for begin in range(0, len(rows), size):
-            part = rows[begin : begin + size]
-            await self._database.execute(block.format("; ".join([sql] * len(part))), list(chain.from_iterable(part)))
 
 
 def _chosen(rows: Sequence[Values], places: Sequence[int]) -> list[Values]:

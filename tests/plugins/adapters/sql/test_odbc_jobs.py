@@ -264,3 +264,30 @@ async def test_a_driver_with_other_wide_characters_changes_no_text(site):
     async with site.target(table) as target:
         assert await outcomes(target, [{"narrow": "Zoë", "wide": "Zoë"}, {"wide": "Ł"}]) == ["Receipt", "Rejected"]
     assert site.run(f'SELECT "NARROW", "WIDE", length("WIDE") FROM "{table}"') == [("Zoë", "Zoë", 3)]
+
+
+@with_dialect
+async def test_a_set_stores_the_values_that_single_rows_store(site):
+    binary = {odbc.POSTGRESQL: "bytea", odbc.SQL_SERVER: "varbinary(9)", odbc.ORACLE: "raw(9)"}.get(
+        site.product, "blob"
+    )
+    table = site.create(
+        f'"ID" integer, "T" varchar(40), "D" decimal(15,4), "F" double precision, "B" {binary}, "ON" date'
+    )
+    values = [
+        {
+            "t": "it's \\'; ? -- {d} $1 Zoë\n",
+            "d": "-12345678901.0001",
+            "f": 0.1 + 0.2,
+            "b": "ACdc/w==",
+            "on": "2026-03-01",
+        },
+        {"t": "007\\", "d": 1, "f": -1e-30, "b": None, "on": None},
+    ] * 2
+    query = f'SELECT "T", "D", "F", "B", "ON" FROM "{table}" ORDER BY "ID"'
+    async with site.target(table, upsert="ID") as target:
+        for number, row in enumerate(values):
+            await target.deliver(delivery({"id": number, **row}))
+        singly = site.run(query)
+        await target.deliver(delivery([{"id": number, **row} for number, row in enumerate(values * 2)]))
+    assert site.run(query) == singly * 2
