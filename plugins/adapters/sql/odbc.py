@@ -309,7 +309,8 @@ class OdbcDatabase(ThreadedDatabase):
                 await super().execute_many(sql, part)
 
     async def fetch(self, sql: str, values: Values, count: int) -> Rows:
-        if self._odbc.product != POSTGRESQL or not is_select(words_of(sql, "postgresql")):
+        """A writer of blocks reads only keys and counts, and so saves the two questions about zones."""
+        if self._odbc.product != POSTGRESQL or self._in_blocks or not is_select(words_of(sql, "postgresql")):
             return await super().fetch(sql, values, count)
         sql, names, are_zoned = await self._with_utc(sql, values)
         return _as_utc(await super().fetch(sql, values, count), names, are_zoned)
