@@ -219,6 +219,7 @@ class ListWrite:
         if singly:
             bodies = await self._read_rows(needed, missing)
             self._require_enough(before, before - len(bodies))
+            await self._missing_rows(writer).require_exact_keys(bodies, holder, missing)
             await delete_rows(database, f"{table} WHERE 1 = 0")  # a missing right is not the fault of a row
             await self._commit(listed, held)
             refused = await self._missing_rows(writer).delete_all(bodies)

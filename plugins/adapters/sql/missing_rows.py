@@ -4,11 +4,12 @@ no savepoints, because a deferred constraint refuses only the commit."""
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from typing import Final
 
 from esb_plugins.adapters.sql.database import Database, UnclearError, bad_value
-from esb_plugins.adapters.sql.row_writers import Fields, TableWriter
-from esb_plugins.adapters.sql.table_changes import delete_rows
+from esb_plugins.adapters.sql.row_writers import BoundRow, Fields, TableWriter
+from esb_plugins.adapters.sql.table_changes import count_rows, delete_rows
 from msgspec import Struct
 
 from esb import Codec, Rejected, quoted
@@ -24,6 +25,24 @@ class MissingRows(Struct, frozen=True):
     finder: TableWriter
     json: Codec
     renew_timeout: Callable[[], None]
+
+    async def require_exact_keys(self, bodies: Sequence[bytes], holder: TableWriter, missing: str) -> None:
+        """Raises Rejected unless each key names a missing row: one that a driver has rounded may name a row that must
+        stay. A key that `holder` writes takes its row out of `missing`, the text after FROM."""
+        left = len(bodies)
+        for at in range(0, len(bodies), TRANSACTION_ROWS):
+            keys: list[BoundRow] = []
+            for body in bodies[at : at + TRANSACTION_ROWS]:
+                with suppress(Rejected):  # `delete` refuses this row too
+                    keys += holder.bind([self.json.decode(body).tree], ())
+            await holder.write(keys)
+            self.renew_timeout()
+            left -= len(keys)
+        if await count_rows(self.database, missing) > left:
+            raise bad_value(
+                "the database refuses to delete a missing row, and the keys cannot be read exactly enough to delete "
+                "the others one by one; remove what refers to the missing rows"
+            )
 
     async def delete_all(self, bodies: Sequence[bytes]) -> Sequence[bytes]:
         """Returns the rows that stay. They are tried again while others go, because those may have referred to them."""

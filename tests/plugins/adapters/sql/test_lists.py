@@ -331,6 +331,28 @@ async def test_rows_that_are_deleted_singly_pass_the_guard_and_may_refer_to_each
         assert (shop.rows(), "no upsert" in (await shop.reasons("dead"))[0]) == ("D1 E2", True)
 
 
+async def test_a_key_that_is_read_back_as_another_deletes_no_listed_row(tmp_path, db):
+    db.run(f"DROP TABLE prices; {TABLE.replace('sku varchar(9)', 'sku')}")
+    db.run("INSERT INTO prices (sku, n) VALUES (x'000000', 1), ('D', 2)")
+    order(db, "D")
+    async with open_shop(tmp_path, db, EQUAL, 'to = ["db"]') as shop:
+        await shop.send_body('[{"sku": "AAAA", "n": 3}, {"sku": "B", "n": 4}]')
+        assert db.run("SELECT n FROM prices ORDER BY n") == ["1", "2"]
+        assert ["one by one" in it for it in await shop.reasons("dead")] == [True]
+
+
+@pytest.mark.parametrize("db", [pytest.param(it, marks=MARKS[it]) for it in MARKS if "postgresql" in it], indirect=True)
+async def test_rows_are_deleted_singly_by_their_time_outside_utc(tmp_path, db, monkeypatch):
+    monkeypatch.setenv("PGTZ", "Europe/Berlin")
+    db.run("DROP TABLE prices; CREATE TABLE prices (at timestamptz PRIMARY KEY, sku varchar(9) UNIQUE, n integer)")
+    rows = [{"at": f"2026-01-01T0{n}:00:00Z", "sku": sku, "n": n} for n, sku in enumerate("ABCD")]
+    async with open_shop(tmp_path, db, EQUAL.replace("sku", "at"), 'to = ["db"]') as shop:
+        await shop.send_body(json.dumps(rows))
+        order(db, "D")
+        await shop.send_body(json.dumps(rows[1:3]))
+        assert (shop.rows(), len(await shop.reasons("dead"))) == ("B1 C2 D3", 1)
+
+
 async def test_a_reason_hides_a_masked_key_and_day(tmp_path, db):
     async with open_shop(tmp_path, db, EQUAL_BY_DAY + '\n[bus]\nhide = ["sku", "day"]') as shop:
         await shop.send_body("Day,Sku,N\nprivate,a,1\nprivate,b,1\nprivate,hidden,1\n")
