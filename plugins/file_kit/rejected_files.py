@@ -158,7 +158,9 @@ def _is_made_by_step(line: int | None, raw: bytes) -> bool:
 
 def rejected_files(name: str, rejected: Sequence[tuple[int | None, bytes, str]], format: str = "") -> dict[str, bytes]:
     """The content of each file by its name. `format` is that of the read: only rows with cells become CSV."""
-    line, raw, _ = rejected[0]
+    line, raw, reason = rejected[0]
+    if len(rejected) == 1 and line is None and not raw:  # the note that stands for encrypted rows
+        return {fit_name(name, ".bad.reason.txt"): f"{reason}\n".encode()}
     if format == "jsonl" or is_json_lines(name) or _is_made_by_step(line, raw):
         return _in_own_format(name, rejected, "json")
     if (workbook := _WORKBOOK_NAME.fullmatch(name)) or format == "xlsx":

@@ -3,6 +3,7 @@
 import pytest
 from esb_plugins.file_kit.rejected_files import rejected_files
 
+from esb.engine.staged.splitter import UNWRAPPED_ROWS
 from esb.testing.harness import open_harness
 
 pytestmark = pytest.mark.slow
@@ -42,3 +43,9 @@ async def test_other_parts_keep_their_format(form, step, path, body, ending, con
     files = rejected_files(f"day.{form}", planned.rejected, planned.format)
     assert files.pop(f"day.bad.{ending}.reason.txt").count(b"\n") == 2
     assert files == {f"day.bad.{ending}": content}
+
+
+@pytest.mark.parametrize("form", ["csv", "xml", "jsonl", "xlsx"])
+def test_encrypted_rows_leave_only_a_note(form):
+    files = rejected_files(f"day.{form}.pgp", [UNWRAPPED_ROWS], form)
+    assert files == {f"day.{form}.pgp.bad.reason.txt": f"{UNWRAPPED_ROWS[2]}\n".encode()}
