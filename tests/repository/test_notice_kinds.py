@@ -37,7 +37,7 @@ CAUSES = {
     "a column with `decimal": ["the wrong decimal mark"],
     "a file overwrites": ["the values of a newer file"],
     "CSV without `formula`": ["run as a formula"],
-    "bad rows come back": ["returned rows count as new"],
+    "bad rows come back": ["returned rows count as older"],
     "the only key": ["a key without a value"],
     "`==` or `in`": ["two different strings are equal"],
     "a lookup has no row": ["a string finds the row"],

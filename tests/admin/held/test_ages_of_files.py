@@ -31,6 +31,7 @@ n = 'int(body.n)'
 from = {{ file = "in"{order} }}
 do = [{{ read = "{form}" }}, {{ split = "rows"{split} }}, {{ map = "row" }}, {{ write = "json" }}]
 to = ["db"]
+retain = {{ body = "1h", journey = "1h" }}
 """
 UPSERT, REPLACE = 'upsert = "sku"\n', 'replace = "all"\n'
 SIZE = ", size = 50"
@@ -69,6 +70,13 @@ class Shop:
         await self.harness.settled()
         return [it.message for made, it in self.harness.bus.notices.list_open() if not made.guess.is_information]
 
+    async def prune(self):
+        bus = self.harness.bus
+        await self.watch.check()
+        for _ in range(4):
+            await self.harness.advance(3700)
+            await bus.store.maintenance.run({"r": bus.config.routes["r"].retain})
+
     def prices(self):
         with closing(sqlite3.connect(self.file)) as db:
             return dict(db.execute("SELECT sku, n FROM prices"))
@@ -101,6 +109,38 @@ async def test_returned_rows_overwrite_newer_values_only_if_the_operator_insists
         assert shop.prices() == {"A": 1, "B": 2, "C": 1}
         await shop.repair("release", "dead", keep_newer=False)
         assert shop.prices()["B"] == 1
+
+
+@pytest.mark.parametrize(("split", "fault"), [("", "ask"), (SIZE, "-1")])
+async def test_returned_rows_overwrite_no_newer_value_that_was_pruned(tmp_path, split, fault):
+    async with open_shop(tmp_path, split=split) as shop:
+        bad = await shop.send(f"A,1 B,{fault} C,{fault}")
+        await shop.send("B,2")
+        await shop.prune()
+        await shop.put_back(bad, b"1")
+        await shop.repair("release", "dead", keep_newer=True)
+        assert shop.prices() == {"A": 1, "B": 2, "C": 1}
+
+
+@pytest.mark.parametrize(("stem", "last"), [("prices", "A,2"), ("prices", "D,none"), ("other", "A,2")])
+async def test_rows_of_a_pruned_file_are_older_than_all_stored_values(tmp_path, stem, last):
+    async with open_shop(tmp_path) as shop:
+        bad = await shop.send("A,1 B,ask C,ask")
+        await shop.repair("discard", "quarantine")
+        await shop.prune()
+        await shop.send("B,2", stem)
+        await shop.send(last, stem)
+        await shop.put_back(bad, b"1")
+        assert (shop.prices()["B"], shop.prices()["C"]) == (2, 1)
+
+
+async def test_rows_that_come_back_in_another_folder_have_the_age_of_their_file(tmp_path):
+    async with open_shop(tmp_path) as shop:
+        await shop.send("B,0 C,0")
+        _, bad = await shop.send("A,1 B,ask C,ask")
+        await shop.send("B,2")
+        await shop.put_back(("fixes/prices.csv", bad), b"1")
+        assert shop.prices() == {"A": 1, "B": 2, "C": 1}
 
 
 async def test_a_returned_workbook_has_the_age_of_its_file_under_any_name(tmp_path):
@@ -136,6 +176,7 @@ async def test_a_row_that_is_bad_each_night_can_be_corrected_twice(tmp_path):
         for n in (20, 2):
             await shop.put_back(bad, b"%d" % n)
             assert shop.prices() == {"A": 2, "B": n}
+            await shop.watch.check()
 
 
 async def test_a_row_keeps_its_place_in_its_file_also_when_it_is_returned_twice(tmp_path):

@@ -12,7 +12,7 @@ import sys
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from copy import copy
-from functools import cache
+from functools import cache, partial
 from itertools import accumulate
 from typing import Any, Final, NamedTuple
 
@@ -44,7 +44,9 @@ _EVERY_KEY: Final = ""
 _NO_KEY: Final = "\0"
 """The key of a write that overwrites nothing: no delivery has it."""
 
-_CELLS: Final = Columns("d.id, d.target, d.nr, d.round, d.state, d.order_key, d.edited, d.message, m.uid, m.parent")
+_CELLS: Final = Columns(
+    "d.id, d.target, d.nr, d.round, d.state, d.order_key, d.edited, d.message, m.uid, m.parent, m.part"
+)
 _FROM: Final = f"SELECT {_CELLS} FROM delivery d JOIN message m ON m.id = d.message"
 _LISTED: Final = "IN (SELECT value FROM json_each(?))"
 _KEYED: Final = f"d.target {_LISTED} AND d.{IS_NO_SLIP} AND d.{IS_TO_RECIPIENT}"
@@ -138,14 +140,24 @@ class NewerValues:
         # New deliveries are judged in their order: a newer value behind them in the line is no obstacle.
         self._seen.update(values if are_new else ())
         self._read_later(db, [value for some in values.values() for value in some])
+        originals_of = cache(partial(_read_originals, db))
         for item in found:
+            original = _original_of(originals_of(item.parent), item.part) if item.part else None
             if judged := self._judge(db, _name(item), values[item.id], item.state != "delivered"):
                 outdated[item.id] = judged
+            elif original and self._has_pruned_successor(db, original, age_of(original), values[item.id]):
+                outdated[item.id] = Outdated.of_mark(_name(item))
             elif are_new:
                 self._note(item.id, values[item.id])
             elif new_keys.get(item.id) in (None, item.order_key) and has_mark(db, item.id, is_message=False):
                 outdated[item.id] = Outdated.of_mark(_name(item))
         return outdated if are_new else self.find_left_behind(db, rows) | outdated
+
+    def _has_pruned_successor(self, db: sqlite3.Connection, original: int, age: Age, values: Sequence[Value]) -> bool:
+        """Whether the bad row that these values correct is marked as outdated, and not by an earlier correction."""
+        deliveries = db.execute("SELECT id FROM delivery WHERE message = ?", (original,)).fetchall()
+        marks = [has_mark(db, original, is_message=True), *(has_mark(db, it, is_message=False) for (it,) in deliveries)]
+        return any(marks) and not self._judge(db, "", [value._replace(age=age) for value in values], True)
 
     def find_left_behind(self, db: sqlite3.Connection, rows: Sequence[int]) -> dict[int, Outdated]:
         """The ones among these deliveries whose messages were here when their target's home moved away. Only the new
@@ -189,7 +201,8 @@ class NewerValues:
         deliveries that are `due` then."""
         outdated = self.find(transaction.db, transaction.repaired, are_new=True)
         for row, item in outdated.items():
-            reason = f"outdated: it {'would' if item.is_sure else 'may'} overwrite a newer value, that of {item.newer}"
+            reason = f"outdated: it {'would' if item.is_sure else 'may'} overwrite a newer value"
+            reason += f", that of {item.newer}" if item.newer else ""
             due = [*due, *transitions.hold_back(transaction, row, reason)]
         return [item for item in due if item.row not in outdated]
 
@@ -299,6 +312,10 @@ def _read_originals(db: sqlite3.Connection, row: int) -> list[int]:
     return [*unpack_values(select_value(db, "SELECT trace FROM message WHERE id = ?", (row,))).get(ORIGINALS_KEY, ())]
 
 
+def _original_of(originals: Sequence[int], part: int) -> int | None:
+    return originals[min(part, len(originals)) - 1] if originals else None
+
+
 def age_reader(db: sqlite3.Connection) -> Callable[[int], Age]:
     """A function that gives the age of a message by its row."""
 
@@ -311,7 +328,7 @@ def age_reader(db: sqlite3.Connection) -> Callable[[int], Age]:
         if parent is None or part is None:
             return (row,) if parent is None else age_of(parent)
         age, originals = read_whole(parent)
-        of_original = (*age_of(originals[min(part, len(originals)) - 1]), sys.maxsize) if originals else ()
+        of_original = () if (original := _original_of(originals, part)) is None else (*age_of(original), sys.maxsize)
         return *of_original, *age, part
 
     return age_of

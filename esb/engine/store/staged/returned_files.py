@@ -21,7 +21,9 @@ from esb.engine.store.staged.stages import OpenMessage
 
 MAX_ORIGINALS: Final = 5000
 """Further rows have the age of the last of these."""
-_LINE_IN_REASON: Final = re.compile(rb"^.*\bline (\d+)\b", re.MULTILINE)
+BEFORE_ALL: Final = 0
+"""Stands for the originals if their file is pruned: it came before the files that are left."""
+_LINE: Final = re.compile(rb"\bline (\d{1,18})\b")
 _WORD: Final = re.compile(rb"\w+")
 _ENDINGS: Final = re.compile(r"(\.bad)?\.\w+$")
 _COPY_NUMBER: Final = re.compile(r"^([^.]*)-\d+\b")
@@ -35,24 +37,28 @@ ORDER BY m.part LIMIT {MAX_ORIGINALS}"""
 
 
 def find_originals(db: sqlite3.Connection, returned: OpenMessage, head: bytes) -> list[int]:
-    """The rows in the store that the rows of a returned file correct, in its order; none if their file is not known.
-    That file is chosen by the lines of its bad rows, then by its name, then by their cells. Of equal files the last
-    one counts, because each has returned these rows."""
-    head = head.replace(b"\0", b"")  # UTF-16
-    lines, words = [int(line[:18]) for line in _LINE_IN_REASON.findall(head)], set(_WORD.findall(head))
-    stem, origin = _stem(received_name(returned.source)), origin_of(returned.route, returned.source)
-    best: tuple[tuple[float, ...], list[int]] = ((), [])
-    for file, packed in db.execute(_FILES, (returned.row, returned.route)).fetchall():
+    """The rows in the store that the rows of a returned file correct, in its order; none if the route has no files.
+    Their file is chosen by its folder, then by the lines of its bad rows, its name, and their cells. Of equal files
+    the last one counts, because each has returned these rows."""
+    head, name = head.replace(b"\0", b""), received_name(returned.source)  # UTF-16 has these bytes
+    words, stem, origin = set(_WORD.findall(head)), _stem(name), origin_of(returned.route, returned.source)
+    # A cell or the error of a database may name a line too.
+    lines = [list(map(int, reversed(found))) for found in map(_LINE.findall, head.splitlines()) if found]
+    may_lack_lines = not lines or ".bad." in name
+    files = db.execute(_FILES, (returned.row, returned.route)).fetchall()
+    best: tuple[tuple[float, ...], list[int]] = ((), [BEFORE_ALL] if files else [])
+    for file, packed in files:
         source, bad = unpack_values(packed), db.execute(_BAD_ROWS, (file,)).fetchall()
         by_line = {part_line(trace): row for row, trace, *_ in bad}
-        named = [by_line[line] for line in lines if line in by_line]
-        has_name = _stem(received_name(source)) in (stem, _COPY_NUMBER.sub(r"\1", stem))
-        if (named or has_name or (bad and not lines)) and origin_of(returned.route, source) == origin:
+        named = [row for some in lines if (row := next(filter(None, map(by_line.get, some)), None))]
+        if named or (bad and may_lack_lines):
+            has_name = _stem(received_name(source)) in (stem, _COPY_NUMBER.sub(r"\1", stem))
             cells = {row: set(_WORD.findall((raw or b"").replace(b"\0", b""))) for row, _, raw, _ in bad}
             own = set[bytes]().union(*cells.values())
-            fit = (len(named), bool(bad), has_name, len(own & words) / (len(own | words) or 1), file)
+            likeness = len(own & words) / (len(own | words) or 1)
+            fit = (origin_of(returned.route, source) == origin, len(named), has_name, likeness, file)
             if fit > best[0]:
-                best = fit, [*dict.fromkeys([*(named or _pair_by_cells(cells, head)), *cells])] or [file]
+                best = fit, [*dict.fromkeys([*(named or _pair_by_cells(cells, head)), *cells])]
     return best[1]
 
 

@@ -122,9 +122,11 @@ class StagedMessages:
             return file
         trace = unpack_values(file.trace)
         originals = trace.get(ORIGINALS_KEY) or await self._readers.read(returned_files.find_originals, file, head)
-        if not originals:
+        if originals in ([], [returned_files.BEFORE_ALL]):
             remedy = "send the newest file again if it has the same keys"
-            note_guess("returned rows count as new, because their file is not known", remedy, is_information=True)
+            note_guess(
+                "returned rows count as older than all files, because theirs is gone", remedy, is_information=True
+            )
         file = replace(file, trace=pack({**trace, ORIGINALS_KEY: originals}))
         number = await self._writer.enqueue_transaction(lambda it: returned_files.save_originals(it, file))
         return replace(file, source={**file.source, RELEASED_KEY: number})
