@@ -26,7 +26,7 @@ from esb_plugins.adapters.sql.table_changes import run_if_any
 from esb_plugins.adapters.sql.threaded import ThreadedDatabase
 from msgspec.structs import replace
 
-from esb import DeliveryError, Rejected, Unavailable
+from esb import DeliveryError, Unavailable
 
 POSTGRESQL: Final = "PostgreSQL"
 MARIADB: Final = "MariaDB"
@@ -257,7 +257,7 @@ class OdbcDriver:
         if self.product in (SQLITE, POSTGRESQL) and any(type(value) is str and "\0" in value for value in values):
             raise bad_value("a string has a NUL character, at which the driver would cut it")
         if self._is_latin and any(type(value) is str and max(value, default="") > "\xff" for value in values):
-            raise Rejected("a string has a character outside of Latin-1, which the driver cannot send")
+            raise bad_value("a string has a character outside of Latin-1, which the driver cannot send")
         if self.product == ORACLE:  # its driver lacks the type by which pyodbc binds more than 32 bits
             values = [Decimal(value) if type(value) is int and abs(value) >= 2**31 else value for value in values]
         if self.product == MARIADB:  # pyodbc sends its driver no fraction of a second
@@ -309,9 +309,12 @@ class OdbcDatabase(ThreadedDatabase):
                 await super().execute_many(sql, part)
 
     async def fetch(self, sql: str, values: Values, count: int) -> Rows:
-        """A writer of blocks reads only keys and counts, and so saves the two questions about zones."""
-        if self._odbc.product != POSTGRESQL or self._in_blocks or not is_select(words_of(sql, "postgresql")):
+        """A writer of blocks reads only keys and counts, and so asks about zones only if it finds a time."""
+        if self._odbc.product != POSTGRESQL or not is_select(words_of(sql, "postgresql")):
             return await super().fetch(sql, values, count)
+        found = await super().fetch(sql, values, count) if self._in_blocks else None
+        if found is not None and not any(datetime in map(type, row) for row in found.values):
+            return found
         sql, names, are_zoned = await self._with_utc(sql, values)
         return _as_utc(await super().fetch(sql, values, count), names, are_zoned)
 
