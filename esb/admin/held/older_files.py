@@ -77,7 +77,9 @@ class OlderFiles:
         await self._store.query(self._follow_files)
         for file in before ^ self._overwritten.keys():
             meaning = f"the file {file.name} has overwritten the values of a newer file, because it was read later"
-            remedy = 'put the newer file back; with order = "mtime" waiting files are read oldest first'
+            remedy = "put the newer file back"
+            if list_orders(self._planner.spec) != {"mtime"}:
+                remedy += '; with order = "mtime" waiting files are read oldest first'
             work = replace(self._planner.work_on(file.uid), place=("route", self._route, "from"))
             call_with(WORK, work, work.report, Guess(meaning, remedy, is_notice=True, is_over=file in before))
 
