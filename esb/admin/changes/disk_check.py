@@ -16,6 +16,7 @@ from aiohttp import web
 
 from esb.admin.changes.plan_main import PlanJob
 from esb.admin.changes.plan_process import run_plan_job
+from esb.clock import cancel_and_wait
 from esb.config.file_paths import LAST_GOOD_FOLDER
 from esb.config.head import equals_snapshot, read_file_versions
 from esb.errors import Busy
@@ -58,10 +59,7 @@ class DiskCheck:
 
     async def close(self) -> None:
         """Ends the checks that still run."""
-        checks = [check for _, check in self._checks.values()]
-        for check in checks:
-            check.cancel()
-        await asyncio.gather(*checks, return_exceptions=True)
+        await cancel_and_wait(*(check for _, check in self._checks.values()))
 
     def _read_state(self, file: Path, environment: str) -> object:
         """The versions of the files; None when `file` is not the main file of this bus, or it has no snapshot yet."""

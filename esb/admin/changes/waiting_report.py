@@ -9,6 +9,7 @@ from typing import Final, NotRequired, TypedDict
 
 from esb.admin.api.merge_rules import Cursors
 from esb.errors import counted
+from esb.groups import group_by
 
 MAX_EXAMPLES: Final = 5
 """Deliveries that are named for each finding."""
@@ -73,9 +74,7 @@ def add_report(total: UpdateReport | None, part: UpdateReport) -> UpdateReport:
 
 def first_examples(examples: Iterable[Example]) -> list[Example]:
     """The first few of each finding."""
-    groups: dict[str, list[Example]] = {}
-    for item in examples:
-        groups.setdefault(item["finding"], []).append(item)
+    groups = group_by(examples, lambda item: item["finding"])
     return [item for group in groups.values() for item in group[:MAX_EXAMPLES]]
 
 

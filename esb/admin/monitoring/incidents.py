@@ -12,6 +12,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.admin.api.merge_rules import gaps_of
+from esb.groups import group_pairs
 
 if TYPE_CHECKING:
     from esb.admin.messages.waiting_reasons import HaltJson
@@ -273,11 +274,9 @@ def _of_group(status: BusStatus) -> Iterator[Incident]:
             "esb nodes",
             item["since"],
         )
-    nodes_of_config: dict[str, list[str]] = {}
-    for node in status["nodes"]:
-        if node.get("table"):
-            nodes_of_config.setdefault(node["table"][:12], []).append(node["name"])
-    without_addresses = {node.get("shared") or node["table"] for node in status["nodes"] if node.get("table")}
+    nodes = [node for node in status["nodes"] if node.get("table")]
+    nodes_of_config = group_pairs((node["table"][:12], node["name"]) for node in nodes)
+    without_addresses = {node.get("shared") or node["table"] for node in nodes}
     if len(nodes_of_config) > 1 and len(without_addresses) > 1:
         text = "; ".join(f"{hash} on {', '.join(sorted(names))}" for hash, names in sorted(nodes_of_config.items()))
         line = f"the nodes run different configurations: {text}"

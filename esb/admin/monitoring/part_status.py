@@ -28,6 +28,7 @@ from esb.engine.bus import Bus
 from esb.engine.ingress.source_runner import SourceState
 from esb.engine.store.journeys import AttemptRow
 from esb.engine.store.pause_table import read_pauses
+from esb.groups import group_by
 from esb.message.joined_rows import JOINED_DELIVERIES, JOINED_MESSAGES
 from esb.message.masking import mask
 
@@ -179,7 +180,7 @@ async def list_routes(control: ControlBus, stored: StoredFigures) -> list[RouteS
     recipients = await control.remember("recipients", lambda: asyncio.to_thread(list_route_recipients, config))
     repaired = await control.query(read_repair_counts)
     activity = await read_activity(config, control.query, bus, control.current_time)
-    sources = _sources_by_route(control)
+    sources = group_by(() if bus is None else bus.inbound.sources, lambda state: state.route.name)
     by_bus = {(item.scope, item.name) for item in await control.query(read_pauses) if item.by == "bus"}
     joined = await control.query(message_queries.joined_rows, JOINED_MESSAGES)
     return [
@@ -204,13 +205,6 @@ async def list_routes(control: ControlBus, stored: StoredFigures) -> list[RouteS
         }
         for name, spec in config.routes.items()
     ]
-
-
-def _sources_by_route(control: ControlBus) -> Mapping[str, Sequence[SourceState]]:
-    found: dict[str, list[SourceState]] = {}
-    for state in () if control.bus is None else control.bus.inbound.sources:
-        found.setdefault(state.route.name, []).append(state)
-    return found
 
 
 def _pause_reason(spec: RouteSpec, stored: str | None, states: Sequence[SourceState]) -> str:

@@ -10,6 +10,7 @@ from typing import NotRequired, TypedDict
 from esb.admin.control_bus import ControlBus
 from esb.admin.monitoring.lag_meter import LagReading, SourceLags
 from esb.engine.ingress.source_runner import sources_of
+from esb.groups import group_by
 
 
 class SourceLag(TypedDict):
@@ -47,9 +48,7 @@ def list_source_lags(control: ControlBus, *, by_partition: bool = False) -> list
 
 def merge_lags(lists: Sequence[Sequence[SourceLag]]) -> list[SourceLag]:
     """Each node asks the same broker, so one entry counts for a source: the largest lag, or else an error."""
-    by_name: dict[str, list[SourceLag]] = {}
-    for item in chain(*lists):
-        by_name.setdefault(item["name"], []).append(item)
+    by_name = group_by(chain(*lists), lambda item: item["name"])
     return [
         max(items, key=lambda item: (-1 if item["lag"] is None else item["lag"], item["error"]))
         for items in by_name.values()

@@ -7,12 +7,12 @@ from collections.abc import Sequence
 from typing import Final
 
 from esb.config.contracts.contract import field_path
-from esb.config.model import Place
 from esb.engine.routing.compiled_route import CompiledRoute, all_steps
 from esb.engine.routing.gone_names import note_compared, runs_of
 from esb.engine.routing.purpose import PURPOSE
 from esb.engine.routing.route_reads import CASES, Point, PointKey, RouteReads
 from esb.expressions.absent_fields import Absence, absent_types, is_present
+from esb.groups import group_pairs
 from esb.message.guesses import WORK
 from esb.message.item_scope import BodyScope
 from esb.message.message import Message
@@ -64,9 +64,7 @@ class AbsenceWatch:
         points = RouteReads(route).points
         self._watches = {key: PointWatch(point) for key, point in points.items()}
         self.points = {key: watch for key, watch in self._watches.items() if watch.is_awake}
-        self._keys: dict[Place, list[PointKey]] = {}
-        for key, point in points.items():
-            self._keys.setdefault(point.place, []).append(key)
+        self._keys = group_pairs((point.place, key) for key, point in points.items())
         if route.streaming:  # see `Planner.work_on`
             self._keys[route.steps[(route.split_index or 0) - 1].spec.place].append(CASES)
         edits = (text for step in all_steps(route) for text in step.effect.edits)
