@@ -147,7 +147,7 @@ def build_plan(
     impact.left_out += [] if running.exact else ["the code of plugins: esb does not keep the old code"]
     sums = count_waiting(folders)
     left = _count_orphaned(folders, sums, running.config, config, moves)
-    unread, begins = _count_unread_events(folders, running.config, config), _count_replayed_events(folders, config)
+    unread = _count_unread_events(folders, running.config, config)
     names = sorted(affected_targets(running.config, config, files_changed=bool(files)))
     others: list[TargetWaiting] = [{"target": name, "waiting": sums[name]} for name in names if sums.get(name)]
     is_same = running.config.hash == config.hash
@@ -164,7 +164,7 @@ def build_plan(
         "exact": running.exact,
         "changes": to_builtins(differences),
         "waiting": to_builtins(left),
-        "begins": begins,
+        "begins": _count_replayed_events(folders, config),
         "events": [{"subscription": name, "events": number} for name, number in unread.items()],
         "as_planned": others,
         "leftovers": [*describe_leftovers(running.config, config), *describe_home_moves(running.config, config)],

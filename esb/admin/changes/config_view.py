@@ -219,8 +219,13 @@ async def _compare(bus: Bus, wanted: str, definition: bytes) -> RollbackChanges:
     files = compare_files(decode_companion_files(running or definition), decode_companion_files(definition))
     changes = await asyncio.to_thread(compare_configs, bus.config, earlier)
     changes += [Change("leftover", "", line, "in place") for line in describe_leftovers(bus.config, earlier)]
-    listed = to_builtins([*changes, *files])
-    return {"table": wanted, "running": bus.config.hash, "changes": listed, "kept": kept, "warnings": warnings}
+    return {
+        "table": wanted,
+        "running": bus.config.hash,
+        "changes": to_builtins([*changes, *files]),
+        "kept": kept,
+        "warnings": warnings,
+    }
 
 
 def _mask_node(key: str, node: Node, mask: Mask) -> Node:
@@ -296,12 +301,11 @@ async def show_target(control: ControlBus, request: Named) -> TargetConfig:
 
 def _describe_component(spec: ComponentSpec, mask: Mask) -> ComponentJson:
     """The kind, the value of the main option, and the other options that are set."""
-    main = spec.component.main
     options = {
         name: mask.text(describe.describe_value(value, name))
         for name, value in describe.non_default_fields(spec.options).items()
     }
-    return {"kind": spec.component.name, "main": options.pop(main, ""), "options": options}
+    return {"kind": spec.component.name, "main": options.pop(spec.component.main, ""), "options": options}
 
 
 def _describe_step(step: StepSpec, mask: Mask) -> StepText:

@@ -60,12 +60,11 @@ def make_plan(request: PlanJob) -> MadePlan | PlanErrors:
         with open_plan_basis(file, config, registry, request.running, file) as running:
             moves = parse_moves(request.moves, running.config, config)
             plan = build_plan(running, config, registry, request.last, moves, is_draft=bool(request.texts))
-            stable = [running.config.stable_hash, config.stable_hash]
             return {
                 **plan,
                 "moved": moves,
                 "targets": list(config.targets),
-                "stable": stable,
+                "stable": [running.config.stable_hash, config.stable_hash],
                 "shared": config.shared_hash,
             }
     except ConfigError as error:

@@ -109,8 +109,12 @@ async def _read_page(store: _Store, position: str, request: RecordsRequest) -> S
         read = list(await store.query(journal_chain.read_records, *condition, limit=wanted, newest_first=is_back))
     found = list(filter(matches, read))[:limit]
     last = found[-1].row if len(found) == limit else read[-1].row if len(read) == wanted else "end"
-    records = [_record_json(record) for record in found]
-    return {"id": store.id, "host": socket.gethostname(), "records": records, "position": f"{store.id}:{last}"}
+    return {
+        "id": store.id,
+        "host": socket.gethostname(),
+        "records": [_record_json(record) for record in found],
+        "position": f"{store.id}:{last}",
+    }
 
 
 def _build_filter(request: RecordsRequest) -> Callable[[Record], bool]:

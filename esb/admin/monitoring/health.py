@@ -61,9 +61,7 @@ def _component_problems(control: ControlBus) -> list[ProblemJson]:
             problem["paused"] = True
     if control.bus.store.refusal:
         problems.append({"component": "store", "state": "down", "reason": str(control.bus.store.refusal)})
-    for part in call_hook(esb_status):
-        problems += part.faults(control.bus)
-    return problems
+    return problems + [fault for part in call_hook(esb_status) for fault in part.faults(control.bus)]
 
 
 async def list_problems(control: ControlBus) -> list[ProblemJson]:

@@ -106,8 +106,11 @@ async def _read_pause(control: ControlBus, scope: str, name: str) -> PauseJson |
     if pause is None or (pause.until is not None and pause.until <= control.current_time):
         return None
     action = await control.query(message_queries.last_action, "pause", f"{scope} {name}")
-    since = None if action is None else format_time(action.at)
-    return {"by": pause.by, "since": since, "until": None if pause.until is None else format_time(pause.until)}
+    return {
+        "by": pause.by,
+        "since": None if action is None else format_time(action.at),
+        "until": None if pause.until is None else format_time(pause.until),
+    }
 
 
 async def _target_activity(control: ControlBus, name: str, activity: Activity) -> TargetActivity:

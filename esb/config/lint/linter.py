@@ -351,8 +351,7 @@ class Linter:
                     self._check_steps(inner)
 
     def _check_component(self, spec: ComponentSpec) -> None:
-        component = spec.component
-        self._check_option_texts(spec.options, spec.place, component)
+        self._check_option_texts(spec.options, spec.place, spec.component)
         self._check_listener(spec)
         self._check_own_rules(spec)
 

@@ -169,14 +169,13 @@ class BatchDeliveries:
             self._requeue_halves(halves)
             return
         reason = outcomes.mask_for(*batch.rows).text(failure.text)[:200]
-        text = f"{reason} (all {len(batch.rows)} of a batch; its halves are sent separately)"
         attempt = AttemptRecord(
             n=1,
             at=now,
             kind=failure.kind,
             code=failure.code,
             place=f"target.{self._target}",
-            params={"text": text},
+            params={"text": f"{reason} (all {len(batch.rows)} of a batch; its halves are sent separately)"},
             ms=(now - started) * 1000,
         )
 

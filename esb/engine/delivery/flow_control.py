@@ -218,8 +218,7 @@ class FlowControl:
         if pause is not None and pause.by == BY_OPENING_HOURS:
             self._pauses[-1] = (self._pauses[-1][0], self._clock.now())  # the new lane may have other opening hours
         elif pause is not None:
-            until = pause.until if pause.probe is None else self._clock.now()
-            self.pause = replace(pause, until=until)
+            self.pause = pause if pause.probe is None else replace(pause, until=self._clock.now())
 
     def release_waiters(self) -> None:
         """Ends all waits, because another lane has replaced this one."""

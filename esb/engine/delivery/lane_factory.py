@@ -74,13 +74,12 @@ def make_lane(
             appends=spec.sends_all_ready and not policy.recorded_begins(),  # a crash would park all of them
         )
     if spec.batch is not None and not spec.members:
-        results = BatchResults(spec.batch, services)
         grouping = BatchDeliveries(
             queue,
             sender,
             connection,
             builder,
-            results,
+            BatchResults(spec.batch, services),
             joiner=joiner_for(spec.batch.form, spec, services.codec),
             spec=spec.batch,
             target=spec,

@@ -23,9 +23,7 @@ class Acceptor:
     def __init__(
         self, route: str, find_planner: FindPlanner, reply: ReplySpec, context: IngressContext, name: str = ""
     ) -> None:
-        waiter = None
-        if reply.kind != "stored":
-            waiter = ReplyWaiter(context, reply, find_planner)
+        waiter = None if reply.kind == "stored" else ReplyWaiter(context, reply, find_planner)
         self.route = route
         self.name = name or source_name(route, 0)
         self.context = context

@@ -70,10 +70,10 @@ class RouteReads:
     def _follow(self, steps: Sequence[CompiledStep], bodies: Bodies) -> Bodies:
         """The bodies after these steps."""
         for step in steps:
-            place, is_condition = step.spec.place, _only_decides(step)
+            place = step.spec.place
             if step.condition is not None:
                 self._add(id(step.condition), step.name, _reads_of([step.condition]), bodies, place, is_condition=True)
-            self._add(id(step), step.name, step.reads, bodies, place, is_condition=is_condition)
+            self._add(id(step), step.name, step.reads, bodies, place, is_condition=_only_decides(step))
             for target in step.request_targets.values():
                 self._deliver(target, bodies)
             after = [body for inner in step.inner for body in self._follow(inner, bodies)]
