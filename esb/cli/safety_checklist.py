@@ -157,7 +157,7 @@ def _secret_files(config: Config) -> Iterator[tuple[str, str]]:
 
 
 def _adapters(config: Config) -> list[SourceSpec | TargetSpec]:
-    return [*(source for route in config.routes.values() for source in route.sources), *config.targets.values()]
+    return [*config.sources, *config.targets.values()]
 
 
 def _with_mode(paths: Iterable[Path], bits: int) -> Iterator[str]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from datetime import date
 from pathlib import Path
 from typing import Annotated, Any, Literal, get_args
@@ -856,6 +856,24 @@ class Config(Struct, frozen=True, kw_only=True):
         there."""
         located: Problem = problem if self.source_map is None else self.source_map.locate(place, problem, offset)
         return located
+
+    @property
+    def sources(self) -> list[SourceSpec]:
+        """The sources of all routes."""
+        return [source for route in self.routes.values() for source in route.sources]
+
+    @property
+    def adapters(self) -> list[ComponentSpec]:
+        """All targets, then all sources."""
+        return [*self.targets.values(), *self.sources]
+
+    def find_targets(self, names: Iterable[str]) -> list[TargetSpec]:
+        """The targets among these names."""
+        return [self.targets[name] for name in names if name in self.targets]
+
+    def targets_of(self, route: RouteSpec) -> list[TargetSpec]:
+        """The targets in every `to` of a route."""
+        return self.find_targets(to.name for to in route.recipients)
 
     @property
     def contracts_folder(self) -> Path:

@@ -81,7 +81,7 @@ def _remembered_resources(config: Config, route: RouteSpec) -> Iterator[str]:
         yield from _shared_resources(config, here, by_overwrites=True, with_state=True)
         if here.once is not None or any(source.once is not None for source in here.sources):
             yield f"route {here.name}"
-        targets = (config.targets[to.target or ""] for to in here.recipients if to.target in config.targets)
+        targets = config.targets_of(here)
         yield from (f"target {it.name}" for it in targets if not it.is_unordered and find_overwritten(config, it))
 
 
@@ -111,13 +111,11 @@ def _shared_resources(config: Config, route: RouteSpec, by_overwrites: bool, *, 
 
 def _reached(config: Config, route: RouteSpec) -> Iterator[TargetSpec]:
     """The targets that get messages or requests of this route, with the members of groups."""
-    names = [to.target or "" for to in route.recipients]
-    names += [
-        name for step in steps_before_delivery(route, config.targets) for name in (*step.target_names, *step.callees)
-    ]
-    for target in (config.targets[name] for name in names if name in config.targets):
+    steps = steps_before_delivery(route, config.targets)
+    of_steps = config.find_targets(name for step in steps for name in (*step.target_names, *step.callees))
+    for target in (*config.targets_of(route), *of_steps):
         yield target
-        yield from (config.targets[name] for name in target.members if name in config.targets)
+        yield from config.find_targets(target.members)
 
 
 def _needs_one_store(route: RouteSpec) -> bool:

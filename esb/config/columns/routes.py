@@ -16,7 +16,7 @@ from esb.config.contracts.folder import ContractFolder
 from esb.config.map_fields import Computed, Each, Fixed
 from esb.config.model import ComponentSpec, Config, Place, RecipientSpec, RouteSpec, StepSpec
 from esb.config.sections.option_values import leaves
-from esb.config.sections.unavailable import each_of_step, steps_before_delivery
+from esb.config.sections.unavailable import each_of_step, steps_of_routes
 from esb.errors import OptionError
 from esb.message.column_names import SetName
 from esb.message.tree_path import TreePath
@@ -31,8 +31,7 @@ _BODY: Final = ("body",)
 def with_named_columns(config: Config, folder: Path) -> Config:
     """The configuration with its `named_columns`, and with the columns of its tables as it spells them. `folder` has
     its contracts and templates."""
-    steps = (step for route in config.routes.values() for step in steps_before_delivery(route, config.targets))
-    if not (config.lookups or config.decisions or any(map(_reads_rows, steps))):
+    if not (config.lookups or config.decisions or any(map(_reads_rows, steps_of_routes(config)))):
         return config
     flow = _Flow(config, folder)
     for name in config.routes:

@@ -149,7 +149,7 @@ class BodyFlow:
         sent = self._apply_unchecked(target.do[:-1] if target.accepts else (), body)
         self._contract_flow.check(to, sent.fields, sent.output)
         body = self._apply_steps(target.do, body)
-        parts = filter(None, (target, *map(self._config.targets.get, target.linked_targets)))
+        parts = (target, *self._config.find_targets(target.linked_targets))
         texts = [(text, place) for part in parts for text, place in expressions_in(part) if isinstance(text, Template)]
         texts += [(target.order_by, (*target.place, "order_by"))] if target.order_by is not None else []
         for text, place in texts:

@@ -71,8 +71,7 @@ class ExclusiveNames:
         """Reports a port that is opened twice: by listeners that sources use, by sources with a port of their own, or
         by one of these and the admin API."""
         config, known = self._config, dict[str, str]()
-        sources = [source for route in config.routes.values() for source in route.sources]
-        used = {source.option("listener") for source in sources if not isinstance(source.options, PortOptions)}
+        used = {source.option("listener") for source in config.sources if not isinstance(source.options, PortOptions)}
         for name, listener in config.listeners.items():
             if name in used:
                 if (first := _find_port(listener.bind, known)) is not None:

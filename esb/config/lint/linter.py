@@ -62,7 +62,7 @@ from esb.config.sections.settings import check_canary
 from esb.config.sections.stateful import check_stateful
 from esb.config.sections.target_references import check_slip_stops, check_target_names
 from esb.config.sections.topics import check_topics
-from esb.config.sections.unavailable import steps_before_delivery
+from esb.config.sections.unavailable import steps_of_routes
 from esb.config.sender_properties import check_sender_properties
 from esb.config.toml import keys
 from esb.config.toml.date_formats import check_date_format
@@ -120,11 +120,10 @@ def _constants(config: Config, expressions: ExpressionChecker) -> Iterator[tuple
             yield written.place, "".join(entry.path[-1:]), written.value
         elif isinstance(written, Computed):
             yield written.place, "".join(entry.path[-1:]), _constant_value(written.text, expressions)
-    for route in config.routes.values():
-        for step in steps_before_delivery(route, config.targets):
-            fields = step.main_value if isinstance(step.main_value, dict) else {}
-            for key in step.effect.sets:
-                yield (*step.place, step.component.name, key), key, _constant_value(fields.get(key), expressions)
+    for step in steps_of_routes(config):
+        fields = step.main_value if isinstance(step.main_value, dict) else {}
+        for key in step.effect.sets:
+            yield (*step.place, step.component.name, key), key, _constant_value(fields.get(key), expressions)
 
 
 def _constant_value(text: Any, expressions: ExpressionChecker) -> Any:

@@ -10,7 +10,11 @@ from esb.config.map_fields import Computed, Each, Fixed, MapEntry, MapSpec, expr
 from esb.config.model import Config, Place, StepSpec, TargetSpec
 from esb.config.sections.expressions import MESSAGE_VARIABLES, ExpressionChecker, Scope
 from esb.config.sections.map_forms import OBJECT_TYPES
-from esb.config.sections.unavailable import each_of_step, steps_before_delivery, used_maps, with_inner_steps
+from esb.config.sections.unavailable import (
+    each_of_step,
+    steps_of_config,
+    used_maps,
+)
 from esb.config.toml.diagnostics import Diagnostics, message_prefix, suggest_name
 from esb.expressions import Program
 from esb.expressions.syntax_tree import Name
@@ -36,8 +40,7 @@ class MapChecker:
     def check(self) -> None:
         """Checks all maps. One that no step reaches may use `item`."""
         config = self._config
-        steps = [step for route in config.routes.values() for step in steps_before_delivery(route, config.targets)]
-        steps += [step for target in config.targets.values() for step in with_inner_steps(target.do)]
+        steps = steps_of_config(config)
         callers: list[StepSpec | TargetSpec] = [*steps, *config.targets.values()]
         for step in steps:
             if (each := each_of_step(step)) is not None:

@@ -12,11 +12,10 @@ from esb.hooks import list_features
 
 def find_missing_features(config: Config) -> list[Problem]:
     """One error for each feature that the configuration uses and that is not loaded."""
-    sources = [source for route in config.routes.values() for source in route.sources]
     used = {
         "alerts": config.alerts,
         "ask_first": any(target.ask_first for target in config.targets.values()),
-        "caller_limits": any(source.limit or source.quota or source.version for source in sources),
+        "caller_limits": any(source.limit or source.quota or source.version for source in config.sources),
         "canary": config.bus.canary,
         "cluster": config.bus.broker != "embedded",
         "dead_copies": any(target.dead_letters for target in config.targets.values()),

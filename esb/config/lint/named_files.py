@@ -11,7 +11,7 @@ from typing import Final
 from esb.config.file_paths import overlay_path
 from esb.config.model import ComponentSpec, Config, Place
 from esb.config.sections.option_values import leaves
-from esb.config.sections.unavailable import steps_before_delivery
+from esb.config.sections.unavailable import steps_of_routes
 from esb.config.toml.diagnostics import Diagnostics, message_prefix
 from esb.errors import Problem
 
@@ -46,10 +46,7 @@ def warn_of_environment_path(spec: ComponentSpec, config: Config, diagnostics: D
 
 def _of_components(config: Config) -> Iterator[tuple[Place, Path, str]]:
     """A step opens its own files when it is checked, but not those for the connection to a schema registry."""
-    routes = config.routes.values()
-    adapters: list[ComponentSpec] = [*config.targets.values(), *(item for route in routes for item in route.sources)]
-    steps = [step for route in routes for step in steps_before_delivery(route, config.targets)]
-    for spec in (*adapters, *steps):
+    for spec in (*config.adapters, *steps_of_routes(config)):
         component = spec.component
         declared = component.reach(spec.options).reads if component.reach and component.kind != "step" else ()
         if component.kind == "step" and spec.option("codec_options") is None and spec.option("tls") is None:

@@ -48,7 +48,7 @@ def find_unlisted_hosts(config: Config, registry: Registry, context_of: ContextO
     egress, problems = Egress(config.bus.egress), []
     named = [
         ((*spec.place, remote.option or spec.component.name), remote)
-        for spec in (*_adapters(config), *_steps_and_codecs(config, registry))
+        for spec in (*config.adapters, *_steps_and_codecs(config, registry))
         for remote in remotes_of(spec, context_of)
     ]
     for place, remote in (*named, *_of_sections(config)):
@@ -68,7 +68,7 @@ def list_login_uses(config: Config, registry: Registry, context_of: ContextOf) -
     """Each section that gives a login to a server, with the login's kind ("auth" or "secrets"), its name, and the
     server."""
     logins = config.raw_values.get("auth", {})
-    for spec in (*_adapters(config), *_steps_and_codecs(config, registry)):
+    for spec in (*config.adapters, *_steps_and_codecs(config, registry)):
         auth = getattr(spec, "auth", None)
         named = [("auth", auth)] if auth else []
         named += [("secrets", name) for name in sorted(list_secret_names([spec.options, logins.get(auth)]))]
@@ -81,14 +81,10 @@ def list_login_uses(config: Config, registry: Registry, context_of: ContextOf) -
 
 def find_unchecked_adapters(config: Config) -> Iterator[Problem]:
     """A warning for each source and target whose connections `[bus] egress` cannot check."""
-    for spec in () if config.bus.egress is None else filter(escapes_egress, _adapters(config)):
+    for spec in () if config.bus.egress is None else filter(escapes_egress, config.adapters):
         message = f"{message_prefix(spec.place)}[bus] egress cannot check the connections of {spec.component.name}"
         problem = Problem("W681", message, "limit them by a firewall", severity="warning")
         yield config.locate((*spec.place, spec.component.name), problem)
-
-
-def _adapters(config: Config) -> list[ComponentSpec]:
-    return [*config.targets.values(), *(source for route in config.routes.values() for source in route.sources)]
 
 
 def escapes_egress(spec: ComponentSpec) -> bool:

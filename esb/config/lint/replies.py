@@ -89,7 +89,7 @@ class ReplyRules:
         reached = {to.target for to in items}
         for source in route.sources:
             reply, place = source.reply, (*source.place, "reply")
-            ordered = has_order(route) or any(self._keeps_order(to) for to in items)
+            ordered = has_order(route) or any(it.order_by is not None for it in self._config.targets_of(route))
             has_once = route.once is not None or part_once(route) is not None
             if "repeats" in source.traits and not has_once:
                 message = f"{self._prefix}the ID of an event is not known, so a retry of the sender is delivered again"
@@ -172,10 +172,6 @@ class ReplyRules:
         if all(source.reply.kind == "stored" for source in route.sources):
             message = f"{self._prefix}no sender waits for the reply of {step.component.name}"
             self._diagnostics.warn(step.place, "W782", message, f'write reply = "from:route:{route.name}" in from')
-
-    def _keeps_order(self, to: RecipientSpec) -> bool:
-        target = self._config.targets.get(to.target or "")
-        return target is not None and target.order_by is not None
 
     def _check_handovers(self) -> None:
         """A route that gets messages from others must declare it."""

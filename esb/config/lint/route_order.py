@@ -158,7 +158,7 @@ def _check_ways(config: Config, route: RouteSpec, diagnostics: Diagnostics) -> N
 
 def _waits_for_nodes(config: Config, route: RouteSpec, targets: Iterable[str]) -> bool:
     """Whether the nodes of a group decide on its `once` keys. They do not where a target has an `order_by`."""
-    has_order_by = any(config.targets[name].order_by is not None for name in targets if name in config.targets)
+    has_order_by = any(target.order_by is not None for target in config.find_targets(targets))
     return route.once is not None and config.bus.spreads_routes and not has_order_by
 
 

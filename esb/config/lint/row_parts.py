@@ -40,8 +40,7 @@ def with_parts_for_lists(config: Config) -> Config:
     against it. Such a target has one line, so single rows would each need a transaction."""
     routes = dict(config.routes)
     for name, route in config.routes.items():
-        targets = (config.targets[to.name] for to in route.recipients if to.name in config.targets)
-        split = find_split(route) if any("whole lists" in target.traits for target in targets) else None
+        split = find_split(route) if any("whole lists" in it.traits for it in config.targets_of(route)) else None
         if split is None or getattr(split.options, "size", 0) != 1:
             continue
         if not [*obstacles_of_route(config, route, split), *_of_recipients(config, route)]:

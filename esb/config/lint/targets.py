@@ -194,7 +194,7 @@ def check_target_order(config: Config, diagnostics: Diagnostics) -> None:
     for target in config.targets.values():
         if target.keeps_order or target.is_unordered or target.name in ordered_elsewhere:
             continue
-        receivers = [target, *(config.targets[name] for name in target.members if name in config.targets)]
+        receivers = [target, *config.find_targets(target.members)]
         if any("ordered" in receiver.traits for receiver in receivers):
             message = f'target "{target.name}" has no order_by: after a failure its messages overtake each other'
             hint = 'write order_by = "all", a key such as "{body.id}", or "none" if the order does not matter'
@@ -205,8 +205,7 @@ def check_shared_lines(config: Config, diagnostics: Diagnostics) -> None:
     """With a broker any node delivers, and only one has the source."""
     if config.bus.broker == "embedded":
         return
-    sources = (source for route in config.routes.values() for source in route.sources)
-    lines = {source.main_value for source in sources if "line" in source.traits}
+    lines = {source.main_value for source in config.sources if "line" in source.traits}
     for target in config.targets.values():
         if "line" in target.traits and target.main_value in lines:
             message = f'target "{target.name}" shares its connection with a source, but another node may deliver to it'

@@ -90,7 +90,7 @@ class UnencryptedFields:
         if (target := self._config.targets.get(name)) is None or f"target {name}" in way.through:
             return None
         state = self._after_steps(target.do, state, replace(way, through=(*way.through, f"target {name}")))
-        for part in filter(None, (target, *map(self._config.targets.get, target.linked_targets))):
+        for part in (target, *self._config.find_targets(target.linked_targets)):
             labels = state.exposed(("body", "header"), _expressions(part))
             if labels and not all(remote.is_encrypted for remote in remotes_of(part, self._context_of)):
                 self._found.setdefault((place, part.name), set()).update(labels)

@@ -20,7 +20,7 @@ from esb.config.lint.known_fields import is_outside_codes, is_strict, list_codes
 from esb.config.lint.written_fields import ResultShapes
 from esb.config.model import Config, Place, StepSpec
 from esb.config.sections.expressions import ExpressionChecker
-from esb.config.sections.unavailable import steps_before_delivery
+from esb.config.sections.unavailable import steps_of_routes
 from esb.config.toml.diagnostics import Diagnostics, closest_name
 from esb.errors import ConfigError
 from esb.expressions.absent_fields import BodyUse
@@ -118,8 +118,7 @@ class FieldAccessChecker:
     @cached_property
     def _formats(self) -> list[TreeRules]:
         """The formats in use whose fields have names beside their numbers."""
-        config = self._config
-        steps = (step for route in config.routes.values() for step in steps_before_delivery(route, config.targets))
+        steps = steps_of_routes(self._config)
         formats = map(TreeRules.of, {str(step.main_value) for step in steps if step.effect.has_codec})
         return [rules for rules in formats if rules.resolve is not None]
 

@@ -32,8 +32,7 @@ def check_untyped_columns(config: Config, diagnostics: Diagnostics, expressions:
         for route, reading in route_readings(config):
             readings[route.name].append(reading)
     for name, found in readings.items():
-        targets = [config.targets.get(to.target or "") for to in config.routes[name].recipients]
-        has_table = any(target and "typed columns" in target.traits for target in targets)
+        has_table = any("typed columns" in target.traits for target in config.targets_of(config.routes[name]))
         for at, (step, *_) in enumerate(found):
             if isinstance(step, StepSpec) and step.effect.body == "read":
                 _check_read(step, found[at + 1 :], has_table, diagnostics, expressions)

@@ -14,7 +14,11 @@ from esb.config.model import Config, Place, StepSpec
 from esb.config.sections.inherited_keys import NOT_INHERITED
 from esb.config.sections.target_references import specs_naming_targets
 from esb.config.sections.topics import publications
-from esb.config.sections.unavailable import steps_before_delivery, used_maps, with_inner_steps
+from esb.config.sections.unavailable import (
+    steps_of_config,
+    steps_of_routes,
+    used_maps,
+)
 from esb.config.toml.diagnostics import Diagnostics
 from esb.errors import Problem
 
@@ -60,13 +64,13 @@ def _find_unused(config: Config) -> Iterator[Place]:
     routes, targets = config.routes.values(), config.targets
     used = used_targets(config) | config.lending_targets
     yield from (target.place for name, target in targets.items() if name not in used and target.off is None)
-    steps = [step for route in routes for step in steps_before_delivery(route, targets)]
-    steps += [step for target in targets.values() for step in with_inner_steps(target.do)]
+    steps = steps_of_config(config)
     named = {name for step in steps for name in step.maps}
     named |= {name for target in targets.values() for name in target.request_maps}
-    mapped = {place for name in named for place in used_maps(name, config.maps, set())}
-    mapped |= {
-        place for name in upcast_maps(config.folder / "contracts") for place in used_maps(name, config.maps, set())
+    mapped = {
+        place
+        for name in named.union(upcast_maps(config.folder / "contracts"))
+        for place in used_maps(name, config.maps, set())
     }
     yield from (spec.place for spec in config.maps.values() if spec.place not in mapped and not spec.is_inline)
     yield from _find_unused_tables(config, steps)
@@ -99,8 +103,7 @@ def _find_unused_contracts(config: Config) -> Iterator[Path]:
     files += [file for file in sorted(folder.glob("*")) if file.name.endswith(openapi.SUFFIXES[:2])]
     unnamed = [file for file in files if not any(file.stem in text for text in config.file_texts.values())]
     unnamed = [file for file in unnamed if not (folder / f"{file.stem.partition('@')[0]}.toml").is_file()]
-    steps = [step for route in config.routes.values() for step in steps_before_delivery(route, config.targets)]
-    checked = {str(step.effect.contract) for step in steps if step.effect.is_check}
+    checked = {str(step.effect.contract) for step in steps_of_routes(config) if step.effect.is_check}
     checked = {name for name in checked if "#" not in name}
     if not unnamed or checked - {file.stem for file in files}:
         return

@@ -160,7 +160,7 @@ class _Flow:
         self._read(target.order_by, (*target.place, "order_by"), known, is_template=True)
         for value in map_expressions(target.request_maps, self._config.maps):
             self._read(value.text, value.place, known)
-        for part in filter(None, (target, *map(self._config.targets.get, target.linked_targets))):
+        for part in (target, *self._config.find_targets(target.linked_targets)):
             for text, place in expressions_in(part):
                 self._read(text, place, known, is_template=isinstance(text, Template))
         return known

@@ -46,13 +46,13 @@ def _two_writes(config: Config, graph: RouteGraph, route: RouteSpec) -> Iterator
     of a route holds only for a request. `route_order.py` reports two targets with the same key."""
     asked = [name for step in route.do for name in step.callees]
     sent = [to.name for to in route.to if to.choice is None]
-    for first in (config.targets[name] for name in (*asked, *sent) if name in config.targets):
+    for first in config.find_targets([*asked, *sent]):
         if "transactions" not in first.traits or not (first.overwrites or "ordered" in first.traits):
             continue
         earlier = map(config.routes.__getitem__, graph.feeding([route.name]))
         if any(it.is_unordered or (first.name in asked and has_order(it)) for it in earlier):
             continue
-        for second in filter(None, map(config.targets.get, (*asked, *(to.name for to in route.recipients)))):
+        for second in (*config.find_targets(asked), *config.targets_of(route)):
             has_same_key = first.overwrites is not None and first.overwrites == second.overwrites
             if second is not first and not has_same_key and _tables(first) & _tables(second):
                 yield first.name, second.name

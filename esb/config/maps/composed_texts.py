@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from esb.config.maps.mapping import CompiledMap, MappedList
 from esb.config.model import Config
-from esb.config.sections.unavailable import steps_before_delivery
+from esb.config.sections.unavailable import steps_of_routes
 from esb.expressions.syntax_tree import Call, Index, ListLiteral, Macro, MapLiteral, Name, Select
 from esb.expressions.values import Optional
 from esb.message.typed_values import ComposedText
@@ -22,8 +22,7 @@ _KEEP_A_COPY: Final = ("trim", "squeeze", "replace", "default", "optional", "orV
 
 def respells_numbers(config: Config) -> bool:
     """Whether any write respells copied numbers. Other configurations are spared the marks."""
-    steps = (step for route in config.routes.values() for step in steps_before_delivery(route, config.targets))
-    return any(step.effect.body == "written" and "own numbers" in step.codec_traits for step in steps)
+    return any(step.effect.body == "written" and "own numbers" in step.codec_traits for step in steps_of_routes(config))
 
 
 def with_composed_cells(config: Config) -> Config:

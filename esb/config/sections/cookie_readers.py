@@ -24,7 +24,7 @@ _READS_COOKIE: Final = re.compile(
 
 def routes_without_cookie(config: Config, registry: Registry) -> frozenset[str]:
     """The routes for which nothing can read the header. A reader that several routes may share counts for all."""
-    if not any("callers" in source.traits for spec in config.routes.values() for source in spec.sources):
+    if not any("callers" in source.traits for source in config.sources):
         return frozenset()
     of_others = {name for plugin in registry.plugins for name in plugin.components} - registry.shipped_components()
     code = {"python", *(name.partition(" ")[2] for name in of_others)}

@@ -47,7 +47,7 @@ def with_overwrite_order(config: Config, diagnostics: Diagnostics) -> Config:
 
 def find_overwritten(config: Config, target: TargetSpec) -> OverwrittenKey | None:
     """The key by which a target overwrites. A group has that of its first member with one."""
-    members = [config.targets[name] for name in target.members if name in config.targets]
+    members = config.find_targets(target.members)
     keys = (_own_key(one) for one in (target, *members) if one is target or not one.is_unordered)
     return None if target.only_reads else next((key for key in keys if key is not None), None)
 

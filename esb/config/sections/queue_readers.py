@@ -27,10 +27,9 @@ def _competes(source: SourceSpec) -> bool:
 
 
 def _keeps_order(config: Config, route: RouteSpec) -> bool:
-    names = [to.target or "" for to in route.recipients]
-    names += [name for step in steps_before_delivery(route, config.targets) for name in step.callees]
+    asked = (name for step in steps_before_delivery(route, config.targets) for name in step.callees)
     return (
         has_order(route)
-        or any(config.targets[name].keeps_order for name in names if name in config.targets)
+        or any(target.keeps_order for target in (*config.targets_of(route), *config.find_targets(asked)))
         or any(config.topics.get(to.topic or "", TopicSpec()).partition_by for to in route.recipients)
     )

@@ -6,7 +6,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from esb.config.model import ComponentSpec, Config, Place, TargetSpec
-from esb.config.sections.unavailable import steps_before_delivery, with_inner_steps
+from esb.config.sections.unavailable import steps_of_config
 from esb.config.toml.diagnostics import Diagnostics, message_prefix, suggest_name
 
 
@@ -39,8 +39,7 @@ def check_slip_stops(config: Config, diagnostics: Diagnostics) -> None:
 
 def specs_naming_targets(config: Config) -> Iterator[ComponentSpec]:
     """Every target and step whose options name targets, once."""
-    steps = [step for route in config.routes.values() for step in steps_before_delivery(route, config.targets)]
-    steps += [step for target in config.targets.values() for step in with_inner_steps(target.do)]
+    steps = steps_of_config(config)
     yield from {spec.place: spec for spec in (*config.targets.values(), *steps) if spec.target_names}.values()
 
 

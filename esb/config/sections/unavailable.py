@@ -6,7 +6,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 
 from esb.config.map_fields import Computed, Each, MapSpec
-from esb.config.model import Place, RouteSpec, StepSpec, TargetSpec
+from esb.config.model import Config, Place, RouteSpec, StepSpec, TargetSpec
 from esb.config.route_graph import DIRECT_EDGES, RouteGraph
 from esb.plugin.remote_steps import requested_route
 
@@ -71,6 +71,18 @@ def steps_before_delivery(route: RouteSpec, targets: Mapping[str, TargetSpec | N
         yield from with_inner_steps(to.do)
         target = targets.get(to.target or "")
         yield from () if target is None else with_inner_steps(target.do)
+
+
+def steps_of_routes(config: Config) -> list[StepSpec]:
+    """The steps before delivery of all routes."""
+    return [step for route in config.routes.values() for step in steps_before_delivery(route, config.targets)]
+
+
+def steps_of_config(config: Config) -> list[StepSpec]:
+    """The steps of all routes, then those of all targets, also of targets that are in no `to`."""
+    return steps_of_routes(config) + [
+        step for target in config.targets.values() for step in with_inner_steps(target.do)
+    ]
 
 
 def with_inner_steps(steps: Iterable[StepSpec]) -> Iterator[StepSpec]:

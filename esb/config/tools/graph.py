@@ -89,9 +89,9 @@ def _list_delivering(route: RouteSpec, config: Config) -> list[TargetSpec]:
     """The targets that get deliveries of their own: recipients, and those that get copies by a step or as a shadow."""
     tapped = [name for step in steps_before_delivery(route, config.targets) for name in step.target_names]
     names = [*(item.target or "" for item in route.recipients), *tapped]
-    groups = [config.targets[name] for name in names if name in config.targets]
+    groups = config.find_targets(names)
     names += [name for item in groups if item.component.shadow_targets is not None for name in item.members]
-    return [config.targets[name] for name in dict.fromkeys(names) if name in config.targets]
+    return config.find_targets(dict.fromkeys(names))
 
 
 def _route_links(route: RouteSpec, config: Config, topics: Sequence[str]) -> RouteLinks:

@@ -50,8 +50,7 @@ def _keeps_checkpoint(old: ComponentSpec, new: ComponentSpec | None, config: Con
 
 
 def _list_leftovers(config: Config) -> Iterator[tuple[ComponentSpec, Leftover]]:
-    sources = [source for route in config.routes.values() for source in route.sources]
-    for spec in (*sources, *config.targets.values()):
+    for spec in (*config.sources, *config.targets.values()):
         if spec.component.leftovers is not None:
             yield from ((spec, item) for item in spec.component.leftovers(spec.options))
     if config.bus.broker != "embedded":

@@ -544,8 +544,7 @@ class BusServices(Services):
         if found is None:
             known = ", ".join(self.config.listeners)
             raise OptionError("listener", f'no listener named "{name}"', f"listeners are {known}", code="E214")
-        sources = (source for route in self.config.routes.values() for source in route.sources)
-        folders = [self.config.folder_of(item) for item in sources if item.option("listener") == name]
+        folders = [self.config.folder_of(item) for item in self.config.sources if item.option("listener") == name]
         return _with_certificate_folder(found, [*folders, self.config.folder])
 
     @cached_property

@@ -28,7 +28,7 @@ class HeldRowKey(NamedTuple):
 def compile_held_row_keys(route: RouteSpec, config: Config, environment: Environment) -> dict[str, HeldRowKey]:
     """By the name of each target whose key can be known."""
     found: dict[str, HeldRowKey] = {}
-    for target in (config.targets[to.name] for to in route.recipients if to.name in config.targets):
+    for target in config.targets_of(route):
         if not isinstance(key := target.overwrites, ListKey) or not key.fields:
             continue
         match _changing_steps(route, target):
