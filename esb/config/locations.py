@@ -35,6 +35,7 @@ from esb.config.sections.config_files import compute_hashes, is_format
 from esb.config.stored_tables import read_stored_tables
 from esb.config.toml import syntax
 from esb.errors import ConfigError
+from esb.groups import first_of_each
 from esb.message.config_format import LATEST_FORMAT
 from esb.plugin.local_files import folder_files
 from esb.plugin.registry import Registry, is_unchanged
@@ -109,10 +110,8 @@ def read_disk_texts(file: Path) -> dict[str, str]:
     """The texts of the main file, its includes and the environment, by the names that `Config.file_texts` has. Raises
     OSError and ConfigError."""
     overlays = [overlay_path(file, name)] if (name := current_environment()) else []
-    paths: dict[Path, Path] = {}
-    for path in (file, *overlays, *included_files(file)):
-        paths.setdefault(path.resolve(), path)
-    return {relative_name(path, file.parent): syntax.decode(path.read_bytes(), str(path)) for path in paths.values()}
+    paths = first_of_each((file, *overlays, *included_files(file)), Path.resolve)
+    return {relative_name(path, file.parent): syntax.decode(path.read_bytes(), str(path)) for path in paths}
 
 
 def differs_from_disk(config: Config, registry: Registry) -> bool:

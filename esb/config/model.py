@@ -331,6 +331,11 @@ class RouteSpec(Struct, frozen=True, kw_only=True):
         return (*self.to, *(to for case in self.cases for to in case.to))
 
     @property
+    def branches(self) -> list[tuple[Sequence[StepSpec], Sequence[RecipientSpec]]]:
+        """The steps and the recipients that follow `do`: first for every message, then for each case."""
+        return [((), self.to), *((case.do, case.to) for case in self.cases)]
+
+    @property
     def checks_versions(self) -> bool:
         """Whether one of its own steps checks a contract without naming a version."""
         return any(step.effect.is_check and "@" not in str(step.effect.contract) for step in self.do)

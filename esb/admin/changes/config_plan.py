@@ -201,12 +201,12 @@ def _count_orphaned(
 ) -> list[OrphanedDeliveries]:
     """The backlog of removed targets."""
     gone = [name for name in before.targets if name not in after.targets and sums.get(name)]
-    delivered = dict.fromkeys(gone, 0)
-    for folder in folders:
-        with open_reader(folder) as reader:
-            for name in gone:
-                delivered[name] += reader.query(count_duplicates, name, moves[name]) if name in moves else 0
-    return [OrphanedDeliveries(name, sums[name], moves.get(name, ""), delivered[name]) for name in gone]
+    delivered = {
+        name: sum(query_store(folder, count_duplicates, name, moves[name]) for folder in folders)
+        for name in gone
+        if name in moves
+    }
+    return [OrphanedDeliveries(name, sums[name], moves.get(name, ""), delivered.get(name, 0)) for name in gone]
 
 
 def _count_replayed_events(folders: Sequence[Path], config: Config) -> list[NewSubscription]:

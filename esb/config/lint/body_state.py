@@ -7,6 +7,7 @@ import json
 import re
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from functools import partial
+from itertools import takewhile
 from typing import Final, Literal
 
 from msgspec import Struct
@@ -182,9 +183,7 @@ class BodyFlow:
         """Checks `once` and `keys`, which see the message after the leading read and check steps, before any other
         step."""
         route, body = self._route, BodyState()
-        for step in route.do:
-            if not step.effect.is_leading:
-                break
+        for step in takewhile(lambda step: step.effect.is_leading, route.do):
             body = self._apply_step(step, body)
         if route.once is not None:
             place = next((source.place for source in route.sources if source.once is route.once), route.place)
@@ -233,10 +232,9 @@ class BodyFlow:
             return BodyState("unknown")
         effect, after = step.effect, _state_after(step, body)
         known = None if body.fields is None else fields_after_step(body.fields, step)
-        if effect.body == "read" and body.kind != "bytes":
-            known = None  # the written body is read again, and its names may have another root
         if effect.body == "read":
-            known = known or self._fields.fields_of_read(step)
+            # When a written body is read again, its names may have another root.
+            known = (known if body.kind == "bytes" else None) or self._fields.fields_of_read(step)
         elif effect.is_check and not self._only_notes_faults(step):
             known = self._fields.fields_of_contract(str(effect.contract)) or known
         elif effect.map is not None and after.kind == "mapped":

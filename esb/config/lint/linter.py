@@ -71,6 +71,7 @@ from esb.config.toml.structs import fields_of
 from esb.errors import OptionError, Problem
 from esb.expressions.secret_references import REFERENCE
 from esb.expressions.syntax_tree import Constant
+from esb.groups import group_pairs
 from esb.message.tree_path import chooses_items
 from esb.plugin.component import Component
 from esb.plugin.effects import UNKNOWN_EFFECT
@@ -140,10 +141,8 @@ def check_callers(config: Config, source: SourceSpec, diagnostics: Diagnostics) 
         is_inbound = {"http", "login"}.isdisjoint(source.traits)
         if auth is not None and auth.checks_callers and is_inbound and source.component.trusted:
             message = f"{prefix}the source {source.component.name} does not check senders, so auth has no effect"
-            if auth.kind == "api-key":
-                diagnostics.warn((*source.place, "auth"), "W611", message, "remove auth")
-            else:
-                diagnostics.add((*source.place, "auth"), "E610", message, "remove auth")
+            code = "W611" if auth.kind == "api-key" else "E610"
+            diagnostics.report((*source.place, "auth"), code, message, "remove auth")
         return
     scopes, place = source.option("scopes") or (), (*source.place, "scopes")
     if scopes and source.auth is None:
@@ -189,11 +188,7 @@ class Linter:
     @property
     def known_fields(self) -> Mapping[Place, Sequence[KnownFields]]:
         """The fields at each place, for the steps whose expressions are known only when they are opened."""
-        found: dict[Place, list[KnownFields]] = {}
-        for (_, place), body in self._bodies.items():
-            if body.fields is not None:
-                found.setdefault(place, []).append(body.fields)
-        return found
+        return group_pairs((place, body.fields) for (_, place), body in self._bodies.items() if body.fields is not None)
 
     def run(self) -> None:
         """Runs every check. Maps come first, since the others need their named values."""
@@ -481,11 +476,10 @@ def locate_option_error(spec: ComponentSpec, error: OptionError, config: Config)
     """The problems of a component's own check, each at the place of its option in the file."""
     prefix = message_prefix(spec.place)
     path = [part for part in error.option.split(".") if part] or [spec.component.main]
-    name = spec.component.name if path[0] == spec.component.main else path[0]
     found: list[Problem] = []
     for problem in error.problems:
         located = Problem(problem.code, f"{prefix}{problem.message}", problem.hint, severity=problem.severity)
-        found.append(config.locate((*spec.place, name, *path[1:]), located, error.offset))
+        found.append(config.locate(spec.option_place(tuple(path)), located, error.offset))
     return found
 
 

@@ -85,8 +85,6 @@ class ReplyRules:
         route = self._route
         if route.call_reply.kind == "from":
             self._check_reply_origin(route.call_reply, (*route.place, "from"))
-        items = route.recipients
-        reached = {to.target for to in items}
         for source in route.sources:
             reply, place = source.reply, (*source.place, "reply")
             ordered = has_order(route) or any(it.order_by is not None for it in self._config.targets_of(route))
@@ -95,11 +93,10 @@ class ReplyRules:
                 message = f"{self._prefix}the ID of an event is not known, so a retry of the sender is delivered again"
                 self._diagnostics.warn(place[:-1], "W313", message, 'write id = "body.NAME" in verify, or once')
             asks = has_once and self._config.bus.spreads_routes and not is_stateful(route)
+            message = f"{self._prefix}a duplicate that arrives at another node is delivered again, with the same id"
             if asks and ordered:
-                message = f"{self._prefix}a duplicate that arrives at another node is delivered again, with the same id"
                 self._diagnostics.warn(place[:-1], "W310", message, "with order_by the nodes do not ask each other")
             elif asks and route.once is not None and reply.kind != "stored":
-                message = f"{self._prefix}a duplicate that arrives at another node is delivered again, with the same id"
                 self._diagnostics.warn(
                     place, "W310", message, 'with reply = "202 after stored" the other node drops it'
                 )
@@ -112,29 +109,28 @@ class ReplyRules:
                     becomes = f"{many.component.name} waits for other messages"
                 message = f"{self._prefix}{becomes}, so there is no single outcome for the reply"
                 self._diagnostics.add(place, "E184", message, 'write reply = "202 after stored"')
-            elif reply.kind != "stored" and reply.target is None and _hands_over(items):
+            elif reply.kind != "stored" and reply.target is None and _hands_over(route.recipients):
                 message = f"{self._prefix}the reply cannot wait for messages that go to another route"
                 self._diagnostics.add(
                     place, "E184", message, 'write reply = "202 after stored", or name a target of this route'
                 )
             if reply.kind == "from":
                 self._check_reply_origin(reply, place)
-            elif reply.target in self._config.targets and reply.target not in reached:
-                message = f"{self._prefix}the reply waits for {reply.target}, but no message of this route goes there"
-                self._diagnostics.add(
-                    place, "E169", message, f"its messages go to {', '.join(sorted(filter(None, reached)))}"
-                )
+            else:
+                self._check_target_is_reached(reply, place, [route])
+
+    def _check_target_is_reached(self, reply: ReplySpec, place: Place, routes: Sequence[RouteSpec]) -> None:
+        reached = {to.target for route in routes for to in route.recipients if to.target}
+        if reply.target in self._config.targets and reply.target not in reached:
+            message = f"{self._prefix}the reply waits for {reply.target}, but no message of this route goes there"
+            self._diagnostics.add(place, "E169", message, f"its messages go to {', '.join(sorted(reached))}")
 
     def _check_reply_origin(self, reply: ReplySpec, place: Place) -> None:
         """A reply must come from a target, or a reply step, that the message reaches, by way of other routes too."""
-        is_from_route = requested_route(reply.target or "") is not None
-        edges: tuple[Edge, ...] = ("handover", "response") if is_from_route else ("handover",)
-        paths = RouteGraph(self._config.routes, edges).reached([self._route.name])
-        reached = {to.target for route in paths for to in route.recipients if to.target is not None}
         name = requested_route(reply.target or "")
-        if name is None and reply.target in self._config.targets and reply.target not in reached:
-            message = f"{self._prefix}the reply waits for {reply.target}, but no message of this route goes there"
-            self._diagnostics.add(place, "E169", message, f"its messages go to {', '.join(sorted(reached))}")
+        edges: tuple[Edge, ...] = ("handover",) if name is None else ("handover", "response")
+        paths = RouteGraph(self._config.routes, edges).reached([self._route.name])
+        self._check_target_is_reached(reply, place, paths)
         if any(_joins_messages(step) for path in paths[1:] for step in path.do):
             message = (
                 f"{self._prefix}a later route gathers messages of several senders, so there is no reply for a "

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
+from itertools import dropwhile
 from typing import Any, Final
 
 from msgspec import Struct
@@ -212,7 +213,7 @@ def _ways(config: Config, route: RouteSpec, way: Way, seen: set[tuple[str, str, 
         for name in step.callees:
             yield from _ways_to(config, name, replace(way, is_request=True), seen)
         way = way.after([step])
-    for steps, recipients in [((), route.to), *((case.do, case.to) for case in route.cases)]:
+    for steps, recipients in route.branches:
         for to in recipients:
             yield from _ways_to(config, to.name, way.after([*steps, *to.do]), seen)
 
@@ -241,9 +242,7 @@ def _key_at_arrival(target: TargetSpec, way: Way) -> str | None:
     fields = set(_FIELD.findall(key or ""))
     if any(root not in ("body", "header") for root, _ in fields):
         return None
-    steps = list(with_inner_steps([*way.steps, *target.do]))
-    while steps and steps[0].effect.is_leading:
-        del steps[0]
+    steps = list(dropwhile(lambda step: step.effect.is_leading, with_inner_steps([*way.steps, *target.do])))
     edits = [edit for step in steps for path in step.effect.edits for edit in _FIELD.findall(path)]
     if any(
         root == edited and (name == field or "" in (name, field)) for root, name in fields for edited, field in edits

@@ -132,8 +132,7 @@ def _timings(steps: Iterable[StepSpec]) -> list[str | None]:
 
 def paths_to_recipients(route: RouteSpec) -> Iterator[tuple[Sequence[StepSpec], RecipientSpec]]:
     """Each item of a `to` with the steps in front of it and its own."""
-    yield from (((*route.do, *to.do), to) for to in route.to)
-    yield from (((*route.do, *case.do, *to.do), to) for case in route.cases for to in case.to)
+    return (((*route.do, *steps, *to.do), to) for steps, recipients in route.branches for to in recipients)
 
 
 def check_responses(config: Config, diagnostics: Diagnostics) -> None:

@@ -20,6 +20,7 @@ from esb.config.toml.diagnostics import message_prefix
 from esb.errors import ConfigError, OptionError, Problem
 from esb.expressions import ExpressionProblems, Program
 from esb.expressions.body_reads import ReadCollector
+from esb.groups import first_of_each
 from esb.plugin.members import StepMembers
 
 
@@ -97,11 +98,8 @@ async def _try_open(spec: StepSpec, place: str, opener: ComponentOpener) -> Conf
 
 def distinct_steps(config: Config) -> Iterator[tuple[str, StepSpec]]:
     """Every step of the configuration once, with the name of its place."""
-    seen = set()
-    for name, step in _all_steps(config):
-        if step.place not in seen:
-            seen.add(step.place)
-            yield f"{name}.{step.component.name}", step
+    for name, step in first_of_each(_all_steps(config), lambda pair: pair[1].place):
+        yield f"{name}.{step.component.name}", step
 
 
 def _all_steps(config: Config) -> Iterator[tuple[str, StepSpec]]:

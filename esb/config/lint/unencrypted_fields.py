@@ -66,11 +66,9 @@ class UnencryptedFields:
         self._visited.add(visit)
         way = _Way(route, (*through, route.name))
         state = self._after_steps(route.do, state, way)
-        for to in route.to:
-            self._follow_recipient(to, state, way)
-        for case in route.cases:
-            after = self._after_steps(case.do, state, way)
-            for to in case.to:
+        for steps, recipients in route.branches:
+            after = self._after_steps(steps, state, way)
+            for to in recipients:
                 self._follow_recipient(to, after, way)
 
     def _follow_recipient(self, to: RecipientSpec, state: Classified, way: _Way) -> None:

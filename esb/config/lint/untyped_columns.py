@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from typing import Any, Final
 
@@ -13,6 +12,7 @@ from esb.config.sections.expressions import ExpressionChecker
 from esb.config.sections.option_values import leaves
 from esb.config.toml.diagnostics import Diagnostics, message_prefix
 from esb.expressions.syntax_tree import Call, Constant, Index, Macro, Name, Select, chain_start, children
+from esb.groups import group_pairs
 from esb.plugin.option_types import FolderTemplate, NameTemplate, TopicTemplate
 
 _NO_COPIES: Final = frozenset({"string", "formatNumber", "formatDate", "format", "translate", "uuid", "sha256", "hmac"})
@@ -27,10 +27,9 @@ _LOOKUP: Final = "lookup."
 
 def check_untyped_columns(config: Config, diagnostics: Diagnostics, expressions: ExpressionChecker) -> None:
     """Warns at each read, and at each lookup, whose columns need a type for a later writer."""
-    readings: dict[str, list[Reading]] = defaultdict(list)
-    if any(word in text for word in ("decimal", "xlsx", "delimiter") for text in config.file_texts.values()):
-        for route, reading in route_readings(config):
-            readings[route.name].append(reading)
+    if not any(word in text for word in ("decimal", "xlsx", "delimiter") for text in config.file_texts.values()):
+        return
+    readings = group_pairs((route.name, reading) for route, reading in route_readings(config))
     for name, found in readings.items():
         has_table = any("typed columns" in target.traits for target in config.targets_of(config.routes[name]))
         for at, (step, *_) in enumerate(found):

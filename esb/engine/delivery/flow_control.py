@@ -100,18 +100,16 @@ class FlowControl:
         while (pause := self.pause) is not None:
             if pause.probe is None and pause.until is None:
                 await self._resumed.wait()
-                continue
-            if pause.until is not None and self._clock.now() >= pause.until:
-                if pause.probe is None:
-                    self._end_expired_pause()
-                    continue
-                if (opens := self._closed_until()) is not None:
-                    self.pause = replace(pause, until=opens)
-                    continue
+            elif pause.until is None or self._clock.now() < pause.until:
+                await sleep_or_event(self._clock, (pause.until or 0) - self._clock.now(), self._resumed)
+            elif pause.probe is None:
+                self._end_expired_pause()
+            elif (opens := self._closed_until()) is not None:
+                self.pause = replace(pause, until=opens)
+            else:
                 self.pause = replace(pause, until=self._clock.now() + pause.probe)
                 self._probe_ready = True
                 return
-            await sleep_or_event(self._clock, (pause.until or 0) - self._clock.now(), self._resumed)
 
     async def wait_until_resumed(self) -> None:
         """Returns when no operator has the target paused."""

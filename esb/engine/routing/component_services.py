@@ -316,7 +316,7 @@ class BusServices(Services):
         self._shared: dict[object, asyncio.Future[Any]] = {}
         self._maps = MapCompiler(config.maps, self.environment)
         self._schema_caches: dict[object, SchemaCache] = {}
-        self._scope: tuple[Message | None, Any, MessageScope | None] = (None, None, None)
+        self._scope: tuple[Message | None, MessageScope | None] = (None, None)
 
     def for_config(self, config: Config, registry: Registry) -> BusServices:
         """The services for a new configuration. Shared resources stay open; health states and unchanged logins are
@@ -390,13 +390,13 @@ class BusServices(Services):
 
     def scope(self, message: Message) -> MessageScope:
         """The variables of this message. The last ones are cached, since consecutive steps use the same message."""
-        known, _, scope = self._scope
+        known, scope = self._scope
         if known is message and scope is not None:
             return scope
         scope = MessageScope(message, self.config.var, self.zone, self.format)
         if self.config.namespaces:
             scope["namespaces"] = self.config.namespaces
-        self._scope = (message, None, scope)
+        self._scope = (message, scope)
         return scope
 
     def context(self, spec: ComponentSpec, name: str) -> Context:

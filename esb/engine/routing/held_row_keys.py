@@ -83,8 +83,10 @@ def with_fewer_types(read: StepSpec, is_needed: Callable[[str], bool]) -> StepSp
 def _changing_steps(route: RouteSpec, target: TargetSpec) -> list[list[StepSpec]]:
     """For each way from the split to the target, the steps that may change a row."""
     shared = route.do[len(steps_before_split(route)) + 1 :]
-    branches = [((), route.to), *((case.do, case.to) for case in route.cases)]
     ways = [
-        (*shared, *steps, *to.do, *target.do) for steps, all_to in branches for to in all_to if to.name == target.name
+        (*shared, *steps, *to.do, *target.do)
+        for steps, all_to in route.branches
+        for to in all_to
+        if to.name == target.name
     ]
     return [[step for step in way if step.effect.body not in ("same", "written") or step.effect.edits] for way in ways]
