@@ -434,6 +434,12 @@ def counted(count: int, singular: str, plural: str = "") -> str:
     return f"{count} {singular if count == 1 else plural or singular + 's'}"
 
 
+def join_first(texts: Sequence[str], limit: int, separator: str = ", ") -> str:
+    """The first texts, and the number of the others: `a, b and 3 more`."""
+    more = f" and {len(texts) - limit} more" if len(texts) > limit else ""
+    return separator.join(texts[:limit]) + more
+
+
 def failing_line(file: str, error: BaseException) -> str:
     """` (line 12)`: the line of this file that raised the error; ` (wire.py, line 12)` for a file in this folder; ""
     when no such code was running."""

@@ -284,7 +284,12 @@ class ConfigBuilder:
             channels=channels,
             tests=read_tests(self._merged.get("test", []), routes, targets, context),
             probes=read_probes(self._merged.get("probe", []), routes, targets, context),
-            waivers=self._read_list("waive", lambda item, place: read_waiver(item, place, self._diagnostics)),
+            waivers=values.read_list(
+                self._merged.get("waive", []),
+                "waive",
+                partial(read_waiver, diagnostics=self._diagnostics),
+                self._diagnostics,
+            ),
             field_classes=sensitive_fields(
                 self._files.contracts, [found.component.tree for _, found in components.codecs]
             ),
@@ -412,12 +417,3 @@ class ConfigBuilder:
                 outcome = forms.parse_or_report(parse, ("defaults", key), self._diagnostics)
                 outcomes |= {} if outcome is None else {key: outcome}
         return replace(self._convert(value, Defaults, ("defaults",), Defaults()), **outcomes)
-
-    def _read_list(self, key: str, read: Callable[[Any, Place], S | None]) -> tuple[S, ...]:
-        """Reads the sections `[[key]]`, and leaves out the invalid ones."""
-        value = self._merged.get(key, [])
-        if not isinstance(value, list):
-            self._diagnostics.add((key,), "E112", f"{key} must be a list of sections", f"write [[{key}]]", key=True)
-            return ()
-        result = [read(item, (key, index)) for index, item in enumerate(value)]
-        return tuple(item for item in result if item is not None)

@@ -10,6 +10,7 @@ from esb.config.contracts.contract import field_path
 from esb.engine.routing.absence_watch import suggestion
 from esb.engine.routing.compiled_route import CompiledRoute, CompiledStep
 from esb.engine.routing.route_reads import PointKey, RouteReads
+from esb.errors import join_first
 from esb.expressions.body_reads import Keys
 from esb.message.tree_rules import TreeRules
 
@@ -57,8 +58,7 @@ def builds_body(step: CompiledStep) -> bool:
 
 def join_paths(paths: Sequence[Keys]) -> str:
     """The first paths as expressions write them, and the number of the others."""
-    more = f" and {len(paths) - _MAX_FIELDS} more" if len(paths) > _MAX_FIELDS else ""
-    return ", ".join(field_path(path) for path in paths[:_MAX_FIELDS]) + more
+    return join_first([field_path(path) for path in paths], _MAX_FIELDS)
 
 
 def leaf_paths(tree: Any, above: Keys = ()) -> Iterator[Keys]:

@@ -12,6 +12,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.admin.api.merge_rules import gaps_of
+from esb.errors import join_first
 from esb.groups import group_pairs
 
 if TYPE_CHECKING:
@@ -181,7 +182,6 @@ def _of_connection(connection: ConnectionStatus, failures: Sequence[Incident], s
     parts = tuple(dict.fromkeys(item.component for item in failures))
     is_down = len(parts) == len(connection["parts"]) or _is_unreachable(failures[0])
     component, title = f"connection.{name}", f"Connection {name} {'is down' if is_down else 'fails'}"
-    more = f" and {len(parts) - _NAMED_PARTS} more" if parts[_NAMED_PARTS:] else ""
     return Incident(
         "failing",
         component,
@@ -189,7 +189,7 @@ def _of_connection(connection: ConnectionStatus, failures: Sequence[Incident], s
         reason,
         f"esb probe {component if any(item['name'] == name for item in status['targets']) else name}",
         min((item.since for item in failures if item.since), default=None),
-        f"{title}: {reason}; it affects {', '.join(parts[:_NAMED_PARTS])}{more}",
+        f"{title}: {reason}; it affects {join_first(parts, _NAMED_PARTS)}",
         parts=parts,
     )
 

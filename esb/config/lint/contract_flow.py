@@ -17,7 +17,7 @@ from esb.config.map_fields import Each
 from esb.config.marks import read_marks
 from esb.config.model import Config, Place, RecipientSpec, RouteSpec, StepSpec
 from esb.config.toml.diagnostics import Diagnostics
-from esb.errors import ConfigError
+from esb.errors import ConfigError, join_first
 
 MAX_NAMED_FIELDS: Final = 3
 """Fields that one warning lists."""
@@ -101,11 +101,10 @@ class ContractFlow:
             ]
         except (ConfigError, ValueError, OSError):
             return  # reported when the steps are opened
-        changes = "; ".join(f"{change.place} {change.message}" for change in found[:MAX_NAMED_FIELDS])
-        more = f" and {len(found) - MAX_NAMED_FIELDS} more" if len(found) > MAX_NAMED_FIELDS else ""
+        changes = join_first([f"{change.place} {change.message}" for change in found], MAX_NAMED_FIELDS, "; ")
         if found:
             hint = "such a message is invalid data of this route"
-            self._diagnostics.warn(place, "W359", f"{prefix} may break {where}: {changes}{more}", hint)
+            self._diagnostics.warn(place, "W359", f"{prefix} may break {where}: {changes}", hint)
 
 
 def _has_gap(config: Config, map_name: str, path: Sequence[str]) -> bool:

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from esb.config.contracts.known_fields import KnownFields
 from esb.config.lint.edited_paths import body_path
 from esb.config.model import StepSpec
+from esb.errors import join_first
 from esb.message.shapes.shape import UNKNOWN_SHAPE, Field, Shape
 
 MAX_NAMED_CODES: Final = 12
@@ -88,5 +89,4 @@ def _spelling(value: Any) -> Any:
 
 
 def list_codes(shape: Shape) -> str:
-    more = f" and {len(shape.codes) - MAX_NAMED_CODES} more" if len(shape.codes) > MAX_NAMED_CODES else ""
-    return f"its codes are {', '.join(map(str, shape.codes[:MAX_NAMED_CODES]))}{more}"
+    return f"its codes are {join_first([str(code) for code in shape.codes], MAX_NAMED_CODES)}"

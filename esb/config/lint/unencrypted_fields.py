@@ -17,7 +17,7 @@ from esb.config.lint.classified_fields import ANYWHERE, SAFE, Classified, Keys, 
 from esb.config.lint.remotes import ContextOf, remotes_of
 from esb.config.model import ComponentSpec, Config, Place, RecipientSpec, RouteSpec, StepSpec
 from esb.config.sections.unavailable import each_of_step
-from esb.errors import EsbError, Problem
+from esb.errors import EsbError, Problem, join_first
 from esb.message.shapes.walks import places_of
 from esb.message.topic_names import topic_matches
 from esb.plugin.option_types import Template
@@ -53,8 +53,7 @@ class UnencryptedFields:
         return [self._warning(*key, sorted(labels)) for key, labels in self._found.items()]
 
     def _warning(self, place: Place, target: str, labels: Sequence[str]) -> Problem:
-        more = f" and {len(labels) - MAX_NAMED_FIELDS} more" if len(labels) > MAX_NAMED_FIELDS else ""
-        message = f'{place[0]} "{place[1]}": target "{target}" gets {", ".join(labels[:MAX_NAMED_FIELDS])}{more}'
+        message = f'{place[0]} "{place[1]}": target "{target}" gets {join_first(labels, MAX_NAMED_FIELDS)}'
         hint = "use TLS, or tokenize, encrypt, hash or remove such fields before"
         return self._config.locate(place, Problem("W680", f"{message} without TLS", hint, severity="warning"))
 

@@ -52,11 +52,9 @@ def _read_scenarios(
     context: ParseContext,
 ) -> tuple[T, ...]:
     """Reads the sections `[[key]]`, and leaves out the invalid ones."""
-    if not isinstance(items, list):
-        context.diagnostics.add((key,), "E112", f"{key} must be a list of sections", f"write [[{key}]]", key=True)
-        return ()
-    result = [_read_scenario(item, kind, (key, index), routes, targets, context) for index, item in enumerate(items)]
-    found = tuple(scenario for scenario in result if scenario is not None)
+    found = values.read_list(
+        items, key, lambda item, place: _read_scenario(item, kind, place, routes, targets, context), context.diagnostics
+    )
     _check_unique_names(found, context.diagnostics)
     return found
 

@@ -234,3 +234,12 @@ def read_texts(value: Any, place: Place, diagnostics: Diagnostics) -> tuple[str,
         place, "E112", f"{message_prefix(place)}the value has the wrong type", "write a string or a list of strings"
     )
     return ()
+
+
+def read_list(items: Any, key: str, read: Callable[[Any, Place], S | None], diagnostics: Diagnostics) -> tuple[S, ...]:
+    """Reads the sections `[[key]]`, and leaves out the invalid ones."""
+    if not isinstance(items, list):
+        diagnostics.add((key,), "E112", f"{key} must be a list of sections", f"write [[{key}]]", key=True)
+        return ()
+    result = [read(item, (key, index)) for index, item in enumerate(items)]
+    return tuple(item for item in result if item is not None)

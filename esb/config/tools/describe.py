@@ -23,6 +23,7 @@ from esb.config.model import (
     TargetSpec,
     UserSpec,
 )
+from esb.errors import join_first
 from esb.message.masking import mask
 from esb.plugin.option_types import RequestMap, Secret
 from esb.redaction import HIDDEN, is_login_header, is_secret, mask_login
@@ -173,9 +174,8 @@ def describe_inputs(config: Config) -> str:
     ]
     used = {source.option("listener") for _, source in sources}
     ports = [listener.bind for name, listener in config.listeners.items() if name in used]
-    more = f" and {len(texts) - MAX_INPUTS} more" if len(texts) > MAX_INPUTS else ""
     addresses = f"; configured address: {', '.join(ports)}" if ports else ""
-    return mask_login(mask(f"{', '.join(texts[:MAX_INPUTS]) or 'none'}{more}{addresses}"))
+    return mask_login(mask(f"{join_first(texts, MAX_INPUTS) or 'none'}{addresses}"))
 
 
 def describe_case(case: CaseSpec) -> dict[str, Fact]:
