@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import Sequence
+from dataclasses import dataclass, field
 from typing import Final
 
 from msgspec import Struct
@@ -46,19 +47,17 @@ class _Meter(Struct):
     task: asyncio.Task[None] | None = None
 
 
+@dataclass(eq=False, repr=False)
 class SourceLags:
     """A job of the maintenance. Of the workers of a machine only the first asks. It asks for paused and closed sources
     too, but not for those of a route that is off."""
 
-    def __init__(
-        self, running: RunningConfig, sources: Sequence[SourceState], clock: Clock, tasks: Tasks, worker: int
-    ) -> None:
-        self._running = running
-        self._sources = sources
-        self._clock = clock
-        self._tasks = tasks
-        self._worker = worker
-        self._meters: dict[str, _Meter] = {}
+    _running: RunningConfig
+    _sources: Sequence[SourceState]
+    _clock: Clock
+    _tasks: Tasks
+    _worker: int
+    _meters: dict[str, _Meter] = field(default_factory=dict, init=False)
 
     async def ask_due(self) -> None:
         """Starts the questions that are due. It does not wait: a silent broker must not hold up the maintenance."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
+from dataclasses import dataclass
 from typing import Any, Protocol
 
 from msgspec import Struct
@@ -56,15 +57,15 @@ class Grouping(Protocol):
         """Waits for no further deliveries to fill a batch."""
 
 
+@dataclass(eq=False, repr=False)
 class SingleDeliveries:
     """Each delivery is tried by itself."""
 
     waiting = 0
 
-    def __init__(self, queue: DeliveryQueue, sender: Sender, concurrency: int) -> None:
-        self.queue = queue
-        self.sender = sender
-        self._concurrency = concurrency
+    queue: DeliveryQueue
+    sender: Sender
+    _concurrency: int
 
     def open(self) -> int:
         return self._concurrency

@@ -7,6 +7,7 @@ import asyncio
 import sqlite3
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from dataclasses import dataclass
 from typing import Any
 
 from esb.engine.routing.compiled_route import CompiledStep, all_steps
@@ -64,14 +65,14 @@ def without_origin(mask: Mask, rows: Sequence[StoredDelivery]) -> Mask:
     return mask.with_quoted_hidden()
 
 
+@dataclass(eq=False, repr=False)
 class HiddenValues:
     """`mask` returns the mask of the running configuration, None when that hides no field. `planner` returns the
     planner of a route."""
 
-    def __init__(self, store: Store, mask: Callable[[], Mask | None], planner: Callable[[str], Planner | None]) -> None:
-        self.mask = mask
-        self._store = store
-        self._planner = planner
+    _store: Store
+    mask: Callable[[], Mask | None]
+    _planner: Callable[[str], Planner | None]
 
     async def read(self, mask: Mask, rows: Sequence[StoredDelivery]) -> Mask:
         """A mask that knows the hidden values of the messages of these deliveries, and of their large bodies."""

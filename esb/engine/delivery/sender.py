@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass
 from functools import partial
 from typing import Any, Protocol
 
@@ -80,13 +81,13 @@ class SendWrapper:
             raise Unnumbered("the counters are not available: this esb has none")
 
 
+@dataclass(eq=False, repr=False)
 class DirectSender:
     """Sends to the target of the lane."""
 
-    def __init__(self, connection: TargetConnection, builder: DeliveryBuilder, wrapper: SendWrapper) -> None:
-        self._connection = connection
-        self._builder = builder
-        self._wrapper = wrapper
+    _connection: TargetConnection
+    _builder: DeliveryBuilder
+    _wrapper: SendWrapper
 
     def send(self, row: StoredDelivery, task: asyncio.Task[Any], is_checked: bool = False) -> Awaitable[Receipt | None]:
         """Builds the delivery from its row and gives it to the target."""

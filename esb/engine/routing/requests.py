@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
+from dataclasses import dataclass
 from typing import Generic, TypeVar
 
 from msgspec import Struct
@@ -54,14 +55,14 @@ class StepCall(Generic[T]):
         return (message,)
 
 
+@dataclass(eq=False, repr=False)
 class AnsweredStep:
     """A RemoteStep with its replies. It is pure like any other step. A reply may have a further page if all `reads`
     stay on its first."""
 
-    def __init__(self, step: RemoteStep, answers: Mapping[str, Answer], reads: Sequence[Path] = ()) -> None:
-        self._reads = reads
-        self._step = step
-        self._answers = answers
+    _step: RemoteStep
+    _answers: Mapping[str, Answer]
+    _reads: Sequence[Path]
 
     def apply(self, message: Message) -> Sequence[Message]:
         if self._reads and any(answer.further for answer in self._answers.values()):
