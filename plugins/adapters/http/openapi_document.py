@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
 from typing import Any, Final
 
 from esb_plugins.adapters.http.login import Login
@@ -126,15 +127,15 @@ def _describe_end(version: Version) -> str:
     return f"{subject} is deprecated from {version.deprecated} on{until}."
 
 
+@dataclass(eq=False, repr=False)
 class RouteDescription:
     """The part of one route. It reveals nothing that a sender would not learn by sending: not the name, the owner or
     the targets of the route."""
 
-    def __init__(self, options: HttpSource, pattern: Pattern, context: Context, login: Login) -> None:
-        self.pattern = pattern
-        self._options = options
-        self._context = context
-        self.login = login
+    _options: HttpSource
+    pattern: Pattern
+    _context: Context
+    login: Login
 
     @property
     def is_shown(self) -> bool:

@@ -8,6 +8,7 @@ import logging
 from collections import defaultdict
 from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
+from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 
@@ -70,6 +71,7 @@ WAIT_TIMEOUTS = 4
 """Further wait, in timeouts of the target: the members of a target group are tried one after the other."""
 
 
+@dataclass(eq=False, repr=False)
 class QueueDrain:
     """Drains the queues that no lane uses: their deliveries return to the outbox, and are sent again or parked. The
     queues stay at the broker, because another node may still run the earlier configuration.
@@ -78,19 +80,12 @@ class QueueDrain:
     `forget_queue` is called with a queue that has no delivery of this node any more.
     """
 
-    def __init__(
-        self,
-        queues: dict[str, str],
-        sent_deliveries: SentDeliveries,
-        make_consumer: Callable[[str, Sequence[str]], DeliveryConsumer],
-        forget_queue: Callable[[str], None],
-    ) -> None:
-        self._queues = queues
-        self._sent_deliveries = sent_deliveries
-        self._make_consumer = make_consumer
-        self._forget_queue = forget_queue
-        self._locks: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
-        self._consumers: list[DeliveryConsumer] = []
+    _queues: dict[str, str]
+    _sent_deliveries: SentDeliveries
+    _make_consumer: Callable[[str, Sequence[str]], DeliveryConsumer]
+    _forget_queue: Callable[[str], None]
+    _locks: defaultdict[str, asyncio.Lock] = field(init=False, default_factory=lambda: defaultdict(asyncio.Lock))
+    _consumers: list[DeliveryConsumer] = field(init=False, default_factory=list)
 
     def attach(self, consumer: DeliveryConsumer) -> None:
         """Marks the queues of a consumer as used by a lane, until `detach`."""
@@ -502,16 +497,16 @@ class Suspects(Struct, frozen=True):
     until: float
 
 
+@dataclass(eq=False, repr=False)
 class LostFrames:
     """Requeues deliveries whose frame is in no queue and at no node: the queue was purged, or the broker lost it.
     `queues` has the target of each queue. A target with a rate limit is not watched, because a node may hold its
     deliveries for any time."""
 
-    def __init__(self, queues: Mapping[str, str], sent_deliveries: SentDeliveries, broker: Broker) -> None:
-        self._queues = queues
-        self._sent_deliveries = sent_deliveries
-        self._broker = broker
-        self._suspects: dict[str, Suspects] = {}
+    _queues: Mapping[str, str]
+    _sent_deliveries: SentDeliveries
+    _broker: Broker
+    _suspects: dict[str, Suspects] = field(init=False, default_factory=dict)
 
     async def run(self) -> None:
         """Runs until cancelled."""

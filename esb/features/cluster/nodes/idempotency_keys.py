@@ -10,6 +10,7 @@ import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
+from dataclasses import dataclass, field
 from functools import partial
 from itertools import accumulate
 
@@ -45,31 +46,21 @@ def _first_fitting(keys: Mapping[int, ClusterKey]) -> dict[int, ClusterKey]:
     return {row: keys[row] for row, offset in zip(keys, offsets, strict=False) if offset < MAX_METADATA_BYTES}
 
 
+@dataclass(eq=False, repr=False)
 class IdempotencyKeys:
     """Requests and decides the owners of idempotency keys. `broadcast` sends a message to all nodes, `node_name`
     returns the name of a node, and `decided` is set when waiting messages may continue."""
 
-    def __init__(
-        self,
-        store: Store,
-        broker: Broker,
-        queues: PartitionedQueue,
-        broadcast: Callable[[bytes], Awaitable[None]],
-        node_name: Callable[[str], str],
-        decided: asyncio.Event,
-        frames: FrameCipher,
-        lost_keys: LostKeys,
-    ) -> None:
-        self._lost_keys = lost_keys
-        self._frames = frames
-        self._store = store
-        self._broker = broker
-        self._queues = queues
-        self._broadcast = broadcast
-        self._node_name = node_name
-        self._decided = decided
-        self._is_waiting = asyncio.Event()
-        self._requested: dict[int, float] = {}
+    _store: Store
+    _broker: Broker
+    _queues: PartitionedQueue
+    _broadcast: Callable[[bytes], Awaitable[None]]
+    _node_name: Callable[[str], str]
+    _decided: asyncio.Event
+    _frames: FrameCipher
+    _lost_keys: LostKeys
+    _is_waiting: asyncio.Event = field(init=False, default_factory=asyncio.Event)
+    _requested: dict[int, float] = field(init=False, default_factory=dict)
 
     def wake(self) -> None:
         """Requests keys soon: a message waits for the decision on its key."""

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Mapping
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 import msgspec
@@ -135,21 +136,15 @@ class PartitionedConsumer(DeliveryConsumer):
             await self._broker.cancel(frame.queue)
 
 
+@dataclass(eq=False, repr=False)
 class KeyOwnerSender:
     """Sends the messages of a route to the nodes that own their keys. It runs at one of them: a delivery succeeds when
     its message is in this node's store."""
 
-    def __init__(
-        self,
-        store: Store,
-        current_planner: Callable[[str], Planner | None],
-        staged: asyncio.Event,
-        owns_key: Callable[[str], bool | None],
-    ) -> None:
-        self._store = store
-        self._current_planner = current_planner
-        self._staged = staged
-        self._owns_key = owns_key
+    _store: Store
+    _current_planner: Callable[[str], Planner | None]
+    _staged: asyncio.Event
+    _owns_key: Callable[[str], bool | None]
 
     async def send(self, row: StoredDelivery, task: asyncio.Task[Any]) -> Receipt | None:
         """Accepts the message at this node. The same message is accepted once, however often it arrives."""

@@ -10,6 +10,7 @@ import asyncio
 import logging
 from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext, suppress
+from dataclasses import dataclass
 
 from esb.engine.cluster import Placement
 from esb.engine.ingress.source_runner import LeaseLost, SourceState
@@ -43,13 +44,13 @@ class LeasedShare(Share):
         return self._broker.connected and not self._broker.exclusive_locks.holds(self._lease)
 
 
+@dataclass(eq=False, repr=False)
 class Leases:
     """The leases of one node."""
 
-    def __init__(self, broker: Broker, topology: Topology, services: Services) -> None:
-        self._services = services
-        self._broker = broker
-        self._topology = topology
+    _broker: Broker
+    _topology: Topology
+    _services: Services
 
     @asynccontextmanager
     async def lease(self, source: str, *, can_wait: bool = False, is_strict: bool = False) -> AsyncIterator[Share]:
