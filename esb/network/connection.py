@@ -9,6 +9,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Any, Final
 
+from esb.clock import wait_for_event
 from esb.network.frames import BrokenFrame, FrameBuffer, Frames
 
 READ_AHEAD_BYTES: Final = 256 * 1024
@@ -265,9 +266,7 @@ class Connection(asyncio.Protocol):
         """Closes the connection and waits for that. After `seconds` it is cut off."""
         self.close()
         try:
-            with suppress(TimeoutError):
-                async with asyncio.timeout(seconds):
-                    await self._closed.wait()
+            await wait_for_event(self._closed, seconds)
         finally:
             self.abort()
 

@@ -112,11 +112,10 @@ class OpenIdClient:
     async def begin(self, attempt: Attempt) -> str:
         """The address at which the person signs in."""
         address = (await self._discover(SIGN_IN_DISCOVERY_S)).discovery.authorization_endpoint
-        client = self._resolve(self._settings.id)
         challenge = urlsafe_b64encode(hashlib.sha256(attempt.verifier.encode()).digest()).rstrip(b"=").decode()
         fields = {
             "response_type": "code",
-            "client_id": client,
+            "client_id": self._resolve(self._settings.id),
             "redirect_uri": attempt.redirect_uri,
             "scope": " ".join(dict.fromkeys(["openid", *(self._settings.scope or DEFAULT_SCOPE).split()])),
             "state": attempt.state,

@@ -257,9 +257,7 @@ class FileSource:
         own = []
         for path in claimed_files.list_claimed(folder / "work"):
             claim_id, name = claimed_files.split_claimed(path)
-            if not self._share.owns(claim_id):
-                continue
-            if self._belongs_to_sibling(folder, name):
+            if not self._share.owns(claim_id) or self._belongs_to_sibling(folder, name):
                 continue
             if self.accepts(folder, name):
                 own.append(path)

@@ -196,7 +196,10 @@ class ClientConnection(asyncio.Protocol):
         if self._deadline > self._timer_due:
             self._set_timer()
             return
-        self._fail(f"{self.name} gave no response within {self._seconds:g}s", "D451")
+        self._give_up(f"{self.name} gave no response within {self._seconds:g}s", "D451")
+
+    def _give_up(self, reason: str, code: str) -> None:
+        self._fail(reason, code)
         self.abort()
 
     def _fail(self, reason: str, code: str) -> None:
@@ -241,12 +244,10 @@ class ClientConnection(asyncio.Protocol):
         try:
             self._parse(data)
         except (httptools.HttpParserError, httptools.HttpParserUpgrade):
-            self._fail(f"{self.name} answered something that is not HTTP/1.1, or headers over 64 kB", "D452")
-            self.abort()
+            self._give_up(f"{self.name} answered something that is not HTTP/1.1, or headers over 64 kB", "D452")
             return
         if not self._status and len(self._received) > MAX_HEAD_BYTES:
-            self._fail(f"{self.name} answered with headers over 64 kB", "D452")
-            self.abort()
+            self._give_up(f"{self.name} answered with headers over 64 kB", "D452")
 
     def _parse(self, data: bytes) -> None:
         """Feeds the parser. A head that it refuses is parsed again in normal form, as soon as it is complete."""
@@ -360,8 +361,7 @@ class ClientConnection(asyncio.Protocol):
         if self._size + len(body) > self._max_body_bytes:
             self._body.append(body[: self._max_body_bytes - self._size])
             self._size = self._max_body_bytes
-            self._fail("", "")
-            self.abort()
+            self._give_up("", "")
             return
         self._size += len(body)
         self._body.append(body)

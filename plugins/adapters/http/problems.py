@@ -49,14 +49,14 @@ def build_problem(
 
 
 def _describe_finding(error: Problem) -> dict[str, Any]:
-    fields: dict[str, Any] = {"code": error.code, "message": error.message}
-    if error.place:
-        fields["path"] = error.place
-    if error.hint:
-        fields["hint"] = error.hint
-    if error.line is not None:
-        fields["line"] = error.line
-    return fields
+    fields = {
+        "code": error.code,
+        "message": error.message,
+        "path": error.place or None,
+        "hint": error.hint or None,
+        "line": error.line,
+    }
+    return {name: value for name, value in fields.items() if value is not None}
 
 
 class RequestRefused(Exception):

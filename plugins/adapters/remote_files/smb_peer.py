@@ -6,13 +6,13 @@ from __future__ import annotations
 import asyncio
 import hmac
 from collections.abc import AsyncIterator, Callable, Mapping
-from contextlib import asynccontextmanager, closing, suppress
+from contextlib import asynccontextmanager, suppress
 from itertools import count
 from pathlib import Path
 from struct import pack, unpack_from
 from typing import Any, Final
 
-from esb import Move
+from esb import Move, serve_streams
 
 _HEADER: Final = "<4sHHIHHIIQIIQ16x"
 _MORE_PROCESSING, _NO_MORE_FILES, _END_OF_FILE, _NOT_FOUND, _IN_USE = (
@@ -162,12 +162,11 @@ def _entry(path: Path, is_last: bool) -> bytes:
 async def serve(root: Path, on_rename: Callable[[Path], Move], nt_hash: bytes) -> AsyncIterator[Mapping[str, Any]]:
     async def talk(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         connection = Connection(root, on_rename, nt_hash)
-        with closing(writer), suppress(OSError, asyncio.IncompleteReadError):
-            while True:
-                request = await reader.readexactly(int.from_bytes(await reader.readexactly(4)))
-                with suppress(Unanswered):
-                    response = connection.respond(request)
-                    writer.write(len(response).to_bytes(4) + response)
+        while True:
+            request = await reader.readexactly(int.from_bytes(await reader.readexactly(4)))
+            with suppress(Unanswered):
+                response = connection.respond(request)
+                writer.write(len(response).to_bytes(4) + response)
 
-    with closing(await asyncio.start_server(talk, "127.0.0.1", 0)) as server:
-        yield {"smb": f"smb://127.0.0.1:{server.sockets[0].getsockname()[1]}/share", "encrypt": False}
+    async with serve_streams(talk) as address:
+        yield {"smb": f"smb://{address}/share", "encrypt": False}

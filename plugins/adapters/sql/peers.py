@@ -7,11 +7,14 @@ import asyncio
 import sqlite3
 import struct
 from collections.abc import AsyncIterator, Mapping
-from contextlib import asynccontextmanager, closing, suppress
+from contextlib import asynccontextmanager, closing
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
-from esb import Script, SourcePeer, Verdict
+from esb_plugins.adapters.peer_moves import next_move
+
+from esb import Script, SourcePeer, Verdict, serve_streams
 
 _QUERY, _PREPARE, _EXECUTE = b"\x03", b"\x16", b"\x17"
 _CAPABILITIES: Final = 0xA20D
@@ -52,20 +55,8 @@ async def outbox_table(folder: Path) -> AsyncIterator[SourcePeer]:
 @asynccontextmanager
 async def scripted_server(script: Script) -> AsyncIterator[Mapping[str, Any]]:
     """Makes its move when a transaction with a row is committed."""
-    sessions: set[asyncio.Task[None]] = set()
-
-    def on_connection(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        sessions.add(session := asyncio.ensure_future(_serve(script, reader, writer)))
-        session.add_done_callback(lambda done: writer.close())
-
-    async with await asyncio.start_server(on_connection, "127.0.0.1", 0) as server:
-        try:
-            port = server.sockets[0].getsockname()[1]
-            yield {"sql": f"mariadb://esb@127.0.0.1:{port}/shop", "statement": "CALL add_item(:sku)"}
-        finally:
-            for session in sessions:
-                session.cancel()
-            await asyncio.gather(*sessions, return_exceptions=True)
+    async with serve_streams(partial(_serve, script)) as address:
+        yield {"sql": f"mariadb://esb@{address}/shop", "statement": "CALL add_item(:sku)"}
 
 
 async def _serve(script: Script, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -75,21 +66,18 @@ async def _serve(script: Script, reader: asyncio.StreamReader, writer: asyncio.S
 
     rows = b""
     send(0, _GREETING)
-    with suppress(EOFError, OSError):
-        while True:
-            head = await reader.readexactly(4)
-            packet = await reader.readexactly(int.from_bytes(head[:3], "little"))
-            if packet.startswith(_EXECUTE + struct.pack("<I", _SELECT_ID)):
-                send(head[3] + 1, *_NO_ROWS)
-                continue
-            move = script.receive(rows) if packet == _QUERY + b"COMMIT" and rows else "yes"
-            rows = rows + packet if packet.startswith(_EXECUTE) else b"" if packet.startswith(_QUERY) else rows
-            if move == "close":
-                return
-            if move == "late":
-                await script.overdue.wait()
-            if move != "silence":
-                send(head[3] + 1, *(_prepared(packet) if packet.startswith(_PREPARE) else [_REFUSALS.get(move, _OK)]))
+    while True:
+        head = await reader.readexactly(4)
+        packet = await reader.readexactly(int.from_bytes(head[:3], "little"))
+        if packet.startswith(_EXECUTE + struct.pack("<I", _SELECT_ID)):
+            send(head[3] + 1, *_NO_ROWS)
+            continue
+        move = await next_move(script, rows) if packet == _QUERY + b"COMMIT" and rows else "yes"
+        rows = rows + packet if packet.startswith(_EXECUTE) else b"" if packet.startswith(_QUERY) else rows
+        if move == "close":
+            return
+        if move != "silence":
+            send(head[3] + 1, *(_prepared(packet) if packet.startswith(_PREPARE) else [_REFUSALS.get(move, _OK)]))
 
 
 def _prepared(statement: bytes) -> list[bytes]:

@@ -455,13 +455,12 @@ class GroupNode:
             await self.broker.acknowledge(frame)
             return
         for delivery in content.deliveries:
-            reason = "broker: the queue has dropped the frame"
             receipt = DeliveryReceipt(
                 row=delivery.row,
                 uid=delivery.uid,
                 attempts=delivery.attempts,
                 state="dead",
-                reason=reason,
+                reason="broker: the queue has dropped the frame",
                 counts=False,
                 maybe_sent=True,
                 since=delivery.since,

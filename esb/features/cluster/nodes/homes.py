@@ -32,6 +32,7 @@ from esb.features.cluster.nodes.membership import Membership
 from esb.features.cluster.rabbitmq.broker import RabbitMQBroker
 from esb.features.cluster.rabbitmq.connect import CONNECTION_ERRORS, raise_if_cancelled
 from esb.features.cluster.rabbitmq.topology import Topology
+from esb.groups import group_by
 
 log = logging.getLogger("esb.cluster")
 
@@ -74,12 +75,12 @@ class Homes:
 
     def find_homes(self, group: RouteGroup) -> dict[str, list[str]]:
         """The resources of a group by the id of their home. Forgotten nodes are left out."""
-        found: dict[str, list[str]] = {}
-        for resource in group.resources:
-            home = self._claims.get(resource, Claim()).home
-            if home is not None and not self._members.is_forgotten(home):
-                found.setdefault(home, []).append(resource)
-        return found
+        by_home = group_by(group.resources, lambda resource: self._claims.get(resource, Claim()).home)
+        return {
+            home: resources
+            for home, resources in by_home.items()
+            if home is not None and not self._members.is_forgotten(home)
+        }
 
     def is_here(self, route: str) -> bool:
         """Whether this machine is the home of a route."""

@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 import hashlib
 import logging
-from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from typing import Protocol
 from weakref import WeakSet
@@ -24,6 +23,7 @@ from esb.features.cluster.owner_targets import LOCK_POLL_S, PARTITION_COUNT, ord
 from esb.features.cluster.rabbitmq.broker import RabbitMQBroker
 from esb.features.cluster.rabbitmq.connect import CONNECTION_ERRORS, raise_if_cancelled
 from esb.features.cluster.rabbitmq.topology import Topology, partition_of
+from esb.groups import group_by
 
 log = logging.getLogger("esb.cluster")
 
@@ -272,7 +272,4 @@ class KeyPartitions:
 
 
 def _group_by_partition(keys: Sequence[GroupKey]) -> Mapping[int, Sequence[GroupKey]]:
-    groups: dict[int, list[GroupKey]] = defaultdict(list)
-    for key in keys:
-        groups[partition_of(order_key(key), PARTITION_COUNT)].append(key)
-    return groups
+    return group_by(keys, lambda key: partition_of(order_key(key), PARTITION_COUNT))

@@ -31,6 +31,7 @@ from esb.features.cluster.rabbitmq.wire_format import (
     WireDelivery,
 )
 from esb.features.cluster.store import broker_sent
+from esb.groups import group_by
 
 log = logging.getLogger("esb.cluster")
 
@@ -158,8 +159,8 @@ class Receipts:
             self._stored.clear()
             waiting, self._unsent = list(self._unsent), deque()
             left: list[ReceiptBundle] = []
-            for node in dict.fromkeys(bundle.node for bundle in waiting):
-                left += await self._send_to(node, [bundle for bundle in waiting if bundle.node == node])
+            for node, bundles in group_by(waiting, lambda bundle: bundle.node).items():
+                left += await self._send_to(node, bundles)
             if left:
                 self._unsent.extendleft(reversed(left))
                 self._stored.set()

@@ -186,8 +186,9 @@ class Consumers:
         assert channel is not None
 
         async def arrived(message: AbstractIncomingMessage) -> None:
-            redelivered = bool(message.redelivered)
-            frame = ReceivedFrame(consumer.queue, message.body, message.delivery_tag or 0, generation, redelivered)
+            frame = ReceivedFrame(
+                consumer.queue, message.body, message.delivery_tag or 0, generation, bool(message.redelivered)
+            )
             await consumer.handler(frame)
 
         try:

@@ -118,14 +118,11 @@ class RabbitMQControlChannel:
                 with naming_closure():
                     await exchange.publish(message, routing_key=key, mandatory=False)
             raise_if_cancelled()
-        except asyncio.CancelledError as error:
+        except (*CONNECTION_ERRORS, TimeoutError, asyncio.CancelledError) as error:
             raise_if_cancelled()
             self.reconnect()
-            raise Disconnected("the connection was lost") from error
-        except (*CONNECTION_ERRORS, TimeoutError) as error:
-            raise_if_cancelled()
-            self.reconnect()
-            raise Disconnected(describe(error)) from error
+            reason = "the connection was lost" if isinstance(error, asyncio.CancelledError) else describe(error)
+            raise Disconnected(reason) from error
 
     async def run(self) -> None:
         """Connects, and reconnects after every loss, until cancelled."""
