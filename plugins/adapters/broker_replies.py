@@ -8,6 +8,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import Final
 
 import msgspec
+from esb_plugins.adapters.outcomes import result_or_raise
 
 from esb import Accept, Accepted, Closing, Context, DeliveryError, Incoming, Invalid, MessageError, Reply
 
@@ -63,9 +64,7 @@ class ReplyingAccept:
 
     async def __call__(self, message: Incoming, /) -> Accepted:
         [outcome] = await self.many([message])
-        if isinstance(outcome, Exception):
-            raise outcome
-        return outcome
+        return result_or_raise(outcome)
 
     async def many(self, messages: Sequence[Incoming], /) -> Sequence[Accepted | Exception]:
         """The replies go one by one, so that a refusal of one does not hide the outcome of the others. When the source

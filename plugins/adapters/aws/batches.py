@@ -6,6 +6,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Final, Protocol
 
 from esb_plugins.adapters.aws.service import ServiceError
+from esb_plugins.adapters.outcomes import result_or_raise
 from msgspec import Struct
 
 from esb import Delivery, DeliveryError, Receipt, Rejected, Unavailable
@@ -89,9 +90,7 @@ class EntryTarget:
 
     async def deliver(self, delivery: Delivery) -> Receipt:
         [result] = await self.deliver_many([delivery])
-        if isinstance(result, Exception):
-            raise result
-        return result
+        return result_or_raise(result)
 
     async def deliver_many(self, batch: Sequence[Delivery]) -> Sequence[Result]:
         results: dict[int, Result] = {}

@@ -13,6 +13,7 @@ from esb_plugins.adapters.aws.options import AwsOptions
 from esb_plugins.adapters.aws.service import ServiceError
 from esb_plugins.adapters.aws.sqs_queue import Queue, open_queue
 from esb_plugins.adapters.aws.sqs_target import entry_error
+from esb_plugins.adapters.outcomes import result_or_raise
 from msgspec import Struct
 
 from esb import Context, DeliveryError, Unavailable
@@ -166,10 +167,7 @@ class Leases:
 async def _all(requests: Iterable[Any]) -> list[Any]:
     """Like `gather`, but no request goes on after the call."""
     answers = await asyncio.gather(*requests, return_exceptions=True)
-    for answer in answers:
-        if isinstance(answer, BaseException):
-            raise answer
-    return answers
+    return [result_or_raise(answer) for answer in answers]
 
 
 @asynccontextmanager

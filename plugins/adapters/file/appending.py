@@ -15,6 +15,7 @@ from zoneinfo import ZoneInfo
 from esb_plugins.adapters.file import durable_files
 from esb_plugins.adapters.file.journal import HeadMismatch, Journal, journal_name
 from esb_plugins.adapters.file.rolling import Roll, RolledNames
+from esb_plugins.adapters.outcomes import result_or_raise
 from esb_plugins.file_kit.new_names import MAX_NAME_BYTES
 from esb_plugins.file_kit.target_rules import FilePaths
 from msgspec import Struct
@@ -52,9 +53,7 @@ class AppendingTarget:
     async def deliver(self, delivery: Delivery) -> Receipt | None:
         item = Waiting(delivery, await delivery.body())
         await self._write([item])
-        if isinstance(item.result, Exception):
-            raise item.result
-        return item.result
+        return result_or_raise(item.result)
 
     async def deliver_pipelined(
         self, deliveries: Mapping[int, Delivery], results: dict[int, Receipt | Exception | None], /

@@ -20,6 +20,7 @@ from zoneinfo import ZoneInfo
 from esb_plugins.adapters.file import claimed_files, durable_files
 from esb_plugins.adapters.file.durable_files import read_state
 from esb_plugins.adapters.file.trace_context import read_context
+from esb_plugins.adapters.outcomes import result_or_raise
 from esb_plugins.file_kit import archives
 from esb_plugins.file_kit.archives import Member, Unpack
 from esb_plugins.file_kit.bad_files import BadFiles
@@ -244,9 +245,7 @@ class Handover:
         """Retries one item until it is accepted or finally refused. Returns whether its file was moved accordingly."""
         while True:
             try:
-                if isinstance(outcome, Exception):
-                    raise outcome
-                return await self._on_accepted(item, outcome)
+                return await self._on_accepted(item, result_or_raise(outcome))
             except MessageError as error:
                 return await self._on_refused(item, f"{error.code} {error}")
             except (Busy, StoreError) as error:
@@ -394,10 +393,7 @@ class FileMover:
             if not future.done():
                 await asyncio.sleep(0)  # lets other ready tasks add their files
                 await self._move_waiting()
-        place = future.result()
-        if isinstance(place, OSError):
-            raise place
-        return place
+        return result_or_raise(future.result())
 
     async def _move_waiting(self) -> None:
         batch, self._waiting = self._waiting, []

@@ -19,6 +19,7 @@ from esb_plugins.adapters.kafka.records import (
     key_bytes,
     passed_bytes,
 )
+from esb_plugins.adapters.outcomes import result_or_raise
 from esb_plugins.cloudevents.bindings import KAFKA, to_binary
 from msgspec import Struct
 
@@ -219,9 +220,7 @@ class Publisher:
         delivery.exchange.is_unsent = True
         results: Results = {}
         await self._send({0: self._to_record(delivery, await delivery.body())}, {0: delivery}, results)
-        if isinstance(result := results[0], Exception):
-            raise result
-        return result
+        return result_or_raise(results[0])
 
     async def deliver_pipelined(self, deliveries: Mapping[int, Delivery], results: Results) -> None:
         """Sends all deliveries, then waits for their reports. Each gets its result in `results`."""

@@ -17,6 +17,7 @@ from typing import Any, Final
 from aiosmtpd.smtp import SMTP, AuthResult, Envelope, LoginPassword, Session
 from esb_plugins.adapters.mail.extract import extract, with_members
 from esb_plugins.adapters.mail.options import MailContent, SmtpSource, refuse_auth
+from esb_plugins.adapters.outcomes import result_or_raise
 from esb_plugins.file_kit.unpacking import remove_stale_scratch
 from msgspec.structs import replace
 
@@ -276,12 +277,7 @@ class MailPort:
             rest = await self._accept.many([replace(messages[at], urgent=True) for at in limited])
             for at, result in zip(limited, rest, strict=True):
                 results[at] = result
-        ids = []
-        for result in results:
-            if isinstance(result, Exception):
-                raise result
-            ids.append(result.id)
-        return ids
+        return [result_or_raise(result).id for result in results]
 
 
 class _Connection(SMTP):

@@ -14,6 +14,7 @@ from typing import Any, Final
 
 from esb_plugins.adapters.mqtt.options import BrokerOptions, split_url
 from esb_plugins.adapters.mqtt.packets import ClosedByBroker, ConnectRequest, Publication, Reason, Received, Welcome
+from esb_plugins.adapters.outcomes import result_or_raise
 from paho.mqtt import client as paho
 from paho.mqtt.enums import CallbackAPIVersion, MQTTErrorCode
 from paho.mqtt.packettypes import PacketTypes
@@ -279,12 +280,9 @@ class Client:
         self._asked_at_s = self._listened_s
         self._flush()
         try:
-            reasons = await answer
+            return result_or_raise(await answer)
         finally:
             self._asked_at_s = None
-        if isinstance(reasons, DeliveryError):
-            raise reasons
-        return reasons
 
     def _attach(self) -> None:
         library = self._paho

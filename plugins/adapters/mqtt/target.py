@@ -17,6 +17,7 @@ from esb_plugins.adapters.mqtt.options import NEEDS, BrokerOptions, check_broker
 from esb_plugins.adapters.mqtt.packets import ClosedByBroker, ConnectRequest, Publication, Reason, Welcome
 from esb_plugins.adapters.mqtt.peers import target_peer
 from esb_plugins.adapters.mqtt.topics import text_fault, topic_fault
+from esb_plugins.adapters.outcomes import result_or_raise
 from esb_plugins.adapters.shared_client import SharedClient
 from esb_plugins.cloudevents.bindings import MQTT, to_binary
 from msgspec.structs import replace
@@ -111,9 +112,7 @@ class Publisher:
                 answer = await self._publish_singly(delivery, message)
         else:
             answer = await self._publish(await self._shared.get(), delivery, message)
-        if isinstance(outcome := to_outcome(answer, message.topic, is_sent=not delivery.exchange.is_unsent), Exception):
-            raise outcome
-        return outcome
+        return result_or_raise(to_outcome(answer, message.topic, is_sent=not delivery.exchange.is_unsent))
 
     async def deliver_pipelined(
         self, deliveries: Mapping[int, Delivery], results: dict[int, Receipt | Exception]

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
 from typing import Any, Final, Literal
 
+from esb_plugins.adapters.outcomes import result_or_raise
 from esb_plugins.adapters.sql.row_writers import Fields, rows_in
 from esb_plugins.adapters.sql.target import MAX_BODY_BYTES
 from msgspec import Struct
@@ -59,8 +60,7 @@ class ListReader:
         if self._rest.startswith(LINES_BEGIN):  # an editor may drop the last line break
             yield from self.add(b"\n")
         tree = self._decode(bytes(self._rest)) if self._rest else []
-        if isinstance(rows := rows_in(tree), Rejected):
-            raise rows
+        rows = result_or_raise(rows_in(tree))
         if rows and rows[0] is tree and not self._takes_row:
             raise Rejected('the body is one row, but replace needs a whole list: [...] or {"rows": [...]}')
         for at in range(0, len(rows), PIECE_ROWS):

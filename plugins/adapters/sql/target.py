@@ -8,6 +8,7 @@ from itertools import pairwise
 from traceback import clear_frames
 from typing import Final, Protocol, cast
 
+from esb_plugins.adapters.outcomes import result_or_raise
 from esb_plugins.adapters.sql.address import parse_address
 from esb_plugins.adapters.sql.column_traits import with_partial_dates
 from esb_plugins.adapters.sql.connecting import connect, disconnect
@@ -181,9 +182,7 @@ class RowTarget:
 
     async def deliver(self, delivery: Delivery) -> Receipt:
         (result,) = await self.deliver_many([delivery])
-        if isinstance(result, Exception):
-            raise result
-        return result
+        return result_or_raise(result)
 
     async def deliver_many(self, batch: Sequence[Delivery]) -> Sequence[Result]:
         items = await self._read(batch)
