@@ -9,6 +9,8 @@ from urllib.parse import urlsplit
 
 from msgspec import Struct
 
+from esb import OptionError
+
 _NOT_URL: Final = re.compile(r"[^\x21-\x7e]")
 
 
@@ -47,3 +49,11 @@ def split_url(url: str) -> tuple[Origin, str]:
         start = query if query >= 0 else len(url)
     path = url[start:]
     return parse_origin(url[:start]), path if path.startswith("/") else f"/{path}"
+
+
+def check_origin(option: str, root: str, hint: str = "") -> None:
+    """Raises OptionError if `parse_origin` refuses the root."""
+    try:
+        parse_origin(root)
+    except ValueError as error:
+        raise OptionError(option, str(error), hint) from error

@@ -6,7 +6,7 @@ import re
 from datetime import UTC
 from typing import Final, Literal
 
-from esb_plugins.adapters.http.address import parse_origin
+from esb_plugins.adapters.http.address import check_origin
 from esb_plugins.adapters.http.poll_window import WindowOptions, first_window
 from esb_plugins.steps.page_numbers import page_number
 from esb_plugins.steps.paging import check_paging, page_field
@@ -81,10 +81,7 @@ def check_options(options: HttpPoll) -> None:
     match = _CALL.fullmatch(options.poll)
     if match is None:
         raise OptionError("poll", f'"{options.poll}" is not GET or POST with a URL', 'write "GET https://host/path"')
-    try:
-        parse_origin("//".join(match[1].split("/", 3)[::2][:2]))
-    except ValueError as error:
-        raise OptionError("poll", str(error)) from error
+    check_origin("poll", "//".join(match[1].split("/", 3)[::2][:2]))
     check_paging(options)
     if options.pages < 1:
         raise OptionError("pages", "pages must be 1 or more")

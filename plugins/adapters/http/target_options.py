@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterator
 from typing import Final, Literal
 
-from esb_plugins.adapters.http.address import parse_origin
+from esb_plugins.adapters.http.address import check_origin
 from esb_plugins.adapters.http.body_secrets import check_fields
 from esb_plugins.adapters.http.call_url import ROOT, check_secret_place
 from esb_plugins.adapters.http.options import FRAMING_HEADERS, HEADER_NAME
@@ -94,10 +94,7 @@ def check_options(options: HttpTarget) -> None:
             "http", "the host comes from the message", 'list the allowed hosts: hosts = ["*.example.org"]'
         )
     if "{" not in root[0]:
-        try:
-            parse_origin(root[0])
-        except ValueError as error:
-            raise OptionError("http", str(error)) from error
+        check_origin("http", root[0])
     for name in options.headers:
         if name.lower() in _RESERVED_HEADERS or not HEADER_NAME.fullmatch(name):
             raise OptionError("headers", f'"{name}" is not a header that a target may set')
@@ -108,10 +105,7 @@ def check_options(options: HttpTarget) -> None:
         if not re.fullmatch(r"[1-5][0-9][0-9]", status):
             raise OptionError("classes", f'"{status}" is not a status', 'write { 409 = "delivered" }')
     if options.proxy is not None:
-        try:
-            parse_origin(options.proxy)
-        except ValueError as error:
-            raise OptionError("proxy", str(error), 'write "http://proxy:3128"') from error
+        check_origin("proxy", options.proxy, 'write "http://proxy:3128"')
     if (options.cert is None) != (options.key is None):
         raise OptionError("cert", "cert and key go together")
 
