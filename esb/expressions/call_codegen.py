@@ -114,16 +114,13 @@ def compile_call(compiler: Compiler, node: Call, function: Function | None) -> s
     if not is_new(node) or not function.argument_types or function.call in BY_VALUE:
         return compiler.assign(f"{compiler.meter()}.charge_size({called})" if function.counts_size else called, node)
     result = compiler.new_name()
-    with compiler.indented("try:"):
-        compiler.add_line(f"{result} = {called}", node)
-    with compiler.indented("except ExpressionError as e:"):
-        given = f"{compiler.constant(function)}, [{', '.join(before)}], [{', '.join(arguments)}]"
-        compiler.add_line(f"{result} = call_converted({compiler.scope}, e, {given})", node)
+    compiler.add_under("try:", f"{result} = {called}", node)
+    given = f"{compiler.constant(function)}, [{', '.join(before)}], [{', '.join(arguments)}]"
+    compiler.add_under("except ExpressionError as e:", f"{result} = call_converted({compiler.scope}, e, {given})", node)
     if function.counts_size:
         compiler.add_line(f"{compiler.meter()}.charge_size({result})", node)
     if _tests_text(function) and id(node) in compiler.deciding and not compiler.is_strict:
-        with compiler.indented(f"if not {result} and has_no_text({arguments[0]}):"):
-            compiler.add_line("raise NoValue(0)", node)
+        compiler.add_under(f"if not {result} and has_no_text({arguments[0]}):", "raise NoValue(0)", node)
     return result
 
 

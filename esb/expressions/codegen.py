@@ -229,11 +229,18 @@ class ExpressionCompiler:
         self._indent -= 1
         self._blocks -= block
 
-    def raise_stored(self, error: str) -> None:
-        """Raises the error in a variable, then clears the variable: else error and frame would reference each other."""
-        with self.indented("try:"):
-            self.add_line(f"raise {error}")
-        with self.indented("finally:"):
+    def add_under(self, head: str, text: str, node: Any = None) -> None:
+        """Adds a clause with one line. For a text whose making adds lines itself, use `indented`."""
+        with self.indented(head):
+            self.add_line(text, node)
+
+    def raise_stored(self, error: str, when: str) -> None:
+        """Raises the error in a variable, if it has one and `when` holds. Either way it clears the variable: else error
+        and frame would reference each other."""
+        with self.indented(f"if {error} is not None:"):
+            with self.indented(f"if {when}:"):
+                self.add_under("try:", f"raise {error}")
+                self.add_under("finally:", f"{error} = None")
             self.add_line(f"{error} = None")
 
     @contextmanager
@@ -251,8 +258,7 @@ class ExpressionCompiler:
             fails.append(inner[0])
             self.add_line("try:")
             self._lines += inner
-            with self.indented("except NEVER_ABSORBED:"):
-                self.add_line("raise")
+            self.add_under("except NEVER_ABSORBED:", "raise")
         else:
             self._lines += [Line(line.text[1:]) for line in inner]
 
@@ -473,8 +479,7 @@ class ExpressionCompiler:
         if bit is None:
             return text
         name = text if text.isidentifier() else self.assign(text, None)
-        with self.indented(f"if {name} is True:"):
-            self.add_line(f"b |= {bit}")
+        self.add_under(f"if {name} is True:", f"b |= {bit}")
         return name
 
     def _logic(self, node: Logic) -> str:
@@ -483,19 +488,13 @@ class ExpressionCompiler:
         undecided = result if node.operator == "&&" else f"not {result}"
         neutral = "True" if node.operator == "&&" else "False"
         start = len(self._lines)
-        absorbed = False
-        for place, part in enumerate(node.parts):
-            if place:
-                with self.indented(f"if {undecided}:"):
-                    absorbed |= self._logic_part(part, result, error, neutral)
-            else:
+        absorbed = self._logic_part(node.parts[0], result, error, neutral)
+        for part in node.parts[1:]:
+            with self.indented(f"if {undecided}:"):
                 absorbed |= self._logic_part(part, result, error, neutral)
         if absorbed:
             self._lines.insert(start, Line(f"{' ' * self._indent}{error} = None"))
-            with self.indented(f"if {error} is not None:"):
-                with self.indented(f"if {undecided}:"):
-                    self.raise_stored(error)
-                self.add_line(f"{error} = None")
+            self.raise_stored(error, when=undecided)
         return result
 
     def _logic_part(self, part: Any, result: str, error: str, neutral: str) -> bool:

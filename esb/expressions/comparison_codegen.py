@@ -42,8 +42,7 @@ def refuse_repeated(compiler: Compiler, operand: Any, name: str, others: str) ->
     """Adds the check for an XML element that occurs several times. `others` are the values it is compared with."""
     if operand.type == "dyn" and not isinstance(operand, Constant):
         place = repeated.spelling(operand)
-        with compiler.indented(f"if type({name}) is list:"):
-            compiler.add_line(f"refuse_repeated(s, {name}, {place!r}, {others})", operand)
+        compiler.add_under(f"if type({name}) is list:", f"refuse_repeated(s, {name}, {place!r}, {others})", operand)
 
 
 def literal_items(node: Any) -> list[Any] | None:

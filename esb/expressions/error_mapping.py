@@ -287,43 +287,35 @@ class ErrorMapper:
 
     def _operands_error(self, error: TypeMismatch, parts: Sequence[Any]) -> ExpressionError:
         operator, values = error.operator, error.values
+        holders = [self._source(part) for part in parts]
+
+        def of_operand(at: int, finding: str, code: str = "M254") -> ExpressionError:
+            return self._error(f"{holders[at]} is {finding}", parts[at].start, code, holders[at])
+
         for at, other in ((0, 1), (1, 0)):
             if isinstance(values[at], str) and type(values[other]) is not bool and isinstance(values[other], NUMBERS):
-                holder = self._source(parts[at])
-                whole = isinstance(values[other], int) and not ("." in values[at] or is_money(holder))
+                whole = isinstance(values[other], int) and not ("." in values[at] or is_money(holders[at]))
                 wanted = "int" if whole else "decimal"
-                hint = f"write {wanted}({holder})"
-                if operator == "+":
-                    hint += f", or string({self._source(parts[other])}) to join strings"
-                return self._error(f"{holder} is a string; {hint}", parts[at].start, "M254", holder)
+                to_join = f", or string({holders[other]}) to join strings" if operator == "+" else ""
+                return of_operand(at, f"a string; write {wanted}({holders[at]}){to_join}")
         for at in (0, 1):
             if isinstance(error, InexactMismatch) and isinstance(values[at], float):
-                holder = self._source(parts[at])
-                message = f"{holder} is a double: combined with a decimal it is not exact; write decimal({holder})"
-                return self._error(message, parts[at].start, "M256", holder)
+                finding = f"a double: combined with a decimal it is not exact; write decimal({holders[at]})"
+                return of_operand(at, finding, "M256")
             if values[at] is None:
-                holder = self._source(parts[at])
-                return self._error(f"{holder} is null: {operator} does not take it", parts[at].start, "M254", holder)
+                return of_operand(at, f"null: {operator} does not take it")
         if operator in "+-" and isinstance(values[0], date) and isinstance(values[1], NUMBERS):
-            holder = self._source(parts[0])
-            message = f"{holder} is {describe_value(values[0])}; write addDays({holder}, n) for days"
-            return self._error(message, parts[0].start, "M254", holder)
+            return of_operand(0, f"{describe_value(values[0])}; write addDays({holders[0]}, n) for days")
         if operator == "in":
-            message = f"{self._source(parts[1])} is {describe_value(values[1])}: in looks into lists and maps"
-            if isinstance(values[1], str):
-                message += f"; write {self._source(parts[1])}.contains({self._source(parts[0])})"
-            return self._error(message, parts[1].start, "M254", self._source(parts[1]))
+            hint = f"; write {holders[1]}.contains({holders[0]})" if isinstance(values[1], str) else ""
+            return of_operand(1, f"{describe_value(values[1])}: in looks into lists and maps{hint}")
         for at, other in ((0, 1), (1, 0)):
             if type(values[at]) is int and isinstance(values[other], float):
-                holder = self._source(parts[at])
-                message = f"{holder} is an integer and {self._source(parts[other])} a double: write decimal({holder})"
-                return self._error(message, parts[at].start, "M254", holder)
-        one, two = (
-            f"{self._source(part)} is {describe_value(value)}" for part, value in zip(parts, values, strict=True)
-        )
+                return of_operand(at, f"an integer and {holders[other]} a double: write decimal({holders[at]})")
+        one, two = (f"{holder} is {describe_value(value)}" for holder, value in zip(holders, values, strict=True))
         message = f"{one} and {two}: {operator} takes {_OPERAND_TYPES.get(operator, 'two of one type')}"
         at = int(not isinstance(values[0], list))
-        return self._type_error(message, parts[0].start, self._source(parts[0]), parts[at], values[at])
+        return self._type_error(message, parts[0].start, holders[0], parts[at], values[at])
 
 
 def _sought_values(node: Any, scope: Mapping[str, Any]) -> list[tuple[str, str, str]]:

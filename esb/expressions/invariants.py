@@ -179,8 +179,7 @@ def compile_once(compiler: Compiler, node: Any, variables: frozenset[str], compu
             with compiler.indented("except Exception as e:"):
                 compiler.add_line(f"{entry} = {memo}[{key}] = (Failure(map_error(e, s)), {', '.join(names)})")
     result = compiler.assign(f"{entry}[0]", None)
-    with compiler.indented(f"if type({result}) is Failure:"):
-        compiler.add_line(f"{result}.raise_again()", node)
+    compiler.add_under(f"if type({result}) is Failure:", f"{result}.raise_again()", node)
     return result
 
 

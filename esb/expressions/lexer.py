@@ -36,6 +36,7 @@ _BRACKETED_VALUE: Final = re.compile(r"\([\w.]+\) *\]")
 _ESCAPE: Final = re.compile(r"\\(?:[xX]([0-9a-fA-F]{2})|u([0-9a-fA-F]{4})|U([0-9a-fA-F]{8})|([0-3][0-7]{2})|([\s\S]))")
 _CONTROL_ESCAPES: Final = {"a": "\a", "b": "\b", "f": "\f", "n": "\n", "r": "\r", "t": "\t", "v": "\v"}
 _LITERAL_ESCAPES: Final = "\\?\"'`"
+_SIMPLE_ESCAPES: Final = _CONTROL_ESCAPES | {letter: letter for letter in _LITERAL_ESCAPES}
 _OCTET_OFFSET: Final = 0x10F000
 """Octet escapes of a bytes literal are held as private-use characters from here on, until the text becomes bytes."""
 
@@ -79,21 +80,17 @@ def tokenize(text: str, start: int = 0, *, placeholder: bool = False) -> list[To
         if found and _takes_field(found[-1], place) and (position := _POSITION.match(text, place)):
             found += _position_tokens(position)
             place = position.end()
-            continue
-        if found and text[place] == "[" and _takes_field(found[-1], place) and (token := _selector(text, place)):
+        elif found and text[place] == "[" and _takes_field(found[-1], place) and (token := _selector(text, place)):
             found.append(token)
             place = token.end
-            continue
-        match = _TOKEN.match(text, place)
-        if match is None:
-            raise _unknown_character(text, place)
-        kind, lexeme = match.lastgroup or "", match[0]
-        if kind == "operator":
-            found.append(Token(kind, lexeme, place, match.end()))
+        elif match := _TOKEN.match(text, place):
+            kind, lexeme = match.lastgroup or "", match[0]
+            if kind != "blank":
+                found.append(_make_token(text, kind, lexeme, place))
             depth += (lexeme == "{") - (lexeme == "}")
-        elif kind != "blank":
-            found.append(_make_token(text, kind, lexeme, place))
-        place = match.end()
+            place = match.end()
+        else:
+            raise _unknown_character(text, place)
     found.append(Token("end", "", place, place))
     return found
 
@@ -131,7 +128,7 @@ def _position_tokens(position: re.Match[str]) -> list[Token]:
 def _make_token(text: str, kind: str, lexeme: str, start: int) -> Token:
     end = start + len(lexeme)
     match kind:
-        case "name":
+        case "name" | "operator":
             return Token(kind, lexeme, start, end)
         case "quoted":
             return Token(kind, lexeme[1:-1], start, end)
@@ -178,10 +175,8 @@ def _unescape(text: str, body: str, start: int, octets: bool) -> str:
             if octets or 0xD800 <= number < 0xE000 or number > 0x10FFFF:
                 raise syntax_error(text, start + match.start(), start + match.end(), f"{match[0]} is no character here")
             return chr(number)
-        if simple in _CONTROL_ESCAPES:
-            return _CONTROL_ESCAPES[simple]
-        if simple in _LITERAL_ESCAPES:
-            return str(simple)
+        if simple in _SIMPLE_ESCAPES:
+            return _SIMPLE_ESCAPES[simple]
         hint = f"write \\\\{simple} for a backslash, or a raw string: r'...'"
         raise syntax_error(text, start + match.start(), start + match.end(), f"\\{simple} is no escape", hint)
 

@@ -20,7 +20,7 @@ class Compiler(presence_codegen.Compiler, Protocol):
 
     def condition(self, node: Any) -> str: ...
 
-    def raise_stored(self, error: str) -> None: ...
+    def raise_stored(self, error: str, when: str) -> None: ...
 
     def bound(self, names: Mapping[str, str]) -> AbstractContextManager[None]: ...
 
@@ -48,8 +48,7 @@ def _opt_map(compiler: Compiler, node: Macro) -> str:
             value = compiler.value(node.arguments[0])
         made = f"Optional(True, {value})" if node.name == "optMap" else f"require_optional({value})"
         compiler.add_line(f"{result} = {made}", node.arguments[0])
-    with compiler.indented("else:"):
-        compiler.add_line(f"{result} = NONE")
+    compiler.add_under("else:", f"{result} = NONE")
     return result
 
 
@@ -95,17 +94,13 @@ def _searching_loop(compiler: Compiler, node: Macro) -> str:
             compiler.add_line(f"{held} = {compiler.condition(node.arguments[0])}")
         if fails:
             with compiler.indented("except Exception as e:"):
-                with compiler.indented(f"if {error} is None:"):
-                    compiler.add_line(f"{error} = map_error(e, s)")
+                compiler.add_under(f"if {error} is None:", f"{error} = map_error(e, s)")
                 compiler.add_line("continue")
         with compiler.indented(f"if {'not ' if every else ''}{held}:"):
             compiler.add_line(f"{result} = {not every}")
             compiler.add_line("break")
     if fails:
-        with compiler.indented(f"if {error} is not None:"):
-            with compiler.indented(f"if {result if every else f'not {result}'}:"):
-                compiler.raise_stored(error)
-            compiler.add_line(f"{error} = None")
+        compiler.raise_stored(error, when=result if every else f"not {result}")
     return result
 
 
@@ -129,8 +124,7 @@ def _collecting_loop(compiler: Compiler, node: Macro) -> str:
     compiler.add_line(f"{result} = {start}")
     with _loop_body(compiler, head, names):
         if node.name in ("filter", "exists_one") or len(node.arguments) == 2:
-            with compiler.indented(f"if not {compiler.condition(node.arguments[0])}:"):
-                compiler.add_line("continue")
+            compiler.add_under(f"if not {compiler.condition(node.arguments[0])}:", "continue")
         _collect_item(compiler, node, result, names)
     if node.name == "transformMap":
         compiler.add_line(f"if type({operand}) is {compiler.constant(KeyedMap)}: {result} = {operand}.alike({result})")

@@ -113,14 +113,12 @@ def expand_unknown_call(text: str, node: Call) -> Macro | None:
     site, token = _CallSite(text, node), Token("name", node.name, node.start, node.end)
     if node.name == "presence" and len(given) == 1:
         made = site.make_node(Macro, node.start, node.end, name="presence", operand=given[0])
-    elif node.name in _USAGE and node.name not in LOOP_FORMS and (node.name == "presence" or len(given) < 2):
-        raise _usage_error(site, token, _USAGE[node.name])
-    elif node.name not in LOOP_FORMS:
-        made = expand_call(site, token, given, node.end)
-    elif given:
+    elif node.name in LOOP_FORMS and given:
         made = _expand_loop(site, given[0], token, given[1:], node.end)
-    else:
+    elif node.name == "presence" or (node.name in _USAGE and len(given) < 2):
         raise _usage_error(site, token, _USAGE[node.name])
+    else:
+        made = expand_call(site, token, given, node.end)
     return made if isinstance(made, Macro) else None
 
 

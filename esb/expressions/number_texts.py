@@ -86,7 +86,8 @@ def check_seconds(scope: Any, value: Any) -> None:
 def compile_as_seconds(compiler: Compiler, node: Any, name: str) -> str:
     """Adds `check_seconds` for the argument of a call of `timestamp()`. Returns the name."""
     if node.arguments[0].type not in ("timestamp", "day"):
-        with compiler.indented(f"if type({name}) is not str or len({name}) < 19:"):  # most texts are RFC 3339
+        # most texts are RFC 3339
+        with compiler.indented(f"if type({name}) is not str or len({name}) < 19:"):
             compiler.add_line(f"{compiler.constant(check_seconds)}(s, {name})", node)
     return name
 
@@ -96,8 +97,7 @@ def compile_as_string(compiler: Compiler, node: Any, name: str) -> str:
     back those that a shape has removed. Returns the name."""
     if is_field(node):
         called = f"{compiler.constant(check_lost_letters)}(s, {item_origin(node, known_origins(compiler))!r})"
-        with compiler.indented(f"if not isinstance({name}, str):"):
-            compiler.add_line(called, node)
+        compiler.add_under(f"if not isinstance({name}, str):", called, node)
     return name
 
 
@@ -106,6 +106,5 @@ def compile_as_text(compiler: Compiler, node: Any, name: str, maker_of_ids: str 
     if is_field(node):
         names = item_origin(node, known_origins(compiler))
         called = f"{compiler.constant(check_digits)}(s, {compiler.constant(node)}, {names!r}, {name}, {maker_of_ids!r})"
-        with compiler.indented(f"if not isinstance({name}, str):"):
-            compiler.add_line(called, node)
+        compiler.add_under(f"if not isinstance({name}, str):", called, node)
     return name

@@ -208,8 +208,7 @@ class Parser:
 
     def _logic(self, operator: str, start: int, left: Any, precedence: int) -> Any:
         parts = [left]
-        while self._current_operator() == operator:
-            self._advance()
+        while self._accept(operator):
             parts.append(self._binary(precedence + 1))
         return self.make_node(Logic, start, self._previous_end(), operator=operator, parts=tuple(parts))
 
@@ -280,12 +279,11 @@ class Parser:
         if not token.text.endswith("]"):
             value = self.expression()
             end = self._expect("]", token).end
-            as_index = self._try_part(start + 1, end - 1) if choice.negated else None
-            return self.make_node(Selector, start, end, choice=choice, value=value, as_index=as_index)
-        if choice.is_every:
+        elif choice.is_every:
             return self.make_node(Selector, start, end, choice=choice, is_every=True)
+        else:
+            value = self._try_part(start + token.text.index("=") + 1, end - 1)
         as_index = self._try_part(start + 1, end - 1) if choice.negated else None
-        value = self._try_part(start + token.text.index("=") + 1, end - 1)
         return self.make_node(Selector, start, end, choice=choice, value=value, as_index=as_index)
 
     def _try_part(self, start: int, end: int) -> Any:

@@ -94,9 +94,9 @@ def compile_default(compiler: Compiler, node: Macro) -> str:
     is_lacking = f"{result} is None or (not ({is_filled}) and {compiler.constant(lacks)}({result}))"
     if lacks is not _is_null and node.operand.type == other.type == "dyn":
         _add_untyped_fallback(compiler, node, result, is_lacking)
-        return result
-    with compiler.indented(f"if {is_lacking}:"):
-        compiler.add_line(f"{result} = {compiler.value(other)}")
+    else:
+        with compiler.indented(f"if {is_lacking}:"):
+            compiler.add_line(f"{result} = {compiler.value(other)}")
     return result
 
 

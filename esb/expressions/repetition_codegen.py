@@ -84,6 +84,8 @@ class Compiler(Protocol):
 
     def indented(self, text: str, *, block: bool = False) -> AbstractContextManager[None]: ...
 
+    def add_under(self, head: str, text: str, node: Any = None) -> None: ...
+
     def guarded(self) -> AbstractContextManager[list[Any]]: ...
 
 
@@ -255,11 +257,9 @@ def listed(compiler: Compiler, node: Any, *, may_be_absent: bool = True, **use: 
     name, place = compiler.new_name(), _list_use(compiler, node, use)
     with compiler.guarded():
         compiler.add_line(f"{name} = {compiler.value(node)}")
-    with compiler.indented("except Exception as e:"):
-        offset = 0 if is_named else node.operand.end
-        compiler.add_line(f"{name} = absent_list(s, map_error(e, s), {place}, {offset})", node)
-    with compiler.indented(f"if type({name}) is not list:"):
-        compiler.add_line(f"{name} = as_list(s, {name}, {place})", node)
+    offset = 0 if is_named else node.operand.end
+    compiler.add_under("except Exception as e:", f"{name} = absent_list(s, map_error(e, s), {place}, {offset})", node)
+    compiler.add_under(f"if type({name}) is not list:", f"{name} = as_list(s, {name}, {place})", node)
     return name
 
 
@@ -295,5 +295,4 @@ def refuse_several(compiler: Compiler, owner: Any, name: str, when: str = "True"
     """Adds the check that `body`, if it is the `owner`, is not a body of several messages without this `name`."""
     if isinstance(owner, Name) and origin(owner, known_origins(compiler)) == ("body",):
         known = compiler.constant(compiler.body_fields)
-        with compiler.indented(f"if {when}:"):
-            compiler.add_line(f"refuse_several(s, s['body'], {name}, {known})", owner)
+        compiler.add_under(f"if {when}:", f"refuse_several(s, s['body'], {name}, {known})", owner)

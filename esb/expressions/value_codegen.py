@@ -329,8 +329,7 @@ def _in_literals(compiler: Compiler, node: Call, name: str, values: list[Any], f
     quick = f"type({name}) is int" if kinds == {int} else "False"
     if kinds == {str}:
         quick = f"isinstance({name}, str) and ({name} in {known} or {_is_other_text(name, values)})"
-    with compiler.indented(f"if {quick}:"):
-        compiler.add_line(f"{result} = {f'{name} in {known}' if known else 'False'}")
+    compiler.add_under(f"if {quick}:", f"{result} = {f'{name} in {known}' if known else 'False'}")
     with compiler.indented("else:"):
         listed = compiler.constant(values)
         comparison_codegen.refuse_repeated(compiler, node.arguments[0], name, listed)

@@ -284,7 +284,6 @@ def _to_ticks(value: Any, logical: str, place: str) -> int:
     try:
         if logical == "date":
             return (date.fromisoformat(value) if isinstance(value, str) else value).toordinal() - EPOCH.toordinal()
-        day = value if isinstance(value, date) else None
         if kind == "time" and isinstance(value, str):
             clock = time.fromisoformat(value)
             if clock.tzinfo is not None:
@@ -293,7 +292,7 @@ def _to_ticks(value: Any, logical: str, place: str) -> int:
                 hours=clock.hour, minutes=clock.minute, seconds=clock.second, microseconds=clock.microsecond
             )
         else:
-            at = day if isinstance(day, datetime) else read_moment(value)
+            at = value if isinstance(value, datetime) else read_moment(value)
             if (at.tzinfo is None) != kind.startswith("local"):
                 _refuse("a time with its offset" if at.tzinfo is None else "a time without an offset", value, place)
             since = at.replace(tzinfo=at.tzinfo or UTC) - EPOCH
