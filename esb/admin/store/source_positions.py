@@ -5,16 +5,15 @@ from __future__ import annotations
 import hashlib
 import sqlite3
 from collections.abc import Callable, Iterable
-from contextlib import closing
 from pathlib import Path
 from typing import TypeVar
 
 from esb.config.sealed_files import read_sealed
 from esb.engine.store.outbox import positions
 from esb.engine.store.outbox.transaction import Transaction
+from esb.engine.store.reader import open_database
 from esb.engine.store.sqlite import cursor_table, uid_index
 from esb.engine.store.sqlite.locations import find_stores
-from esb.engine.store.sqlite.open_checks import DATABASE_NAME, as_store_error, connect_read_only
 from esb.engine.store.sqlite.selects import select_value
 
 T = TypeVar("T")
@@ -50,13 +49,10 @@ def query_each(folders: Iterable[Path], query: Callable[[sqlite3.Connection], T]
     """The results of the stores in these folders, without those that are just being created."""
     results: list[T] = []
     for folder in folders:
-        try:
-            with closing(connect_read_only(folder / DATABASE_NAME)) as db:
-                if db.execute("SELECT 1 FROM sqlite_schema WHERE name = 'cursor'").fetchone():
-                    uid_index.add_stand_ins(db)
-                    results.append(query(db))
-        except sqlite3.Error as error:
-            raise as_store_error(error, folder / DATABASE_NAME) from error
+        with open_database(folder) as db:
+            if db.execute("SELECT 1 FROM sqlite_schema WHERE name = 'cursor'").fetchone():
+                uid_index.add_stand_ins(db)
+                results.append(query(db))
     return results
 
 

@@ -6,7 +6,7 @@ import asyncio
 import sqlite3
 import time
 from collections.abc import AsyncIterator, Callable, Iterator
-from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
+from contextlib import AsyncExitStack, asynccontextmanager, closing, contextmanager
 from pathlib import Path
 from typing import Any, Concatenate, ParamSpec, TypeVar
 
@@ -73,6 +73,16 @@ def open_reader(folder: Path, *, seconds: float = 30.0) -> Iterator[Reader]:
         raise _as_query_error(error, file) from error
     finally:
         db.close()
+
+
+@contextmanager
+def open_database(folder: Path) -> Iterator[sqlite3.Connection]:
+    """A read-only connection to a store, without the checks and the time limit of `open_reader`. Raises StoreError."""
+    try:
+        with closing(connect_read_only(folder / DATABASE_NAME)) as db:
+            yield db
+    except sqlite3.Error as error:
+        raise as_store_error(error, folder / DATABASE_NAME) from error
 
 
 def query_store(folder: Path, call: Callable[..., T], /, *arguments: Any, **options: Any) -> T:

@@ -31,6 +31,7 @@ from esb.engine.store.outbox.accounting import HOUR_S
 from esb.features.alerts.figures import compared_hours
 from esb.features.alerts.records import HELD_QUEUES, Finding, FindingKey, Kind
 from esb.features.alerts.trends import Trends
+from esb.groups import group_pairs
 from esb.redaction import printable
 
 MIN_WEEKS: Final = 2
@@ -82,12 +83,13 @@ Result = Symptom | Undecided
 
 def check_conditions(seen: Observation) -> tuple[list[Finding], set[FindingKey]]:
     """The findings of the alerts, and the keys of the findings that can be neither confirmed nor cleared."""
-    senders: dict[str, list[str]] = {}
-    for route in seen.status["routes"]:
-        for name in route.get("to", ()):
-            members = seen.config.targets[name].members if name in seen.config.targets else ()
-            for target in (name, *members):
-                senders.setdefault(target, []).append(route["name"])
+    members = {name: target.members for name, target in seen.config.targets.items()}
+    senders = group_pairs(
+        (target, route["name"])
+        for route in seen.status["routes"]
+        for name in route.get("to", ())
+        for target in (name, *members.get(name, ()))
+    )
     findings: dict[FindingKey, Finding] = {}
     undecided: set[FindingKey] = set()
     for alert in seen.config.alerts.values():

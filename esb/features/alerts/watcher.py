@@ -39,6 +39,7 @@ from esb.features.alerts.records import (
 )
 from esb.features.alerts.refusals import read_refusals
 from esb.features.alerts.trends import Trends
+from esb.groups import batched
 
 log = logging.getLogger("esb.alerts")
 
@@ -183,9 +184,8 @@ class AlertWatcher:
             changed.append(item)
         await _store(self._bus, changed)
         with suppress(Disconnected):
-            for start in range(0, len(changed), MAX_SHARED):
-                body = msgspec.json.encode(changed[start : start + MAX_SHARED])
-                await self._bus.cluster.membership.broadcast(_MESSAGE_KIND, body)
+            for shared in batched(changed, MAX_SHARED):
+                await self._bus.cluster.membership.broadcast(_MESSAGE_KIND, msgspec.json.encode(shared))
 
     async def _send_due(self, channel: str, config: Config) -> None:
         """Sends the notifications of each incident in their order. A failure ends the round, so that a dead channel

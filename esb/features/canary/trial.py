@@ -179,10 +179,10 @@ class CanaryTrial:
         """Queues a message for comparison, or counts it when the queue is full."""
         if len(self._queue) >= MAX_QUEUED:
             self.evidence.missed += 1
-            return
-        self._queue.append((message, sent_by))
-        self.idle = False
-        self._queued.set()
+        else:
+            self._queue.append((message, sent_by))
+            self.idle = False
+            self._queued.set()
 
     def _position(self, planner: Planner, message: Message) -> float:
         """A number from 0 to 1 that decides which configuration plans the message. It is the same in all processes for
@@ -271,10 +271,7 @@ class CanaryTrial:
         await self._check_limits()
 
     async def _check_limits(self) -> None:
-        if self.state != "tried":
-            return
-        why = exceeded_limit(self._limits, self.evidence.total)
-        if why:
+        if self.state == "tried" and (why := exceeded_limit(self._limits, self.evidence.total)):
             log.error("the trial of configuration %s was ended: %s; esb canary status", self.config.hash[:12], why)
             await self.undo(OperatorAction(what="canary undo", actor="bus", why=why))
 

@@ -29,6 +29,7 @@ from esb.features.catalog.inventory import (
     without_logins,
 )
 from esb.features.page.rendering import read_static_files, render
+from esb.groups import group_pairs
 from esb.message.shapes.json_shapes import json_shape
 from esb.message.shapes.shape import Shape
 
@@ -143,13 +144,10 @@ class Catalog:
         self._load_contract = load_contract
         self._graph = graph = build_graph(config)
         self._targets = {item.name: item for item in graph.systems if item.kind.startswith("to ")}
-        self._senders: dict[str, list[str]] = {}
-        self._receivers: dict[str, list[str]] = {}
-        for route in graph.routes:
-            for name in route.to:
-                self._senders.setdefault(name, []).append(route.name)
-            for name in dict.fromkeys(route.sources):
-                self._receivers.setdefault(name, []).append(route.name)
+        self._senders = group_pairs((name, route.name) for route in graph.routes for name in route.to)
+        self._receivers = group_pairs(
+            (name, route.name) for route in graph.routes for name in dict.fromkeys(route.sources)
+        )
 
     def list_routes(self, bus: str) -> list[RouteEntry]:
         """Its entries of a registry in which it has this name."""

@@ -6,9 +6,8 @@ The owner does not change while its store exists. While it is away, deliveries t
 from __future__ import annotations
 
 import asyncio
-import sqlite3
 from collections.abc import Callable, Sequence
-from contextlib import closing, suppress
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, Protocol
@@ -18,8 +17,8 @@ from msgspec import Struct
 from esb.engine.delivery.sender import NotAttempted, Unnumbered
 from esb.engine.routing.component_services import CounterService
 from esb.engine.store.counter_guards import is_owner
+from esb.engine.store.reader import open_database
 from esb.engine.store.sqlite.locations import find_stores
-from esb.engine.store.sqlite.open_checks import DATABASE_NAME, as_store_error, connect_read_only
 from esb.engine.store.store import Store
 from esb.errors import EsbError, Rejected
 from esb.features.counters.numbers import MAX_NAME_CHARS, clear
@@ -143,10 +142,7 @@ class CounterClient(CounterService):
 def find_counter_store(data: Path) -> int:
     """The number of the store that owns the counters; 1 when none has used any. Raises StoreError."""
     for number, folder in find_stores(data).items():
-        try:
-            with closing(connect_read_only(folder / DATABASE_NAME)) as db:
-                if is_owner(db):
-                    return number
-        except sqlite3.Error as error:
-            raise as_store_error(error, folder / DATABASE_NAME) from error
+        with open_database(folder) as db:
+            if is_owner(db):
+                return number
     return 1

@@ -6,7 +6,7 @@ from __future__ import annotations
 import asyncio
 import json
 import logging
-from collections import Counter, defaultdict
+from collections import Counter
 from collections.abc import Callable, Collection, Mapping
 from contextlib import nullcontext
 from functools import partial
@@ -36,6 +36,7 @@ from esb.features.erasure.store.erasure import Effects, Plan
 from esb.features.erasure.store.family import Sources
 from esb.features.erasure.store.subject import Subject
 from esb.features.erasure.store.tokens import read_tokens
+from esb.groups import group_pairs
 from esb.message.config_format import ConfigFormat
 
 COMPARE_INTERVAL_S: Final = 900.0
@@ -90,18 +91,15 @@ def describe_sources(config: Config, bodies: BodyFiles) -> Sources:
     """Tells the search for a subject which routes and targets need special care."""
     routes = config.routes
     reached = {name: RouteGraph(routes, ALL_EDGES).reached([name]) for name in routes}
-    keyed: defaultdict[str, set[str]] = defaultdict(set)
-    splitting: defaultdict[str, set[str]] = defaultdict(set)
-    for name, following in reached.items():
-        for route in following:
-            for key in (*route.keys, *part_keys(route)):
-                keyed[key].add(name)
-            for key in _keys_behind_split(route, reached[route.name]):
-                splitting[key].add(name)
+    ways = [(name, route) for name, following in reached.items() for route in following]
+    keyed = group_pairs((key, name) for name, route in ways for key in (*route.keys, *part_keys(route)))
+    splitting = group_pairs(
+        (key, name) for name, route in ways for key in _keys_behind_split(route, reached[route.name])
+    )
     return Sources(
         bodies=bodies,
-        keyed_routes=dict(keyed),
-        splitting_routes=dict(splitting),
+        keyed_routes={key: set(names) for key, names in keyed.items()},
+        splitting_routes={key: set(names) for key, names in splitting.items()},
         subscribers={route.name for route, _ in (*local_subscriptions(config), *remote_subscriptions(config))},
         referring={name for name, route in routes.items() if _makes_references(config, route)},
         answering_by_place={name for name, target in config.targets.items() if target.batch and target.batch.each},

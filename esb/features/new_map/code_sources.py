@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from itertools import islice
 from typing import Final
 
 from esb.features.new_map.date_terms import find_formats
@@ -29,13 +30,12 @@ def find_code_sources(wanted: Wanted, scope: Scope) -> list[CodeSource]:
         return []
     template = "decimal({})" if wanted.needs_number else "bool({})" if isinstance(wanted.distinct[0], bool) else "{}"
     is_optional = len(wanted.filled) < len(wanted.values)
-    found = []
-    for column in columns:
-        if not column.doubt and (rows := _find_rows(column, wanted)):
-            found.append(CodeSource(column.expression, rows, template, is_optional))
-            if len(found) == _MAX_SOURCES:
-                break
-    return found
+    found = (
+        CodeSource(column.expression, rows, template, is_optional)
+        for column in columns
+        if not column.doubt and (rows := _find_rows(column, wanted))
+    )
+    return list(islice(found, _MAX_SOURCES))
 
 
 def _is_named_alike(column: Column, wanted: Wanted) -> bool:

@@ -16,6 +16,7 @@ from esb.features.new_map.expression import compose, literal
 from esb.features.new_map.scopes import Column, Scope
 from esb.features.new_map.terms import Term, Wanted, fit
 from esb.features.new_map.values import text_of
+from esb.groups import first_of_each
 from esb.message.config_format import LATEST_FORMAT, ConfigFormat
 from esb.message.dates.date_format import parse_format
 from esb.message.dates.names import LANGUAGES
@@ -188,10 +189,10 @@ def _from_epoch(value: Any, unit: int, zone: tzinfo) -> datetime:
 
 def _without_same_meaning(formats: Sequence[Format]) -> list[Format]:
     """One of the formats that differ only in directives which read the same. An offset is read wherever it can be."""
-    meanings: dict[str, Format] = {}
-    for form in sorted(formats, key=lambda form: "z" not in form[0]):
-        meanings.setdefault(re.sub(r"%:?z|Z", "", form[0]).replace("%3f", "%f").replace("%b", "%B"), form)
-    return list(meanings.values())
+    with_offsets_first = sorted(formats, key=lambda form: "z" not in form[0])
+    return first_of_each(
+        with_offsets_first, lambda form: re.sub(r"%:?z|Z", "", form[0]).replace("%3f", "%f").replace("%b", "%B")
+    )
 
 
 def _shape_of(text: str) -> str:

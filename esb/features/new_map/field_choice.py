@@ -63,9 +63,7 @@ class FieldChooser:
         if not fitting:
             return self._choose_constant(wanted)
         best, doubt = _rank(fitting, wanted)[0], self._find_doubt(fitting, wanted)
-        if best.is_guarded or wanted.path[-1:] == ("[]",):
-            return Rule(best.expression, doubt)
-        if self._may_be_missing(best, wanted):
+        if not best.is_guarded and wanted.path[-1:] != ("[]",) and self._may_be_missing(best, wanted):
             best = with_default(best, _choose_default(wanted))
         return Rule(best.expression, doubt)
 

@@ -81,11 +81,8 @@ class ListChooser:
 
     def _rate(self, found: Arrangement, leaves: Leaves) -> int:
         """The number of wanted values that are in the item at their position."""
-        rating = 0
-        for (case, at), values in leaves.items():
-            keys = self._keys_of(found.items[case][at])
-            rating += sum(_is_among(value, keys) for value in values)
-        return rating
+        keys = {(case, at): self._keys_of(found.items[case][at]) for case, at in leaves}
+        return sum(_is_among(value, keys[place]) for place, values in leaves.items() for value in values)
 
     def _keys_of(self, item: Any) -> frozenset[str]:
         if id(item) not in self._known_keys:  # the entry keeps the item alive, and so its id

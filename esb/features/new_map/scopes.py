@@ -18,6 +18,7 @@ from esb.features.new_map.expression import Expression, Ref, compose, field_step
 from esb.features.new_map.names import Name, is_line_name, is_list_in, words_of
 from esb.features.new_map.samples import Side, UnusableSample
 from esb.features.new_map.values import ABSENT, has_value, text_of
+from esb.groups import group_by
 
 MAX_COLUMNS: Final = 10_000
 _MAX_QUALIFIER_VALUES: Final = 80
@@ -262,10 +263,7 @@ class Reader:
     def _read_selected(self, place: Place, lists: Sequence[Sequence[Any]], path: Keys, *, is_clear: bool) -> None:
         field = ".".join(path)
         doubt = "" if is_clear else f"the samples do not show that {field} selects the item"
-        grouped: list[dict[str, list[Any]]] = [{} for _ in lists]
-        for groups, items in zip(grouped, lists, strict=True):
-            for item in items:
-                groups.setdefault(text_of(single_of(item, path, self._source)), []).append(item)
+        grouped = [group_by(items, lambda item: text_of(single_of(item, path, self._source))) for items in lists]
         values = Counter(value for groups in grouped for value in groups if value.strip())
         for value in values if len(values) <= _MAX_QUALIFIER_VALUES else ():
             cost = place.cost + (0.3 if is_clear else 1.8)
@@ -323,11 +321,8 @@ def is_uniform(lists: Sequence[Sequence[Any]], path: Keys, source: Side) -> bool
     """Whether all items of each list have the same value at a path."""
     for items in lists:
         first = single_of(items[0], path, source) if items else None
-        if first is ABSENT:
+        if first is ABSENT or any(single_of(item, path, source) != first for item in islice(items, 1, None)):
             return False
-        for item in islice(items, 1, None):
-            if single_of(item, path, source) != first:
-                return False
     return True
 
 

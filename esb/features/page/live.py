@@ -18,6 +18,7 @@ from msgspec.structs import replace
 from esb.admin.access.rights import Principal, authorize, principal_of
 from esb.admin.api.http_api import Site
 from esb.admin.endpoints import Endpoint
+from esb.clock import wait_for_event
 from esb.errors import EsbError
 from esb.features.page.completion import show_complete
 from esb.features.page.page_part import Page, list_menu_entries
@@ -94,8 +95,7 @@ class LivePages:
     async def _outlast(self, current: Round) -> bool:
         """Waits for the end of a round; False when the server closes."""
         while not self._closing.is_set() and (left := current.ends - asyncio.get_running_loop().time()) > 0:
-            with suppress(TimeoutError):
-                await asyncio.wait_for(self._closing.wait(), left)
+            await wait_for_event(self._closing, left)
         return not self._closing.is_set()
 
     async def _next_event(self, page: Page, request: web.Request) -> tuple[Round, Event]:

@@ -80,7 +80,6 @@ def _environment() -> jinja2.Environment:
         lstrip_blocks=True,
         auto_reload=False,
     )
-    environment.filters["indent_json"] = formats.indent_json
     environment.globals.update(url=url, command=command, static_url=static_url, remember=lru_cache(None, typed=True))
     environment.filters.update(
         number=formats.format_number,
@@ -94,8 +93,9 @@ def _environment() -> jinja2.Environment:
         age=jinja2.pass_context(_age),
         elapsed=jinja2.pass_context(_elapsed),
         moment=jinja2.pass_context(_moment),
+        indent_json=formats.indent_json,
+        body_text=readable_text,
     )
-    environment.filters["body_text"] = readable_text
     return environment
 
 

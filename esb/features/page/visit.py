@@ -108,11 +108,12 @@ class Visit:
 
     def list_menu(self) -> dict[str, list[MenuEntry]]:
         """The entries of the menu for this person, by group. The short menu of an editor has no groups."""
-        sees_routes, menu = self.principal.sees_routes, dict[str, list[MenuEntry]]()
-        for entry in self._menu:
-            if (sees_routes or entry.is_for_editors) and not (entry.endpoint and self.refusal(*entry.endpoint)):
-                menu.setdefault(entry.group if sees_routes else "", []).append(entry)
-        return menu
+        sees_routes = self.principal.sees_routes
+        return group_pairs(
+            (entry.group if sees_routes else "", entry)
+            for entry in self._menu
+            if (sees_routes or entry.is_for_editors) and not (entry.endpoint and self.refusal(*entry.endpoint))
+        )
 
     async def form(self) -> Mapping[str, str]:
         """The text fields of the posted form. Raises BadRequest."""

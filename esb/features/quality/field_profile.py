@@ -129,16 +129,17 @@ class Baseline(Struct, omit_defaults=True):
         missing, and a text has the kind that it looks like."""
         is_complete = self.count >= LEARNING_MESSAGES
         parts = [[(place, value if is_typed else as_cell(value)) for place, value in _places(tree)] for tree in trees]
-        columns: dict[str, set[str]] = {}
-        for place, value in chain.from_iterable(parts):
-            if value is not None and type(value) not in (dict, list):
-                columns.setdefault(place, set()).add(str(value))
+        columns = group_pairs(
+            (place, str(value))
+            for place, value in chain.from_iterable(parts)
+            if value is not None and type(value) not in (dict, list)
+        )
         for place in columns.keys() & self.fields.keys():
-            self.fields[place].learn_file(columns.pop(place), key)
+            self.fields[place].learn_file(set(columns.pop(place)), key)
         for places in parts:
             self._learn(places, key, now, is_complete=is_complete)
         for place in columns.keys() & self.fields.keys():  # the fields that this message has added
-            self.fields[place].learn_file(columns[place], key)
+            self.fields[place].learn_file(set(columns[place]), key)
 
     def sort_news(self, is_used: Callable[[str], bool]) -> None:
         """Marks the deviations in unused fields, and keeps the first ones of both kinds. A stored deviation has only

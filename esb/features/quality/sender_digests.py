@@ -20,6 +20,7 @@ from esb.engine.store.outbox.rows import IS_HELD, unpack_values
 from esb.engine.store.staged import inherited
 from esb.engine.store.store import Store
 from esb.errors import EsbError, describe
+from esb.groups import group_pairs
 from esb.message.masking import Mask
 from esb.message.source_names import receiving_source, source_name
 from esb.plugin.sources import Accept, Incoming
@@ -119,13 +120,14 @@ class SenderDigests:
 
 def find_senders(config: Config) -> dict[str, tuple[list[str], float]]:
     """The sources and the period in seconds of each sender."""
-    found: dict[str, tuple[list[str], float]] = {}
-    for route in config.routes.values() if config.defaults.digests else ():
-        for number, source in enumerate(route.sources):
-            if source.sender:
-                names, period = found.get(source.sender, ([], float(source.digest)))
-                found[source.sender] = ([*names, source_name(route.name, number)], min(period, float(source.digest)))
-    return found
+    routes = config.routes.values() if config.defaults.digests else ()
+    sources = group_pairs(
+        (source.sender, (source_name(route.name, number), float(source.digest)))
+        for route in routes
+        for number, source in enumerate(route.sources)
+        if source.sender
+    )
+    return {sender: ([name for name, _ in own], min(period for _, period in own)) for sender, own in sources.items()}
 
 
 def _format_time(seconds: float) -> str:

@@ -340,5 +340,5 @@ def _print_outcome(response: ReplayResult) -> None:
         print_line(f"{response['replanned']} planned again")
         if response["had"]:
             print_line(f"{response['had']} not changed: they are edited or sent, or could arrive twice or out of order")
-        return
-    print_progress(response)
+    else:
+        print_progress(response)

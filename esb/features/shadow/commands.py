@@ -10,7 +10,7 @@ import click
 from esb.cli.client import call_api
 from esb.cli.message_names import print_with_names, typed_file
 from esb.cli.options import config_option, table_options
-from esb.cli.output import print_next, print_response
+from esb.cli.output import print_with_next
 from esb.cli.terminal import print_line
 from esb.redaction import printable
 
@@ -33,14 +33,12 @@ def compare(target: str | None, file: Path | None, as_json: bool, anew: bool) ->
         if target is None:
             raise click.UsageError("the target is missing: write esb compare TARGET --anew")
         forgotten: Forgotten = call_api(file, "POST", "/compared/forget", {"target": target})
-        print_response(
+        print_with_next(
             forgotten, as_json, lambda result: print_line(f"the counters of {result['forgotten']} were reset")
         )
-        print_next(forgotten)
     else:
         response: Comparisons = call_api(file, "GET", "/compared", {"target": target} if target else {})
-        print_response(response, as_json, _print_comparisons)
-        print_next(response)
+        print_with_next(response, as_json, _print_comparisons)
 
 
 def _print_comparisons(response: Comparisons) -> None:

@@ -95,9 +95,8 @@ def _differing_places(old: DeliveryAnswer, new: DeliveryAnswer, read: TreeReader
     before, after = read(old.body, old.media), read(new.body, new.media)
     if before is None or after is None or ("xml" in old.media) != ("xml" in new.media):
         yield "body"
-        return
-    for path, _, _ in changed_values(before, after):
-        yield path or "body"
+    else:
+        yield from (path or "body" for path, _, _ in changed_values(before, after))
 
 
 def _summarise_places(places: Iterable[str]) -> list[str]:

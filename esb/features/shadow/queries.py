@@ -4,7 +4,6 @@ difference."""
 from __future__ import annotations
 
 import sqlite3
-from collections import Counter
 from collections.abc import Iterable, Sequence
 from typing import Final
 
@@ -102,12 +101,10 @@ def delete_waiting(transaction: Transaction, targets: Iterable[str]) -> None:
 
 def trim_waiting(transaction: Transaction) -> None:
     """Deletes the oldest responses when too many wait, and counts them as not compared."""
-    missed = Counter[str]()
     for target, number in transaction.db.execute(_WAITING).fetchall():
         if number > MAX_WAITING_ANSWERS:
-            missed[target] = transaction.db.execute(_DELETE_OLDEST, (target, number - MAX_WAITING_ANSWERS)).rowcount
-    for target, number in missed.items():
-        transaction.db.execute(_COUNT, (target, NOT_COMPARED, number, transaction.now, transaction.now, "", ""))
+            missed = transaction.db.execute(_DELETE_OLDEST, (target, number - MAX_WAITING_ANSWERS)).rowcount
+            transaction.db.execute(_COUNT, (target, NOT_COMPARED, missed, transaction.now, transaction.now, "", ""))
 
 
 def read_differences(db: sqlite3.Connection) -> list[Difference]:

@@ -15,8 +15,7 @@ if TYPE_CHECKING:
 def esb_open(bus: Bus) -> None:
     from esb.features.space_forecast.forecast import SpaceForecast
 
-    forecast = SpaceForecast(bus)
-    bus.parts.add(forecast)
+    forecast = bus.parts.add(SpaceForecast(bus))
     bus.maintenance.add("the forecast of retain.space", forecast.update)
 
 

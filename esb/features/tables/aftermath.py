@@ -34,6 +34,7 @@ from esb.features.tables.responses import Affected, Finished, replay_prefix
 from esb.features.tables.rights import open_table, require_responsible
 from esb.features.tables.table import Table
 from esb.features.tables.trial import open_version, running_replanner
+from esb.groups import group_pairs
 
 OLD_ROWS_UNFIT: Final = "the rows before this change no longer fit the configuration; ask an operator"
 
@@ -82,9 +83,8 @@ async def finish_change(control: ControlBus, change: TableChange, before: Replan
             else:
                 warnings += _sum_up([report])["notes"]
         examine = partial(has_its_row_now, table, before, running_replanner(control.require_bus()))
-        found, count = defaultdict[HeldQueue, list[str]](list), 0
-        async for kind, letter, _ in examine_held(control, of_routes(table.routes), examine, only_messages=True):
-            found[kind].append(letter.id)
+        held = examine_held(control, of_routes(table.routes), examine, only_messages=True)
+        found, count = group_pairs([(kind, letter.id) async for kind, letter, _ in held]), 0
         for kind, ids in found.items():
             done = await release_held(control, {"kind": kind, "ids": ids, "actor": actor, "reason": why})
             count += done["released"] - done.get("failed_again", 0)

@@ -71,8 +71,14 @@ async def submit_draft(control: ControlBus, request: SubmitRequest) -> Outcome:
     if at is not None and at <= control.current_time:
         raise BadRequest("that time is over; leave it out to apply the change now")
     draft = draft.reopened().with_author(actor_of(request))
-    draft = replace(draft, reason=reason, at=at, update=bool(request.get("update")), submitter=request.get("user", ""))
-    draft = replace(draft, submitter_role=request.get("user_role", ""))
+    draft = replace(
+        draft,
+        reason=reason,
+        at=at,
+        update=bool(request.get("update")),
+        submitter=request.get("user", ""),
+        submitter_role=request.get("user_role", ""),
+    )
     if at is None and not table.approvers:
         return await apply_draft(control, draft)
     if table.approvers and set(table.approvers) <= set(draft.authors):

@@ -52,11 +52,8 @@ def with_marks_of_table(table: Table, upload: CsvFile, rows: list[Cells]) -> lis
 
 def _repeats_unclear(table: Table, rows: Sequence[Cells], columns: set[int]) -> bool:
     """Whether a column has a number such as 1.250 in the same letters as the table."""
-    for at in columns:
-        same = {cells[at] for _, cells in table.rows}.intersection(cells[at] for cells in rows)
-        if any(map(UNCLEAR_NUMBER.search, same)):
-            return True
-    return False
+    repeated = ({cells[at] for _, cells in table.rows} & {cells[at] for cells in rows} for at in columns)
+    return any(UNCLEAR_NUMBER.search(text) for texts in repeated for text in texts)
 
 
 def _numbers_in(rows: Sequence[Cells], numbers: set[int], conditions: set[int]) -> Iterator[str]:

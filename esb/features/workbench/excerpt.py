@@ -12,7 +12,7 @@ from typing import Final
 from msgspec import Struct
 
 from esb.config.toml.positions import Positions
-from esb.groups import group_by
+from esb.groups import group_by, group_pairs
 
 EDITED_KINDS: Final = ("map", "route", "steps", "target", "lookup", "decision")
 """The kinds of sections that the editor shows, in its order."""
@@ -97,20 +97,20 @@ def choose_sections(texts: Mapping[str, str], route: str, more_names: Iterable[s
     own = [item for item in sections if item.key == f"route.{route}"]
     names = [*more_names, *(name for item in own for name in item.names)]
     used = {item.key for item in (*own, *follow_names((item for item in sections if item.kind != "route"), names))}
-    chosen: dict[str, dict[str, None]] = {}
-    for kind in EDITED_KINDS:
-        for name, found in files.items():
-            for item in (item for item in found if item.kind == kind and item.key in used):
-                chosen.setdefault(name, {})[item.key] = None
-    return {name: list(keys) for name, keys in chosen.items()}
+    chosen = (
+        (name, item.key)
+        for kind in EDITED_KINDS
+        for name, found in files.items()
+        for item in found
+        if item.kind == kind and item.key in used
+    )
+    return group_pairs(dict.fromkeys(chosen))
 
 
 def _group(text: str) -> dict[str, str]:
     """The text of each key, without blank lines at its end."""
-    texts: dict[str, str] = {}
-    for section in split_sections(text):
-        texts[section.key] = texts.get(section.key, "") + section.text
-    return {key: found.rstrip() for key, found in texts.items()}
+    texts = group_pairs((section.key, section.text) for section in split_sections(text))
+    return {key: "".join(found).rstrip() for key, found in texts.items()}
 
 
 def cut_excerpt(text: str, keys: Sequence[str]) -> str:

@@ -11,9 +11,10 @@ from msgspec.structs import replace
 
 from esb.admin.store.data_folder import RETIRED_FOLDER
 from esb.engine.store.counter_guards import is_owner
+from esb.engine.store.reader import open_database
 from esb.engine.store.sqlite import cursor_table
 from esb.engine.store.sqlite.locations import find_stores
-from esb.engine.store.sqlite.open_checks import DATABASE_NAME, as_store_error, connect_read_only
+from esb.engine.store.sqlite.open_checks import DATABASE_NAME
 
 _STORE_FILES = (
     f"{DATABASE_NAME}-shm",
@@ -58,23 +59,17 @@ class StoreContents(Struct, frozen=True):
 
 def count_contents(folder: Path, now: float) -> StoreContents:
     """Counts the content of a store, even while a worker uses it. Raises StoreError."""
-    try:
-        with closing(connect_read_only(folder / DATABASE_NAME)) as db:
-            counts = db.execute(_COUNT_SQL, {"now": now}).fetchone()
-            return replace(StoreContents(*counts), has_counters=is_owner(db))
-    except sqlite3.Error as error:
-        raise as_store_error(error, folder / DATABASE_NAME) from error
+    with open_database(folder) as db:
+        counts = db.execute(_COUNT_SQL, {"now": now}).fetchone()
+        return replace(StoreContents(*counts), has_counters=is_owner(db))
 
 
 def read_checkpoints(data: Path) -> dict[str, bytes]:
     """The position of each source in the store of a bus that ran without workers, by source name. Raises StoreError."""
     if not (data / DATABASE_NAME).exists():
         return {}
-    try:
-        with closing(connect_read_only(data / DATABASE_NAME)) as db:
-            return cursor_table.read_unnamed(db)
-    except sqlite3.Error as error:
-        raise as_store_error(error, data / DATABASE_NAME) from error
+    with open_database(data) as db:
+        return cursor_table.read_unnamed(db)
 
 
 def find_orphan_stores(data: Path, count: int) -> dict[int, Path]:

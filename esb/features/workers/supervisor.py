@@ -48,8 +48,9 @@ def worker_config(config: Config, number: int, count: int) -> Config:
     folder = worker_folder(config.data_folder, number)
     folder.mkdir(parents=True, exist_ok=True, mode=0o700)
     data = config.data_folder if number == 0 else folder
-    settings = replace(config.bus, data=str(data), admin=f"unix:{folder / 'admin.sock'}", admin_key=None)
-    settings = replace(settings, page_url=page_address(config))
+    settings = replace(
+        config.bus, data=str(data), admin=f"unix:{folder / 'admin.sock'}", admin_key=None, page_url=page_address(config)
+    )
     listeners = {name: replace(item, shared=True) for name, item in config.listeners.items()}
     routes = config.routes
     if not 1 <= number <= count:

@@ -4,7 +4,6 @@ runs."""
 from __future__ import annotations
 
 import asyncio
-import os
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, ExitStack, asynccontextmanager
@@ -82,16 +81,13 @@ class WorkerGroup:
     async def share(self, name: str) -> AsyncIterator[Share]:
         """Runs the block in all workers at once; each gets its part of the source."""
         self.shared_sources.add(name)
-        descriptor = os.open(
-            self.shared_file(f"{name} {self.number}", "part"), os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600
-        )
-        try:
-            while not try_lock(descriptor):  # noqa: ASYNC110 (another worker is checking the lock)
-                await asyncio.sleep(0.01)
-            yield SourceShare(self, name)
-        finally:
-            self.shared_sources.discard(name)
-            os.close(descriptor)
+        with open_descriptor(self.shared_file(f"{name} {self.number}", "part")) as descriptor:
+            try:
+                while not try_lock(descriptor):  # noqa: ASYNC110 (another worker is checking the lock)
+                    await asyncio.sleep(0.01)
+                yield SourceShare(self, name)
+            finally:
+                self.shared_sources.discard(name)
 
     @asynccontextmanager
     async def lease(self, name: str, owner: int, on_release: Callable[[], None]) -> AsyncIterator[Share]:

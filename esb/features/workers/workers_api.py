@@ -52,7 +52,6 @@ def merge_metrics(texts: Mapping[str, str]) -> str:
     header."""
     families: dict[str, tuple[list[str], list[str]]] = {}
     for worker, text in texts.items():
-        head: list[str] = []
         family = ""
         for line in text.split("\n"):  # a label may contain any other line separator
             if line.startswith("# "):

@@ -118,14 +118,19 @@ class FamilySearch:
     def add_keyed(self) -> None:
         """Adds the messages with the key, and those that name the value and have not got their keys."""
         name = self._subject.name
-        for value in self._spellings:
-            for row in message_queries.messages(self._db, key=f"{name}={value}", limit=-1):
-                for member in filter(self._has_value, self._read("WHERE m.id = ?", row.row)):
-                    self._add_with_origins(member, is_own=True)
-        for number, keys in self._sources.late_keys.items():
-            if not self._spellings.isdisjoint(_as_set(keys.get(name)) or ()):
-                for member in filter(self._has_value, self._read("WHERE m.id = ?", number)):
-                    self._add_with_origins(member, is_own=True)
+        keyed = [
+            message.row
+            for value in self._spellings
+            for message in message_queries.messages(self._db, key=f"{name}={value}", limit=-1)
+        ]
+        keyed_late = [
+            row
+            for row, keys in self._sources.late_keys.items()
+            if not self._spellings.isdisjoint(_as_set(keys.get(name)) or ())
+        ]
+        for row in (*keyed, *keyed_late):
+            for member in filter(self._has_value, self._read("WHERE m.id = ?", row)):
+                self._add_with_origins(member, is_own=True)
         if routes := self._sources.keyed_routes.get(name):
             for member in self._select(_WITHOUT_KEYS):
                 lacks_key = member.route in (self._splitting if member.made == "part" else routes)

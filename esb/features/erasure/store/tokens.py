@@ -72,10 +72,8 @@ def has_encrypted_fields(config: Config) -> bool:
 
 
 def _effects(config: Config) -> Iterator[StepEffect]:
-    for route in config.routes.values():
-        yield from (step.effect for step in steps_before_delivery(route, {}))
-    for target in config.targets.values():
-        yield from (step.effect for step in with_inner_steps(target.do))
+    yield from (step.effect for route in config.routes.values() for step in steps_before_delivery(route, {}))
+    yield from (step.effect for target in config.targets.values() for step in with_inner_steps(target.do))
 
 
 def _typed_values(text: str) -> Iterator[object]:

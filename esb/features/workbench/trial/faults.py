@@ -19,6 +19,7 @@ from esb.features.workbench.trial.loading import LoadedWork
 from esb.features.workbench.trial.remedies import RemedyFinder, settle_guess
 from esb.features.workbench.trial.sample_tree import shorten
 from esb.features.workbench.trial.services import FieldError
+from esb.groups import first_of_each, group_by
 from esb.message.element_text import TEXT_KEY
 
 MAX_CASES: Final = 20
@@ -67,21 +68,16 @@ def describe_field_errors(
     loaded: LoadedWork, config: Config, errors: Sequence[FieldError], wanted: Any, fallback: Place, choices: Choices
 ) -> Iterator[Fault]:
     """One fault for each field. The error of a named value stands at its line, not at those of its uses."""
-    places, groups = locate_entries(config), dict[str, dict[object, FieldError]]()
-    rules: dict[str, set[str]] = {}
-    for item in errors:
-        label = item.error.place if item.error.place in places else item.field.place
-        cause = (tuple((one.list_name, one.number) for one in item.items), str(item.error))
-        groups.setdefault(label, {}).setdefault(cause, item)
-        rules.setdefault(label, set()).add(item.field.place)
+    places = locate_entries(config)
+    groups = group_by(errors, lambda item: item.error.place if item.error.place in places else item.field.place)
     finder = RemedyFinder(loaded.text, config, choices)
     for label, group in groups.items():
-        found = list(group.values())
+        found, rules = first_of_each(group, _cause_of), {item.field.place for item in group}
         distinct = list({str(item.error): item for item in reversed(found)}.values())[::-1]
         shown = found if len(found) <= MAX_CASES else distinct[:MAX_CASES]
         own, problem = places.get(label) or _find_step(config, found[0]) or fallback, Problem(found[0].error.code, "")
         fault = loaded.describe(config.locate(own, problem))
-        fields = [loaded.describe(config.locate(places.get(name, own), problem)) for name in rules[label]]
+        fields = [loaded.describe(config.locate(places.get(name, own), problem)) for name in rules]
         place = fault["place"] or label.split(".", 2)[-1]
         yield {
             **fault,
@@ -109,6 +105,10 @@ def _describe(item: FieldError, config: Config, wanted: Any) -> FaultCase:
     if (row := _find_missed_row(item, config, wanted)) is not None:
         case["row"] = row
     return case
+
+
+def _cause_of(item: FieldError) -> object:
+    return tuple((one.list_name, one.number) for one in item.items), str(item.error)
 
 
 def _summarize(value: Any) -> str:

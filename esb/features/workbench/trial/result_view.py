@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
+from itertools import count
 from typing import Any, Final
 
 import msgspec
@@ -11,6 +12,7 @@ from msgspec import UNSET
 
 from esb.features.workbench.requests import Mark, ResultRow
 from esb.features.workbench.trial.sample_tree import shorten
+from esb.groups import group_pairs
 from esb.message.comparison import Difference, DocumentFormat, Keys, format_value
 from esb.message.element_text import TEXT_KEY
 
@@ -24,17 +26,15 @@ class RowWriter:
 
     def __init__(self, differences: Sequence[Difference]) -> None:
         self._at = {item.path: item for item in differences}
-        self._below: dict[Keys, dict[str | int, None]] = {}
-        for path in self._at:
-            for end in range(len(path)):
-                self._below.setdefault(path[:end], {})[path[end]] = None
+        below = group_pairs((path[:end], key) for path in self._at for end, key in enumerate(path))
+        self._below = {path: dict.fromkeys(keys) for path, keys in below.items()}
 
     def list_rows(self, value: Any, wanted: Any = None, path: Keys = ()) -> Iterator[ResultRow]:
         """The row of a value, and those of the fields within it. A missing field has its place in `wanted`."""
         depth, key = max(len(path) - 1, 0), path[-1] if path else ""
         if (difference := self._at.get(path)) is not None:
             yield from _list_different(difference, depth, key)
-        elif (isinstance(value, (Mapping, list)) and (value or path in self._below)) or path in self._below:
+        elif (isinstance(value, (Mapping, list)) and value) or path in self._below:
             if path:
                 yield depth, key, "", "", ""
             for inner, item in self._pair_children(value, wanted, path):
@@ -46,13 +46,12 @@ class RowWriter:
         """The children by the keys of the comparison, in which a missing item has an index too."""
         named = self._below.get(path, {})
         if isinstance(value, list) or any(type(key) is int for key in named):
-            items, index = iter(value if isinstance(value, list) else [value]), 0
-            while True:
+            items = iter(value if isinstance(value, list) else [value])
+            for index in count():
                 is_missing = (found := self._at.get((*path, index))) is not None and found.got is UNSET
                 if (item := None if is_missing else next(items, UNSET)) is UNSET:
                     return
                 yield index, item
-                index += 1
         fields = value if isinstance(value, Mapping) else {}
         if not fields and value and not any(str(key).startswith("line ") for key in named):
             fields = {"1" if all(str(key).isdigit() for key in named) else TEXT_KEY: value}

@@ -37,6 +37,7 @@ from esb.features.workbench.trial.services import TrialServices
 from esb.features.workbench.trial.suggesting import is_new, write_starter
 from esb.features.workbench.trial.target_tree import describe_target
 from esb.features.workbench.trial.xml_names import add_prefixes, find_prefixes
+from esb.groups import group_pairs
 from esb.message.comparison import Difference, DocumentFormat, compare_trees, read_document
 from esb.message.message import Message
 from esb.message.tree_rules import TreeRules
@@ -100,15 +101,18 @@ class Trial(Struct, eq=False):
 
     def list_delivered(self, result: ReplanResult) -> dict[str, Delivered]:
         """The bodies by target."""
+        sent = group_pairs(
+            (item.target, (plan, item))
+            for plan in result.with_inner()
+            for item in plan.deliveries
+            if item.state != "parked"
+        )
         found: dict[str, Delivered] = {}
-        for plan in result.with_inner():
-            for item in (item for item in plan.deliveries if item.state != "parked"):
-                if (known := found.get(item.target)) is not None:
-                    found[item.target] = replace(known, count=known.count + 1)
-                    continue
-                body, config = plan.content(item), self.services.config
-                format = find_result_format(config, self.services.codec, self.route, item.target, body, item.media)
-                found[item.target] = Delivered(body, format, 1)
+        for target, deliveries in sent.items():
+            plan, first = deliveries[0]
+            body, config = plan.content(first), self.services.config
+            format = find_result_format(config, self.services.codec, self.route, target, body, first.media)
+            found[target] = Delivered(body, format, len(deliveries))
         return found
 
 

@@ -13,7 +13,7 @@ from typing import Any, Final
 from esb.expressions.absent_fields import BodyUse
 from esb.expressions.body_reads import Keys
 from esb.features.workbench.requests import FieldNode, InputTree
-from esb.groups import group_by
+from esb.groups import group_by, group_pairs
 from esb.message.comparison import format_value
 from esb.message.element_text import TEXT_KEY, element_text
 from esb.message.tree_rules import TreeRules
@@ -90,12 +90,11 @@ class _TreeBuilder:
         return self.count <= MAX_NODES
 
     def _fields(self, items: Sequence[Any], path: Keys) -> Iterator[tuple[FieldNode, list[Any], Keys]]:
-        fields: dict[str | int, list[Any]] = {}
-        for item in items:
-            for key, value in (
-                item.items() if isinstance(item, Mapping) else enumerate(item) if type(item) is list else ()
-            ):
-                fields.setdefault(key, []).append(value)
+        entries = (
+            item.items() if isinstance(item, Mapping) else enumerate(item) if type(item) is list else ()
+            for item in items
+        )
+        fields: dict[str | int, list[Any]] = group_pairs(pair for pairs in entries for pair in pairs)
         is_numbered = self._rules.numbered
         for key, values in fields.items():
             if isinstance(key, int):
