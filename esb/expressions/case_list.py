@@ -20,6 +20,7 @@ from esb.expressions.syntax_tree import Call, Constant, ListLiteral, Logic, is_n
 from esb.expressions.tree_access import refuse_repeated
 from esb.expressions.value_codegen import needs_value, rule_of
 from esb.expressions.value_comparisons import truth_of
+from esb.groups import group_pairs
 from esb.message.element_text import operand_text
 from esb.message.readings import is_number
 from esb.message.value_equality import ValueIndex
@@ -234,19 +235,15 @@ def _plan_steps(
             condition = None if program is None else program.as_condition(bit, is_strict=is_strict)
             plan.append(SingleCase((start,), condition, bit))
             start += 1
-            continue
-        plan.append(_literal_lookup(programs, compared[start:end], start))
-        start = end
+        else:
+            plan.append(_literal_lookup(programs, compared[start:end], start))
+            start = end
     return plan
 
 
 def _literal_lookup(programs: Sequence[Program | None], compared: Sequence[Any], start: int) -> LiteralLookup:
-    cases_by_literal: dict[Any, tuple[int, ...]] = {}
-    for index, (_, values) in enumerate(compared, start):
-        for value in values:
-            cases = cases_by_literal.get(value, ())
-            if index not in cases:
-                cases_by_literal[value] = (*cases, index)
+    pairs = ((value, index) for index, (_, values) in enumerate(compared, start) for value in dict.fromkeys(values))
+    cases_by_literal = {value: tuple(cases) for value, cases in group_pairs(pairs).items()}
     program = programs[start]
     assert program is not None
     return LiteralLookup(range(start, start + len(compared)), program.subprogram(compared[0][0]), cases_by_literal)

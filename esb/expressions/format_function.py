@@ -110,19 +110,14 @@ def _format_value(verb: str, value: Any, precision: int, by_value: bool) -> str:
         return text if verb == "x" else text.upper()
     if verb == "b" and type(value) is bool:
         return "1" if value else "0"
-    if type(value) is bool or not isinstance(value, NUMBERS):
-        raise ExpressionError(
-            f"format(): %{verb} takes {_ARGUMENT_TYPES[verb]}, not {describe_value(value)}", code="M254"
-        )
-    if isinstance(value, float) and not math.isfinite(value) and verb in "dfe":
-        return write_double(value)
-    if verb in "fe":
-        text = _format_fraction(value, f".{precision}{verb}", ROUND_HALF_UP if by_value else ROUND_HALF_EVEN)
-        return text[1:] if _NEGATIVE_ZERO.fullmatch(text) else text
-    if isinstance(value, int):
-        return format(int(value), verb)
-    if verb == "d" and value == int(value):
-        return str(int(value))
+    if type(value) is not bool and isinstance(value, NUMBERS):
+        if isinstance(value, float) and not math.isfinite(value) and verb in "dfe":
+            return write_double(value)
+        if verb in "fe":
+            text = _format_fraction(value, f".{precision}{verb}", ROUND_HALF_UP if by_value else ROUND_HALF_EVEN)
+            return text[1:] if _NEGATIVE_ZERO.fullmatch(text) else text
+        if isinstance(value, int) or (verb == "d" and value == int(value)):
+            return format(int(value), verb)
     raise ExpressionError(f"format(): %{verb} takes {_ARGUMENT_TYPES[verb]}, not {describe_value(value)}", code="M254")
 
 

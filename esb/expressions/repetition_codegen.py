@@ -38,7 +38,7 @@ Names = tuple[str, ...]
 INDEX_NAME: Final = re.compile(r"[ij]\d?|i[ix]|(?:\w*_)?(?:idx|index|pos|position)|\w+(?:Idx|Index|Pos|Position)")
 """Names that show that the first of two variables of a loop is an index."""
 
-_ROOTS: Final = frozenset(("body", "item", "parent", "local", "local", "reply"))
+_ROOTS: Final = frozenset(("body", "item", "parent", "local", "reply"))
 _SAME_VALUE: Final = frozenset(("orValue", "value", "dyn"))
 _SAME_ITEMS: Final = frozenset(("sort", "distinct", "slice", "take", "reverse", "+"))
 _COMPARISONS: Final = frozenset(("==", "!=", "<", "<=", ">", ">="))
@@ -106,18 +106,18 @@ def origin(node: Any, known: Mapping[str, Names]) -> Names:
             return (*above, field) if (above := origin(operand, known)) else ()
         case Index(operand=operand, index=index) if index.type == "string":
             return (*above, "") if (above := origin(operand, known)) else ()
-        case Index(operand=operand):
-            return item_origin(operand, known)
+        case (
+            Index(operand=items)
+            | Call(name="first" | "last" | "same", arguments=(items,))
+            | Call(name="maxBy" | "minBy", arguments=(Macro(operand=items), _))
+        ):
+            return item_origin(items, known)
         case Macro(name="default" | "optional", operand=operand):
             return origin(operand, known)
         case Call(name=name, arguments=(first, *_)) if name in _SAME_VALUE:
             return origin(first, known)
         case Call(name="parseJson" | "parseXml"):
             return ("",)
-        case Call(name="first" | "last" | "same", arguments=(items,)):
-            return item_origin(items, known)
-        case Call(name="maxBy" | "minBy", arguments=(Macro(operand=items), _)):
-            return item_origin(items, known)
         case Ternary(yes=yes, no=no):
             return origin(yes, known) or origin(no, known)
     return ()
@@ -126,13 +126,14 @@ def origin(node: Any, known: Mapping[str, Names]) -> Names:
 def item_origin(node: Any, known: Mapping[str, Names]) -> Names:
     """The path that the items of a list come from."""
     match node:
-        case Macro(name="filter", operand=operand):
+        case (
+            Macro(name="filter", operand=operand)
+            | Call(name="sortBy" | "distinctBy", arguments=(Macro(operand=operand), _))
+        ):
             return item_origin(operand, known)
         case Macro(name="map" | "transformList", operand=operand, variables=variables, arguments=(*_, result)):
             inner = {**known, **dict.fromkeys(variables, ()), variables[-1]: item_origin(operand, known)}
             return origin(result, inner)
-        case Call(name="sortBy" | "distinctBy", arguments=(Macro(operand=operand), _)):
-            return item_origin(operand, known)
         case Call(name=name, arguments=(first, *_)) if name in _SAME_ITEMS:
             return item_origin(first, known)
         case Call(name=name, arguments=(first, *_)) if name not in _SAME_VALUE:

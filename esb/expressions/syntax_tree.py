@@ -26,6 +26,12 @@ class Finding(Struct, frozen=True):
     severity: str = "error"
 
 
+def finding_at(node: Any, code: str, message: str, hint: str = "") -> Finding:
+    """A finding about a part of an expression. Its code tells whether it is a warning."""
+    severity = "warning" if code.startswith("W") else "error"
+    return Finding(node.start, max(node.end - node.start, 1), code, message, hint, severity)
+
+
 class ExpressionProblems(EsbError):
     """The text is not a valid expression. `findings` are in the order of the text."""
 

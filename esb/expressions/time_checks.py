@@ -23,6 +23,7 @@ from esb.expressions.syntax_tree import (
     Node,
     Select,
     Ternary,
+    finding_at,
 )
 from esb.expressions.time_functions import GETTERS, parse_zone
 from esb.expressions.values import calendar_days_of
@@ -61,7 +62,7 @@ class TimeChecks:
         match written:
             case Call(name="timestamp", arguments=(Constant(value=int(number)),)) if day := day_of_number(number):
                 message = f"timestamp({number}) counts seconds since 1970; in format 2 it is the start of {day}"
-                findings.append(_finding(node, "W451", message, f'write date("{number}", "%Y%m%d")'))
+                findings.append(finding_at(node, "W451", message, f'write date("{number}", "%Y%m%d")'))
         return node
 
     def _of_plugin(self, node: Call) -> Call:
@@ -91,7 +92,7 @@ class TimeChecks:
         forms = _literal_formats(node) if node.name in _WITH_FORMAT else []
         for literal, form in forms:
             if (fault := find_fault(form.text, is_read=node.name != "formatDate")) is not None:
-                yield _finding(literal, "E450" if self._is_new else "W450", *fault)
+                yield finding_at(literal, "E450" if self._is_new else "W450", *fault)
         for option in node.arguments[2 if node.name in (*_WITH_FORMAT, "addWorkdays") else 1 :]:
             try:
                 if isinstance(option, Constant) and type(option.value) is str:
@@ -99,7 +100,7 @@ class TimeChecks:
             except ExpressionError as error:
                 is_old = node.name in _WITH_FORMAT and not self._is_new  # format 1 starts with such a line
                 code = "E451" if node.name == "addWorkdays" else "W450" if is_old else "E227"
-                yield _finding(option, code, str(error))
+                yield finding_at(option, code, str(error))
 
     def _option_findings(self, node: Call, option: Constant, forms: list[ParsedFormat]) -> Iterator[Finding]:
         if node.name == "addWorkdays":
@@ -110,10 +111,10 @@ class TimeChecks:
             return
         if any(form.zone is not None and _offsets(form.zone) != _offsets(zone) for form in forms):
             message = f'the date format names another time zone than "{option.value}", which is used'
-            yield _finding(option, "W450", message, "leave out the time zone, or write %z in the format")
+            yield finding_at(option, "W450", message, "leave out the time zone, or write %z in the format")
         elif node.name == "date" and self._is_new and forms and not any(form.has_time for form in forms):
             hint = f'leave it out; for the start of the day there write timestamp(x, "{option.value}")'
-            yield _finding(option, "W450", "a date has no time zone", hint)
+            yield finding_at(option, "W450", "a date has no time zone", hint)
 
     def _differences(self, node: Call) -> Iterator[Finding]:
         if node.name in ("string", "format") and node.arguments:
@@ -122,14 +123,14 @@ class TimeChecks:
             return
         elif node.name in GETTERS and [part.type for part in node.arguments] == ["timestamp"]:
             message = f"{node.name}() takes the time in UTC; in format 2 it takes the time in {self._zone}"
-            yield _finding(node, "W451", message, f'write {node.name}("{self._zone}") or {node.name}("UTC")')
+            yield finding_at(node, "W451", message, f'write {node.name}("{self._zone}") or {node.name}("UTC")')
         elif node.name in ("+", "-") and any(map(_is_day, node.arguments)) and len(_offsets(self._zone)) > 1:
             if any(map(_is_days_as_hours, node.arguments)):
                 message = "whole days are added as hours, which misses the day when the clocks change"
-                yield _finding(node, "W451", message, "write addDays(x, n)")
+                yield finding_at(node, "W451", message, "write addDays(x, n)")
             elif node.name == "-" and all(map(_is_day, node.arguments)):
                 message = "the time between two dates is an hour off when the clocks change"
-                yield _finding(node, "W451", message, "write daysBetween(first, last)")
+                yield finding_at(node, "W451", message, "write daysBetween(first, last)")
 
 
 def review_written(tree: Any, zone: tzinfo, format: ConfigFormat, *, as_text: bool) -> Iterator[Finding]:
@@ -138,10 +139,10 @@ def review_written(tree: Any, zone: tzinfo, format: ConfigFormat, *, as_text: bo
         if _is_day(node):
             shown = "in UTC" if as_text and not is_utc(zone) else "at midnight"
             message = f"date() without a time is written as a timestamp {shown}; in format 2 it is a date"
-            yield _finding(node, "W451", message, _AS_DAY)
+            yield finding_at(node, "W451", message, _AS_DAY)
         elif node.type == "timestamp" and not is_utc(zone) and (as_text or _origin(node) is None):
             message = f"this time is written in UTC; in format 2 it is written in {zone}"
-            yield _finding(node, "W451", message, 'formatDate(t, "%Y-%m-%dT%H:%M:%SZ") gives UTC in both formats')
+            yield finding_at(node, "W451", message, 'formatDate(t, "%Y-%m-%dT%H:%M:%SZ") gives UTC in both formats')
 
 
 def days_among_results(tree: Any) -> Iterator[Any]:
@@ -190,11 +191,6 @@ def _as_in_format_2(node: Any) -> Any:
 def _wrapped(node: Any, function: str, result_type: str) -> Call:
     shared = {name: getattr(node, name) for name in Node.__struct_fields__} | {"type": result_type}
     return Call(name=function, arguments=(node,), **shared)
-
-
-def _finding(node: Any, code: str, message: str, hint: str = "") -> Finding:
-    severity = "warning" if code.startswith("W") else "error"
-    return Finding(node.start, max(node.end - node.start, 1), code, message, hint, severity)
 
 
 def _literal_formats(node: Call) -> list[tuple[Constant, ParsedFormat]]:

@@ -35,6 +35,7 @@ from esb.expressions.syntax_tree import (
     Ternary,
     ValueRules,
     children,
+    finding_at,
     is_new,
     path_of,
 )
@@ -90,8 +91,7 @@ class TypeChecker:
 
     def add_finding(self, node: Any, code: str, message: str, hint: str = "") -> None:
         """Adds a finding at a node. A code that begins with W makes it a warning."""
-        severity = "warning" if code.startswith("W") else "error"
-        self.findings.append(Finding(node.start, max(node.end - node.start, 1), code, message, hint, severity))
+        self.findings.append(finding_at(node, code, message, hint))
 
     def _describe(self, node: Any, kind: str) -> str:
         """Says which type a part has, such as `1 + 1 is a whole number`."""

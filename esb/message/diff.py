@@ -5,6 +5,7 @@ from __future__ import annotations
 import difflib
 import re
 from collections.abc import Callable, Iterator, Mapping
+from itertools import zip_longest
 from typing import Any, Final
 
 from esb.errors import MessageError
@@ -65,8 +66,7 @@ def changed_values(old: Any, new: Any, path: str = "") -> Iterator[tuple[str, An
         for key in dict.fromkeys((*new, *old)):
             yield from changed_values(old.get(key, _ABSENT), new.get(key, _ABSENT), f"{path}.{key}" if path else key)
     elif isinstance(old, list) and isinstance(new, list):
-        for index in range(max(len(old), len(new))):
-            was, now = (side[index] if index < len(side) else _ABSENT for side in (old, new))
+        for index, (was, now) in enumerate(zip_longest(old, new, fillvalue=_ABSENT)):
             yield from changed_values(was, now, f"{path}[{index}]")
     elif type(plain_text(old)) is not type(plain_text(new)) or old != new:
         yield path, old, new

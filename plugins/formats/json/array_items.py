@@ -94,7 +94,7 @@ class TokenReader:
     def _skip_to_close(self, limit: int) -> None:
         """Moves behind the bracket that closes the one just read."""
         level = 1
-        while True:
+        while level:
             self._position = _TWO_LEVELS.match(self._buffer, self._position).end()  # type: ignore[union-attr]  # matches nothing, too
             bracket = self._buffer[self._position : self._position + 1]
             if bracket in (b"", b'"'):  # the end of the window, or a text that goes on behind it
@@ -103,8 +103,6 @@ class TokenReader:
                 continue
             self._position += 1
             level += 1 if bracket in b"{[" else -1
-            if not level:
-                return
             if level > MAX_LEVELS:
                 raise self.error(f"nested deeper than {MAX_LEVELS} levels", "M214")
 
@@ -248,18 +246,17 @@ class ArrayItems:
     def _raw_items(self) -> Iterator[tuple[bytes, int, int]]:
         """Yields (bytes, line, offset) of each item."""
         tokens = self._tokens
-        while (token := tokens.peek_token(MAX_OUTER_BYTES)) != b"]":
+        if tokens.peek_token(MAX_OUTER_BYTES) == b"]":
+            return
+        yield self._next_item()
+        while (token := tokens.peek_token(MAX_OUTER_BYTES)) == b",":
+            tokens.next_token(MAX_OUTER_BYTES)
+            if tokens.peek_token(MAX_OUTER_BYTES) == b"]":
+                raise tokens.error("not JSON: remove the comma after the last item")
             yield self._next_item()
-            if token := tokens.peek_token(MAX_OUTER_BYTES):
-                if token == b"]":
-                    return
-                if token == b",":
-                    tokens.next_token(MAX_OUTER_BYTES)
-                    if tokens.peek_token(MAX_OUTER_BYTES) != b"]":
-                        continue
-                    raise tokens.error("not JSON: remove the comma after the last item")
-                if token.startswith((b"//", b"/*", b"#")):
-                    raise tokens.error("not JSON: JSON has no comments")
+        if token.startswith((b"//", b"/*", b"#")):
+            raise tokens.error("not JSON: JSON has no comments")
+        if token != b"]":
             raise tokens.error("behind an item there must be a comma and the next one, or the end of the array")
 
     def _check_rest(self, before: bytes) -> Any:

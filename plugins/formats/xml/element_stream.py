@@ -234,10 +234,9 @@ class ElementStream:
         for event, element in parser.read_events():
             ancestors = [element, *element.iterancestors()]
             self._root = ancestors[-1]
-            if len(ancestors) > len(self._keys) or not self._is_on_path(ancestors):
-                continue
-            self._matched_levels = max(self._matched_levels, len(ancestors))
-            yield event, element, len(ancestors)
+            if len(ancestors) <= len(self._keys) and self._is_on_path(ancestors):
+                self._matched_levels = max(self._matched_levels, len(ancestors))
+                yield event, element, len(ancestors)
 
     def _is_on_path(self, ancestors: list[Element]) -> bool:
         names = self._reader.elements

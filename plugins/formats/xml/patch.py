@@ -71,10 +71,7 @@ class Patch:
     def _add_attribute(self, element: Element, key: str, text: str, path: Path) -> None:
         """Adds an attribute. The writer writes it in a document of its own, because only the writer handles
         namespaces."""
-        names = self._writer.origin_names(self._origin(), path[:-1], self._namespace_of(element))
-        elements = self._parse_fragments(
-            self._writer.write_fragments(path[-1], {key: text}, names, f"body.{'.'.join(path)}")
-        )
+        elements = self._new_elements(element, path[-1], {key: text}, path[:-1])
         for tag, value in elements[0].items():
             element.set(tag, value)
 

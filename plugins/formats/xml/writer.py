@@ -176,9 +176,7 @@ class Writer:
             self._write_element(out, key, value, names, separator, f"body.{key}", options.depth)
         if not out:
             raise EncodeError("the root is null and would be left out", code="M294", place="body")
-        declarations = names.root_declarations(out[0])
-        if declarations:
-            out[0] = f"{out[0]}{declarations}"
+        out[0] += names.root_declarations(out[0])
         text = self.with_value_prefixes("".join(out), original)
         if options.cdata:
             text = self.with_markup(text)
@@ -267,10 +265,7 @@ class Writer:
             self._write_end(out, name, escape(self.format_value(value, place), place))
 
     def _write_end(self, out: list[str], name: str, text: str) -> None:
-        if text or self._has_long_form:
-            out.append(f">{text}</{name}>")
-        else:
-            out.append("/>")
+        out.append(f">{text}</{name}>" if text or self._has_long_form else "/>")
 
     def _write_null(self, out: list[str], name: str, below: NewNames | OriginNames, place: str) -> None:
         """Writes null in the form of the option `nulls`. It has no default, because each form has another meaning."""
