@@ -22,7 +22,12 @@ RETAIN = 'retain = { body = "2s", journey = "4s" }'
 LONG_RETAIN = 'retain = { body = "365d", journey = "365d" }'
 USUAL_JOBS = tuple(name for name in JOBS if name != FULL_STORE.name)
 ID_COLUMN = "delivery_id text UNIQUE"
-KEEP_PLACES = {"from_queue": 'queue = "orders"', "from_file": 'split = "rows"'}
+KEEP_PLACES = {
+    "from_queue": 'queue = "orders"',
+    "from_file": 'split = "rows"',
+    "lookup": '"from:route:prices"',
+    "passed_request": '"from:old"',
+}
 """The text of a job's table that `keep` may follow."""
 SALE_MAP = """[map.sale]
 id = 'int(body.id)'

@@ -31,7 +31,7 @@ from esb.engine.staged.resume import plan_unsplit, read_body, replan, stored_mes
 from esb.engine.store.outbox.facts import Stage
 from esb.engine.store.outbox.rows import HELD_STATES
 from esb.engine.store.records import NewBody, NewDelivery, NewMessage
-from esb.engine.store.staged.stages import OpenMessage
+from esb.engine.store.staged.stages import OpenMessage, as_stored
 from esb.errors import ConfigError, Invalid, MessageError, describe
 from esb.message.guesses import WORK, Guess, call_with, noting_guesses
 from esb.plugin.codecs import Codec
@@ -235,7 +235,7 @@ class _Continuation(Struct, frozen=True):
         if Stage.parse(new.stage).kind not in ("fold", "fold-here"):
             return None
         planner = self.planners[new.route]
-        found = find_arrival(planner, _as_stored(new, row), self.json)
+        found = find_arrival(planner, as_stored(new, row), self.json)
         if not isinstance(found, Arrival) or planner.route.steps[found.stop].step.of_parts:
             return None
         return found.name.key
@@ -246,7 +246,7 @@ class _Continuation(Struct, frozen=True):
         inner = self._made_results(new.made_messages)
         state, reason, more = new.state, new.reason, False
         if Stage.parse(new.stage).kind == "split":
-            if whole := plan_unsplit(self.planners[new.route], _as_stored(new, row), self.json, self.listener):
+            if whole := plan_unsplit(self.planners[new.route], as_stored(new, row), self.json, self.listener):
                 result = self.result(whole, key, data, row)
                 return replace(result, inner=(*inner, *result.inner))
             parts, error, more = self._split(new, row)
@@ -280,13 +280,13 @@ class _Continuation(Struct, frozen=True):
     ) -> ReplanResult:
         """Continues a message in front of a step with requests, with the recorded replies to the same requests."""
         inner: list[ReplanResult] = []
-        replies, staged = self._replies(inner), _as_stored(new, row)
+        replies, staged = self._replies(inner), as_stored(new, row)
         found = replay_requests(self.planners[new.route], staged, replies, self.json, self.listener)
         if found.new is None:
             reason = f"the reply of {' and '.join(found.unknown)}"
             result = ReplanResult(new.route, "unknown", reason, key, data, trace=new.trace, uid=new.uid)
         else:
-            result = self.result(found.new, key, data, replace(_as_stored(found.new, staged), answers=found.answers))
+            result = self.result(found.new, key, data, replace(as_stored(found.new, staged), answers=found.answers))
         return replace(result, inner=(*inner, *result.inner), outputs=(*replies.requests, *result.outputs))
 
     def _replies(self, inner: list[ReplanResult]) -> RecordedReplies:
@@ -301,7 +301,7 @@ class _Continuation(Struct, frozen=True):
 
     def _aggregate_alone(self, new: NewMessage, key: str | None, data: bytes, row: OpenMessage | None) -> ReplanResult:
         """Continues a message in front of an aggregating step, as if no other message came."""
-        [progress], made = aggregate_alone(self.planners[new.route], [_as_stored(new, row)], self.json, self.listener)
+        [progress], made = aggregate_alone(self.planners[new.route], [as_stored(new, row)], self.json, self.listener)
         inner = self._made_results((*progress.made, *made))
         outputs = output_of(replace(new, answer=progress.answer)) if self.to_compare else ()
         return ReplanResult(
@@ -328,17 +328,17 @@ class _Continuation(Struct, frozen=True):
 
     def _after_requests(self, part: NewMessage) -> OpenMessage | None:
         """A part behind its steps with requests; None when a reply is not known."""
-        row = _as_stored(part, None)
+        row = as_stored(part, None)
         while Stage.parse(row.stage).kind == "remote":
             found = replay_requests(self.planners[row.route], row, self._replies([]), self.json, None)
             if found.new is None:
                 return None
-            row = replace(_as_stored(found.new, row), answers=found.answers)
+            row = replace(as_stored(found.new, row), answers=found.answers)
         return row
 
     def _split(self, new: NewMessage, row: OpenMessage | None) -> tuple[list[ReplanResult], MessageError | None, bool]:
         """The plans of the first chunk of parts, the error that ends the input, and whether there are more parts."""
-        cut = PartReader(self.planners[new.route], _as_stored(new, row), self.json, self.watchdog, self.listener)
+        cut = PartReader(self.planners[new.route], as_stored(new, row), self.json, self.watchdog, self.listener)
         error, finished = cut.start(0), False
         staged: list[NewMessage] = []
         joins_whole = self.planners[new.route].route.joins_whole
@@ -370,31 +370,6 @@ def with_successors(result: ReplanResult) -> Iterator[ReplanResult]:
     for item in result.inner:
         if item.made != "call":
             yield from with_successors(item)
-
-
-def _as_stored(new: NewMessage, row: OpenMessage | None) -> OpenMessage:
-    """A planned message in the form in which it would be read from the store."""
-    return OpenMessage(
-        row=0,
-        uid=new.uid,
-        made=new.made,
-        route=new.route,
-        caller=new.caller,
-        accepted_at=new.accepted_at,
-        stage=new.stage,
-        headers=new.headers,
-        source=new.source,
-        config_hash=new.config_hash,
-        body=new.body.data if row is None or row.body_file is None else None,
-        body_file=None if row is None else row.body_file,
-        media=new.body.media,
-        size=new.body.size,
-        parent=new.parent,
-        part=new.part,
-        last=new.last,
-        trace=new.trace,
-        answers={} if row is None else row.answers,
-    )
 
 
 @asynccontextmanager

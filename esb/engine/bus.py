@@ -54,6 +54,8 @@ from esb.engine.store.outbox import turns
 from esb.engine.store.outbox.newer_values import NewerValues
 from esb.engine.store.records import StoredDelivery
 from esb.engine.tasks import watched_tasks
+from esb.engine.unstored.open_writes import park_interrupted
+from esb.engine.unstored.responder import Responder
 from esb.errors import ConfigError
 from esb.hooks import enter_hook, esb_open, esb_slots
 from esb.network.egress import enforce_egress
@@ -140,6 +142,7 @@ class Bus:
         self.reading_requests = ReadingRequests(
             store, self.outbound, self.planners, self.pending_replies, self.counters, services
         )
+        self.responder = Responder(self.staged, lanes, self.reading_requests, tasks)
         self.inbound = Inbound(
             self._ingress_context(),
             running,
@@ -149,6 +152,7 @@ class Bus:
             subscriptions=self.subscriptions,
             cluster=self.cluster,
             tasks=tasks,
+            responder=self.responder,
             end_pause=self.pauses.end_route_pause,
         )
         self._turn_sweep = turns.Sweep()
@@ -289,6 +293,7 @@ class Bus:
         self.outbound.moved_targets = {old: new for old, new in moved.items() if old not in self.config.targets}
         await self.cluster.node.recover_sent(self.config.absent_targets)
         await self.reading_requests.expire_interrupted(list(self.config.routes))
+        await park_interrupted(self.store)
         await self.park_orphans()
         await self.outbound.order_waiting(self.services.environment)
         await self.cluster.node.start()
@@ -342,7 +347,9 @@ class Bus:
         seconds, loop = float(self.config.bus.drain), asyncio.get_running_loop()
         until = loop.time() + seconds
         await stop_sources(self.inbound.sources)
-        return await self.outbound.manager.drain(max(until - loop.time(), min(seconds, MIN_LANE_DRAIN_S)))
+        have_ended = await self.outbound.manager.drain(max(until - loop.time(), min(seconds, MIN_LANE_DRAIN_S)))
+        await self.responder.drain()
+        return have_ended
 
 
 @asynccontextmanager

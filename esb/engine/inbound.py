@@ -27,6 +27,8 @@ from esb.engine.store.outbox import ordering, turns
 from esb.engine.store.records import Acceptance
 from esb.engine.store.staged import step_requests
 from esb.engine.tasks import Tasks
+from esb.engine.unstored.acceptor import UnstoredAcceptor
+from esb.engine.unstored.responder import Responder
 from esb.errors import Closing
 from esb.message.source_names import source_name, source_number
 from esb.plugin.sources import Accepted, Incoming
@@ -50,6 +52,7 @@ class Inbound:
         cluster: Cluster,
         slots: Slots,
         tasks: Tasks,
+        responder: Responder,
         end_pause: Callable[[SourceState], None],
     ) -> None:
         self.sources = sources
@@ -60,6 +63,7 @@ class Inbound:
         self._cluster = cluster
         self._slots = slots
         self._tasks = tasks
+        self._responder = responder
         self._end_pause = end_pause
 
     def local_sources(self, config: Config) -> dict[str, tuple[RouteSpec, SourceSpec]]:
@@ -96,7 +100,8 @@ class Inbound:
         self.sources.append(state)
 
     def _acceptor_for_source(self, state: SourceState) -> ClosableAccept:
-        accept = self._make_acceptor(state.route.name, state.spec.reply, self._context, state.name)
+        is_unstored = "unstored" in state.spec.traits and self._context.store.unsaved.is_allowed
+        accept = self._make_acceptor(state.route.name, state.spec.reply, self._context, state.name, is_unstored)
         for wrap in self._slots.wrap_source:
             accept = wrap(accept, state, self._context)
         return accept
@@ -120,14 +125,19 @@ class Inbound:
         while await store.query(ordering.has_open_up_to, sorted(planner.route.targets), last):
             await self._context.clock.sleep(ORDER_POLL_S)
 
-    def _make_acceptor(self, route: str, reply: ReplySpec, context: IngressContext, name: str = "") -> ClosableAccept:
+    def _make_acceptor(
+        self, route: str, reply: ReplySpec, context: IngressContext, name: str = "", is_unstored: bool = False
+    ) -> ClosableAccept:
         if name and source_number(name, route) and self._slots.source_counters is not None:
             context = replace(context, counters=self._slots.source_counters(name))
         name = name or source_name(route, 0)
         # Events of a topic have no sender who could get an error.
         can_reject = name not in self._subscriptions.sources
         context = replace(context, can_reject=can_reject, stages=self._slots.accept_stages(route))
-        accept = self._slots.spread(Acceptor(route, self._planners.current, reply, context, name))
+        if is_unstored:  # the way to another worker or node, and a trial, would store the request
+            context = replace(context, choose_planner=lambda planner, message, size: planner)
+        acceptor = Acceptor(route, self._planners.current, reply, context, name)
+        accept = UnstoredAcceptor(acceptor, self._responder) if is_unstored else self._slots.spread(acceptor)
         for wrap in self._slots.wrap_accept:
             accept = wrap(accept, route, name)
         return accept

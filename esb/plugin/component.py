@@ -79,7 +79,7 @@ Trait = Literal[
     "null cells", "own days", "own numbers", "no days", "accumulates", "whole lists", "typed columns",
     "own names", "packed", "internal", "login", "appends", "confirms", "delimited", "record", "waits", "callers",
     "guarded", "repeats", "reply headers", "pages", "reads", "writes", "transactions", "passes requests", "no body",
-    "partitions", "broker",
+    "partitions", "broker", "unstored",
 ]  # fmt: skip
 """A property of a source, target or codec that the bus acts on. `TRAITS` has the meanings."""
 TRAITS: Final[Mapping[Trait, str]] = {
@@ -102,6 +102,7 @@ TRAITS: Final[Mapping[Trait, str]] = {
     "`esb check` asks for such a source",
     "reads": "targets: a request changes nothing, so a released message sends it again. "
     "Sources: each request only asks for a result, as a GET does",
+    "unstored": "sources: a single request is answered in memory, and is never stored. Has the option `keep`",
     "no body": "sources: a message usually has no body, so its route begins with an empty tree",
     "writes": "targets: the options show that a request changes data, so `esb check` does not ask for `only_reads`",
     "ordered": "targets: the receiver relies on the order, so `esb check` asks for `order_by`. "

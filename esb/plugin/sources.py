@@ -250,6 +250,7 @@ class AcceptedFormat(Struct, frozen=True, kw_only=True):
     effect, such as a program, gets the bytes first. `versions`: those that the contract accepts, the newest first.
     `is_ordered`: the messages reach a topic, or a target that keeps an order. `reads_cookie`: the route may need the
     header `Cookie`. `answers_head`: a GET only reads or is passed on, so a HEAD may run the route too.
+    `passed_logins`: the headers with a login that a source with the trait "unstored" keeps.
 
     Of the source: `version` has the days of its end, and `limit_policies` its limits as items of `RateLimit-Policy`."""
 
@@ -266,6 +267,7 @@ class AcceptedFormat(Struct, frozen=True, kw_only=True):
     limit_policies: Sequence[str] = ()
     reads_cookie: bool = True
     answers_head: bool = False
+    passed_logins: frozenset[str] = frozenset()
 
 
 @runtime_checkable

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext
+from functools import cache
 from http import HTTPStatus
 from typing import Any, Literal
 
@@ -59,7 +60,7 @@ class Ask:
         self._missing = options.missing
         self._key, self._arrays = key, options.arrays
         self._into = None if options.into is None else TreePath.field(options.into, "into")
-        self._codec = context.codec
+        self._codec = cache(context.codec)
         self._json = context.codec("json")
         self._format = context.config_format
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext
+from functools import cache
 from typing import Annotated, Any, Final, Literal, Protocol
 
 from esb_plugins.steps.enrich_pages import PagedEnrich
@@ -123,7 +124,7 @@ class RequestEnrich:
         self._options = options
         self._key = key
         self._into = into
-        self._codec = context.codec
+        self._codec = cache(context.codec)
         self._json = context.codec("json")
         self._format = context.config_format
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from functools import cache
 from typing import Any, Final, Protocol
 
 import msgspec
@@ -87,7 +88,7 @@ class PagedEnrich:
         is_counted = paging.page is not None and paging.cursor is None
         self._numbers = page_numbers(paging.page or "", paging.first, paging.step) if is_counted else None
         self._field, self._end = page_field(paging), end_statuses(paging)
-        self._codec, self._json = context.codec, context.codec("json")
+        self._codec, self._json = cache(context.codec), context.codec("json")
         self._courses: dict[tuple[Any, ...], _Course] = {}  # each request would decode all pages before it again
 
     def following(self, message: Message, answers: Mapping[str, Answer]) -> Question | None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext
+from functools import cache
 from typing import Annotated, Any
 
 from esb_plugins.steps.promises import CallPromises
@@ -98,7 +99,7 @@ class RepeatedRequest:
         self._every = float(options.every)
         self._key = key
         self._json = context.codec("json")
-        self._codec = context.codec
+        self._codec = cache(context.codec)
         self._format = context.config_format
 
     def following(self, message: Message, answers: Mapping[str, Answer]) -> Question | None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext
+from functools import cache
 from typing import Any
 
 from esb_plugins.steps.promises import WEAKEST_FIRST, CallPromises, Promise
@@ -74,7 +75,7 @@ class Saga:
         self._contents = {call.called: _compile(call, context) for call in options.calls}
         self._undo_contents = {call.called: _compile(call.undo_request, context) for call in options.calls}
         self._into = into
-        self._codec = context.codec
+        self._codec = cache(context.codec)
         self._json = context.codec("json")
         self._format = context.config_format
 

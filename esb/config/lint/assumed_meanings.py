@@ -11,6 +11,7 @@ from esb.config.lint.body_state import option_place
 from esb.config.lint.reading_requests import check_reading_requests, is_unmarked
 from esb.config.lint.route_order import written_keys
 from esb.config.lint.targets import accepts_status
+from esb.config.lint.unstored_requests import check_unstored_requests
 from esb.config.model import Config, Place, StepSpec, TargetSpec
 from esb.config.sections.expressions import ExpressionChecker, Scope
 from esb.config.sections.option_values import leaves
@@ -53,6 +54,7 @@ def check_assumed_meanings(config: Config, diagnostics: Diagnostics, expressions
             diagnostics.warn(place, "W316", message, hint)
     _check_unmarked_requests(config, diagnostics)
     check_reading_requests(config, diagnostics)
+    check_unstored_requests(config, diagnostics)
 
 
 def _conditions_for_refusals(

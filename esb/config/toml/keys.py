@@ -188,9 +188,7 @@ def _keys_at(path: KeyPath) -> frozenset[str]:
 def _suggest_other_section(place: Place, key: str) -> str:
     """The hint for a key that belongs to another section, or ""."""
     if key == "keep" and place[:1] == ("route",) and place[2:3] in ((), ("from",)):
-        return (
-            'it belongs to a source amqp, or to a split: { split = "rows", keep = "undelivered" }; times are in retain'
-        )
+        return 'it belongs to amqp, http or a split: { split = "rows", keep = "undelivered" }; times are in retain'
     if not place or len(place) != (1 if place[0] in MAIN_FILE_ONLY else 2):
         return ""
     if place[0] == "route" and key in SOURCE - {"name"}:

@@ -223,7 +223,7 @@ class Lane:
         erased, send = self._context.store.erased_deliveries, self._grouping.send
         for row in batch.rows:
             is_lost = UNREADABLE_KEY in row.values or UNREADABLE_KEY in row.headers or (erased and row.row in erased)
-            if is_lost or row.expires is not None or row.crashes or row.maybe_received:
+            if is_lost or row.is_withdrawn or row.expires is not None or row.crashes or row.maybe_received:
                 batch = self._without_ended(batch, started)
                 if not batch.rows:
                     return

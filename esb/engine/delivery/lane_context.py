@@ -61,6 +61,12 @@ class DeliveryQueue(Protocol):
 
     def requeue(self, row: StoredDelivery, /) -> None: ...
 
+    def add_local(self, row: StoredDelivery, /) -> None:
+        """Adds a delivery that comes neither from the store nor from a broker."""
+
+    def remove_local(self, number: int, /) -> object:
+        """Takes it out again, unless a worker has it."""
+
     def release(self, row: StoredDelivery, /) -> None: ...
 
     def release_all(self, rows: Sequence[StoredDelivery], /) -> None: ...

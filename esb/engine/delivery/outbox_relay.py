@@ -61,6 +61,13 @@ class ReadyRows:
         self.rows.appendleft(row)
         self._wake()
 
+    def remove(self, number: int) -> bool:
+        """Takes a row out. Returns whether it was here."""
+        place = next((place for place, row in enumerate(self.rows) if row.row == number), None)
+        if place is not None:
+            del self.rows[place]
+        return place is not None
+
     async def next(self) -> StoredDelivery:
         """The next row. Waits until there is one."""
         while not self.rows:
@@ -111,6 +118,7 @@ class PrefetchWindow:
         self._ready = ReadyRows()
         self.next, self.next_ready, self.requeue = self._ready.next, self._ready.next_ready, self._ready.requeue
         self.arrival, self.take_ready = self._ready.arrival, self._ready.take
+        self.add_local, self.remove_local = self._ready.add, self._ready.remove
         self._sizes: dict[int, int] = {}
         self._total_bytes = 0
         self._more_in_store = True
@@ -259,10 +267,7 @@ class PrefetchWindow:
         if number not in self._sizes:
             self._sizes[number] = 0
             return True
-        place = next((place for place, row in enumerate(self._ready.rows) if row.row == number), None)
-        if place is not None:
-            del self._ready.rows[place]
-        return place is not None
+        return self._ready.remove(number)
 
     def put_back(self, number: int) -> None:
         """Reads the row again from the store. A copy that was read before has the old body and must not be
@@ -306,7 +311,7 @@ class PrefetchWindow:
     @property
     def idle(self) -> bool:
         """Whether no row is in memory and none is due in the store."""
-        return not self._sizes and not self._skipped and self._has_caught_up
+        return not (self._sizes or self._skipped or self._ready.rows) and self._has_caught_up
 
     async def run(self) -> None:
         """Reads due rows, then sleeps until the next due time. Runs until cancelled."""

@@ -151,7 +151,7 @@ class OutcomeWriter:
     def may_send(self, row: StoredDelivery, now: float, *, may_expire: bool = True) -> bool:
         """Whether a delivery may be sent. One that has expired ends here. One that was under way when a process ended
         is parked, where an operator has to decide. So is one that cannot be read."""
-        if row.row in self._context.store.erased_deliveries:
+        if row.is_withdrawn or row.row in self._context.store.erased_deliveries:
             ended = Settlement(delivery=row, state="dropped", reason="erased", counts=False)
             # This outcome may overtake the write that ends the request of a caller who has left.
             self.settle(replace(ended, state="expired", reason="expired") if CALLER_HEADER in row.headers else ended)
@@ -228,7 +228,7 @@ class OutcomeWriter:
                 self._message_mask = None
 
     def _is_awaited(self, row: StoredDelivery) -> bool:
-        is_taken = row.is_request or RESPONSE_ROUTE_KEY in row.values
+        is_taken = row.is_request or row.on_outcome is not None or RESPONSE_ROUTE_KEY in row.values
         return is_taken or reply_spec_for(self._context.replies, row) is not None
 
     def _answered_one(
@@ -256,7 +256,11 @@ class OutcomeWriter:
         spec = reply_spec_for(context.replies, row) if context.replies and not is_request else None
         reply = None if spec is None else delivered_reply(spec, row.uid, result)
         exchange, recorder = self._take_exchange(row)
-        keeps_sent, note = context.keeps_sent(row.route), "" if result is None else recorder.note(result.note)
+        if row.on_outcome is not None and not is_request:  # nothing is recorded
+            self.settle(Settlement(delivery=row, state="delivered"), reply)
+            return
+        keeps_sent = row.on_outcome is None and context.keeps_sent(row.route)
+        note = "" if result is None else recorder.note(result.note)
         settlement = Settlement(
             delivery=row,
             state="delivered",
@@ -511,6 +515,10 @@ class OutcomeWriter:
 
     def settle(self, settlement: Settlement, reply: Reply | None = None) -> None:
         """Hands an outcome to the store's next commit. One that cannot be written is written again until it can be."""
+        if (on_outcome := settlement.delivery.on_outcome) is not None:
+            self._release(settlement.delivery)
+            on_outcome(settlement, reply)
+            return
         self._uncommitted += 1
         self._newest = self._context.outcomes.settle(settlement)
         self._newest.add_done_callback(partial(self._committed, settlement, reply))
@@ -549,9 +557,7 @@ class OutcomeWriter:
             asyncio.get_running_loop().call_later(WRITE_RETRY_S, self.settle, settlement, reply)
             return
         row, settled, context = settlement.delivery, done.result(), self._context
-        context.outcomes.end((self._inflight_slots.pop(row.row, 0),))
-        self.policy.on_committed(row)
-        self._queue.release_all((row,))
+        self._release(row)
         if settlement.state == "due":
             self._queue.reschedule()
         if settlement.cause == "circuit-open":
@@ -563,6 +569,11 @@ class OutcomeWriter:
                 context.on_reply(row)
         elif context.replies:
             context.pending_replies.on_outcome(context.replies, row, reply, settled.state)
+
+    def _release(self, row: StoredDelivery) -> None:
+        self._context.outcomes.end((self._inflight_slots.pop(row.row, 0),))
+        self.policy.on_committed(row)
+        self._queue.release_all((row,))
 
     def mask_for(self, *rows: StoredDelivery) -> Mask:
         """Hides the secrets in errors and notes about deliveries: an error may repeat hidden values of their bodies."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import hashlib
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import nullcontext
 from functools import partial
 from typing import Final, cast
@@ -109,6 +109,11 @@ class Preparer:
             if body.file is not None:  # no row will name it, and a sender that tries again would fill the disk
                 self._store.bodies.remove([body.file])
             raise
+
+    def prepare_unstored(self, incoming: Incoming, data: bytes, now: float) -> Awaitable[Acceptance]:
+        """Like `prepare`, but a large body gets no file."""
+        body = NewBody(data=data, size=len(data), media=_media_type(incoming))
+        return self._stages.plan(incoming, self._plan(self._admit(incoming), incoming, body, data, now))
 
     async def preview(self, incoming: Incoming) -> Acceptance | None:
         """A plan that will not be committed; None for a message that would be refused."""

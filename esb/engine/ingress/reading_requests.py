@@ -137,7 +137,7 @@ class ReadingRequests:
         self._store.erased_deliveries.update(ended)
         self._withdraw(ended, promoted)
         if ended:
-            self._report(message, code, reason)
+            self.report(message, code, reason)
             self._pending_replies.resolve(uid, unanswered_reply(uid, 503))  # for a repeat that has come meanwhile
         return True
 
@@ -166,10 +166,21 @@ class ReadingRequests:
             return {}  # a bus that is only slow needs no further reads
         with suppress(StoreError):  # the timeout still ends the wait
             rows = await self._store.read(unfinished_work.read_undelivered, message.uid, reading.routes)
-            waiting = [row for row in rows if row.state in WAITING_STATES and row.target in self._outbound.lanes]
-            if all(self._is_stuck(row, message, reading) for row in waiting):
-                return {row.id: row.target for row in waiting}
+            return self.find_stuck(rows, message, reading)
         return {}
+
+    def find_stuck(self, rows: Sequence[Any], message: NewMessage, reading: ReadingRoute) -> dict[int, str]:
+        """`_read_stuck` for undelivered rows that are known."""
+        waiting = [row for row in rows if row.state in WAITING_STATES and row.target in self._outbound.lanes]
+        are_stuck = all(self._is_stuck(row, message, reading) for row in waiting)
+        return {row.id: row.target for row in waiting if are_stuck}
+
+    def find_outage(self, rows: Sequence[Any]) -> tuple[int, str] | None:
+        """The status and the reason, if a request has failed because a target of these rows has not responded."""
+        for row in rows:
+            if row.target in self._outbound.lanes and row.state != "dropped" and row.kind != "permanent":
+                return 504 if row.kind is None else 503, f"{row.target} has not responded"
+        return None
 
     def _is_stuck(self, row: Any, message: NewMessage, reading: ReadingRoute) -> bool:
         """A request to a target that is down is sent all the same where the lane allows it: else nobody would notice
@@ -202,23 +213,21 @@ class ReadingRequests:
             return await self._fail(message, reading, 504, f"no result within {reading.timeout_s:g} s")
         with suppress(StoreError):  # the caller gets the result all the same
             rows = await self._store.read(unfinished_work.read_undelivered, uid, routes) if reply.status == 502 else []
-            for row in rows:
-                if row.target in self._outbound.lanes and row.state != "dropped" and row.kind != "permanent":
-                    status = 504 if row.kind is None else 503
-                    return await self._fail(message, reading, status, f"{row.target} has not responded")
+            if outage := self.find_outage(rows):
+                return await self._fail(message, reading, *outage)
             if left := await self._store.read(unfinished_work.read_unfinished, uid, routes):
                 await self._expire(uid, reading, "its caller has its reply")
             if held := [item for item in left if item.state in HELD_STATES]:
-                self._report(message, "D460", held[0].reason[:300] or "its target has refused it")
+                self.report(message, "D460", held[0].reason[:300] or "its target has refused it")
                 return as_expired(reply)
         return reply
 
     async def _fail(self, message: NewMessage | OpenMessage, reading: ReadingRoute, status: int, reason: str) -> Reply:
         await self._expire(message.uid, reading, reason)
-        self._report(message, "D461" if status == 503 else "D462", reason)
+        self.report(message, "D461" if status == 503 else "D462", reason)
         return unanswered_reply(message.uid, status)
 
-    def _report(self, message: NewMessage | OpenMessage, code: str, reason: str) -> None:
+    def report(self, message: NewMessage | OpenMessage, code: str, reason: str) -> None:
         route, before = message.route, self.failures.get(message.route)
         count = 1 if before is None or before.at + FAILURE_SHOWN_S <= self._clock.now() else before.count + 1
         self.failures[route] = FailedRead(self._clock.now(), message.uid, f"{code} {reason}", count)

@@ -65,7 +65,10 @@ class RouteFormat:
             found, source = accepted_format(planner.route), self._source
             found = replace(found, version=source.version, limit_policies=source.limit_policies)
             found = replace(
-                found, reads_cookie=planner.route.reads_cookie, answers_head=planner.route.reading.has_callers
+                found,
+                reads_cookie=planner.route.reads_cookie,
+                answers_head=planner.route.reading.has_callers,
+                passed_logins=planner.route.passed_logins,
             )
             has_topic = any(to.topic is not None for to in planner.route.spec.recipients)
             self._known = planner, replace(found, is_ordered=planner.route.is_ordered or has_topic)

@@ -29,6 +29,7 @@ from esb.config.model import (
     TargetSpec,
     TopicSpec,
 )
+from esb.config.passed_logins import passed_logins
 from esb.config.reading_routes import ReadingRoute, find_reading
 from esb.config.route_graph import DIRECT_EDGES, RouteGraph
 from esb.config.sections.overwrites import takes_repeats
@@ -235,6 +236,8 @@ class CompiledRoute(Struct, frozen=True, kw_only=True, dict=True):
     """The requests that only read."""
     expects_body: bool = True
     reads_cookie: bool = True
+    is_unstored: bool = False
+    passed_logins: frozenset[str] = frozenset()
     passes_headers: bool = False
     """See `Config.passes_headers`."""
     sender_properties: SenderProperties | None = None
@@ -422,6 +425,8 @@ class RouteCompiler:
             has_trigger=split_at is not None and self._has_trigger(spec),
             reading=find_reading(self._config, spec),
             expects_body=spec.name not in self._config.routes_without_body,
+            is_unstored=any("unstored" in source.traits for source in spec.sources),
+            passed_logins=passed_logins(self._config, spec),
             reads_cookie=spec.name not in self._config.routes_without_cookie,
             passes_headers=self._config.passes_headers,
             sender_properties=find_sender_properties(self._config, spec),

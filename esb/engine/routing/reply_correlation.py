@@ -89,6 +89,13 @@ def failed_reply_for(uid: str, why: str) -> Reply:
     return failed_reply(uid, state, reason)
 
 
+def answer_reply(uid: str, answer: Answer) -> Reply:
+    """The reply that a step or another route has given."""
+    if not answer.status:
+        return failed_reply_for(uid, answer.reason)
+    return Reply(status=answer.status, body=answer.body, headers=answer.headers, media_type=answer.media_type)
+
+
 def final_reply(uid: str, state: str, reason: str) -> Reply:
     """The reply for a message that has ended: 200 for success, else 502 with the id."""
     if state in ("done", "dropped", "split", "gathered"):
@@ -247,11 +254,7 @@ class Senders:
 
     def encode_reply(self, uid: str, answer: Answer) -> bytes:
         """Encodes an answer as the reply to a sender."""
-        if not answer.status:
-            return encode_reply(failed_reply_for(uid, answer.reason))
-        return encode_reply(
-            Reply(status=answer.status, body=answer.body, headers=answer.headers, media_type=answer.media_type)
-        )
+        return encode_reply(answer_reply(uid, answer))
 
 
 class SettledDelivery(Protocol):

@@ -120,7 +120,7 @@ class ParallelRequests:
             elif name not in state.waiting:
                 number = state.numbers.get(name, request_numbers(stop).start)
                 planned = waiting.request(request, number, reply_deadline(planner, stop, name, now))
-                fingerprint = request_fingerprint(request, planned.delivery)
+                fingerprint = request_fingerprint(request, planned.delivery, planner.route.passed_logins)
                 label = request_label(planner.route.steps, stop, name)
                 repeat = decide_repeat(waiting, planned.delivery, fingerprint, label, waiting.release.unmatched)
                 known, route = repeat.answer or self.cache.get(fingerprint, now), requested_route(name)

@@ -8,6 +8,7 @@ import logging
 import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack
+from contextvars import copy_context
 from functools import partial
 from typing import Any
 
@@ -22,6 +23,8 @@ from esb.engine.staged.parallel_requests import ParallelRequests
 from esb.engine.staged.request_protocol import StepRequests
 from esb.engine.staged.resume import (
     NextPlan,
+    Resumed,
+    decisions_of,
     plan_in_turn,
     read_body,
     restore,
@@ -37,10 +40,11 @@ from esb.engine.store.staged import step_requests
 from esb.engine.store.staged.open_messages import asking_messages
 from esb.engine.store.staged.sequential_requests import SequenceState
 from esb.engine.store.staged.stages import OpenMessage, Progress, stages_of
-from esb.engine.store.staged.step_requests import RequestTurn, StepPlace, StepState
+from esb.engine.store.staged.step_requests import NOT_RELEASED, RequestState, RequestTurn, StepPlace, StepState
 from esb.errors import StoreError
 from esb.message.causes import Cause
 from esb.message.guesses import WORK
+from esb.plugin.thread_shares import threads_of
 
 log = logging.getLogger("esb.routing")
 
@@ -48,6 +52,8 @@ PAGE_MESSAGES = 64
 """Messages that are planned and committed together."""
 MAX_SHARED_S = 0.1
 """A message that takes longer to plan ends its batch, so that the others do not wait for it."""
+MAX_LOOP_BYTES = 32_768
+"""A request in memory that is larger, with its replies, is planned in a thread."""
 CLOCK_CHECK_S = 60.0
 """Interval of checks whether an operator has confirmed a jump of the clock."""
 
@@ -199,22 +205,41 @@ class RequestReply:
         guard = self._context.watchdog.guard_in_thread
         for (planner, row), state in zip(found, states, strict=True):
             started = time.monotonic()
-            planned.append(guard(f"route {row.route}", row.size, self._plan_turn, planner, row, state))
+            planned.append(guard(f"route {row.route}", row.size, self._plan_turn, planner, row, state, {}))
             if is_slow(planner, row) or time.monotonic() - started > MAX_SHARED_S:
                 break
         return planned
 
-    def _plan_turn(self, planner: Planner, row: OpenMessage, found: StepState) -> RequestTurn | None:
-        """Plans the next requests, or continues the message with its replies. None: it waits on."""
+    async def plan_unstored(
+        self, planner: Planner, row: OpenMessage, state: RequestState | SequenceState, restored: dict[str, Resumed]
+    ) -> RequestTurn | None:
+        """Plans one turn of a request in memory: on the event loop, unless that may take long."""
+        watchdog, owner = self._context.watchdog, f"route {row.route}"
+        size = row.size + sum(len(one.body) for step in (*row.answers.values(), state.answers) for one in step.values())
+        plan = partial(copy_context().run, self._plan_turn, planner, row, (state, NOT_RELEASED), restored)
+        if size <= MAX_LOOP_BYTES and planner.begins_on_loop(size):
+            started, turn = time.monotonic(), watchdog.guard(owner, plan)
+            if time.monotonic() - started > MAX_SHARED_S:
+                planner.slow.add(size)
+            return turn
+        with threads_of(owner if planner.blocks else "planning"):
+            return await watchdog.run_in_thread(owner, size, plan)
+
+    def _plan_turn(
+        self, planner: Planner, row: OpenMessage, found: StepState, restored: dict[str, Resumed]
+    ) -> RequestTurn | None:
+        """Plans the next requests, or continues the message with its replies. None: it waits on. `restored` keeps
+        the message of each stage, so that the earlier steps need not run for each turn."""
         WORK.set(planner.work_on(row.uid))
         state, release = found
         if row.stage == PLAN_IN_TURN:
             return RequestTurn(plan_in_turn(planner, row, read_body(row), self._context.json))
-        waiting = restore(planner, row, self._context.json, replies=state.answers)
+        waiting = restored.get(row.stage) or restore(planner, row, self._context.json, replies=state.answers)
         if isinstance(waiting, NextPlan):
             return RequestTurn(waiting.progress)
+        restored[row.stage] = waiting = replace(waiting, row=row, release=release, decisions=decisions_of(row))
         requests: StepRequests[Any] = self._sequential if isinstance(state, SequenceState) else self._parallel
-        plan_turn = partial(requests.plan_turn, replace(waiting, release=release), state, self._context.clock.now())
+        plan_turn = partial(requests.plan_turn, waiting, state, self._context.clock.now())
         turn = waiting.attempt(plan_turn, state.answers)
         return RequestTurn(turn.progress) if isinstance(turn, NextPlan) else turn
 

@@ -13,6 +13,7 @@ from esb.message.causes import Cause
 from esb.message.exchange import Exchange
 from esb.plugin.remote_steps import Answer
 from esb.plugin.sources import Position, Version
+from esb.plugin.targets import Reply
 
 MessageOrigin = Literal["source", "part", "gathered", "replay", "route", "call", "tap", "event"]
 SUCCESSOR_ORIGINS = ("part", "gathered", "route")
@@ -258,6 +259,8 @@ class StoredDelivery(Struct):
     is_only: bool = False  # the only delivery of an open message: settling it closes the message
     is_slip_stop: bool = False  # a stop of a routing slip: when it ends, the next one is due
     is_unsaved: bool = False  # of a message that is sent first, and has no rows in the store
+    on_outcome: Callable[[Settlement, Reply | None], None] | None = None  # takes the store's place for a request
+    is_withdrawn: bool = False  # such a request has ended
     delivered_by: str = ""  # the node that delivered it, where that is another
     holder: str = ""  # the queue that this run sent it to
     since: float = 0.0  # when it was released, or due at first: its age and attempts count from there; 0: acceptance

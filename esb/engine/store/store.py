@@ -140,7 +140,7 @@ class Store:
         self._parts = parts
         self.writer = parts.writer
         self.readers = parts.readers
-        self._numbers = parts.numbers
+        self.numbers = parts.numbers
         self.unsaved = UnsavedMessages(parts.numbers, parts.writer.enqueue_settlements)
         """Messages that are sent before they are stored."""
         self.backlog = parts.backlog
@@ -296,7 +296,7 @@ class Store:
         if self.writer.is_closing:
             raise StoreError("the store is closed")
         try:
-            rows = draft_acceptance(acceptance, self._numbers, self.clock.now(), future)
+            rows = draft_acceptance(acceptance, self.numbers, self.clock.now(), future)
         except (ValueError, TypeError, OverflowError) as error:
             raise unstorable_error(error) from error
         rows.after = after

@@ -218,6 +218,8 @@ class RouteHandler:
         is_untouched = bool(self._pattern.rest) and not self._reads_body()
         limits = replace(self._limits, unpacks=False) if is_untouched else self._limits
         forwarded = stored_headers(headers, self._context)
+        if self._options.keep != "all" and (logins := self._context.accepted_format().passed_logins):
+            forwarded |= {name: headers[name] for name in logins if name in headers}
         if is_untouched and "content-encoding" in headers:
             forwarded["content-encoding"] = headers["content-encoding"]
         if (declared := ContentType.parse(media)).charset and not is_untouched:
@@ -267,7 +269,7 @@ class RouteHandler:
             may_differ=may_differ,
             caller=caller.id,
             media_type=media,
-            notes=_note_dropped(headers, forwarded) if self._pattern.rest else (),
+            notes=_note_dropped(headers, forwarded) if self._pattern.rest and self._options.keep == "all" else (),
             on_headers=more.update,
             is_abandoned=lambda: connection.transport is None,
         )

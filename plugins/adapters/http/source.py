@@ -27,6 +27,7 @@ def check_options(options: HttpSource) -> None:
 
 def traits_of(options: HttpSource) -> list[Trait]:
     traits: list[Trait] = [*_TRAITS, "passes requests"] if options.http.rstrip().endswith("...}") else _TRAITS
+    traits = traits if options.keep == "all" else [*traits, "unstored"]
     if options.verify is None:
         methods = set(options.http.partition("/")[0].replace(",", " ").split())
         return [*traits, *(trait for trait, allowed in _METHODS_OF_TRAITS.items() if methods <= allowed)]

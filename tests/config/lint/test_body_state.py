@@ -263,7 +263,7 @@ def test_a_login_in_a_url_is_reported_as_a_literal_secret() -> None:
 def test_keep_in_the_wrong_place_names_the_right_ones() -> None:
     for source in ('{ file = "in", keep = "undelivered" }', '{ file = "in" }\nkeep = "undelivered"'):
         found = errors(BEGIN + f'[target.x]\nfile = "out"\n[route.r]\nfrom = {source}\nto = ["x"]\n')
-        assert any('unknown key "keep"; it belongs to a source amqp, or to a split' in line for line in found), found
+        assert any('unknown key "keep"; it belongs to amqp, http or a split' in line for line in found), found
 
 
 def test_an_option_for_the_other_direction_is_reported() -> None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 from esb.engine.store.outbox import repairs
 from esb.engine.store.outbox.accounting import ORIGIN_ENTRIES, PRUNED_PREFIX, hour_of
@@ -14,15 +14,31 @@ UNSAVED_BOOK = "not kept"
 """Beside the accounting: their deliveries by route and target."""
 
 
+EndedRequest = tuple[str, int, str, tuple[tuple[str, str], ...]]
+"""The route, hour and state of a request in memory, with the target and state of each delivery."""
+
+
+def count_requests(transaction: Transaction, ended: Mapping[EndedRequest, int]) -> None:
+    """Accounts for requests in memory as if they had been stored and pruned."""
+    for (route, hour, state, deliveries), count in ended.items():
+        _add_pruned(transaction, ("messages", route, hour), ORIGIN_ENTRIES["source"], state, count)
+        for target, end in deliveries:
+            _add_pruned(transaction, ("deliveries", target, hour), "planned", end, count)
+            transaction.entries.add((UNSAVED_BOOK, route, hour, target), count)
+
+
+def _add_pruned(transaction: Transaction, account: tuple[str, str, int], origin: str, state: str, count: int) -> None:
+    for entry in (origin, state, PRUNED_PREFIX + state):
+        transaction.entries.add((*account, entry), count)
+
+
 def count_unsaved(transaction: Transaction, messages: Sequence[NewMessage]) -> None:
     """Accounts for delivered messages without rows as if they had been stored and pruned. They are of one route, and
     were accepted together."""
     entries, route, at = transaction.entries, messages[0].route, messages[0].accepted_at
-    for entry in (ORIGIN_ENTRIES[messages[0].made], "done", f"{PRUNED_PREFIX}done"):
-        entries.add_message(route, at, entry, len(messages))
+    _add_pruned(transaction, ("messages", route, hour_of(at)), ORIGIN_ENTRIES[messages[0].made], "done", len(messages))
     for target, count in Counter([item.target for new in messages for item in new.deliveries]).items():
-        for entry in ("planned", "delivered", f"{PRUNED_PREFIX}delivered"):
-            entries.add_delivery(target, at, entry, count)
+        _add_pruned(transaction, ("deliveries", target, hour_of(at)), "planned", "delivered", count)
         entries.add((UNSAVED_BOOK, route, hour_of(at), target), count)
     traces = [new.trace for new in messages]
     if repairs.has_repairs(traces):

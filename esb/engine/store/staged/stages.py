@@ -87,6 +87,31 @@ class OpenMessage(Struct, frozen=True, kw_only=True):
         return why_unreadable(self.headers, self.source, *lost)
 
 
+def as_stored(new: NewMessage, row: OpenMessage | None) -> OpenMessage:
+    """A planned message in the form in which it would be read from the store."""
+    return OpenMessage(
+        row=0,
+        uid=new.uid,
+        made=new.made,
+        route=new.route,
+        caller=new.caller,
+        accepted_at=new.accepted_at,
+        stage=new.stage,
+        headers=new.headers,
+        source=new.source,
+        config_hash=new.config_hash,
+        body=new.body.data if row is None or row.body_file is None else None,
+        body_file=None if row is None else row.body_file,
+        media=new.body.media,
+        size=new.body.size,
+        parent=new.parent,
+        part=new.part,
+        last=new.last,
+        trace=new.trace,
+        answers={} if row is None else row.answers,
+    )
+
+
 class KeyClaim(Struct, frozen=True, kw_only=True, tag="claim_key"):
     """The claim of a released message to its idempotency key, which can be sent to another worker. The fields are those
     of an `Acceptance`. `body` has its SHA-256, and its bytes if it is small enough to be compared."""

@@ -96,6 +96,10 @@ class DeliveryConsumer:
         self._local_count += 1
         self._ready.add(row)
 
+    def remove_local(self, number: int) -> None:
+        if self._ready.remove(number):
+            self._local_count -= 1
+
     def release(self, row: StoredDelivery) -> None:
         """Forgets a delivery of this node whose outcome is on disk."""
         if row.row > 0:

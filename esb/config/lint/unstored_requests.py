@@ -1,0 +1,69 @@
+"""Checks `keep` of sources whose callers wait, and what it means for their logins."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from esb.config.lint.route_order import written_keys
+from esb.config.model import Config, RouteSpec, SourceSpec
+from esb.config.passed_logins import named_logins, passed_logins, used_targets
+from esb.config.reading_routes import find_reading
+from esb.config.sections.unavailable import steps_before_delivery
+from esb.config.toml.diagnostics import Diagnostics
+
+_KEEP = 'write keep = "undelivered" in from'
+
+
+def check_unstored_requests(config: Config, diagnostics: Diagnostics) -> None:
+    """Runs the checks of this module."""
+    for route in config.routes.values():
+        for source in route.sources:
+            if "callers" in source.traits and hasattr(source.options, "keep"):
+                _check_source(config, route, source, diagnostics)
+
+
+def _check_source(config: Config, route: RouteSpec, source: SourceSpec, diagnostics: Diagnostics) -> None:
+    is_unstored, name = "unstored" in source.traits, f'route "{route.name}"'
+    if is_unstored and (need := next(_needs_of_store(config, route), "")):
+        diagnostics.add((*source.place, "keep"), "E790", f"{name} needs the store: {need}", "remove keep")
+    if lost := sorted(named_logins(config, route) - passed_logins(config, route) - _set_headers(config, route)):
+        hint = f"{_KEEP}, since a login is never stored"
+        hint = "esb checks this login itself, so give the target an auth" if source.auth or is_unstored else hint
+        diagnostics.warn(source.place, "W790", f"{name}: the caller's {' and '.join(lost)} cannot be passed on", hint)
+    is_unasked = "passes requests" in source.traits and "keep" not in written_keys(config, source.place)
+    if is_unasked and not config.bus.encrypt and find_reading(config, route).passed_to:
+        hint = 'set [bus] encrypt, or write keep = "all"'
+        message = f"{name} stores each request and response readably, also passwords and tokens"
+        diagnostics.warn(
+            source.place, "W791", message, hint if any(_needs_of_store(config, route)) else f"{_KEEP}, {hint}"
+        )
+
+
+def _set_headers(config: Config, route: RouteSpec) -> set[str]:
+    steps = steps_before_delivery(route, config.targets)
+    return {path.lower().removeprefix("header.") for step in steps for path in step.effect.sets}
+
+
+def _needs_of_store(config: Config, route: RouteSpec) -> Iterator[str]:
+    """The reasons why the requests of a route cannot be answered in memory."""
+    if route.once or route.order_by or any(source.once for source in route.sources):
+        yield "it has once or order_by"
+    reading = find_reading(config, route)
+    if not reading.belongs_to_callers:
+        yield 'only requests that only read or are only passed on can do without, with reply = "from:..." and no late'
+    if len(reading.routes) > 1 or any(to.target is None or to.response for to in route.recipients):
+        yield "it sends to another route"
+    if len(route.to) + (sum if route.match == "all" else max)([0, *(len(case.to) for case in route.cases)]) > 1:
+        yield "a request may have several deliveries"
+    for step in steps_before_delivery(route, config.targets):
+        effect = step.effect
+        is_later = effect.body in ("parts", "reference") or effect.after_commit or effect.timing == "delays"
+        if is_later or effect.replies_to == "other" or set(step.target_names) - set(step.callees):
+            yield f"it has the step {step.component.name}"
+    is_spread = config.bus.broker != "embedded" and not all(one.runs_on_one_node or one.node for one in route.sources)
+    for target in used_targets(config, route):
+        for key in ("batch", "order_by", "ask_first", "acknowledged_within"):
+            if getattr(target, key) is not None:
+                yield f'target "{target.name}" has {key}'
+        if is_spread and target.partitions and any(to.name == target.name for to in route.recipients):
+            yield f'the nodes share the limit or concurrency of "{target.name}", and the source has no node'

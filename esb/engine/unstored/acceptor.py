@@ -1,0 +1,53 @@
+"""The `accept` of a source whose requests are answered in memory."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterable
+from io import BytesIO
+from typing import Final
+
+from esb.engine.ingress.acceptor import Acceptor
+from esb.engine.unstored.responder import Responder
+from esb.errors import Busy, EsbError
+from esb.plugin.sources import Accepted, Incoming
+
+MAX_HELD_BYTES: Final = 32_000_000
+"""The large bodies of one source that are in memory together. A single one is limited only by its source."""
+
+
+class UnstoredAcceptor:
+    """Wraps an `Acceptor`, and has its methods. Only single messages stay in memory."""
+
+    def __init__(self, acceptor: Acceptor, responder: Responder) -> None:
+        self.close, self.many, self.many_after = acceptor.close, acceptor.many, acceptor.many_after
+        self._acceptor = acceptor
+        self._responder = responder
+        self._held_bytes: dict[int, int] = {}
+
+    async def __call__(self, message: Incoming, /) -> Accepted:
+        acceptor, context = self._acceptor, self._acceptor.context
+        started = context.clock.now()
+        try:
+            data = message.body if isinstance(message.body, bytes) else await self._collect(id(message), message.body)
+            await asyncio.sleep(0)  # requests that pass a stage together find its code in the processor's cache
+            planned = await acceptor.preparer.prepare_unstored(message, data, started)
+            answering = self._responder.answer(planned, acceptor.reply, message.is_abandoned)
+            reply = await context.stages.stage("reply", message, answering)
+        except EsbError as error:
+            context.counters.refused(acceptor.route, error.code)
+            raise
+        finally:
+            self._held_bytes.pop(id(message), None)
+        context.counters.accepted(acceptor.route, context.clock.now() - started)
+        return Accepted(id=planned.message.uid, reply=reply, version=planned.version)
+
+    async def _collect(self, request: int, stream: AsyncIterable[bytes]) -> bytes:
+        """Reads a large body. Raises Busy when others have taken the memory."""
+        body = BytesIO()
+        async for chunk in stream:
+            body.write(chunk)
+            self._held_bytes[request] = body.tell()
+            if len(self._held_bytes) > 1 and sum(self._held_bytes.values()) > MAX_HELD_BYTES:
+                raise Busy("too many large requests are in memory")
+        return body.getvalue()

@@ -1,0 +1,63 @@
+"""The record of a write whose outcome is unknown. A note is committed before the write is sent, so that a crash leaves
+a record too. Neither has a body, a header or a query."""
+
+from __future__ import annotations
+
+from typing import Final
+
+import msgspec
+from msgspec import Struct
+
+from esb.engine.store.records import Acceptance, NewBody, NewDelivery, NewMessage
+from esb.engine.store.sqlite import cursor_table
+from esb.engine.store.store import Store
+from esb.message.delivery_marks import UNREADABLE_KEY
+
+_OWNER: Final = "open writes"
+
+
+class OpenWrite(Struct, frozen=True):
+    """`line` has the method and the path."""
+
+    uid: str
+    route: str
+    target: str
+    caller: str
+    accepted_at: float
+    config_hash: str
+    line: str
+
+    async def save(self, store: Store) -> None:
+        note = msgspec.msgpack.encode(self)
+        await store.write(lambda transaction: cursor_table.save(transaction.db, _OWNER, self.uid, note))
+
+    async def delete(self, store: Store) -> None:
+        await store.write(lambda transaction: cursor_table.delete(transaction.db, _OWNER, self.uid))
+
+    async def park(self, store: Store) -> None:
+        """Replaces the note by a parked delivery. Its mark keeps a release or replay from sending an empty request."""
+        reason = f"outcome unknown: {self.line} is not stored, so only its caller can send it again"
+        message = NewMessage(
+            uid=self.uid,
+            made="source",
+            route=self.route,
+            accepted_at=self.accepted_at,
+            body=NewBody(data=b""),
+            headers={UNREADABLE_KEY: reason},
+            caller=self.caller,
+            config_hash=self.config_hash,
+            deliveries=[NewDelivery(target=self.target, state="parked", reason=reason, maybe_sent=True)],
+        )
+        await store.accept(Acceptance(message=message, source_id=self.uid, source_uid=self.uid))
+        await self.delete(store)
+
+
+def describe_write(message: NewMessage, target: str) -> OpenWrite:
+    line = f"{message.source['method']} {message.source['url'].partition('?')[0][:200]}"
+    return OpenWrite(message.uid, message.route, target, message.caller, message.accepted_at, message.config_hash, line)
+
+
+async def park_interrupted(store: Store) -> None:
+    """Records the writes that were open when the last run ended."""
+    for note in (await store.read(cursor_table.read_all, _OWNER)).values():
+        await msgspec.msgpack.decode(note, type=OpenWrite).park(store)

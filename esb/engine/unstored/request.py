@@ -1,0 +1,143 @@
+"""One request in memory, with the states of its deliveries."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Mapping
+
+from msgspec import Struct, field
+from msgspec.structs import replace
+
+from esb.engine.delivery.lane import Lane
+from esb.engine.routing.planner import Planner
+from esb.engine.store.outbox.accounting import WAITING_STATES
+from esb.engine.store.outbox.facts import step_of_request
+from esb.engine.store.records import NewMessage, Settlement, StoredDelivery
+from esb.engine.store.staged.sequential_requests import SequenceState
+from esb.engine.store.staged.step_requests import RequestState
+from esb.plugin.remote_steps import Answer
+from esb.plugin.targets import Reply
+
+
+class Undelivered(Struct, frozen=True):
+    """A delivery as `read_undelivered` gives a stored one."""
+
+    id: int
+    target: str
+    nr: int
+    state: str
+    expires: float | None
+    route: str
+    kind: str | None
+    code: str | None
+
+
+class UnstoredDelivery(Struct, eq=False):
+    """A delivery on its way to the lane of its target and back. `name` and `about` are the name and the fingerprint of
+    a step's request. `lane` has the delivery now. `kind` and `code` are those of its last failure."""
+
+    row: StoredDelivery
+    changed: asyncio.Event
+    lanes: Mapping[str, Lane]
+    state: str
+    reason: str
+    name: str
+    about: bytes
+    lane: Lane | None = None
+    kind: str | None = None
+    code: str | None = None
+    answer: Answer | None = None
+    reply: Reply | None = None
+
+    @property
+    def is_under_way(self) -> bool:
+        return self.lane is not None and self.row.row in self.lane.outcomes.under_way
+
+    def needs_turn(self, now: float) -> bool:
+        """Whether the time has come to send it, or to go on without it."""
+        return self._is_due(now) or (self.state in WAITING_STATES and self.is_overdue(now))
+
+    def is_overdue(self, now: float) -> bool:
+        return self.row.expires is not None and self.row.expires <= now
+
+    def _is_due(self, now: float) -> bool:
+        """A reload may have replaced the lane in which it waits."""
+        has_new_lane = self.lanes.get(self.row.target) not in (None, self.lane)
+        return self.state == "due" and self.row.due <= now and has_new_lane and not self.is_under_way
+
+    def send_if_due(self, now: float) -> None:
+        if self._is_due(now):
+            self._leave_lane()
+            self.lane, self.row.on_outcome = self.lanes[self.row.target], self._note_outcome
+            self.lane.queue.add_local(self.row)
+
+    def end(self, state: str) -> None:
+        """Allows no further attempt. One that is under way still reports its outcome."""
+        if self.state in WAITING_STATES:
+            self.state = state
+            if not self.is_under_way:
+                self._leave_lane()
+
+    def _leave_lane(self) -> None:
+        """A worker that waits for its rate limit keeps the row, so the row is marked too."""
+        if self.lane is not None:
+            left, self.row = self.row, replace(self.row, on_outcome=None)
+            left.is_withdrawn, left.on_outcome = True, lambda outcome, reply: None
+            self.lane.queue.remove_local(left.row)
+            self.lane = None
+
+    def _note_outcome(self, outcome: Settlement, reply: Reply | None) -> None:
+        row = self.row
+        self.lane = row.on_outcome = None
+        self.reason, self.answer, self.reply = outcome.reason, outcome.answer, reply
+        row.attempts += outcome.counts
+        row.maybe_sent |= outcome.maybe_sent
+        if outcome.attempt is not None:
+            self.kind, self.code = outcome.attempt.kind, outcome.attempt.code
+        if self.state == "due" or outcome.state == "delivered":
+            self.state, row.due = outcome.state, outcome.due or 0.0
+        self.changed.set()
+
+
+class UnstoredRequest(Struct, eq=False):
+    """`message` has the plan so far. `failure` is the status and the reason with which the wait has ended. `stuck`
+    were the targets that held it up at the last check."""
+
+    message: NewMessage
+    planner: Planner
+    only_reads: bool
+    is_abandoned: Callable[[], bool] | None
+    deliveries: list[UnstoredDelivery] = []
+    changed: asyncio.Event = field(default_factory=asyncio.Event)
+    failure: tuple[int, str] | None = None
+    stuck: Mapping[int, str] = {}
+
+    async def wait(self) -> None:
+        """Returns when a delivery has an outcome, or time has passed."""
+        await self.changed.wait()
+        self.changed.clear()
+
+    def undelivered(self) -> list[Undelivered]:
+        return [
+            Undelivered(row.row, row.target, row.nr, item.state, row.expires, row.route, item.kind, item.code)
+            for item in self.deliveries
+            if item.state != "delivered"
+            for row in [item.row]
+        ]
+
+    def step_state(self, stop: int, known: Mapping[str, Answer], now: float) -> RequestState | SequenceState:
+        """The requests of a step, as the store would give them. `known` are the answers of its earlier turns."""
+        own = [item for item in self.deliveries if step_of_request(item.row.nr) == stop]
+        answers, failed, waiting = dict(known), dict[str, Answer](), dict[str, float | None]()
+        is_serial = self.planner.route.steps[stop].serial
+        for item in (item for item in own if item.name not in known):
+            if item.answer is not None:
+                answers[item.name] = replace(item.answer, about=item.about)
+            elif item.state in WAITING_STATES and not (is_serial and item.lane is None and item.is_overdue(now)):
+                waiting[item.name] = item.row.expires
+            else:
+                reason = "no answer in time" if item.state in WAITING_STATES else item.reason or item.state
+                failed[item.name] = Answer(reason=reason, about=item.about, unsure=item.row.maybe_sent)
+        if is_serial:
+            return SequenceState(answers, failed, frozenset(waiting), {}, own[-1].row.nr if own else 0)
+        return RequestState(answers, waiting, failed, {}, {item.name: item.about for item in own})
