@@ -26,6 +26,7 @@ KEEP_PLACES = {
     "from_queue": 'queue = "orders"',
     "from_file": 'split = "rows"',
     "lookup": '"from:route:prices"',
+    "lookup_direct": '"from:prices"',
     "passed_request": '"from:old"',
 }
 """The text of a job's table that `keep` may follow."""

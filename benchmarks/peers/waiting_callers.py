@@ -35,10 +35,11 @@ PATHS = {"lookup": "prices", "passed_request": "old/articles"}
 WARM_UP_S = 1.0
 
 
-def list_products(bento: str) -> list[Product]:
+def list_products(job: str, bento: str) -> list[Product]:
     plain = Product("plain program", "", "", lambda job, place: [sys.executable, str(HERE / "bare_http.py"), job])
     peer = Product("Bento", "", "", lambda job, place: [bento, "-c", str(HERE / "bento" / f"{job}.yaml")])
-    return [plain, esb_counting(), esb(), *([peer] if bento else [])]
+    direct = Product("the same without enrich", "", "", lambda _, place: esb_counting().command("lookup_direct", place))
+    return [plain, esb_counting(), *([direct] if job == "lookup" else []), esb(), *([peer] if bento else [])]
 
 
 def read_usage(pid: int) -> tuple[float, float]:
@@ -88,11 +89,11 @@ def main() -> None:
     parser.add_argument("--only", action="append", choices=list(PATHS), help="a job")
     parser.add_argument("--bento", default=os.environ.get("PEERS_BENTO", ""), help="the program")
     given = parser.parse_args()
-    products = list_products(given.bento)
     print("| job | product | responses/s | ratio | processor, µs each | MB |\n" + "| --- " * 6 + "|")
     with postgresql_server() as server, nginx() as sink:
         server.run(TABLE)
         for job in given.only or PATHS:
+            products = list_products(job, given.bento)
             runs = [[run_once(job, it, server.url, sink, given.seconds) for it in products] for _ in range(given.runs)]
             medians = [list(map(statistics.median, zip(*own, strict=True))) for own in zip(*runs, strict=True)]
             for product, (rate, used, memory) in zip(products, medians, strict=True):

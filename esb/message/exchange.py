@@ -28,6 +28,8 @@ class Exchange(Struct):
     """Describes bytes that came and were not the response. The error of a timeout ends with this text."""
     secrets: SentSecrets | None = None
     """The secrets in the request, other than logins. They are hidden in all that is stored of the attempt."""
+    is_recorded: bool = True
+    """Whether a trace will show the attempt."""
 
     def __repr__(self) -> str:
         """Leaves out the logins and secrets, because the driver of the store logs its arguments for debugging."""

@@ -124,6 +124,7 @@ class DeliveryBuilder:
         if JOINING_KEY in row.values:
             delivery = replace(delivery, joining=row.values[JOINING_KEY])
         if self._responds and self._wants_response(row):
+            exchange.is_recorded = row.on_outcome is None
             delivery = replace(delivery, id=row.values.get(REQUEST_ID_KEY, row.id), wants_response=True)
         return replace(delivery, trace_headers=row.trace_headers) if row.trace_headers else delivery
 

@@ -70,6 +70,9 @@ class Responder:
                 write = replace(describe_write(message, plan.deliveries[0].target), uid=acceptance.source_uid)
                 await write.save(self._store)
             return self._conclude(request, await self._deliver(request, plan, spec))
+        except BaseException:
+            request.message = replace(message, state="expired")
+            raise
         finally:
             await self._end(request, write)
 
@@ -188,6 +191,8 @@ class Responder:
         sent = [item for item in request.deliveries if not item.name]
         while any(item.is_under_way for item in sent):
             await request.wait()
+        if any(item.state == "delivered" for item in sent):
+            request.message = replace(request.message, state="done")
         try:
             if any(item.row.maybe_sent and item.state != "delivered" for item in sent):
                 await write.park(self._store)

@@ -16,6 +16,7 @@ from esb import Rejected
 
 MAX_DECODINGS: Final = 4
 _REQUEST: Final = re.compile(rf"({'|'.join(METHODS)}) (\S*) (/[^\s?#]*|)(\?[^\s#]*|)")
+_PLAIN_PATH: Final = re.compile(r"/[A-Za-z0-9][A-Za-z0-9/_-]*")
 _WAY_OUT: Final = re.compile(r"^/[/\\]|[/\\]\.[. ]*(?:[/\\;?#]|$)|[\x00-\x1f]|(?i:%u00(?:2e|2f|5c))")
 """A path that begins like a host, a segment of dots, or a control character. Servlet containers ignore what follows a
 `;`, and Windows takes `\\` for `/` and ignores spaces at the end of a name. IIS reads `%u002e` as a dot."""
@@ -24,6 +25,8 @@ _WAY_OUT: Final = re.compile(r"^/[/\\]|[/\\]\.[. ]*(?:[/\\;?#]|$)|[\x00-\x1f]|(?
 def leaves_prefix(path: str) -> bool:
     """Whether a server could read the rest of a path as a way out of its prefix. Each server on the way may decode the
     path once more."""
+    if _PLAIN_PATH.fullmatch(path):
+        return False
     for _ in range(MAX_DECODINGS):
         path, before = normalize("NFKC", unquote(path)), path
         if path == before:

@@ -62,7 +62,7 @@ class ResponseHeaders:
 def passed_receipt(response: Response, method: str, base: str, prefix: str) -> Receipt:
     """The receipt with the response as its reply, whatever the status is. The caller knows the URL `base` of the target
     as `prefix`."""
-    received = {name: _as_text(value) for name, value in response.headers.items()}
+    received = {name: value if value.isascii() else _as_text(value) for name, value in response.headers.items()}
     if not response.is_complete:
         return _bad_gateway(f"answered {response.status}, but {describe_incomplete(response)}")
     if response.status > 599 or CONTROL_CHARACTER.search("".join(received.values())):

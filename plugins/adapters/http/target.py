@@ -163,7 +163,8 @@ class HttpCaller:
             seconds -= took
         has_body = method not in BODILESS or (self._options.passes_requests and delivery.size > 0)
         body, size = await self._body(delivery, headers) if has_body else (b"", 0)
-        remark = None if self._passing is None else self._pass_on(self._passing, delivery, headers)
+        passing = self._passing if exchange.is_recorded or self._options.pass_headers else None
+        remark = None if passing is None else self._pass_on(passing, delivery, headers)
         exchange.request(f"{method} {url}", headers | remark if remark else headers, logins=logins, has_body=has_body)
         deadline = 0.0 if self._redirects is None else asyncio.get_running_loop().time() + seconds
         response = await self._send(method, url, headers, body, size=size, seconds=seconds, limit=self._limit)
