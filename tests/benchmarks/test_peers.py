@@ -160,6 +160,7 @@ def test_our_own_side_of_a_job_is_a_valid_configuration_with_the_addresses_of_th
     from products import Place, with_addresses
 
     servers = {"from_kafka": "127.0.0.1:1234", "file_to_sql": "postgresql://esb@127.0.0.1:1234/postgres"}
+    servers |= dict.fromkeys(["lookup", "lookup_direct"], servers["file_to_sql"])
     broker = servers.get(table.stem, "amqp://guest:guest@127.0.0.1:1234/")
     place = Place(tmp_path, broker, 2345, "http://127.0.0.1:3456/in")
     text = with_addresses(table.read_text(), place)
