@@ -36,7 +36,7 @@ class OpenWrite(Struct, frozen=True):
 
     async def park(self, store: Store) -> None:
         """Replaces the note by a parked delivery. Its mark keeps a release or replay from sending an empty request."""
-        reason = f"outcome unknown: {self.line} is not stored, so only its caller can send it again"
+        reason = f"outcome unknown: {self.line} is not stored and cannot be released; check the target, then discard"
         message = NewMessage(
             uid=self.uid,
             made="source",
