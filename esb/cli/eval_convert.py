@@ -145,8 +145,8 @@ def evaluate(
             print_document(
                 to_json(msgspec.to_builtins(program.trace(scope), builtin_types=_NATIVE_TYPES, enc_hook=str))
             )
-            return
-        print_document(to_json(program.evaluate(scope)))
+        else:
+            print_document(to_json(program.evaluate(scope)))
     except ExpressionProblems as problems:
         raise CommandError(
             "\n".join(_format_finding(expression, finding) for finding in problems.findings), 2
@@ -291,8 +291,7 @@ def convert(
         raise CommandError(f"{error.code} {error}", 1) from error
     if as_json:
         print_json({"format": target, "text": converted.decode("utf-8", "backslashreplace")})
-        return
-    if sys.stdout.isatty():
+    elif sys.stdout.isatty():
         print_text(converted.decode("utf-8", "backslashreplace").removesuffix("\n").removesuffix("\r"))
     else:
         sys.stdout.buffer.write(converted)

@@ -109,9 +109,9 @@ def _write_files(found: Iterator[HeldDetails], output: str, form: Form, *, folde
         count += 1
         if output == "-" and os.isatty(1):
             print_text(body_text(body))
-            continue
-        with click.open_file(str(path / item["id"]) if folder or path.is_dir() else output, "wb") as stream:
-            stream.write(body_bytes(body))
+        else:
+            with click.open_file(str(path / item["id"]) if folder or path.is_dir() else output, "wb") as stream:
+                stream.write(body_bytes(body))
     return count, missing
 
 
@@ -136,12 +136,11 @@ def edit_command(kind: str) -> click.Command:
         """Replace the body of an item with a corrected file. esb keeps the original. To correct several items, pass
         the folder that `export --as release -o FOLDER` has written."""
         require_selection(selection)
-        path = file
         if Path(body).is_dir():
-            response = _edit_all(path, kind, selection, Path(body), reason)
+            response = _edit_all(file, kind, selection, Path(body), reason)
         elif is_single_id(selection):
             with click.open_file(body, "rb") as stream:
-                response = _edit_one(path, kind, selection["names"][0], stream.read(), reason)
+                response = _edit_one(file, kind, selection["names"][0], stream.read(), reason)
         else:
             raise click.UsageError("several items need a folder with one file per ID")
         print_with_next(response, as_json, _print_edited)
@@ -165,12 +164,11 @@ def _edit_all(
     counts = {"edited": 0, "unchanged": 0, "absent": 0}
     for item in read_dead_letters(file, kind, selection, whole=False):
         path = folder / item["id"]
-        if not path.is_file():
+        if path.is_file():
+            edited = _edit_one(file, kind, item["id"], path.read_bytes(), reason, other=True)["edited"]
+            counts["edited" if edited else "unchanged"] += 1
+        else:
             counts["absent"] += 1
-            continue
-        data = path.read_bytes()
-        edited = _edit_one(file, kind, item["id"], data, reason, other=True)["edited"]
-        counts["edited" if edited else "unchanged"] += 1
     return {**counts, "next": f"esb {kind} list"}
 
 

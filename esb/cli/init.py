@@ -31,11 +31,8 @@ def init(folder: Path, as_json: bool) -> None:
 def _free_port() -> int:
     """A port on which nothing listens now."""
     for port in range(8080, 8180):
-        with socket.socket() as probe:
-            try:
-                probe.bind(("127.0.0.1", port))
-            except OSError:
-                continue
+        with socket.socket() as probe, suppress(OSError):
+            probe.bind(("127.0.0.1", port))
             return port
     return 8080
 

@@ -99,8 +99,7 @@ def plan(
             option = "--move" if moves else "--all-nodes"
             raise click.UsageError(f"{option} belongs to a change of the configuration; leave it out with --upgrade")
         print_response(make_upgrade_plan(file, last), as_json, print_upgrade_plan)
-        return
-    if all_nodes:
+    elif all_nodes:
         from esb.cli.all_nodes import GroupChange
 
         group = GroupChange("apply", file, without, as_json)
@@ -108,9 +107,8 @@ def plan(
         group.print_plans()
         group.print_nodes()
         print_next({"next": group.next_command})
-        return
-    response = make_plan(file, moves, last)
-    print_with_next(response, as_json, print_plan)
+    else:
+        print_with_next(make_plan(file, moves, last), as_json, print_plan)
 
 
 def make_plan(file: Path | None, moves: tuple[str, ...], last: int = DEFAULT_LAST) -> ShownPlan:

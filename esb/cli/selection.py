@@ -14,6 +14,7 @@ from esb.cli.options import combine_options
 from esb.cli.output import CommandError, print_next, print_response
 from esb.cli.status_problems import STATE_OF_KIND
 from esb.cli.terminal import print_line
+from esb.groups import batched
 
 if TYPE_CHECKING:
     from esb.admin.held.dead_letter_commands import Discarded, HeldPage
@@ -78,7 +79,7 @@ def read_dead_letters(
     is a reason, shows hidden values."""
     request = {"kind": kind, "body": "1" if whole else None, "unmask": unmask, **selection_fields(**which)}
     ids = request.pop("ids")
-    for some_ids in [ids[at : at + _IDS_PER_REQUEST] for at in range(0, len(ids), _IDS_PER_REQUEST)] if ids else [None]:
+    for some_ids in batched(ids, _IDS_PER_REQUEST) if ids else [None]:
         after: str | None = None
         while True:
             page = {

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from codecs import BOM_UTF8
 from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
 from typing import Any
 
 from esb.config.model import Config, StepSpec
@@ -23,14 +24,12 @@ def find_result_format(
     first character, else plain text. `open_codec` is `BusServices.codec`. The target of a reply is ""."""
     declared = ContentType.parse(media)
     for name, options in _list_candidates(config, route, target, body, declared):
-        try:
+        with suppress(EsbError):
             codec = open_codec(name, options)
             encoding = options.get("encoding") or declared.encoding or "utf-8"
             format = DocumentFormat(name, codec.decode, encoding, is_json=codec.media_type == "application/json")
             read_document(body, format)
-        except EsbError:
-            continue
-        return format
+            return format
     return DocumentFormat(encoding=declared.encoding or "utf-8")
 
 

@@ -20,10 +20,11 @@ def routes_with_successors(planners: Mapping[str, Planner]) -> set[str]:
     """The routes that get responses or dead letters, or aggregate other messages than the parts of one."""
     recipients = [to for planner in planners.values() for to in planner.spec.recipients]
     found = {name for to in recipients for name in (to.response, to.dead_letters) if name is not None}
-    for name, planner in planners.items():
-        if any(step.kind == "fold" and not step.step.of_parts for step in planner.route.steps):
-            found.add(name)
-    return found
+    return found | {
+        name
+        for name, planner in planners.items()
+        if any(step.kind == "fold" and not step.step.of_parts for step in planner.route.steps)
+    }
 
 
 def read_successors(db: sqlite3.Connection, routes: Collection[str], after: int, limit: int) -> list[int]:

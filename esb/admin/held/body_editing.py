@@ -10,6 +10,7 @@ import codecs
 import hashlib
 import re
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from difflib import SequenceMatcher
 from typing import TYPE_CHECKING, Final
 
@@ -67,12 +68,10 @@ def _decode(body: bytes, media: str, named: str = "") -> EditableText:
     mark = next((mark for mark in _MARKS if body.startswith(mark)), b"")
     content = body[len(mark) :]
     for encoding in [_MARKS[mark]] if mark else _likely_encodings(content, media, named):
-        try:
+        with suppress(UnicodeError, LookupError):
             text = content.decode(encoding)
             if text.encode(encoding) == content and not _NOT_TEXT.search(text):
                 return EditableText(text, codecs.lookup(encoding).name, mark)
-        except (UnicodeError, LookupError):
-            continue
     raise BadRequest("this body is not text, so it is edited as a file")
 
 

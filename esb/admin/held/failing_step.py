@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import Any
 
 from esb.admin.messages.next_steps import error_class_of
@@ -81,11 +82,9 @@ def _encode_body(message: Message, json: Any) -> bytes:
     if not message.changed:
         return message.raw
     for codec in (message.codec, json):
-        try:
-            if codec is not None:
+        if codec is not None:
+            with suppress(MessageError):
                 tree = tree_for(codec, message.untyped_body())
                 data: bytes = codec.encode(tree, message.memory if codec is message.codec else None)
                 return data
-        except MessageError:
-            continue
     return message.raw

@@ -10,7 +10,6 @@ import sqlite3
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
-from itertools import groupby
 from typing import Final, TypedDict
 
 from msgspec import Struct
@@ -46,6 +45,7 @@ from esb.engine.store.staged.sequential_requests import SequenceState
 from esb.engine.store.staged.stages import OpenMessage
 from esb.engine.store.staged.step_requests import ReleaseState, RequestState, RequestTurn
 from esb.errors import BodyDamaged, MessageError, NotReady
+from esb.groups import group_by
 from esb.message.masking import Mask
 from esb.plugin.remote_steps import Answer, requested_route
 
@@ -260,8 +260,7 @@ async def preview_releases(
             show = redactors[item.message.row].redact_difference if redactors else lambda describe: []
             previews.append((item.message, preview_release(item, config, replanner, show)))
 
-    for route, group in groupby(sorted(found, key=lambda item: item.message.route), lambda item: item.message.route):
-        some = list(group)
+    for route, some in sorted(group_by(found, lambda item: item.message.route).items()):
         try:
             async with control.past_configs.open_rerun(config, route) as replanner:
                 await asyncio.to_thread(add_previews, some, replanner)

@@ -180,8 +180,7 @@ class PastConfigs(Struct, frozen=True):
                 spec = config.routes.get(route)
                 if spec is None:
                     return None, False
-                environment = build_environment(config, self.registry)
-                router = build_router(spec, environment)
+                router = build_router(spec, build_environment(config, self.registry))
                 return router, find_hidden_comparison(config, route) is not None
         except ConfigUnavailable:
             return None, False

@@ -213,13 +213,10 @@ class SchemaResolution:
             tried = [list(self._compare(written, part, path, depth + 1)) for part in read.parts]
             if all(tried):
                 yield path, f"is {_describe_union(self._reader, read.parts)}, not {_describe_type(written)}"
-        elif written.kind != read.kind:
-            if read.kind not in _PROMOTIONS.get(written.kind, ()):
-                yield path, f"is {_describe_type(read)}, not {_describe_type(written)}"
-        elif read.name and not _is_same_name(written, read):
-            yield path, f"is {_describe_type(read)}, not {_describe_type(written)}"
-        else:
+        elif written.kind == read.kind and (not read.name or _is_same_name(written, read)):
             yield from self._compare_parts(written, read, path, depth)
+        elif written.kind == read.kind or read.kind not in _PROMOTIONS.get(written.kind, ()):
+            yield path, f"is {_describe_type(read)}, not {_describe_type(written)}"
 
     def _compare_parts(self, old: AvroType, new: AvroType, path: tuple[str, ...], depth: int) -> Iterator[ReadProblem]:
         """Compares two types of the same kind."""

@@ -44,10 +44,9 @@ def export_contract(contract: Contract) -> tuple[Any, Schemas]:
         versions = [(version, *export_contract(version.contract)) for version in contract.versions]
         schemas = {name: schema for _, _, inner in versions for name, schema in inner.items()}
         return {"anyOf": [schema for _, schema, _ in versions]}, schemas
-    if contract.checks_xml or hash_files(contract.files) != contract.hash:
-        return {}, {}
-    with suppress(ValueError, OSError, ConfigError):
-        return _export_single(contract)
+    if not contract.checks_xml and hash_files(contract.files) == contract.hash:
+        with suppress(ValueError, OSError, ConfigError):
+            return _export_single(contract)
     return {}, {}
 
 

@@ -33,11 +33,12 @@ def with_class_retention(config: Config, contracts: Path, diagnostics: Diagnosti
 
 def find_classes(config: Config, contracts: Path) -> Mapping[str, set[str]]:
     """The classes by route and by topic. They follow the messages to other routes and through topics."""
-    classes: dict[str, set[str]] = {}
     receivers: dict[str, list[str]] = {}
     folder = ContractFolder(contracts, compiled=config.compiled_schemas)
-    for name, topic in config.topics.items():
-        classes[TOPIC_PREFIX + name] = _read_classes(folder, topic.contract) if topic.contract else set()
+    classes = {
+        TOPIC_PREFIX + name: _read_classes(folder, topic.contract) if topic.contract else set()
+        for name, topic in config.topics.items()
+    }
     for route in build_graph(config).routes:
         classes[route.name] = set[str]().union(*(_read_classes(folder, name) for name in route.contracts))
         ends = [end.removeprefix("route:") for end in route.to if end.startswith(("route:", TOPIC_PREFIX))]

@@ -124,8 +124,8 @@ class ComponentReader:
             left_out = self._registry.refused_plugin(word)
             if left_out is not None:
                 self._report_left_out(left_out, (*place, word), "E203", message, key=True)
-                return
-            self._diagnostics.add((*place, word), "E203", message, self._suggest(kind, word), key=True)
+            else:
+                self._diagnostics.add((*place, word), "E203", message, self._suggest(kind, word), key=True)
 
     def _report_left_out(self, plugin: PluginFile, place: Place, code: str, message: str, *, key: bool = False) -> None:
         reason = f"the plugin {plugin.name} was not loaded: {plugin.refused}"

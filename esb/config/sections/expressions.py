@@ -192,10 +192,10 @@ class ExpressionChecker:
                     self._diagnostics.add_unavailable(
                         place, finding.code, message, left_out, left_out, offset=finding.offset
                     )
-                    continue
-                self._diagnostics.add(
-                    place, finding.code, message, hint, offset=finding.offset, severity=finding.severity
-                )
+                else:
+                    self._diagnostics.add(
+                        place, finding.code, message, hint, offset=finding.offset, severity=finding.severity
+                    )
         else:
             self._report_warnings(problems, place)
             if isinstance(problems, Program):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from typing import Any, Final
 
 import msgspec
@@ -123,9 +124,7 @@ def options_taking_false(adapter: Component[Any]) -> list[str]:
     """The options for which `false` is a value, and may differ from the default."""
     found = []
     for field in fields_of(adapter.options):
-        try:
+        with suppress(msgspec.ValidationError):
             msgspec.convert(False, field.type, dec_hook=decode_option)
-        except msgspec.ValidationError:
-            continue
-        found.append(field.encode_name)
+            found.append(field.encode_name)
     return found

@@ -124,12 +124,11 @@ class _MapReader:
             return [key]
         hint = f"""write '["{key}"]' for one field with this name"""
         hint += "" if is_name else f", or {'.'.join(map(format_key, names))} without the quotes for nested fields"
+        subject = f'{message_prefix(place)}"{key}"'
         if is_strict:
-            message = f'{message_prefix(place)}"{key}" can be one name or nested fields'
-            self._diagnostics.add(place, "E431", message, hint, key=True)
+            self._diagnostics.add(place, "E431", f"{subject} can be one name or nested fields", hint, key=True)
         else:
-            message = f'{message_prefix(place)}"{key}" is split at its dots into nested fields'
-            self._diagnostics.warn(place, "W431", message, hint, key=True)
+            self._diagnostics.warn(place, "W431", f"{subject} is split at its dots into nested fields", hint, key=True)
         return names
 
     def _is_object(self, written: Any, place: Place) -> bool:

@@ -26,9 +26,8 @@ _ONLY_DIGITS: Final = re.compile(r"\{[\d\s.-]+\}(?!\})")
 def with_plain_texts(config: Config, registry: Registry, diagnostics: Diagnostics) -> Config:
     """The configuration in which each of the `texts_in_format_1` that is no valid template is a `str`, which nothing
     fills or checks as a template. A text with a brace gets a warning, however it is read."""
-    if ConfigFormat(config.format).applies("plain_options"):
-        return config
-    if not any(target.component.texts_in_format_1 for target in config.targets.values()):
+    has_texts = any(target.component.texts_in_format_1 for target in config.targets.values())
+    if ConfigFormat(config.format).applies("plain_options") or not has_texts:
         return config
     checker = ExpressionChecker(config, registry, diagnostics)
     return replace(config, targets={name: _read(spec, checker, diagnostics) for name, spec in config.targets.items()})

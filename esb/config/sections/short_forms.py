@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Mapping
-from typing import Any, Final, Literal, TypeVar, cast
+from typing import Any, Final, TypeVar, cast
 
 from msgspec.structs import replace
 
@@ -132,14 +132,17 @@ def _parse_reply_text(value: str, key: str = "") -> ReplySpec:
     if kind not in ("stored", "delivered") or (colon and (kind == "stored" or not target)) or rest:
         hint = _REPLY_HINT if kind in ("stored", "delivered") else suggest_word(kind, ("stored", "delivered"))
         raise ShortFormError("E143", "this is not a reply", hint, offset=rest[0][0] if rest else at, key=key)
-    answered: Literal["stored", "delivered"] = "stored" if kind == "stored" else "delivered"
-    return ReplySpec(answered, int(status), target or None)
+    return ReplySpec("stored" if kind == "stored" else "delivered", int(status), target or None)
+
+
+def _check_keys(value: Mapping[str, Any], known: tuple[str, ...]) -> None:
+    for key in value:
+        if key not in known:
+            raise ShortFormError("E110", f'unknown key "{key}"', suggest_word(key, known), key=key)
 
 
 def _parse_long_reply(value: Mapping[str, Any]) -> ReplySpec:
-    for key in value:
-        if key not in _REPLY_KEYS:
-            raise ShortFormError("E110", f'unknown key "{key}"', suggest_word(key, _REPLY_KEYS), key=key)
+    _check_keys(value, _REPLY_KEYS)
     if list(value) == ["headers"]:
         return ReplySpec()
     if isinstance(value.get("answer"), str) and "from" not in value:
@@ -183,9 +186,7 @@ def parse_limit(value: Any) -> tuple[Rate, int | None]:
     """Parses `"50/s"`; long: `{ rate = "50/s", burst = 100 }`."""
     if not isinstance(value, Mapping):
         return _parse_quantity(Rate, value, ""), None
-    for key in value:
-        if key not in ("rate", "burst"):
-            raise ShortFormError("E110", f'unknown key "{key}"', suggest_word(key, ("rate", "burst")), key=key)
+    _check_keys(value, ("rate", "burst"))
     if "rate" not in value:
         raise ShortFormError("E111", '"rate" is missing', 'write { rate = "50/s", burst = 100 }')
     burst = value.get("burst")

@@ -67,10 +67,9 @@ def _check_stand_ins(probe: ProbeSpec, targets: Mapping[str, Any], diagnostics: 
             if known not in targets:
                 message = f'probe "{probe.name}": no target named "{known}"'
                 diagnostics.add((*place, name), "E206", message, suggest_name(known, targets), key=known == name)
-        if targets.get(name) is None or targets.get(to) is None:
-            continue
-        for message, hint in stand_in_conflicts(name, to, probe.to, targets):
-            diagnostics.add((*place, name), "E193", f'probe "{probe.name}": {message}', hint)
+        if targets.get(name) is not None and targets.get(to) is not None:
+            for message, hint in stand_in_conflicts(name, to, probe.to, targets):
+                diagnostics.add((*place, name), "E193", f'probe "{probe.name}": {message}', hint)
 
 
 def stand_in_conflicts(

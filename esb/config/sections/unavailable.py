@@ -57,9 +57,7 @@ def required_places(
             yield ("lookup", step.effect.lookup)
         for name in step.maps:
             yield from used_maps(name, maps, set())
-    for to in route.recipients:
-        if to.target is not None:
-            yield ("target", to.target)
+    yield from (("target", to.target) for to in route.recipients if to.target is not None)
 
 
 def steps_before_delivery(route: RouteSpec, targets: Mapping[str, TargetSpec | None]) -> Iterator[StepSpec]:

@@ -196,10 +196,8 @@ def _compare_kind(kind: str, before: Config, after: Config, mask: Mask) -> Itera
     parts_of, facts_of = _KINDS[kind]
     old, new = parts_of(before), parts_of(after)
     for name in [*new, *(name for name in old if name not in new)]:
-        if name not in old:
-            yield Change(kind, name, "is new", _effect(kind, name, (), before, after))
-        elif name not in new:
-            yield Change(kind, name, "is removed", _effect(kind, name, (), before, after))
+        if name not in old or name not in new:
+            yield Change(kind, name, "is new" if name in new else "is removed", _effect(kind, name, (), before, after))
         elif old[name] != new[name]:
             changed = compare_facts(facts_of(old[name]), facts_of(new[name]))
             if kind == "lookup" and name in before.lookups and name in after.lookups:
@@ -297,9 +295,11 @@ def _effect(kind: str, name: str, path: tuple[str, ...], before: Config, after: 
 
 def _reopens_unchanged(before: Config, after: Config) -> bool:
     """Whether an unchanged source or target must be opened again, because settings that it uses have changed."""
-    for name, target in after.targets.items():
-        if before.targets.get(name) == target and not same_target(before, after, name):
-            return True
+    if any(
+        before.targets.get(name) == target and not same_target(before, after, name)
+        for name, target in after.targets.items()
+    ):
+        return True
     return any(
         not same_source(before, old, after, new)
         for name, route in after.routes.items()

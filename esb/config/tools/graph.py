@@ -10,6 +10,7 @@ from msgspec import Struct
 from esb.config.model import ComponentSpec, Config, RouteSpec, SourceSpec, TargetSpec, TopicSpec
 from esb.config.sections.topics import publications
 from esb.config.sections.unavailable import steps_before_delivery
+from esb.groups import group_pairs
 from esb.message.topic_names import TOPIC_PREFIX, topic_matches
 
 LINE_BREAK: Final = "\n"
@@ -66,7 +67,12 @@ def build_graph(config: Config) -> Graph:
         System(name, f"to {target.component.name}", target.about or _describe_end(target), target.owner, target.members)
         for name, target in config.targets.items()
     ]
-    return Graph(systems, routes, _routes_by(routes, "contracts"), _routes_by(routes, "owner"))
+    return Graph(
+        systems,
+        routes,
+        group_pairs((name, route.name) for route in routes for name in route.contracts),
+        group_pairs((route.owner, route.name) for route in routes),
+    )
 
 
 def list_recipients(route: RouteSpec, config: Config) -> set[str]:
@@ -95,20 +101,18 @@ def _list_delivering(route: RouteSpec, config: Config) -> list[TargetSpec]:
 
 
 def _route_links(route: RouteSpec, config: Config, topics: Sequence[str]) -> RouteLinks:
-    to: dict[str, list[str]] = {item.name: [] for item in route.to}
-    for case in route.cases:
-        for item in case.to:
-            to.setdefault(item.name, []).append(case.name)
-    for item in route.recipients:
-        if item.response is not None:
-            to.setdefault(f"route:{item.response}", []).append(f"response of {item.name}")
-    for target in _list_delivering(route, config):
-        if target.dead_letters is not None:
-            to.setdefault(f"route:{target.dead_letters}", []).append(f"dead letters of {target.name}")
     steps = list(steps_before_delivery(route, config.targets))
-    for step in steps:
-        for name in (*step.target_names, *step.callees):
-            to.setdefault(name, []).append(step.component.name)
+    labels = [(item.name, case.name) for case in route.cases for item in case.to]
+    labels += [
+        (f"route:{item.response}", f"response of {item.name}") for item in route.recipients if item.response is not None
+    ]
+    labels += [
+        (f"route:{target.dead_letters}", f"dead letters of {target.name}")
+        for target in _list_delivering(route, config)
+        if target.dead_letters is not None
+    ]
+    labels += [(name, step.component.name) for step in steps for name in (*step.target_names, *step.callees)]
+    to = {item.name: list[str]() for item in route.to} | group_pairs(labels)
     checks = [step for step in steps if step.effect.is_check]
     contracts = dict.fromkeys(str(step.effect.contract) for step in checks)
     sources = [end for source in route.sources for end in _source_ends(source, topics)]
@@ -141,16 +145,6 @@ def _source_ends(source: SourceSpec, topics: Sequence[str]) -> list[str]:
 def _topic_about(config: Config, topic: str) -> tuple[str, str]:
     spec = config.topics.get(topic, TopicSpec())
     return spec.about, spec.owner
-
-
-def _routes_by(routes: Sequence[RouteLinks], key: str) -> Mapping[str, Sequence[str]]:
-    """The names of the routes by the contracts or the owner that they have."""
-    result: dict[str, list[str]] = {}
-    for route in routes:
-        named = getattr(route, key)
-        for name in (named,) if isinstance(named, str) else named:
-            result.setdefault(name, []).append(route.name)
-    return result
 
 
 def format_dot(graph: Graph) -> str:

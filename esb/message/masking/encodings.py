@@ -122,8 +122,8 @@ def fold_signs(text: str) -> str:
     return text.replace("+", " ").replace("'", '"').replace("`", '"')
 
 
-def count_equal(one: Sequence[str], other: Sequence[str]) -> int:
-    """The length of the common beginning of two texts, or of two lists of texts."""
+def count_equal(one: Sequence[object], other: Sequence[object]) -> int:
+    """The length of the common beginning of two texts, byte strings or lists."""
     pairs = enumerate(zip(one, other, strict=False))
     return next((at for at, (first, second) in pairs if first != second), min(len(one), len(other)))
 

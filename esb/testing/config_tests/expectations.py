@@ -79,8 +79,7 @@ def _check_reply(expect: Mapping[str, Any], outcome: MessageOutcome, reader: Del
         text = f": {outcome.reply_body.decode(errors='replace')}" if outcome.reply_body else ""
         yield f"reply: expected {reply['status']}, it was {outcome.status}{text}"
     if "body" in reply:
-        for line in reader.compare(reply["body"], outcome.reply_body):
-            yield f"reply: {line}"
+        yield from (f"reply: {line}" for line in reader.compare(reply["body"], outcome.reply_body))
     if not outcome.is_finished:
         duration = Duration(outcome.seconds)
         open_ones = [f"{row.target} (tried {row.attempts} times)" for row in outcome.deliveries if row.state == "due"]

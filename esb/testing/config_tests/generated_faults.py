@@ -149,10 +149,8 @@ def _field_faults(services: BusServices, route: RouteSpec, sample: bytes) -> Ite
         for fault_name, change in (("is missing", _remove_field), ("is of another kind", _change_type)):
             tree = copy.deepcopy(decoded.tree)
             change(tree, place)
-            try:
+            with suppress(MessageError):  # the format cannot encode this fault, so that no sender can cause it
                 yield Fault(f"{name} {fault_name}", codec.encode(tree, decoded.memory))
-            except MessageError:
-                continue  # the format cannot encode this fault, so that no sender can cause it
 
 
 BodyPath = tuple[str | int, ...]

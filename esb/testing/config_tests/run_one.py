@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping, Sequence
+from contextlib import nullcontext
 from typing import Any
 
 import msgspec
@@ -88,13 +89,10 @@ async def run_test(harness: Harness, spec: TestSpec, body: bytes) -> MessageOutc
         # Each test is a separate sender, so that idempotency keys of other tests do not matter.
         return asyncio.ensure_future(harness.send(spec.route, body, headers=headers, about=about, caller=spec.name))
 
-    if spec.crash is None:
-        sender = send(harness)
-        is_finished = await harness.run_until_done(limit, sender)
-        return await _collect_outcome(harness, sender, last_row, is_finished, harness.clock.now() - start)
-    async with run_with_crash(harness, spec.crash, send) as (restarted, sender):
-        is_finished = await restarted.run_until_done(limit, sender)
-        return await _collect_outcome(restarted, sender, last_row, is_finished, restarted.clock.now() - start)
+    run = nullcontext((harness, send(harness))) if spec.crash is None else run_with_crash(harness, spec.crash, send)
+    async with run as (running, sender):
+        is_finished = await running.run_until_done(limit, sender)
+        return await _collect_outcome(running, sender, last_row, is_finished, running.clock.now() - start)
 
 
 def _scripted_answer(answer: Any) -> str | Reply:

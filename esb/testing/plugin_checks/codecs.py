@@ -12,6 +12,7 @@ from typing import Any, Final
 
 from esb.config.toml.keys import FORMAT_STEPS
 from esb.errors import DecodeError, EncodeError, EsbError, MessageError, describe
+from esb.message.masking.encodings import count_equal
 from esb.message.message import Part
 from esb.plugin.codecs import Codec
 from esb.plugin.component import RESERVED_KEYS
@@ -128,8 +129,7 @@ def _try_round_trip(trial: Trial, codec: Codec) -> None:
         tree = copy.deepcopy(decoded.tree)
         for written in (codec.encode(decoded.tree, decoded.memory) for _ in range(2)):
             if written != body:
-                at = next((n for n, pair in enumerate(zip(body, written, strict=False)) if len(set(pair)) > 1), None)
-                at = min(len(body), len(written)) if at is None else at
+                at = count_equal(body, written)
                 raise Violation(f"at byte {at}, {body[at : at + 20]!r} became {written[at : at + 20]!r}")
         if decoded.tree != tree:
             raise Violation("encode has changed its tree")
