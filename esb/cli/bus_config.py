@@ -4,10 +4,9 @@ from __future__ import annotations
 
 import os
 import time
-from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypedDict
+from typing import TYPE_CHECKING, TypedDict
 
 from esb.admin.api.addresses import DISK_PATH, admin_addresses
 from esb.cli.connection import ApiError, BusConfig, NotConnected, request_address
@@ -28,6 +27,10 @@ from esb.errors import ConfigError, SecretMissing
 
 if TYPE_CHECKING:
     from esb.config.model import Config
+
+
+class WithEnvironment(TypedDict):
+    environment: str
 
 
 class DiskErrors(TypedDict, total=False):
@@ -118,7 +121,7 @@ def load_reachable_config(file: Path | None) -> tuple[Config, list[str]]:
         return last_good[0], _print_errors(error.message)
 
 
-def describe_other_environment(response: Mapping[str, Any]) -> str:
+def describe_other_environment(response: WithEnvironment) -> str:
     """Says that the bus runs with another environment than this command; "" if both agree."""
     typed = current_environment()
     running = response.get("environment", typed)  # an older bus has no such field
@@ -128,7 +131,7 @@ def describe_other_environment(response: Mapping[str, Any]) -> str:
     return f"the bus runs with {of_bus}, but this command has {of_command}: {suggest_environment(running)}"
 
 
-def describe_wrong_environment(response: Mapping[str, Any]) -> str:
+def describe_wrong_environment(response: WithEnvironment) -> str:
     """The same for a command that reads no files, and so needs no `--env`."""
     return current_environment() and describe_other_environment(response)
 

@@ -79,12 +79,13 @@ Trait = Literal[
     "null cells", "own days", "own numbers", "no days", "accumulates", "whole lists", "typed columns",
     "own names", "packed", "internal", "login", "appends", "confirms", "delimited", "record", "waits", "callers",
     "guarded", "repeats", "reply headers", "pages", "reads", "writes", "transactions", "passes requests", "no body",
-    "partitions", "broker", "unstored",
+    "partitions", "broker", "unstored", "folder",
 ]  # fmt: skip
 """A property of a source, target or codec that the bus acts on. `TRAITS` has the meanings."""
 TRAITS: Final[Mapping[Trait, str]] = {
     "subscription": "sources: reads a topic with `Context.events`. Has the options `topic`, `start`, `begin`, `bus`",
     "files": "sources: a message is a file, which may correct the rows of an earlier file",
+    "folder": "sources and targets: the first path that `reach` writes is a local folder, which `esb probe` tests",
     "http": "targets: sends HTTP requests to the URL in its main option, so `esb mock` can answer them. "
     "Sources: sends such requests, so its `auth` is a login for outgoing calls",
     "partitions": "sources: the broker gives all messages of a key to one reader. Any other source with `lag` runs in "

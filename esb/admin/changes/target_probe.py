@@ -100,7 +100,7 @@ async def probe_connection(
     for part in parts:
         if part in healths and healths[part].state != "up" and part not in paused:
             return False, f"{part}: {healths[part].reason}"
-    if specs := [spec for name, spec in adapters.items() if name in parts and spec.component.name == "file"]:
+    if specs := [spec for name, spec in adapters.items() if name in parts and "folder" in spec.traits]:
         return await _attempt(partial(asyncio.to_thread, _check_folders, bus.config, specs))
     return None, "not tested: it has no source or target with a probe"
 
