@@ -25,7 +25,7 @@ def named_logins(config: Config, route: RouteSpec) -> frozenset[str]:
 def passed_logins(config: Config, route: RouteSpec) -> frozenset[str]:
     """The named logins that are neither stored nor meant for esb. An API key may come in either header."""
     sources = [source for source in route.sources if "unstored" in source.traits]
-    kinds = {config.auth[source.auth].kind for source in sources if source.auth in config.auth}
+    kinds = {config.auth[source.auth].kind for source in sources if source.auth and source.auth in config.auth}
     if not sources or "api-key" in kinds:
         return frozenset()
     return named_logins(config, route) - ({"authorization"} if kinds - {"certificates"} else set())

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterable
 from io import BytesIO
+from pathlib import Path
 from typing import Final
 
 from esb.engine.ingress.acceptor import Acceptor
@@ -17,7 +18,7 @@ MAX_HELD_BYTES: Final = 32_000_000
 
 
 class UnstoredAcceptor:
-    """Wraps an `Acceptor`, and has its methods. Only single messages stay in memory."""
+    """Wraps an `Acceptor`, and has its methods. Only single messages that are no files stay in memory."""
 
     def __init__(self, acceptor: Acceptor, responder: Responder) -> None:
         self.close, self.many, self.many_after = acceptor.close, acceptor.many, acceptor.many_after
@@ -26,6 +27,8 @@ class UnstoredAcceptor:
         self._held_bytes: dict[int, int] = {}
 
     async def __call__(self, message: Incoming, /) -> Accepted:
+        if isinstance(message.body, Path):
+            return await self._acceptor(message)
         acceptor, context = self._acceptor, self._acceptor.context
         started = context.clock.now()
         try:
