@@ -1,5 +1,8 @@
 """Each part of the dialects of SQL Server and Oracle, with the maker's page and the words that it gives for it. No server
-has run these statements here; `make test-odbc` runs them at a real one."""
+has run these statements here; `make test-odbc` runs them at a real one.
+
+The guards of lists use ROW_NUMBER in the same way everywhere. See examples C and E of Microsoft's
+t-sql/functions/row-number-transact-sql.md, and ROW_NUMBER in Oracle's SQL Language Reference 11.2 (E26088)."""
 
 import pytest
 from esb_plugins.adapters.sql import dialects
