@@ -40,6 +40,7 @@ def counting_calls():
 
 
 async def test_a_message_from_a_queue_stays_within_its_calls(broker, tmp_path, monkeypatch):
+    monkeypatch.setattr("esb.message.typed_values._WithThousands.has_made_thousands", False)  # set by other tests
     monkeypatch.syspath_prepend(PEERS)
     monkeypatch.syspath_prepend(PEERS.parent)
     from jobs import FROM_QUEUE

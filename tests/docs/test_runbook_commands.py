@@ -139,6 +139,7 @@ NOT_HERE = {
     "esb plugin check esb-courier/esb_courier": "the same",
     "esb plugin check PATH --server FILE": "needs a plugin and its server; tests/testing/plugin_checks has both",
     "esb plugin check target:courier": "needs that plugin installed; the form is typed for shipped components",
+    "esb run --switch-env": "starts a bus; tests/cli/test_other_environment.py types it",
     "esb COMMAND --help": "every command's help is asked for by the test of the reference",
 }
 """What is not typed as it stands, and why."""
