@@ -242,7 +242,9 @@ class Reader:
             good = shows(output.text, tuple(self.filled_shown(line) for line in command.shown))
             if (output.code == command.code and good) or not command.shown or time.monotonic() > deadline:
                 break
-            if not _LOOKING.match(line):
+            # The admin socket answers before a source has read its WSDL and opened its port.
+            is_unconnected = line.startswith("curl ") and output.code == 7
+            if not (_LOOKING.match(line) or is_unconnected):
                 break
             time.sleep(0.2)
         if re.match(r"esb run\b.*&$", line):
