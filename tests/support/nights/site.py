@@ -48,7 +48,9 @@ class Site:
         self.db.run(self.job.tables.replace("GENERATED", GENERATED[self.db.kind]))
         (self.folder / "in").mkdir()
         async with AsyncExitStack() as stack:
-            login = f'sql = "{self.db.url}"'
+            # SQLite's ODBC driver would create an empty database while an outage has moved the file away.
+            no_creation = ";NoCreat=1" if self.db.file and self.db.url.startswith("odbc:") else ""
+            login = f'sql = "{self.db.url}{no_creation}"'
             if isinstance(self.faults, ServerFaults):
                 await stack.enter_async_context(self.faults.serving())
                 login = login.replace(str(self.db.port), str(self.faults.port)) + '\npassword = "secret:db"'
