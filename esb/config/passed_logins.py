@@ -12,8 +12,8 @@ _LOGINS: Final = frozenset({"authorization", "x-api-key"})
 def used_targets(config: Config, route: RouteSpec) -> list[TargetSpec]:
     """The targets that a route sends to or asks, and their members."""
     names = [*(to.name for to in route.recipients), *(name for step in route.do for name in step.callees)]
-    names += [member for name in names if name in config.targets for member in config.targets[name].members]
-    return [config.targets[name] for name in names if name in config.targets]
+    named = config.find_targets(names)
+    return named + config.find_targets(member for target in named for member in target.members)
 
 
 def named_logins(config: Config, route: RouteSpec) -> frozenset[str]:

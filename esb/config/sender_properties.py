@@ -50,7 +50,7 @@ def find_sender_properties(config: Config, route: RouteSpec) -> SenderProperties
 
 def _find_left_out(config: Config, route: RouteSpec, source: SourceSpec) -> Iterator[LeftOut]:
     """A source that replies by itself, and a route or map that reads the field, have made use of it."""
-    named = [config.targets[to.target] for to in route.recipients if to.target and to.target in config.targets]
+    named = config.targets_of(route)
     targets = [(it.name, config.targets.get(name, it)) for it in named for name in it.members or [it.name]]
     places = places_of_route(config, str(source.place[1]))
     sections = [config.raw_values.get(str(kind), {}).get(name) for kind, name, *_ in places if kind in _READERS]
