@@ -18,6 +18,7 @@ from esb.plugin.registry import load_plugins
 from esb.testing.harness import write_config
 
 JOB = "route-rabbitmq-by-content"
+LIFETIME_S = 2
 FAST = '[retry.patient]\ntransient = { first = "100ms", cap = "100ms" }\n'
 
 
@@ -78,16 +79,17 @@ async def test_an_order_keeps_its_properties_and_invalid_json_reaches_the_dead_l
 async def test_the_backlog_stays_in_the_broker_where_priorities_work_and_no_order_arrives_late(
     mq, broker, tmp_path, caplog
 ):
-    """The orders with an expiration wait in the store, in the window and in the queue."""
+    """The orders with an expiration wait in the store, in the window and in the queue. The broker may hand one out
+    in its last moment, and its time then starts again in esb."""
     caplog.set_level("INFO")
     async with router(broker, tmp_path) as bus:
-        for number in range(200):
-            await order(mq, number, "FR", expiration=2 if number % 4 == 0 else None)
-        expired_at = bus.clock.now() + 2.5
+        for number in range(240):
+            await order(mq, number, "FR", expiration=LIFETIME_S if number % 4 == 0 else None)
+        expired_at = bus.clock.now() + 2 * LIFETIME_S + 1
         await until(lambda: "wait for room" in caplog.text)
         assert await waiting(broker, "orders") >= 20
         await order(mq, "urgent", "FR", priority=9)
         await until(lambda: bus.clock.now() > expired_at)
-        arrived = [json.loads(message.body)["id"] for message in await take(mq, "export", 151)]
-    assert set(arrived) == {"urgent", *(number for number in range(200) if number % 4)}
-    assert arrived.index("urgent") < arrived.index(190)
+        arrived = [json.loads(message.body)["id"] for message in await take(mq, "export", 181)]
+    assert set(arrived) == {"urgent", *(number for number in range(240) if number % 4)}
+    assert arrived.index("urgent") < arrived.index(230)
