@@ -60,6 +60,7 @@ async def probe_database(options: SqlOptions, context: Context) -> str:
 async def _connect(address: Address, options: SqlOptions, context: Context) -> Database:
     password = None if options.password is None else context.secret(options.password)
     tls = None if options.tls is None else options.tls.client(context.folder)
+    reads = isinstance(options, SqlTarget) and only_reads(options)
     match address.kind:
         case "postgresql":
             from esb_plugins.adapters.sql.postgresql import connect_postgresql
@@ -73,7 +74,6 @@ async def _connect(address: Address, options: SqlOptions, context: Context) -> D
         case "sqlite":
             from esb_plugins.adapters.sql.sqlite import connect_sqlite
 
-            reads = isinstance(options, SqlTarget) and only_reads(options)
             return await connect_sqlite(context.folder / address.name, writes=not reads)
         case "odbc":
             from esb_plugins.adapters.sql.odbc import connect_odbc
@@ -81,7 +81,9 @@ async def _connect(address: Address, options: SqlOptions, context: Context) -> D
             marks = isinstance(options, SqlSource) and options.growing is None
             # These targets write the rows of a refused block again, one by one.
             in_blocks = isinstance(options, SqlTarget) and bool(options.upsert or options.replace or options.lines)
-            return await connect_odbc(address.name, password, locks=marks, in_blocks=in_blocks)
+            return await connect_odbc(
+                address.name, password, locks=marks, writes=not reads, table=options.table, in_blocks=in_blocks
+            )
 
 
 async def _with_zone(database: Mariadb, options: SqlOptions, context: Context) -> Mariadb:

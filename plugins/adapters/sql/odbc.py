@@ -79,6 +79,11 @@ except ImportError as missing:
 pyodbc.pooling = False
 
 _SQLITE_CODE: Final = re.compile(r"\((\d+)\) \(SQL\w+\)")
+_WHOLE_INTEGERS: Final = ";BigInt=1"
+"""Without it the driver of SQLite returns only the lower 32 bits of an integer."""
+_WRITE_LOCK: Final = "PRAGMA incremental_vacuum(1)"
+"""Takes the write lock of SQLite, and changes no row. Its driver has no BEGIN IMMEDIATE, and two transactions that read
+before they write would wait for each other."""
 _CODE_PAGES: Final = """SELECT name, CAST(COLLATIONPROPERTY(collation_name, 'CodePage') AS int)
 FROM sys.columns WHERE object_id = OBJECT_ID(?)"""
 _CHARSET: Final = "SELECT value FROM nls_database_parameters WHERE parameter = 'NLS_CHARACTERSET'"
@@ -177,12 +182,23 @@ def state_of(product: str, state: str, message: str) -> str:
 class OdbcDriver:
     """Gives an unknown product only SQL that all databases know. With `locks` a transaction is
     serializable, in place of FOR UPDATE. Oracle gets FOR UPDATE, because its serializable transaction fails when others
-    write nearby (ORA-08177). `product` is the name that the database gives itself."""
+    write nearby (ORA-08177), unless `table` is a view that refuses it. Without `writes` a transaction of SQLite takes
+    no write lock. `product` is the name that the database gives itself."""
 
     error: type[Exception] = pyodbc.Error
 
-    def __init__(self, connection_string: str, password: str | None, *, locks: bool) -> None:
+    def __init__(
+        self,
+        connection_string: str,
+        password: str | None,
+        *,
+        locks: bool,
+        writes: bool = True,
+        table: str | None = None,
+    ) -> None:
         self._locks = locks
+        self._writes = writes
+        self._table = table
         self._connection_string = connection_string.rstrip("; ")
         self._password = password
         self._is_latin = False
@@ -194,7 +210,17 @@ class OdbcDriver:
             connection.close()
             raise Unavailable("the ODBC driver has no transactions")
         self.product = connection.getinfo(pyodbc.SQL_DBMS_NAME)
-        if self._locks and self.product != ORACLE:
+        if self.product == SQLITE and _WHOLE_INTEGERS not in self._connection_string:
+            connection.close()
+            self._connection_string += _WHOLE_INTEGERS
+            return self.connect()
+        dialect = dialect_of(self.product, connection.getinfo(pyodbc.SQL_IDENTIFIER_QUOTE_CHAR).strip())
+        if self._locks and self.product == ORACLE:
+            with suppress(pyodbc.Error):
+                if self._table is not None:
+                    connection.execute(f"SELECT * FROM {dialect.path(self._table)} WHERE 1 = 0 FOR UPDATE")
+                dialect = replace(dialect, lock=" FOR UPDATE")
+        if self._locks and not dialect.lock:
             with suppress(pyodbc.Error):  # a driver without isolation levels locks the whole file
                 connection.set_attr(pyodbc.SQL_ATTR_TXN_ISOLATION, pyodbc.SQL_TXN_SERIALIZABLE)
         _read_decimals_as_text(connection)
@@ -205,9 +231,7 @@ class OdbcDriver:
             connection.setdecoding(pyodbc.SQL_WCHAR, "utf-32le", ctype=pyodbc.SQL_WCHAR)
         if self.product == SQL_SERVER and hasattr(connection, "add_output_converter"):
             connection.add_output_converter(DATETIMEOFFSET, read_datetimeoffset)
-        quote = connection.getinfo(pyodbc.SQL_IDENTIFIER_QUOTE_CHAR).strip()
-        dialect = dialect_of(self.product, quote)
-        return connection, replace(dialect, lock=" FOR UPDATE") if self._locks and self.product == ORACLE else dialect
+        return connection, dialect
 
     def _log_in(self, *, is_psqlodbc: bool) -> Any:
         """The driver of PostgreSQL is known by its name, or else by the words of its refusal."""
@@ -227,6 +251,8 @@ class OdbcDriver:
 
     def begin(self, connection: Any) -> None:
         connection.autocommit = False
+        if self._writes and self.product == SQLITE:
+            connection.execute(_WRITE_LOCK)
 
     def end(self, connection: Any) -> None:
         connection.autocommit = True
@@ -322,7 +348,8 @@ class OdbcDatabase(ThreadedDatabase):
         """Without a cursor the driver of PostgreSQL would hold all rows in memory."""
         await run_if_any(self, self.dialect.before_export)
         if self._odbc.product != POSTGRESQL:
-            async for page in super().pages(query, count):
+            read = self._sqlite_pages if self._odbc.product == SQLITE else super().pages
+            async for page in read(query, count):
                 yield page
             return
         query, names, are_zoned = await self._with_utc(query, ())
@@ -330,6 +357,15 @@ class OdbcDatabase(ThreadedDatabase):
         await self.execute(f"DECLARE esb_rows NO SCROLL CURSOR FOR {query}", ())
         while True:
             yield _as_utc(await super().fetch(f"FETCH {count} FROM esb_rows", (), count), names, are_zoned)
+
+    async def _sqlite_pages(self, query: str, count: int) -> AsyncGenerator[Rows]:
+        """The driver gives the numbers in a column such as `decimal` as texts, so each value comes with its type."""
+        names = (await self.fetch(query, (), 1)).names
+        numbered = [f"c{number}" for number in range(len(names))]
+        typed = ", ".join(f"{name}, typeof({name})" for name in numbered)
+        sql = f"WITH esb_rows ({', '.join(numbered)}) AS ({query}\n) SELECT {typed} FROM esb_rows"
+        async for page in super().pages(sql, count):
+            yield Rows(names, [tuple(map(_as_stored, row[::2], row[1::2])) for row in page.values])
 
     async def _with_utc(self, sql: str, values: Values) -> tuple[str, Sequence[str], Values]:
         """The query that gives its times in UTC, the names of its columns, and whether each has a zone."""
@@ -352,10 +388,18 @@ class OdbcDatabase(ThreadedDatabase):
 
 
 async def connect_odbc(
-    connection_string: str, password: str | None, *, locks: bool, in_blocks: bool = False
+    connection_string: str,
+    password: str | None,
+    *,
+    locks: bool,
+    writes: bool = True,
+    table: str | None = None,
+    in_blocks: bool = False,
 ) -> ThreadedDatabase:
     """Raises Unavailable or Unauthorized."""
-    return await OdbcDatabase(OdbcDriver(connection_string, password, locks=locks), in_blocks=in_blocks).open()
+    return await OdbcDatabase(
+        OdbcDriver(connection_string, password, locks=locks, writes=writes, table=table), in_blocks=in_blocks
+    ).open()
 
 
 def _names_psqlodbc(connection_string: str) -> bool:
@@ -393,6 +437,10 @@ def _whole(value: Any) -> Any:
     if isinstance(value, datetime | time) and (value.tzinfo or (isinstance(value, time) and value.microsecond)):
         return str(value)
     return literal(value) if isinstance(value, list) else value
+
+
+def _as_stored(value: Any, sqlite_type: str) -> Any:
+    return Decimal(value) if isinstance(value, str) and sqlite_type in ("integer", "real") else value
 
 
 def _as_utc(rows: Rows, names: Sequence[str], are_zoned: Values) -> Rows:

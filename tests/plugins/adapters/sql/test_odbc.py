@@ -240,10 +240,20 @@ async def test_oracle_locks_one_page_and_is_not_serializable(monkeypatch):
     """A split of an index block gives ORA-08177: orafaq.com/maillist/oracle-l/2000/09/21/0019.htm."""
     connection = connect_to(monkeypatch, ORACLE, ("VARCHAR2", str, 20, 0))
     connection.set_attr = lambda *given: pytest.fail("the isolation level was set")
-    database = await odbc.connect_odbc("DSN=erp", None, locks=True)
+    database = await odbc.connect_odbc("DSN=erp", None, locks=True, table="t")
     await Pages(SqlSource(sql=DB.url, table="t", key="v", delete=True), database).read(None, 5, lock=True)
     await database.close()
     assert connection.statements[-1].endswith('AND ("v" <= ?\n) ORDER BY "v" FOR UPDATE')
+
+
+def test_a_view_of_oracle_that_refuses_locks_is_read_serializably(monkeypatch):
+    def refuse(sql):
+        raise pyodbc.Error("HY000", "ORA-02014: cannot select FOR UPDATE from view with DISTINCT, GROUP BY, etc.")
+
+    connection, settings = connect_to(monkeypatch, ORACLE, ("VARCHAR2", str, 20, 0)), {}
+    connection.execute, connection.set_attr = refuse, settings.__setitem__
+    _, dialect = odbc.OdbcDriver("DSN=erp", None, locks=True, table="t").connect()
+    assert (dialect.lock, settings) == ("", {pyodbc.SQL_ATTR_TXN_ISOLATION: pyodbc.SQL_TXN_SERIALIZABLE})
 
 
 async def test_sql_server_gets_the_with_of_a_query_first(monkeypatch):

@@ -3,7 +3,8 @@ that it creates under a new name, and removes."""
 
 import json
 import os
-from contextlib import aclosing, asynccontextmanager, closing
+import sqlite3
+from contextlib import aclosing, asynccontextmanager, closing, nullcontext
 from decimal import Decimal
 from uuid import uuid4
 
@@ -172,6 +173,30 @@ async def test_lines_get_the_generated_id_of_their_head(site, upsert, has_foreig
     assert found == [("p", "A"), ("p", "B"), ("r", "F" if upsert else "E")]
 
 
+@pytest.mark.odbc
+@pytest.mark.parametrize("mode", ["auto_vacuum = NONE", "auto_vacuum = INCREMENTAL", "journal_mode = WAL"])
+async def test_only_a_writer_of_sqlite_begins_with_the_write_lock(tmp_path, mode):
+    with closing(sqlite3.connect(file := tmp_path / "a.db", timeout=0, isolation_level=None)) as other:
+        other.executescript(f"PRAGMA {mode}; CREATE TABLE t (n); CREATE TABLE gone (n); DROP TABLE gone")
+        for writes, outcome in ((False, nullcontext()), (True, pytest.raises(sqlite3.Error, match="locked"))):
+            database = await odbc.connect_odbc(f"Driver=SQLite3;Database={file}", None, locks=False, writes=writes)
+            await database.begin()
+            with outcome:
+                other.execute("INSERT INTO t VALUES (1)")
+            await database.commit()
+            other.execute("INSERT INTO t VALUES (2)")
+            await database.close()
+
+
+@pytest.mark.odbc
+async def test_sqlite_gives_whole_integers_and_keeps_texts():
+    database = await odbc.connect_odbc("Driver=SQLite3;Database=:memory:", None, locks=False)
+    async with aclosing(database.pages("SELECT 5000000000 AS n, '1.50' AS code", 2)) as pages:
+        page = await anext(pages)
+    await database.close()
+    assert (page.names, page.values) == (["n", "code"], [(5_000_000_000, "1.50")])
+
+
 @everywhere
 async def test_an_export_reads_all_pages_with_their_decimals(site):
     table, prices = site.create('"PRICE" decimal(9,2)'), [Decimal("-0.25"), Decimal("12.5"), Decimal(1000)]
@@ -179,7 +204,7 @@ async def test_an_export_reads_all_pages_with_their_decimals(site):
         site.run(f'INSERT INTO "{table}" VALUES ({price})')
     query = site.quoted(f'SELECT "PRICE" FROM "{table}" ORDER BY "PRICE"')
     async with site.reading() as database, aclosing(database.pages(query, 2)) as pages:
-        found = [[Decimal(price) for (price,) in (await anext(pages)).values] for _ in range(3)]
+        found = [[price for (price,) in (await anext(pages)).values] for _ in range(3)]
     assert found == [prices[:2], prices[2:], []]
 
 

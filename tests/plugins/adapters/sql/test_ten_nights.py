@@ -19,8 +19,6 @@ from support.waiting import until
 pytestmark = pytest.mark.slow
 
 TABLES = ("sales", "prices", "order_lines", "orders", "goods")
-WITHOUT_DECIMALS = ("Export", "sqlite+odbc")
-"""Through this driver an export does not get the decimal comma."""
 
 
 @pytest.fixture(scope="module")
@@ -126,12 +124,7 @@ NIGHTS = (
 @pytest.mark.sampled(4)
 @pytest.mark.parametrize(
     ("job", "db"),
-    [
-        pytest.param(job, db, marks=MARKS[db], id=f"{job.__name__}-{db}")
-        for job in JOBS
-        for db in MARKS
-        if (job.__name__, db) != WITHOUT_DECIMALS
-    ],
+    [pytest.param(job, db, marks=MARKS[db], id=f"{job.__name__}-{db}") for job in JOBS for db in MARKS],
     indirect=["db"],
 )
 async def test_after_each_of_ten_nights_the_result_equals_the_model(job: type[Job], db: Server, tmp_path: Path) -> None:
