@@ -19,8 +19,13 @@ POSTGRESQL: Final = Dialect(
     merges=True,
     self_reference="SELECT 1 FROM pg_constraint WHERE conrelid = confrelid AND conrelid = to_regclass("
     f"concat_ws('.', quote_ident(nullif({PARAMETER}::text, '')), quote_ident({PARAMETER}::text)))",
-    cascades="SELECT relname::text FROM pg_constraint JOIN pg_class c ON c.oid = conrelid "
-    f"WHERE confdeltype IN ('c', 'n', 'd') AND confrelid = {_PG_TABLE}",
+    cascades=f"""SELECT relname::text, (
+  SELECT string_agg('gone.' || quote_ident(gone.attname) || ' = other.' || quote_ident(other.attname), ' AND ')
+  FROM unnest(confkey, conkey) AS pair (referenced, own), pg_attribute gone, pg_attribute other
+  WHERE conrelid = confrelid AND gone.attrelid = conrelid AND gone.attnum = referenced
+  AND other.attrelid = conrelid AND other.attnum = own
+) FROM pg_constraint JOIN pg_class c ON c.oid = conrelid
+WHERE confdeltype IN ('c', 'n', 'd') AND confrelid = {_PG_TABLE}""",
     arrays=True,
     limited="SELECT * FROM ({query}\n) AS found LIMIT {count}",
     storage="SELECT relfilenode, pg_stat_get_tuples_deleted(oid) || ' ' || pg_postmaster_start_time() "
@@ -43,9 +48,15 @@ MARIADB: Final = Dialect(
     lock=" FOR UPDATE",
     self_reference=f"SELECT 1 FROM information_schema.key_column_usage {OF_TABLE} "
     "AND referenced_table_schema = table_schema AND referenced_table_name = table_name",
-    cascades="SELECT table_name FROM information_schema.referential_constraints "
-    f"WHERE unique_constraint_schema = coalesce(nullif({PARAMETER}, ''), database()) "
-    f"AND referenced_table_name = {PARAMETER} AND delete_rule NOT IN ('NO ACTION', 'RESTRICT')",
+    cascades=f"""SELECT table_name, (
+  SELECT group_concat('gone.`', replace(referenced_column_name, '`', '``'),
+    '` = other.`', replace(column_name, '`', '``'), '`' SEPARATOR ' AND ')
+  FROM information_schema.key_column_usage
+  WHERE constraint_schema = link.constraint_schema AND constraint_name = link.constraint_name
+  AND table_name = link.table_name AND referenced_table_schema = table_schema AND referenced_table_name = table_name
+) FROM information_schema.referential_constraints AS link
+WHERE unique_constraint_schema = coalesce(nullif({PARAMETER}, ''), database())
+AND referenced_table_name = {PARAMETER} AND delete_rule NOT IN ('NO ACTION', 'RESTRICT')""",
     limited="SET STATEMENT sql_select_limit = {count} FOR {query}",
     is_null="{} <=> NULL",  # IS NULL is also true for the date 0000-00-00
     primary_key=_PRIMARY_KEY,
@@ -82,7 +93,7 @@ SQL_SERVER: Final = Dialect(
     returning="DECLARE @head TABLE (id nvarchar(850)); {into} OUTPUT INSERTED.{first} INTO @head {values}; "
     "SELECT {columns} FROM {table} WHERE {first} = (SELECT id FROM @head)",
     obstacle=f"SELECT {_NO_REAL_TABLE} WHERE {_OBJECT} IS NULL",
-    cascades="SELECT OBJECT_NAME(parent_object_id) FROM sys.foreign_keys "
+    cascades="SELECT OBJECT_NAME(parent_object_id), NULL FROM sys.foreign_keys "
     f"WHERE delete_referential_action <> 0 AND is_disabled = 0 AND referenced_object_id = {_OBJECT}",
     primary_key=f"""SELECT COL_NAME(c.object_id, c.column_id) FROM sys.indexes i
 JOIN sys.index_columns c ON c.object_id = i.object_id AND c.index_id = i.index_id
@@ -115,7 +126,7 @@ ORACLE: Final = Dialect(
     returning="DECLARE esb_head UROWID; esb_found SYS_REFCURSOR; BEGIN {into} {values} RETURNING ROWID INTO esb_head; "
     "OPEN esb_found FOR SELECT {columns} FROM {table} WHERE ROWID = esb_head; DBMS_SQL.RETURN_RESULT(esb_found); END;",
     obstacle=f"SELECT {_NO_REAL_TABLE} FROM dual WHERE NOT EXISTS (SELECT 1 FROM all_all_tables head WHERE {_IS_HEAD})",
-    cascades=f"""SELECT line.table_name FROM all_constraints line JOIN all_constraints head ON {_REFERS}
+    cascades=f"""SELECT line.table_name, NULL FROM all_constraints line JOIN all_constraints head ON {_REFERS}
 WHERE line.delete_rule <> 'NO ACTION' AND line.status = 'ENABLED' AND {_IS_HEAD}""",
     primary_key=f"""SELECT own.column_name FROM all_constraints head
 JOIN all_cons_columns own ON own.owner = head.owner AND own.constraint_name = head.constraint_name

@@ -6,10 +6,10 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any
 
-from esb_plugins.adapters.sql.database import Database
+from esb_plugins.adapters.sql.database import Database, Values
 from esb_plugins.adapters.sql.options import SqlTarget
 from esb_plugins.adapters.sql.row_writers import BoundRow, Fields, TableWriter, Writer, open_table_writer, open_writer
-from esb_plugins.adapters.sql.table_changes import ask_about, delete_rows, require_known_table
+from esb_plugins.adapters.sql.table_changes import ask_about, count_rows, delete_rows, require_known_table
 from msgspec import Struct
 from msgspec.structs import replace
 
@@ -18,14 +18,14 @@ from esb import DatabaseZones, Rejected, Unavailable
 
 class LineTable(Struct, frozen=True):
     """The table for the lines in `field`. Its `column` gets the value of the head's column `head_column`.
-    The deletion of a line changes the tables in `cascades`."""
+    The deletion of a line changes the tables in `cascades`, which has the answer to `Dialect.cascades`."""
 
     field: str
     table: str
     column: str
     head_column: str
     writer: TableWriter
-    cascades: Sequence[str]
+    cascades: Sequence[Values]
 
     def bind(self, head: Fields) -> list[BoundRow] | None:
         """The lines, still without the id of their head; None if the head lacks the field. XML gives an object for one
@@ -93,13 +93,25 @@ class LineWriter:
         if lists[at] is None:  # XML without lines lacks the field, but so does a message that changes only the head
             raise Rejected(f"the row has no field {table.field}, but its head has lines; [] deletes them")
         renewed = {other.table.rpartition(".")[2].lower() for other, lines in later if lines is not None}
-        if changed := [name for name in table.cascades if name.lower() not in renewed]:
+        if changed := [name for name, link, *_ in table.cascades if not link and name.lower() not in renewed]:
             text = f"ON DELETE of a foreign key would change {changed[0]}, also for the lines that stay"
             raise Rejected(f"{text}; write {table.table} by a target of its own, with upsert and replace")
 
     async def _delete_lines(self, table: LineTable, head_id: Any) -> int:
+        """Raises Rejected if a cascade within the table would reach more than the lines of this head."""
         dialect = self._database.dialect
         rows = f"{dialect.path(table.table)} WHERE {table.writer.has_values([table.column])}"
+        for link in (link for _, link, *_ in table.cascades if link):
+            column = dialect.name(table.column)
+            reached = (
+                f"(SELECT * FROM {rows}) gone JOIN {dialect.path(table.table)} other ON {link} "
+                f"WHERE other.{column} <> gone.{column} OR other.{column} IS NULL"
+            )
+            if await count_rows(self._database, reached, [head_id]):
+                raise Rejected(
+                    "ON DELETE of a foreign key would change lines of another head; "
+                    f"write {table.table} by a target of its own, with upsert and replace"
+                )
         return await delete_rows(self._database, rows, [head_id])
 
 
@@ -128,5 +140,5 @@ async def _open_table(options: SqlTarget, database: Database, zones: DatabaseZon
         raise Unavailable(
             f"{table}.{column} refers to no single column of {options.table}: give it a foreign key of one column"
         )
-    cascades = [name for name, *_ in await ask_about(database, dialect.cascades, table)]
+    cascades = await ask_about(database, dialect.cascades, table)
     return LineTable(field, table, column, found.values[0][0], writer, cascades)

@@ -93,7 +93,8 @@ class Dialect(Struct, frozen=True):
     self_reference: str = ""
     """A query that takes a schema, or "", and a table. It has a row if the table has a foreign key to itself."""
     cascades: str = ""
-    """Like `self_reference`. It gives each table whose foreign key changes rows when one of this table is deleted."""
+    """Like `self_reference`. It gives each table whose foreign key changes rows when one of this table is deleted.
+    For a key within the table, the second value may be the condition under which the row `other` refers to `gone`."""
     key_collations: str = ""
     """Like `self_reference`. It gives each column with the collation that a unique index has for it."""
     fold: Callable[[str], str] = str

@@ -110,6 +110,23 @@ async def test_new_lines_do_not_change_the_rows_that_refer_to_the_old(db: Server
 
 
 @on_all
+@pytest.mark.parametrize(("action", "other_head"), [("CASCADE", "2"), ("SET NULL", "NULL")])
+async def test_lines_may_refer_to_lines_of_their_own_head(db: Server, action: str, other_head: str) -> None:
+    db.run(f"""CREATE TABLE orders (id integer PRIMARY KEY);
+        CREATE TABLE items (head integer, a integer, b integer, of_a integer, of_b integer, PRIMARY KEY (b, a),
+          FOREIGN KEY (of_b, of_a) REFERENCES items {"" if db.file else "(b, a)"} ON DELETE {action});
+        INSERT INTO items VALUES (2, 1, 8, NULL, NULL), (2, 1, 9, 1, 8)""")
+    head = {"id": 1, "items": [{"a": 1, "b": 2}, {"a": 1, "b": 3, "of_a": 1, "of_b": 2}]}
+    async with opened(db, table="orders", upsert="id", lines={"items": "items.head"}) as writer:
+        for _ in range(2):
+            await writer.deliver(delivery(head))
+        db.run(f"INSERT INTO items VALUES ({other_head}, 1, 4, 1, 3)")
+        with pytest.raises(Rejected, match="would change lines of another head"):
+            await writer.deliver(delivery(head))
+    assert db.run("SELECT b, of_b FROM items ORDER BY b") == ["2|NULL", "3|2", "4|3", "8|NULL", "9|8"]
+
+
+@on_all
 async def test_a_refused_line_is_named_and_undoes_only_its_own_delivery(db: Server) -> None:
     create_orders(db)
     many = order("B", *["x"] * 59, "bad")
