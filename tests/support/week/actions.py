@@ -206,7 +206,8 @@ async def correct_file(world: World) -> None:
         chosen = world.random.choice(rows)
         file = max((sent for sent in world.sent if chosen in sent), key=len)
         # A stated limit: without `once`, only its good rows connect a file with a correction of another name.
-        if not world.source.has_once and all(mend_row(row) != row for row in file):
+        refused = {item.row for item in await world.held()} | world.judge.given_up
+        if not world.source.has_once and all(mend_row(row) != row or row.id in refused for row in file):
             return
         latest = [world.judge.rows[row.id] for row in file]
         await _send_correction(world, [mend_row(row) if row in rows else row for row in latest])
