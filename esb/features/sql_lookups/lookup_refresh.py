@@ -6,6 +6,7 @@ from __future__ import annotations
 import asyncio
 import csv
 import io
+import math
 import os
 import sqlite3
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -209,26 +210,20 @@ def fetch(folder: Path, query: LookupQuery, secret: Callable[[str], str]) -> boo
 
 
 class LookupSchedule:
-    """Decides when a lookup is due: at the start, after a change of its query, and `every` so often."""
+    """Decides when a lookup is due: at the start, after a change of its query, and `every` so often. `unapplied` has
+    the lookups whose saved rows wait for a worker, with the guesses of their reading."""
 
     def __init__(self) -> None:
-        self._read: dict[str, tuple[LookupQuery, float]] = {}
-        self._failed: dict[str, tuple[LookupQuery, float]] = {}
+        self._next: dict[str, tuple[LookupQuery, float]] = {}
+        self.unapplied: dict[str, set[Guess]] = {}
 
     def due(self, query: LookupQuery, now: float) -> bool:
+        asked, due_at = self._next.get(query.name, (None, 0.0))
+        return asked != query or now >= due_at
+
+    def postpone(self, query: LookupQuery, now: float, longest_s: float = math.inf) -> None:
         every = query.options.every
-        asked, since = self._failed.get(query.name, (None, 0.0))
-        if asked == query:
-            return now - since >= (RETRY_DELAY_S if every is None else min(RETRY_DELAY_S, float(every)))
-        asked, since = self._read.get(query.name, (None, 0.0))
-        return asked != query or (every is not None and now - since >= float(every))
-
-    def failed(self, query: LookupQuery, now: float) -> None:
-        self._failed[query.name] = query, now
-
-    def read(self, query: LookupQuery, now: float) -> None:
-        self._failed.pop(query.name, None)
-        self._read[query.name] = query, now
+        self._next[query.name] = query, now + (longest_s if every is None else min(longest_s, float(every)))
 
 
 async def refresh_periodically(bus: Bus) -> None:
@@ -236,7 +231,7 @@ async def refresh_periodically(bus: Bus) -> None:
     schedule = LookupSchedule()
     while True:
         for query in read_queries(bus.config.raw_values, bus.config.environment):
-            if schedule.due(query, bus.clock.now()):
+            if schedule.due(query, bus.clock.now()) or query.name in schedule.unapplied:
                 await refresh(bus, query, schedule)
         await asyncio.sleep(_check_interval(bus.config.raw_values))
 
@@ -252,22 +247,26 @@ def _check_interval(values: Mapping[str, object]) -> float:
 
 
 async def refresh(bus: Bus, query: LookupQuery, schedule: LookupSchedule) -> None:
-    """Reads one lookup. After an error the old rows stay in use, and status has the reason."""
-    name, guesses = f"lookup.{query.name}", set[Guess]()
+    """Reads one lookup if it is due, and applies its rows. After an error the old rows stay in use, and status has
+    the reason."""
+    name, guesses = f"lookup.{query.name}", schedule.unapplied.pop(query.name, set())
     why = _postpone_reason(bus)
     try:
         if why:
             raise LookupUnavailable(why)
-        with noting_guesses(guesses.add):
-            await asyncio.to_thread(fetch, bus.config.folder, query, bus.services.secret)
+        if schedule.due(query, bus.clock.now()):
+            with noting_guesses(guesses.add):
+                await asyncio.to_thread(fetch, bus.config.folder, query, bus.services.secret)
+            schedule.postpone(query, bus.clock.now())
         obstacle = await _apply_rows(bus, query.name)
     except (EsbError, OSError) as error:
-        if not isinstance(error, Busy):  # a worker that is starting responds at the next check
-            schedule.failed(query, bus.clock.now())
+        if isinstance(error, Busy):  # a worker that is starting responds at the next check
+            schedule.unapplied[query.name] = guesses
+        else:
+            schedule.postpone(query, bus.clock.now(), RETRY_DELAY_S)
         old = "the previous rows stay in use" if query.name in bus.config.lookups else "routes that use it are stopped"
         bus.services.health(name, "degraded", f"{describe(error)}; {old}")
         return
-    schedule.read(query, bus.clock.now())
     for guess in guesses:
         bus.services.format.report(replace(guess, place=name))
     bus.services.health(

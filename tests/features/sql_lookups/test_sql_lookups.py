@@ -20,6 +20,8 @@ from esb.config.locations import decode_companion_files
 from esb.engine.bus import Bus, open_bus
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.outbox import engine_queries
+from esb.errors import Busy
+from esb.features.sql_lookups import lookup_refresh
 from esb.features.sql_lookups.lookup_refresh import LookupUnavailable, read_rows
 from esb.plugin.registry import load_plugins
 
@@ -261,3 +263,21 @@ async def test_workers_use_new_rows_but_no_other_change(folder: Path) -> None:
         sells(folder, ("A-1", "Nail", 3))
         await until(waits_for_a_plan, pause=0.2)
         assert (await made_of(folder, "A-1", 3))["name"] == "Screw"
+
+
+@pytest.mark.slow
+async def test_only_the_apply_is_repeated_while_a_worker_does_not_respond(folder: Path, monkeypatch) -> None:
+    apply, refusals = lookup_refresh.apply_lookup_rows, [Busy("worker 2 does not respond")] * 2
+
+    async def apply_at_last(bus: Bus, name: str) -> None:
+        sells(folder, NUT)
+        if refusals:
+            raise refusals.pop()
+        await apply(bus, name)
+
+    monkeypatch.setattr(lookup_refresh, "apply_lookup_rows", apply_at_last)
+    monkeypatch.setattr(lookup_refresh, "MAX_CHECK_INTERVAL_S", 0.01)
+    (folder / "routes.toml").write_text(CONFIG.replace('"1s"', '"1h"'))
+    async with running(folder) as bus:
+        await until(lambda: bus.config.lookups and not lookup_problem(bus))
+        assert len(bus.config.lookups["products"].rows) == 2
