@@ -63,22 +63,25 @@ _CUTTING: Final = frozenset(
 """The functions whose results keep the decimal mark of their first argument."""
 
 
-def compile_conversion(compiler: Compiler, node: Call, function: Function) -> tuple[str, str] | None:
+def _compile_conversion(compiler: Compiler, node: Call, function: Function, before: list[str]) -> str | None:
     """Generates `int(x)` and `decimal(x)` with a fast path for texts of digits only, which most fields of XML and CSV
-    have. Returns the code of a conversion that has a fast path, and that of its argument. None for any other call."""
+    have. That path can neither fail nor guess. None for any other call."""
     call = function.call_in_scope or function.call
     if call not in (to_int, decimal_of_file) or len(node.arguments) != 1 or _cuts_quotient(node, call):
         return None
     if isinstance(node.arguments[0], Constant) or node.arguments[0].type not in ("dyn", "string"):
         return None
-    name = compiler.atom(node.arguments[0])
+    name, result = compiler.atom(node.arguments[0]), compiler.new_name()
     scalar = f"operand_text({name}) if type({name}) is dict else {name}"
     if call is to_int:
         short, condition = f"SMALL_INTS[{name}]", f"{name} in SMALL_INTS"
     else:
         short, condition = f"Decimal({name})", f"is_plain_decimal({name})"
     general = f"{compiler.constant(call)}({'' if call is to_int else f'{compiler.scope}, '}{scalar})"
-    return f"{short} if type({name}) is str and {condition} else {general}", scalar
+    compiler.add_under(f"if type({name}) is str and {condition}:", f"{result} = {short}")
+    with compiler.indented("else:"):
+        compiler.add_line(f"{result} = {_add_call(compiler, node, function, general, before, [scalar])}")
+    return result
 
 
 def _cuts_quotient(node: Call, call: Any) -> bool:
@@ -101,16 +104,22 @@ def compile_call(compiler: Compiler, node: Call, function: Function | None) -> s
     if not is_new(node) and node.name == "orValue" and getattr(node.arguments[1], "value", None) == "":
         compiler.exact_optionals.add(id(node.arguments[0]))  # an empty text has the same result in both formats
     before = [compiler.scope] if function.wants_scope or function.call_in_scope is not None else []
-    if (converted := compile_conversion(compiler, node, function)) is not None:
-        called, arguments = converted[0], [converted[1]]
-    else:
-        arguments = [_argument(compiler, node, function, index) for index in range(len(node.arguments))]
-        before += [compiler.meter()] if function.wants_meter else []
-        called = f"{compiler.constant(_chosen_call(compiler, node, function))}({', '.join([*before, *arguments])})"
+    if (converted := _compile_conversion(compiler, node, function, before)) is not None:
+        return converted
+    arguments = [_argument(compiler, node, function, index) for index in range(len(node.arguments))]
+    before += [compiler.meter()] if function.wants_meter else []
+    called = f"{compiler.constant(_chosen_call(compiler, node, function))}({', '.join([*before, *arguments])})"
     if function.name in _CUTTING:
         called = (
             f"{called} if type({arguments[0]}) is str else {compiler.constant(_with_mark)}({arguments[0]}, {called})"
         )
+    return _add_call(compiler, node, function, called, before, arguments)
+
+
+def _add_call(
+    compiler: Compiler, node: Call, function: Function, called: str, before: list[str], arguments: list[str]
+) -> str:
+    """Adds the lines around the code `called`, and returns its value. `before` are the arguments that esb adds."""
     if not is_new(node) or not function.argument_types or function.call in BY_VALUE:
         return compiler.assign(f"{compiler.meter()}.charge_size({called})" if function.counts_size else called, node)
     result = compiler.new_name()

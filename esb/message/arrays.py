@@ -44,7 +44,7 @@ class Arrays(Struct, frozen=True):
         return Arrays(tuple(inner), self.is_xml)
 
     def apply(self, tree: Any) -> Any:
-        """The tree with a list at each path. Only the branches that lead to a path are copied."""
+        """The tree with a list at each path. Only the branches that lead to a path may be copied."""
         for keys in self.paths:
             tree = self._apply(tree, keys) if keys else with_list({"": tree}, "", is_xml=False)[""]
         return tree
@@ -59,7 +59,8 @@ class Arrays(Struct, frozen=True):
         if len(keys) == 1:
             return with_list(tree, keys[0], is_xml=self.is_xml)
         if type(tree) is dict and keys[0] in tree:
-            return {**tree, keys[0]: self._apply(tree[keys[0]], keys[1:])}
+            branch = self._apply(tree[keys[0]], keys[1:])
+            return tree if branch is tree[keys[0]] else {**tree, keys[0]: branch}
         return {} if self.is_xml and keys[-1].endswith(ALWAYS) and _is_empty(tree) else tree
 
 

@@ -131,7 +131,7 @@ REQUEST_HEADER = "esb-request"
 
 def hops_of(headers: Mapping[str, str]) -> int:
     """The number of routes and buses in the headers of a stored message."""
-    return int(headers.get(HOPS_HEADER, "0"))
+    return int(headers.get(HOPS_HEADER, "0")) if headers else 0
 
 
 class Copy(Struct, frozen=True):

@@ -416,5 +416,5 @@ class OutboxRelay:
             window.enqueue(rows)
         if message.stage == KEY_PENDING:
             self.on_key_request()
-        elif has_unplanned((message,)) and not stored.duplicate:
+        elif (message.stage or message.made_messages) and has_unplanned((message,)) and not stored.duplicate:
             self.on_staged(message)

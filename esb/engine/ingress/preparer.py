@@ -163,7 +163,7 @@ class Preparer:
         """How many of these small messages are planned together. Urgent ones are planned alone."""
         if self._stages.are_separate or any(message.urgent for message in messages):
             return 1
-        largest = max([len(cast(bytes, message.body)) for message in messages], default=0)
+        largest = max([len(item.body) for item in messages if isinstance(item.body, bytes)], default=0)
         return min(MAX_TOGETHER, MAX_TOGETHER_BYTES // (largest + 1) + 1)
 
     def plans_at_once(self, messages: Sequence[Incoming]) -> bool:

@@ -295,7 +295,7 @@ class CompiledRoute(Struct, frozen=True, kw_only=True, dict=True):
         if self.format is not None:
             self.format.report(guess)
 
-    @property
+    @cached_property
     def has_keys_by_value(self) -> bool:
         """Whether the route has an idempotency key by the rules of format 2."""
         return self.once is not None and self.once.is_by_value
