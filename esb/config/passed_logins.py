@@ -1,31 +1,74 @@
-"""Finds the logins of callers that reach a target."""
+"""Finds the logins and other headers of callers that reach a target."""
 
 from __future__ import annotations
 
+import re
+from collections.abc import Iterable
 from typing import Final
 
 from esb.config.model import Config, RouteSpec, TargetSpec
+from esb.config.route_graph import RouteGraph
+from esb.config.sections.option_values import leaves
+from esb.config.writes import ONWARD_EDGES
+from esb.message.caller_rules import LoginOwner
+from esb.plugin.remote_steps import requested_route
 
+_HEADER: Final = re.compile(r"""\bheader[.\[]\??["']?([\w-]+)""")
 _LOGINS: Final = frozenset({"authorization", "x-api-key"})
 
 
 def used_targets(config: Config, route: RouteSpec) -> list[TargetSpec]:
     """The targets that a route sends to or asks, and their members."""
-    names = [*(to.name for to in route.recipients), *(name for step in route.do for name in step.callees)]
+    return _with_members(config, [*(to.name for to in route.recipients), *callees_of(route)])
+
+
+def callees_of(route: RouteSpec) -> list[str]:
+    return [name for step in route.do for name in step.callees]
+
+
+def _with_members(config: Config, names: Iterable[str]) -> list[TargetSpec]:
     named = config.find_targets(names)
     return named + config.find_targets(member for target in named for member in target.members)
 
 
 def named_logins(config: Config, route: RouteSpec) -> frozenset[str]:
     """The headers with a login that the targets of a route have in `pass_headers`."""
-    lists = (getattr(target.options, "pass_headers", None) or () for target in used_targets(config, route))
-    return _LOGINS & {name.lower() for names in lists for name in names}
+    return _LOGINS & {name for target in used_targets(config, route) for name in _listed(target)}
+
+
+def _listed(target: TargetSpec) -> set[str]:
+    return set(map(str.lower, target.option("pass_headers") or ()))
+
+
+def _free_logins(config: Config, target: TargetSpec) -> frozenset[str]:
+    """The named logins whose headers the target's `auth` leaves to the caller."""
+    auth = config.auth.get(target.auth or "")
+    own = "" if auth is None else auth.value.lower() if auth.kind == "header" else "authorization"
+    return (_LOGINS & _listed(target)) - {own}
 
 
 def passed_logins(config: Config, route: RouteSpec) -> frozenset[str]:
-    """The named logins that are neither stored nor meant for esb. An API key may come in either header."""
+    """The named logins that are neither stored nor used by esb. An API key may come in either header."""
     sources = [source for source in route.sources if "unstored" in source.traits]
     kinds = {config.auth[source.auth].kind for source in sources if source.auth and source.auth in config.auth}
     if not sources or "api-key" in kinds:
         return frozenset()
-    return named_logins(config, route) - ({"authorization"} if kinds - {"certificates"} else set())
+    free = frozenset(name for target in used_targets(config, route) for name in _free_logins(config, target))
+    return free - ({"authorization"} if kinds - {"certificates"} else set())
+
+
+def find_login_owner(config: Config, route: str, name: str) -> LoginOwner:
+    """A target that gets both logins is taken to refuse the caller's, so that no caller can pause it."""
+    targets = _with_members(config, [name])
+    passed = passed_logins(config, config.routes[route]) if route in config.routes else frozenset[str]()
+    if any(passed & _free_logins(config, target) for target in targets):
+        return "caller"
+    return "bus" if any(target.auth for target in targets) else ""
+
+
+def passed_headers(config: Config, *names: str) -> tuple[str, ...]:
+    """Patterns for the caller's headers that these targets or routes send beside the standard ones."""
+    routes = RouteGraph(config.routes, ONWARD_EDGES).reached(filter(None, map(requested_route, names)))
+    targets = _with_members(config, names) + [target for route in routes for target in used_targets(config, route)]
+    read = [one for target in targets for _, text in leaves(target.options) for one in _HEADER.findall(str(text))]
+    return tuple(sorted(set(map(str.lower, read)).union(*map(_listed, targets))))

@@ -3,7 +3,6 @@ worth nothing once its caller has gone."""
 
 from __future__ import annotations
 
-import re
 from collections.abc import Mapping
 from itertools import dropwhile
 from typing import Any, Final
@@ -12,14 +11,13 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.config.model import Config, RouteSpec, StepSpec
+from esb.config.passed_logins import callees_of, passed_headers
 from esb.config.route_graph import RouteGraph
-from esb.config.sections.option_values import leaves
 from esb.config.sections.unavailable import steps_before_delivery
 from esb.config.writes import ONWARD_EDGES, may_change, target_may_change
 from esb.plugin.remote_steps import requested_route
 
 READING_METHODS: Final = ("GET", "HEAD", "OPTIONS")
-_HEADER: Final = re.compile(r"""\bheader[.\[]\??["']?([\w-]+)""")
 
 
 class ReadingRoute(Struct, frozen=True):
@@ -34,7 +32,7 @@ class ReadingRoute(Struct, frozen=True):
     delivers_late: bool = False
     """Whether a request that is passed on outlives the wait of its caller."""
     passed_headers: tuple[str, ...] = ()
-    """Patterns for the caller's headers that `passed_to` sends beside the standard ones."""
+    """Patterns for the caller's headers that `passed_to` and the lookups before it send beside the standard ones."""
 
     @property
     def has_callers(self) -> bool:
@@ -64,7 +62,7 @@ def find_reading(config: Config, route: RouteSpec) -> ReadingRoute:
         return ReadingRoute()
     found = ReadingRoute(timeout_s=replies[0].timeout)
     if _passes_on(config, target := replies[0].target or ""):
-        found = replace(found, passed_to=target, passed_headers=_passed_headers(config, target))
+        found = replace(found, passed_to=target, passed_headers=passed_headers(config, target, *callees_of(route)))
     if any(reply.late == "deliver" for reply in replies):
         return replace(found, delivers_late=True)
     reached = RouteGraph(config.routes, ONWARD_EDGES).reached([route.name])
@@ -104,10 +102,3 @@ def _passes_on(config: Config, name: str) -> bool:
     """A group passes requests on if all its members do."""
     names = (config.targets[name].members if name in config.targets else ()) or (name,)
     return all(one in config.targets and "passes requests" in config.targets[one].traits for one in names)
-
-
-def _passed_headers(config: Config, name: str) -> tuple[str, ...]:
-    targets = [config.targets[one] for one in config.targets[name].members or (name,)]
-    listed = [pattern for target in targets for pattern in target.option("pass_headers", ())]
-    read = [one for target in targets for _, text in leaves(target.options) for one in _HEADER.findall(str(text))]
-    return tuple(map(str.lower, (*listed, *read)))

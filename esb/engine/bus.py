@@ -19,6 +19,7 @@ from esb.clock import Clock, SystemClock
 from esb.config.lint.missing_features import find_missing_features
 from esb.config.lint.remotes import find_unlisted_hosts
 from esb.config.model import Config
+from esb.config.passed_logins import find_login_owner
 from esb.config.pseudonyms import build_mask
 from esb.config.sections.callable_routes import reads_status
 from esb.config.sections.topics import retention_by_name
@@ -194,6 +195,7 @@ class Bus:
             pending_replies=self.pending_replies,
             replies=self.replies,
             has_waiting_caller=self.pending_replies.is_awaited,
+            login_owner=lambda route, target: find_login_owner(self.config, route, target),
             policies=self.policies,
             keep_answer=self.slots.keep_answer,
             keeps_sent=lambda route: keeps_sent(self.config, route),

@@ -6,25 +6,30 @@ import re
 from collections.abc import Mapping, Sequence
 from fnmatch import fnmatchcase
 from hashlib import sha256
-from typing import Final
+from typing import Final, Literal
 
 from esb.message.exchange import Exchange
 
 CALLER_HEADER: Final = "esb-caller-waits"
 """Marks such a request, also in the routes behind its own and on other nodes. No sender can set it."""
 
+LoginOwner = Literal["caller", "bus", ""]
+"""Whose login a target checks; "" if its configuration does not say so."""
+
 _RETRY_STATUSES: Final = (408, 425, 429, 503)
 _OF_ONE_ATTEMPT: Final = re.compile(
-    r"(?:esb|cf|x-forwarded|x-real|x-b3|x-envoy|x-datadog|amz-sdk)-.*|host|via|forwarded|b3|baggage|idempotency-key"
+    r"(?:esb|cf(?!-access)|x-b3|x-envoy|x-datadog|amz-sdk)-.*|host|via|forwarded|b3|baggage|idempotency-key"
+    r"|x-forwarded-(?:for|port|server)|x-real-(?:ip|port)"
     r"|.*\b(?:(?:request|correlation|span)-?id|trace\w*|retry|attempt|date|time\w*|start|nonce|signature)\b.*"
 )
-"""Headers that clients and proxies write anew for a repeat."""
+"""Headers that clients and proxies write anew for a repeat. Others of proxies name the user, as X-Forwarded-User."""
 
 
-def is_callers_fault(kind: str, exchange: Exchange | None) -> bool:
-    """Whether a failure of this class refuses the caller's input. A refused login does, if esb has sent none."""
-    if kind == "auth" and exchange is not None:
-        return bool(exchange.status) and not exchange.logins and exchange.secrets is None
+def is_callers_fault(kind: str, exchange: Exchange | None, owner: LoginOwner) -> bool:
+    """Whether a failure of this class refuses the caller's input. A refused login does, if the target gets the
+    caller's, or esb has sent none."""
+    if kind == "auth" and exchange is not None and exchange.status:
+        return owner == "caller" or not (owner or exchange.logins or exchange.secrets is not None)
     return kind == "permanent"
 
 
@@ -34,7 +39,7 @@ def asks_for_retry(status: int, headers: Mapping[str, str]) -> bool:
 
 
 def key_of_caller(key: str, headers: Mapping[str, str], passed: Sequence[str]) -> str:
-    """Binds an idempotency key to the headers that match `passed`, because the backend may know its caller by them."""
+    """Binds the key of a saved response to the headers that match `passed`: a backend may know callers by them."""
     own = sorted(
         (name, value)
         for name, value in headers.items()

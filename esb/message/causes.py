@@ -12,7 +12,15 @@ from typing import Final, Literal, NamedTuple, get_args
 
 MessageCause = Literal["conflict", "duplicate", "discarded", "erased", "no-case", "poison"]
 DeliveryCause = Literal[
-    "circuit-open", "no-target", "poison", "replayed", "unconfirmed", "undeleted", "unnumbered", "whole-list"
+    "circuit-open",
+    "no-target",
+    "poison",
+    "replayed",
+    "unconfirmed",
+    "undeleted",
+    "unnumbered",
+    "unstored",
+    "whole-list",
 ]
 PauseCause = Literal["circuit-open", "rejections"]
 Cause = Literal["", MessageCause, DeliveryCause, PauseCause, "unknown-request"]

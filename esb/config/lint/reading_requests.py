@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from esb.config.lint.route_order import written_keys
+from esb.config.lint.unstored_requests import stores_nothing
 from esb.config.model import Config, RouteSpec, SourceSpec
 from esb.config.reading_routes import find_reading
 from esb.config.toml.diagnostics import Diagnostics
@@ -23,9 +24,10 @@ def check_reading_requests(config: Config, diagnostics: Diagnostics) -> None:
 
 
 def _check_idle_keys(config: Config, route: RouteSpec, diagnostics: Diagnostics) -> None:
-    for key in sorted(written_keys(config, route.place).keys() & {"once_for", "duplicate"}):
-        if find_reading(config, route).is_declared:
-            message = f'route "{route.name}": {key} has no effect: a request that only reads is never a duplicate'
+    for key in sorted(written_keys(config, route.place).keys() & {"once_for", "duplicate", "keys"}):
+        if stores_nothing(route) or (key != "keys" and find_reading(config, route).is_declared):
+            why = "no request is stored" if stores_nothing(route) else "a request that only reads is never a duplicate"
+            message = f'route "{route.name}": {key} has no effect: {why}'
             diagnostics.warn((*route.place, key), "W309", message, "remove it", key=True)
 
 

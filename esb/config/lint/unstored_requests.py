@@ -8,7 +8,8 @@ from esb.config.lint.route_order import written_keys
 from esb.config.model import Config, RouteSpec, SourceSpec
 from esb.config.passed_logins import named_logins, passed_logins, used_targets
 from esb.config.reading_routes import find_reading
-from esb.config.sections.unavailable import steps_before_delivery
+from esb.config.route_groups import chosen_node
+from esb.config.sections.unavailable import steps_before_delivery, with_inner_steps
 from esb.config.toml.diagnostics import Diagnostics
 
 _KEEP = 'write keep = "undelivered" in from'
@@ -26,17 +27,24 @@ def _check_source(config: Config, route: RouteSpec, source: SourceSpec, diagnost
     is_unstored, name = "unstored" in source.traits, f'route "{route.name}"'
     if is_unstored and (need := next(_needs_of_store(config, route), "")):
         diagnostics.add((*source.place, "keep"), "E790", f"{name} needs the store: {need}", "remove keep")
+    elif is_unstored and (shared := next(_shared_limits(config, route), "")):
+        message = f'{name} needs the store: the nodes share the limit or concurrency of "{shared}"'
+        hint = "give all sources that send to it keep and the same node, or remove keep"
+        diagnostics.add((*source.place, "keep"), "E790", message, hint)
     if lost := sorted(named_logins(config, route) - passed_logins(config, route) - _set_headers(config, route)):
         hint = f"{_KEEP}, since a login is never stored"
-        hint = "esb checks this login itself, so give the target an auth" if source.auth or is_unstored else hint
+        hint = (
+            "an auth of the source or target uses this header; remove it from pass_headers"
+            if source.auth or is_unstored
+            else hint
+        )
         diagnostics.warn(source.place, "W790", f"{name}: the caller's {' and '.join(lost)} cannot be passed on", hint)
     is_unasked = "passes requests" in source.traits and "keep" not in written_keys(config, source.place)
     if is_unasked and not config.bus.encrypt and find_reading(config, route).passed_to:
         hint = 'set [bus] encrypt, or write keep = "all"'
         message = f"{name} stores each request and response readably, also passwords and tokens"
-        diagnostics.warn(
-            source.place, "W791", message, hint if any(_needs_of_store(config, route)) else f"{_KEEP}, {hint}"
-        )
+        must_store = any(_needs_of_store(config, route)) or any(_shared_limits(config, route))
+        diagnostics.warn(source.place, "W791", message, hint if must_store else f"{_KEEP}, {hint}")
 
 
 def _set_headers(config: Config, route: RouteSpec) -> set[str]:
@@ -51,19 +59,34 @@ def _needs_of_store(config: Config, route: RouteSpec) -> Iterator[str]:
     reading = find_reading(config, route)
     if not reading.belongs_to_callers:
         yield 'only requests that only read or are only passed on can do without, with reply = "from:..." and no late'
-    if len(reading.routes) > 1 or any(to.target is None or to.response for to in route.recipients):
+    if len(reading.routes) > 1 or any(to.target is None or to.response or to.dead_letters for to in route.recipients):
         yield "it sends to another route"
     if len(route.to) + (sum if route.match == "all" else max)([0, *(len(case.to) for case in route.cases)]) > 1:
         yield "a request may have several deliveries"
-    for step in steps_before_delivery(route, config.targets):
+    of_targets = (step for target in used_targets(config, route) for step in with_inner_steps(target.do))
+    for step in (*steps_before_delivery(route, config.targets), *of_targets):
         effect = step.effect
         is_later = effect.body in ("parts", "reference") or effect.after_commit or effect.timing == "delays"
         if is_later or effect.replies_to == "other" or set(step.target_names) - set(step.callees):
             yield f"it has the step {step.component.name}"
-    is_spread = config.bus.broker != "embedded" and not all(one.runs_on_one_node or one.node for one in route.sources)
     for target in used_targets(config, route):
         for key in ("batch", "order_by", "ask_first", "acknowledged_within"):
             if getattr(target, key) is not None:
                 yield f'target "{target.name}" has {key}'
-        if is_spread and target.partitions and any(to.name == target.name for to in route.recipients):
-            yield f'the nodes share the limit or concurrency of "{target.name}", and the source has no node'
+        if target.component.shadow_targets is not None and getattr(target.options, "compare", True):
+            yield f'target "{target.name}" compares responses'
+
+
+def _shared_limits(config: Config, route: RouteSpec) -> Iterator[str]:
+    """The targets whose limit would apply at several nodes. The broker chooses the node for stored deliveries."""
+    for target in config.targets_of(route) if config.bus.broker != "embedded" else ():
+        senders = [other for other in config.routes.values() if target in config.targets_of(other)]
+        sources = [source for other in senders for source in other.sources]
+        nodes = set(map(chosen_node, sources))
+        is_at_one = len(nodes) == 1 and (None not in nodes or (len(sources) == 1 and sources[0].runs_on_one_node))
+        if target.partitions and not (is_at_one and all(map(stores_nothing, senders))):
+            yield target.name
+
+
+def stores_nothing(route: RouteSpec) -> bool:
+    return bool(route.sources) and not route.from_route and all("unstored" in it.traits for it in route.sources)

@@ -18,6 +18,7 @@ from esb.engine.delivery.target_limits import TargetLimits
 from esb.engine.routing.reply_correlation import PendingReplies
 from esb.engine.store.records import Settlement, SettlementResult, ShadowAnswer, StoredDelivery
 from esb.engine.store.store import Store
+from esb.message.caller_rules import LoginOwner
 from esb.message.masking import Mask
 from esb.plugin.remote_steps import ROUTE_PREFIX
 from esb.plugin.targets import Receipt
@@ -112,6 +113,8 @@ class LaneContext(Struct, frozen=True, kw_only=True):
     pending_replies: PendingReplies
     has_waiting_caller: Callable[[str], bool]
     """Returns whether a caller waits at this node for the message with this uid."""
+    login_owner: Callable[[str, str], LoginOwner]
+    """Takes the names of a route and of its target."""
     replies: Mapping[str, ReplySpec]
     """The reply settings of routes whose senders wait."""
     policies: Mapping[str, RetryPolicy]

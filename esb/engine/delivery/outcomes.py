@@ -40,7 +40,14 @@ from esb.engine.store.records import AttemptRecord, Settlement, SettlementResult
 from esb.errors import BodyDamaged, DeliveryError, Rejected, StoreError, Throttled, describe
 from esb.message.caller_rules import CALLER_HEADER, asks_for_retry, is_callers_fault
 from esb.message.causes import Cause
-from esb.message.delivery_marks import LISTED_KEY, RESPONSE_ROUTE_KEY, STALE_KEY, UNDELETED_KEY, why_unreadable
+from esb.message.delivery_marks import (
+    LISTED_KEY,
+    RESPONSE_ROUTE_KEY,
+    STALE_KEY,
+    UNDELETED_KEY,
+    UNSTORED_KEY,
+    why_unreadable,
+)
 from esb.message.exchange import Exchange
 from esb.message.guesses import note_guess
 from esb.message.masking import Mask, searchable_text
@@ -157,7 +164,7 @@ class OutcomeWriter:
             self.settle(replace(ended, state="expired", reason="expired") if CALLER_HEADER in row.headers else ended)
             return False
         if damage := why_unreadable(row.values, row.headers):
-            self._park(row, damage, maybe_sent=False)
+            self._park(row, damage, maybe_sent=False, cause="unstored" if UNSTORED_KEY in row.headers else "")
             return False
         if may_expire and row.expires is not None and now >= row.expires and not self._settings.expiry_suspended:
             self.settle(Settlement(delivery=row, state="expired", reason="expired", counts=False))
@@ -378,8 +385,7 @@ class OutcomeWriter:
         if spec.ask_first is not None and _may_have_acted(failure, exchange):
             return replace(failure, kind="unknown")
         has_caller = CALLER_HEADER in row.headers and not row.is_released and self._is_awaited(row)
-        # The record of an attempt does not show a login that belongs to the connection.
-        if has_caller and is_callers_fault(failure.kind, None if spec.auth or spec.members else exchange):
+        if has_caller and is_callers_fault(failure.kind, exchange, self._context.login_owner(row.route, row.target)):
             return replace(failure, kind="permanent", is_about_values=True)
         return failure
 

@@ -66,23 +66,23 @@ class TargetGroup:
         self._lanes = lanes
         self._has_journal = has_journal
         self._shares_ids = bool(settings.spec.option("share_ids"))
-        self._attempts: dict[str, Attempt] = {}
+        self._attempts: dict[int, Attempt] = {}  # by row: a request in memory has the id of its repeat
         self._tried: dict[str, set[str]] = {}
-        self._inflight_slots: dict[str, int] = {}
+        self._inflight_slots: dict[int, int] = {}
 
     async def send(self, row: StoredDelivery, task: asyncio.Task[Any]) -> Receipt | None:
         """Sends to the first member that can be tried. Raises NotAttempted when there is none."""
         inflight = self._store.inflight
         member = self._lanes[await self._choose(row)]
         try:
-            self._inflight_slots[row.id] = inflight.enter("member", _inflight_name(row, member.name))
+            self._inflight_slots[row.row] = inflight.enter("member", _inflight_name(row, member.name))
         except StoreError as error:
             raise self._not_attempted(row, describe(error), NO_MEMBER) from error
         try:
             receipt = await member.send_for_group(row, task)
         except DeliveryError as error:
             if not isinstance(error, MaybeSent):
-                inflight.leave(self._inflight_slots.pop(row.id))
+                inflight.leave(self._inflight_slots.pop(row.row))
             raise
         member.flow.record_success()
         self._forget(row)
@@ -95,7 +95,7 @@ class TargetGroup:
 
     def _forget(self, row: StoredDelivery) -> None:
         self._tried.pop(row.id, None)
-        self._attempts.pop(row.id, None)
+        self._attempts.pop(row.row, None)
 
     async def _choose(self, row: StoredDelivery) -> str:
         """The first member that can be tried and was not tried since the last wait."""
@@ -110,13 +110,13 @@ class TargetGroup:
             if not self._can_try(holder):
                 reason = f"{holder} may have it already, and is not available now"
                 raise self._not_attempted(row, reason, MEMBER_HOLDS)
-            self._attempts[row.id] = Attempt(holder, repeated=True)
+            self._attempts[row.row] = Attempt(holder, repeated=True)
             return holder
         tried = self._tried.get(row.id, ())
         chosen = next((name for name in names if name not in tried and self._can_try(name)), None)
         if chosen is None:
             raise self._not_attempted(row, f"none of {', '.join(names)} is available now", NO_MEMBER)
-        self._attempts[row.id] = Attempt(chosen)
+        self._attempts[row.row] = Attempt(chosen)
         return chosen
 
     def _can_try(self, name: str) -> bool:
@@ -161,7 +161,7 @@ class TargetGroup:
     ) -> Disposition:
         """Tries another member at once where that is safe. When all were tried, the retry policy decides; one attempt
         at each member counts as one."""
-        attempt = self._attempts.get(row.id)
+        attempt = self._attempts.get(row.row)
         if attempt is not None:
             self._count_against_member(self._lanes.get(attempt.member), row, failure)
             tried = self._tried.setdefault(row.id, set())
@@ -198,7 +198,7 @@ class TargetGroup:
 
     def complete(self, row: StoredDelivery, attempt: AttemptRecord) -> AttemptRecord:
         """The record names the member, and says when it may have the delivery already."""
-        made = self._attempts.pop(row.id, None)
+        made = self._attempts.pop(row.row, None)
         if made is None:
             return attempt
         params = {**attempt.params, "held": "it may have it already"} if made.repeated else attempt.params
@@ -206,13 +206,13 @@ class TargetGroup:
 
     def interrupted(self, row: StoredDelivery, now: float) -> AttemptRecord | None:
         """An attempt that was cut off may have reached its member."""
-        if row.id not in self._attempts:
+        if row.row not in self._attempts:
             return None
         return self.complete(row, AttemptRecord(n=row.attempts + 1, at=now, kind="unknown", code=CUT_OFF))
 
     def on_committed(self, row: StoredDelivery) -> None:
         """Clears the record that a member may have the delivery."""
-        self._store.inflight.leave(self._inflight_slots.pop(row.id, 0))
+        self._store.inflight.leave(self._inflight_slots.pop(row.row, 0))
 
 
 def _inflight_name(row: StoredDelivery, member: str) -> str:

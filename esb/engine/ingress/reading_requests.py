@@ -120,13 +120,18 @@ class ReadingRequests:
         """Ends a request that is passed on, unless its target may have it. False: an attempt must end first."""
         uid, target = message.uid, reading.passed_to
         rows = await self._store.read(unfinished_work.read_undelivered, uid, ())
-        unsent = {row.id for row in rows if row.target == target and unfinished_work.is_unsent(row)}
+        own = [row for row in rows if row.target == target]
+        unsent = {row.id for row in own if unfinished_work.is_unsent(row)}
         if reading.delivers_late or self._pending_replies.is_awaited(uid):
             return True
         if (lane := self._outbound.lanes.get(target)) is not None:
-            if lane.spec.partitions and lane.queue is not self._outbound.relay.windows.get(target):
-                return True  # the broker may have it
-            if not unsent.isdisjoint(lane.outcomes.under_way):
+            if not unsent.isdisjoint(lane.outcomes.under_way) or any(row.state == "forwarded" for row in own):
+                return False
+            # A row may be on its way to the broker, or have reached it just before a crash.
+            uses_broker = lane.spec.partitions and lane.queue is not self._outbound.relay.windows.get(target)
+            if uses_broker and (
+                isinstance(message, OpenMessage) or not all(self._take_back(target, it) for it in unsent)
+            ):
                 return False
         expire = partial(unfinished_work.expire_unsent, uid=uid, target=target, routes=reading.routes, reason=reason)
         self._store.erased_deliveries |= unsent  # before the write, during which a lane could begin
@@ -250,10 +255,15 @@ class ReadingRequests:
         """Takes ended deliveries out of their lanes, and gives these the deliveries that were blocked."""
         self._outbound.relay.enqueue(promoted)
         for row, target in ended.items():  # in a paused lane each of them would use up a probe
-            window = self._outbound.relay.windows.get(target)
-            if window is not None and row in window.rows and window.withdraw(row):
-                window.put_back(row)
+            self._take_back(target, row)
         self._forget_withdrawn(list(ended))
+
+    def _take_back(self, target: str, row: int) -> bool:
+        """Takes a row out of its window. False: a worker or the broker has it."""
+        window = self._outbound.relay.windows.get(target)
+        if window is not None and row in window.rows and window.withdraw(row):
+            window.put_back(row)
+        return window is None or row not in window.rows
 
     def _forget_withdrawn(self, new: Sequence[int]) -> None:
         """Removes the marks that keep ended deliveries from being sent, as soon as no lane has these."""

@@ -29,7 +29,7 @@ from esb.config.model import (
     TargetSpec,
     TopicSpec,
 )
-from esb.config.passed_logins import passed_logins
+from esb.config.passed_logins import callees_of, passed_headers, passed_logins
 from esb.config.reading_routes import ReadingRoute, find_reading
 from esb.config.route_graph import DIRECT_EDGES, RouteGraph
 from esb.config.sections.overwrites import takes_repeats
@@ -238,6 +238,7 @@ class CompiledRoute(Struct, frozen=True, kw_only=True, dict=True):
     reads_cookie: bool = True
     is_unstored: bool = False
     passed_logins: frozenset[str] = frozenset()
+    headers_by_callee: Mapping[str, Sequence[str]] = {}
     passes_headers: bool = False
     """See `Config.passes_headers`."""
     sender_properties: SenderProperties | None = None
@@ -426,6 +427,7 @@ class RouteCompiler:
             reading=find_reading(self._config, spec),
             expects_body=spec.name not in self._config.routes_without_body,
             is_unstored=any("unstored" in source.traits for source in spec.sources),
+            headers_by_callee={name: passed_headers(self._config, name) for name in callees_of(spec)},
             passed_logins=passed_logins(self._config, spec),
             reads_cookie=spec.name not in self._config.routes_without_cookie,
             passes_headers=self._config.passes_headers,

@@ -21,6 +21,7 @@ from esb.engine.store.records import NewDelivery, NewMessage
 from esb.engine.store.staged.resumed_calls import ResumedCall
 from esb.engine.store.staged.stages import Progress
 from esb.engine.store.staged.step_requests import RequestState, RequestTurn
+from esb.message.caller_rules import CALLER_HEADER, key_of_caller
 from esb.plugin.remote_steps import Answer, Question, requested_route
 
 MAX_CACHED_REPLIES, MAX_CACHED_REPLY_BYTES = 10_000, 65_536
@@ -32,28 +33,28 @@ class ReplyCache:
     restart."""
 
     def __init__(self) -> None:
-        self._answers: OrderedDict[bytes, tuple[float, Answer, str]] = OrderedDict()
+        self._answers: OrderedDict[str, tuple[float, Answer, str]] = OrderedDict()
 
-    def get(self, fingerprint: bytes, now: float) -> Answer | None:
+    def get(self, key: str, now: float) -> Answer | None:
         """The cached reply to a request; None when there is none, or it has expired."""
-        until, answer, _ = self._answers.get(fingerprint, (0.0, None, ""))
+        until, answer, _ = self._answers.get(key, (0.0, None, ""))
         return answer if until > now else None
 
-    def put(self, target: str, answer: Answer, until: float, now: float) -> None:
+    def put(self, key: str, target: str, answer: Answer, until: float, now: float) -> None:
         """Caches a reply, unless it has expired or is too large."""
         if until <= now or len(answer.body) > MAX_CACHED_REPLY_BYTES:
             return
-        self._answers[answer.about] = until, answer, target
-        self._answers.move_to_end(answer.about)
+        self._answers[key] = until, answer, target
+        self._answers.move_to_end(key)
         while len(self._answers) > MAX_CACHED_REPLIES:
             self._answers.popitem(last=False)
 
     def forget(self, targets: Collection[str]) -> None:
         """Removes the replies of these targets and of all routes, which may reply differently under a new
         configuration."""
-        for fingerprint, (_, _, target) in list(self._answers.items()):  # a thread may add to them meanwhile
+        for key, (_, _, target) in list(self._answers.items()):  # a thread may add to them meanwhile
             if target in targets or requested_route(target) is not None:
-                self._answers.pop(fingerprint, None)
+                self._answers.pop(key, None)
 
 
 class NewRequest(Struct, frozen=True):
@@ -112,7 +113,9 @@ class ParallelRequests:
             name = request.target
             deadline, reply = state.waiting.get(name), state.answers.get(name)
             if reply is not None:
-                self.cache.put(name, reply, now + step.reuse_seconds(reply), now)
+                self.cache.put(
+                    _cache_key(planner, request, reply.about), name, reply, now + step.reuse_seconds(reply), now
+                )
             elif name in state.failed:
                 replies[name] = replace(state.failed[name], about=state.marks.get(name, b""))
             elif deadline is not None and deadline <= now and self._can_expire():
@@ -120,13 +123,13 @@ class ParallelRequests:
             elif name not in state.waiting:
                 number = state.numbers.get(name, request_numbers(stop).start)
                 planned = waiting.request(request, number, reply_deadline(planner, stop, name, now))
-                fingerprint = request_fingerprint(request, planned.delivery, planner.route.passed_logins)
+                fingerprint = request_fingerprint(request, planned.delivery)
                 label = request_label(planner.route.steps, stop, name)
                 repeat = decide_repeat(waiting, planned.delivery, fingerprint, label, waiting.release.unmatched)
-                known, route = repeat.answer or self.cache.get(fingerprint, now), requested_route(name)
+                known = repeat.answer or self.cache.get(_cache_key(planner, request, fingerprint), now)
                 if known is not None:
                     replies[name] = known
-                elif route is None:
+                elif (route := requested_route(name)) is None:
                     new[name] = NewRequest(repeat.delivery, fingerprint, planned.copies)
                 else:
                     entering = plan_route_request(planner, route, request.message, planned.delivery.nr)
@@ -146,6 +149,16 @@ class ParallelRequests:
                 replies[request.target] = reply
         unknown = tuple(request.target for request in requests if request.target not in replies)
         return UnknownReplies(unknown) if unknown and not step.enough(replies, len(unknown)) else replies
+
+
+def _cache_key(planner: Planner, request: Question, fingerprint: bytes) -> str:
+    """No caller gets the cached reply of another."""
+    key, headers, passed = (
+        fingerprint.hex(),
+        request.message.headers,
+        planner.route.headers_by_callee.get(request.target),
+    )
+    return key_of_caller(key, headers, passed) if passed and CALLER_HEADER in headers else key
 
 
 def reply_deadline(planner: Planner, stop: int, name: str, now: float) -> float | None:

@@ -4,7 +4,7 @@ send one after the other (SerialStep)."""
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Callable, Collection
+from collections.abc import Callable
 from typing import Protocol, TypeVar
 
 import msgspec
@@ -44,10 +44,8 @@ class StepRequests(Protocol[State]):
         ...
 
 
-def request_fingerprint(request: Question, delivery: NewDelivery, logins: Collection[str] = ()) -> bytes:
-    """A hash over target, values, body and page of a request. Equal requests have the same one. With the headers
-    `logins` in it, no caller gets the cached reply of another."""
+def request_fingerprint(request: Question, delivery: NewDelivery) -> bytes:
+    """A hash over target, values, body and page of a request. Equal requests have the same one."""
     data = request.message.raw if delivery.body is None else delivery.body.data
     page = (request.page,) if request.page else ()
-    callers = map(request.message.headers.get, sorted(logins))
-    return hashlib.sha256(_encode((request.target, planned_values(delivery.values), data, *page, *callers))).digest()
+    return hashlib.sha256(_encode((request.target, planned_values(delivery.values), data, *page))).digest()

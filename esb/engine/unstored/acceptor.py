@@ -10,7 +10,7 @@ from typing import Final
 
 from esb.engine.ingress.acceptor import Acceptor
 from esb.engine.unstored.responder import Responder
-from esb.errors import Busy, EsbError
+from esb.errors import Busy, EsbError, OverLimit
 from esb.plugin.sources import Accepted, Incoming
 
 MAX_HELD_BYTES: Final = 32_000_000
@@ -32,6 +32,8 @@ class UnstoredAcceptor:
         acceptor, context = self._acceptor, self._acceptor.context
         started = context.clock.now()
         try:
+            if message.only_repeat:
+                raise OverLimit("no response is kept for a repeat", retry_after=1.0, code="A631")
             data = message.body if isinstance(message.body, bytes) else await self._collect(id(message), message.body)
             await asyncio.sleep(0)  # requests that pass a stage together find its code in the processor's cache
             planned = await acceptor.preparer.prepare_unstored(message, data, started)

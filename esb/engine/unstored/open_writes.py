@@ -8,12 +8,16 @@ from typing import Final
 import msgspec
 from msgspec import Struct
 
+from esb.engine.store.outbox.transitions import park_deliveries
 from esb.engine.store.records import Acceptance, NewBody, NewDelivery, NewMessage
 from esb.engine.store.sqlite import cursor_table
+from esb.engine.store.staged.unfinished_work import read_undelivered
 from esb.engine.store.store import Store
-from esb.message.delivery_marks import UNREADABLE_KEY
+from esb.message.delivery_marks import UNREADABLE_KEY, UNSTORED_KEY
 
 _OWNER: Final = "open writes"
+_PARKED_WITHIN_S: Final = 60.0
+"""A new delivery has no cause, so a second commit parks it. If that fails, its lane does after this time."""
 
 
 class OpenWrite(Struct, frozen=True):
@@ -43,12 +47,14 @@ class OpenWrite(Struct, frozen=True):
             route=self.route,
             accepted_at=self.accepted_at,
             body=NewBody(data=b""),
-            headers={UNREADABLE_KEY: reason},
+            headers={UNREADABLE_KEY: reason, UNSTORED_KEY: "true"},
             caller=self.caller,
             config_hash=self.config_hash,
-            deliveries=[NewDelivery(target=self.target, state="parked", reason=reason, maybe_sent=True)],
+            deliveries=[NewDelivery(target=self.target, due=store.clock.now() + _PARKED_WITHIN_S, maybe_sent=True)],
         )
         await store.accept(Acceptance(message=message, source_id=self.uid, source_uid=self.uid))
+        rows = [row.id for row in await store.read(read_undelivered, self.uid, ())]
+        await store.write(lambda transaction: park_deliveries(transaction, rows, reason, "unstored"))
         await self.delete(store)
 
 

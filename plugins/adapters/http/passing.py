@@ -37,6 +37,12 @@ def headers_of_caller(headers: Mapping[str, str]) -> dict[str, str]:
     return {name: value for name, value in headers.items() if _OF_CALLER.fullmatch(name)} | {"via": via}
 
 
+def logs_connection_in(passed: Mapping[str, str]) -> bool:
+    """Whether a server may take the next request of the connection for one of the same user (RFC 4559, 6)."""
+    logins = (text.lower() for name, text in passed.items() if name.lower() == "authorization")
+    return any(login.startswith(("ntlm ", "negotiate ")) for login in logins)
+
+
 def coding_of(declared: str, begin: bytes) -> str:
     """The Content-Encoding of a message, if its body is still packed so; else ""."""
     return declared.strip() if begin.startswith(_BEGINS.get(declared.strip().lower(), ())) else ""

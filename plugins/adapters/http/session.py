@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import nullcontext
-from typing import TYPE_CHECKING, Protocol, runtime_checkable
+from functools import lru_cache
+from typing import TYPE_CHECKING, Final, Protocol, runtime_checkable
 from weakref import WeakSet
 
 from esb_plugins.adapters.http.client import Client, keep_alive_of, parse_url, unpack
@@ -13,10 +14,12 @@ from esb_plugins.adapters.http.connection import ClientConnection, Response
 from esb_plugins.adapters.http.login_session import LoginSession, Request, open_login_session
 from msgspec.structs import replace
 
-from esb import Context, Unauthorized
+from esb import Context, Unauthorized, is_login_header
 
 if TYPE_CHECKING:
     from esb_plugins.adapters.http.cookies import Cookies
+
+MAX_JARS: Final = 256
 
 
 @runtime_checkable
@@ -30,7 +33,8 @@ class NtlmAuth(Protocol):
 
 class Session:
     """Sends requests with the cookies that the server has set, and with NTLM or a login call. Each is optional.
-    Without `takes_cookies` the cookies of responses are dropped: they may be the session of esb or of one caller."""
+    Without `takes_cookies` the cookies of responses are dropped: they may be the session of esb or of one caller.
+    Each login in the headers `passed` has its own cookies."""
 
     def __init__(
         self,
@@ -40,7 +44,10 @@ class Session:
         calls: LoginSession | None = None,
         *,
         takes_cookies: bool = True,
+        passed: Sequence[str] = (),
     ) -> None:
+        self._passed_logins = {name.lower() for name in passed if takes_cookies and is_login_header(name)}
+        self._jar_of_login = lru_cache(MAX_JARS)(lambda login: None if cookies is None else type(cookies)())
         self._takes_cookies = takes_cookies
         self._calls = calls
         self._client = client
@@ -73,39 +80,42 @@ class Session:
         return await self._calls.send(self._send, request)
 
     async def _send(self, request: Request) -> Response:
-        url = request.url
         connection = await self._acquire(request)
         try:
             if self._login is None or connection in self._logged_in:
                 response = await self._exchange(connection, request)
                 if self._login is None or response.status != 401:
-                    return self._last(response, url)
+                    return self._last(response, request)
             for _ in range(2):
                 if not connection.is_usable:
                     connection = await self._acquire(request)
                 response, is_over = await self._log_in(self._login, connection, request)
                 if is_over:
                     break
-            return self._last(response, url)
+            return self._last(response, request)
         finally:
-            self._client.release(parse_url(url)[0], connection)
+            self._client.release(parse_url(request.url)[0], connection)
 
     async def _acquire(self, request: Request) -> ClientConnection:
         return await self._client.acquire(parse_url(request.url)[0], request.seconds_left)
 
-    def _last(self, response: Response, url: str) -> Response:
-        if response.status == 401 and self._cookies is not None and self._takes_cookies:
-            self._cookies.clear()
-            self._cookies.store(response, url)
+    def _jar_of(self, request: Request) -> Cookies | None:
+        login = frozenset(item for item in request.headers.items() if item[0].lower() in self._passed_logins)
+        return self._jar_of_login(login) if login else self._cookies
+
+    def _last(self, response: Response, request: Request) -> Response:
+        if response.status == 401 and (jar := self._jar_of(request)) is not None and self._takes_cookies:
+            jar.clear()
+            jar.store(response, request.url)
         return response
 
     async def _exchange(self, connection: ClientConnection, request: Request, login: str = "") -> Response:
-        headers = request.headers
+        headers, jar = request.headers, self._jar_of(request)
         if login:
             headers = {name: value for name, value in headers.items() if name.lower() != "authorization"}
             headers["Authorization"] = login
-        if self._cookies is not None:
-            headers = self._cookies.add_to(headers, request.url)
+        if jar is not None:
+            headers = jar.add_to(headers, request.url)
         length = len(request.body) if isinstance(request.body, bytes) else request.size
         head = self._client.build_head(request.method, *parse_url(request.url), headers, length)
         response = await connection.exchange(
@@ -114,8 +124,8 @@ class Session:
         if not self._takes_cookies:
             others = {name: value for name, value in response.headers.items() if name != "set-cookie"}
             response = replace(response, headers=others, cookies=())
-        if self._cookies is not None:
-            self._cookies.store(response, request.url)
+        if jar is not None:
+            jar.store(response, request.url)
         connection.keep_alive_s = keep_alive_of(response)
         return unpack(response, request.limit, request.method)
 
@@ -144,7 +154,7 @@ class Session:
 
 
 async def open_session(
-    client: Client, cookies: bool | str, context: Context, *, takes_cookies: bool = True
+    client: Client, cookies: bool | str, context: Context, *, takes_cookies: bool = True, passed: Sequence[str] = ()
 ) -> Session | None:
     """None for a component without cookies, NTLM and a login call. `cookies` is the option: all components that give it
     the same name share one jar."""
@@ -159,4 +169,4 @@ async def open_session(
     from esb_plugins.adapters.http.cookies import Cookies
 
     jar = Cookies() if cookies is True else await context.shared(("cookies", cookies), lambda: nullcontext(Cookies()))
-    return Session(client, jar, login, calls, takes_cookies=takes_cookies)
+    return Session(client, jar, login, calls, takes_cookies=takes_cookies, passed=passed)

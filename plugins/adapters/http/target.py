@@ -28,7 +28,13 @@ from esb_plugins.adapters.http.outcome import OutcomeClassifier, classify_respon
 from esb_plugins.adapters.http.page_requests import for_page, page_receipt
 from esb_plugins.adapters.http.passed_request import read_request
 from esb_plugins.adapters.http.passed_response import ResponseHeaders, passed_receipt
-from esb_plugins.adapters.http.passing import NEVER_PASSED, coding_of, header_filter, headers_of_caller
+from esb_plugins.adapters.http.passing import (
+    NEVER_PASSED,
+    coding_of,
+    header_filter,
+    headers_of_caller,
+    logs_connection_in,
+)
 from esb_plugins.adapters.http.peers import target_peer
 from esb_plugins.adapters.http.redirects import (
     Body,
@@ -165,6 +171,9 @@ class HttpCaller:
         body, size = await self._body(delivery, headers) if has_body else (b"", 0)
         passing = self._passing if exchange.is_recorded or self._options.pass_headers else None
         remark = None if passing is None else self._pass_on(passing, delivery, headers)
+        has_key = not exchange.is_recorded and "idempotency-key" in delivery.headers
+        if has_key and self._options.passes_requests and "idempotency-key" not in map(str.lower, headers):
+            headers["Idempotency-Key"] = delivery.id  # without the store only the backend can recognise a repeat
         exchange.request(f"{method} {url}", headers | remark if remark else headers, logins=logins, has_body=has_body)
         deadline = 0.0 if self._redirects is None else asyncio.get_running_loop().time() + seconds
         response = await self._send(method, url, headers, body, size=size, seconds=seconds, limit=self._limit)
@@ -190,6 +199,8 @@ class HttpCaller:
         hop_by_hop = map(str.strip, delivery.headers.get("connection", "").split(","))
         passed = passing.select(delivery, [*headers, *NEVER_PASSED, *hop_by_hop])
         headers |= passed.texts
+        if logs_connection_in(passed.texts):
+            headers["Connection"] = "close"
         if self._options.passes_requests:
             others = delivery.headers.keys() - NEVER_PASSED - set(map(str.lower, [*headers, *passed.left_out]))
             unlisted = {name: "not in pass_headers" for name in sorted(others) if not name.startswith("esb-")}
@@ -350,7 +361,9 @@ async def open_target(options: HttpTarget, context: Context) -> AsyncIterator[Ht
     async with Client(settings) as client, Client(settings.for_strangers()) as plain:
         if context.auth is not None:
             context.auth.set_token_client(partial(post_form, settings=settings, seconds=min(10.0, context.timeout / 2)))
-        session = await open_session(client, options.cookies, context, takes_cookies=not options.passes_requests)
+        session = await open_session(
+            client, options.cookies, context, takes_cookies=not options.passes_requests, passed=options.pass_headers
+        )
         redirects = Redirects(session or client, plain, options.hosts, options.classes) if options.redirects else None
         yield HttpCaller(options, context, client, classifier, session, redirects)
 

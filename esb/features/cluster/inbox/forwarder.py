@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import ExitStack
 from time import monotonic
 from typing import Final
 from uuid import uuid4
@@ -19,7 +20,14 @@ from esb.engine.store.records import HOP_ID_PREFIX
 from esb.engine.store.sqlite.body_file import StoredBody
 from esb.errors import Busy, Invalid, OutcomeUnknown, Problem, Refusal, StoreError, describe
 from esb.features.cluster.forwarded_messages import AcceptResult, ForwardedMessage, to_error, to_forwarded, to_incoming
-from esb.features.cluster.inbox.frames import PUBLISH_ERRORS, InboxAnswer, InboxChannel, InboxFrame, next_answer
+from esb.features.cluster.inbox.frames import (
+    PUBLISH_ERRORS,
+    Address,
+    InboxAnswer,
+    InboxChannel,
+    InboxFrame,
+    next_answer,
+)
 from esb.features.cluster.inbox.reader import Inbox
 from esb.features.cluster.rabbitmq.interfaces import Unconfirmed
 from esb.features.cluster.rabbitmq.wire_format import MAX_ANSWER_BYTES, MAX_FRAME_DELIVERIES
@@ -167,12 +175,15 @@ class HomeForwarder:
         """The home's results; none if it is silent or stops. Messages leave `unreported` when their source is told that
         they are stored."""
         reply_s = frame.reply.timeout if frame.kind == "request" else 0.0
-        with self._channel.expect() as (address, answers):
+        is_abandoned = unreported[0].is_abandoned if len(unreported) == 1 else None
+        with self._channel.expect() as (address, answers), ExitStack() as watchers:
             await self._publish(inbox, replace(frame, reply_to=address))
             answer, has_begun = await next_answer(answers), False
             while answer is not None and not answer.results:
                 if answer.stored is None:
                     await self._channel.answer(answer.reply_to, InboxAnswer())
+                    if is_abandoned is not None:
+                        watchers.callback(asyncio.ensure_future(self._watch(answer.reply_to, is_abandoned)).cancel)
                 elif answer.stored in unreported:
                     notify_stored(unreported.pop(answer.stored))
                 answer, has_begun = await next_answer(answers, reply_s), True
@@ -184,6 +195,12 @@ class HomeForwarder:
             raise OutcomeUnknown(f"the home of route {self._route} has taken the request, and does not answer")
         stored = [await self._foresee(item) for item in frame.messages]
         return [replace(result, reply=open_reply(result.id)) for result in stored]
+
+    async def _watch(self, home: Address, is_abandoned: Callable[[], bool]) -> None:
+        """Tells the home when the caller has left."""
+        while not is_abandoned():
+            await self._store.clock.sleep(POLL_S)
+        await self._channel.answer(home, InboxAnswer())
 
     async def _deposit(self, inbox: Inbox, frame: InboxFrame) -> Results:
         """Leaves the messages in the inbox. Raises Busy for those that need an answer of the home."""

@@ -241,19 +241,21 @@ class Inbox:
             await asyncio.gather(*map(self._channel.answer, [frame.reply_to for frame in frames], answers))
 
     async def _carry_out(self, frame: InboxFrame) -> None:
-        """Accepts a request, or an offer that may be old, if its caller still waits."""
-        with self._channel.expect() as (address, answers):
-            await self._channel.answer(frame.reply_to, InboxAnswer(reply_to=address))
-            if await next_answer(answers) is None:
-                return
+        """Accepts a request, or an offer that may be old, if its caller still waits. A second answer of the caller's
+        node says that the caller has left."""
 
         def report_stored(index: int) -> None:
             self._bus.tasks.start(self._channel.answer(frame.reply_to, InboxAnswer(stored=index)), "answer to a node")
 
-        messages = [
-            replace(to_incoming(it), on_stored=partial(report_stored, at)) for at, it in enumerate(frame.messages)
-        ]
-        await self._channel.answer(frame.reply_to, InboxAnswer(results=await self._accept(frame, messages)))
+        with self._channel.expect() as (address, answers):
+            await self._channel.answer(frame.reply_to, InboxAnswer(reply_to=address))
+            if await next_answer(answers) is None:
+                return
+            messages = [
+                replace(to_incoming(it), on_stored=partial(report_stored, at), is_abandoned=lambda: not answers.empty())
+                for at, it in enumerate(frame.messages)
+            ]
+            await self._channel.answer(frame.reply_to, InboxAnswer(results=await self._accept(frame, messages)))
 
     async def _accept(self, frame: InboxFrame, messages: Sequence[Incoming]) -> list[AcceptResult]:
         try:

@@ -166,6 +166,21 @@ async def test_a_caller_gets_the_same_answer_at_every_node(group: Group, monkeyp
     assert ["send it to node a" in reason for reason in await held(other)] == [True]
 
 
+async def test_an_unsent_request_ends_at_its_home_when_its_caller_leaves(group: Group) -> None:
+    text = CONFIG.partition("[target.erp]")[0] + f'[target.erp]\nhttp = "* http://127.0.0.1:{free_port()}/"'
+    home, _ = await group.start_both(f"""{text}
+    paused = "maintenance"
+    [route.prices]
+    from = {{ http = "* /old/{{rest...}}", reply = {{ from = "erp", timeout = "10m" }} }}
+    once = "{{source.url}}"
+    to = ["erp"]
+    """)
+    caller = asyncio.ensure_future(group.call("b", "old/orders", {}))
+    await until(home.accepted)
+    caller.cancel()
+    await until(lambda: "caller has gone" in home.bus.reading_requests.failures["prices"].reason)
+
+
 async def test_mllp_and_tcp_reach_the_home(group: Group) -> None:
     home, other = await group.start_both(
         CONFIG.replace('order_by = "{body.id}"', 'order_by = "{source.peer}"')

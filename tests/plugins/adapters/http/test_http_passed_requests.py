@@ -508,7 +508,10 @@ async def test_an_unsent_post_ends_at_the_worker_that_owns_its_key(gateway: Gate
         await until(lambda: gateway.states() == ["expired"] * 8)
 
 
-async def test_an_unsent_post_ends_on_a_node(gateway: Gateway, broker: Rabbit, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("target", ["", "concurrency = 2"], ids=["at its node", "through the broker"])
+async def test_an_unsent_post_ends_on_a_node(
+    gateway: Gateway, broker: Rabbit, target: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
     url = urlsplit(broker.url)
     monkeypatch.setenv("BACKEND_KEY", url.password)
     bus = f"""name = "g{uuid4().hex[:8]}"
@@ -516,7 +519,7 @@ async def test_an_unsent_post_ends_on_a_node(gateway: Gateway, broker: Rabbit, m
     broker_user = "{url.username}"
     broker_password = "secret:key"
     """
-    async with gateway.open(free_port(), reply=PATIENT, bus=bus):
+    async with gateway.open(free_port(), reply=PATIENT, bus=bus, target=target):
         with closing(await gateway.begin_post()):
             await until(lambda: gateway.bus.outbound.lanes["old"].outcomes.outage.has_failed)
         await until(lambda: gateway.states() == ["expired"])
@@ -546,6 +549,8 @@ async def test_a_response_that_asks_for_a_retry_is_not_saved_for_the_key(gateway
     [
         ('pass_headers = ["Cookie"]', "cookie"),
         ('pass_headers = ["*"]', "x_tenant"),
+        ('pass_headers = ["x-forwarded-user"]', "x_forwarded_user"),
+        ('pass_headers = ["cf-access-jwt-assertion"]', "cf_access_jwt_assertion"),
         ("""headers = { User = "{header['x-user']}" }""", "x_user"),
     ],
 )
