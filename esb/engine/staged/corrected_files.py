@@ -22,6 +22,7 @@ from esb.engine.store.records import DuplicatePolicy, NewMessage, Original, file
 from esb.engine.store.staged import faulty_files
 from esb.engine.store.staged.corrections import has_pruned_writes, has_written
 from esb.engine.store.staged.faulty_files import UNREAD_ROW, FaultyFile, is_in_returned_order, split_digests
+from esb.engine.store.staged.returned_files import find_originals
 from esb.engine.store.staged.stages import OpenMessage
 from esb.engine.store.store import Store
 from esb.errors import MessageError
@@ -90,9 +91,15 @@ async def find_correction(store: Store, row: OpenMessage, reader: PartReader, th
             if uid not in uids and await _examine(store, uid, partial(_may_match, sample=sample, name=name)):
                 uids.append(uid)
         uids = [uid for uid in uids if not await store.read(faulty_files.is_settled, uid)]
-    if not (uids := [uid for uid in uids if uid != row.uid]):
+    originals = (
+        await store.read(find_originals, row, reader.returned_head) if reader.may_write and reader.returned_head else []
+    )
+    if not ((uids := [uid for uid in uids if uid != row.uid]) or originals):
         return Correction()
-    found = await _choose(store, uids, await thread.run(reader.read_rows), is_returned=bool(returned))
+    found = await _choose(store, uids, rows := await thread.run(reader.read_rows), is_returned=bool(returned))
+    # Returned rows whose reasons were edited have only probable originals: they inherit no write, and repeat none.
+    if originals and not found.name and (count := len(as_numbers(rows.digests))):
+        found = Correction(file_name(row.source), repeated=bytes(count), faults=originals[:count])
     return await store.read(_guard_writes, found, head if returned else b"") if reader.may_write else found
 
 

@@ -159,6 +159,17 @@ async def test_returned_rows_inherit_unless_the_sender_has_sorted_them(is_sorted
         assert ("which rows correct them" in str(await reasons(bus, "parked"))) == is_sorted
 
 
+@pytest.mark.parametrize(("name", "line", "has_written"), [("a", 2, True), ("b", 3, False)])
+async def test_a_returned_row_with_a_changed_reason_repeats_no_write(name: str, line: int, has_written: bool) -> None:
+    """A search and replace of the wrong value changes the reason too."""
+    async with open_harness(config_text("")) as bus:
+        script(bus, "422")
+        await drop(bus, "a,x,1", "b,x,no")
+        await drop(bus, f"{name},y,1,{line},other words (line {line})", head="id,terms,n,line,reason")
+        assert (created(bus), sent(bus)) == (("a", "") if has_written else ("ab", "b"))
+        assert ("have made writes" in str(await reasons(bus, "parked"))) == has_written
+
+
 async def refuse_first_version(delivery: Delivery) -> str:
     return "422" if json.loads(await delivery.body())["n"] == "1" else "ok"
 

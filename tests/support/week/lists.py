@@ -151,9 +151,12 @@ async def return_bad_rows(world: ListWorld) -> None:
     world.judge.rows |= {row.id: mend_row(row) for row in rows}
     await world.put_file(f"{name}.csv", mend(content.decode()).encode())
     await world.harness.settled()
-    originals = {item.id for item in held if item.row in ids}
+    needless = {item.id for item in held if item.row in ids}
+    # The search and replace has changed a reason too. After writes, esb then advises to correct the originals instead.
+    if any(mend(reason) != reason for _, _, reason in files[name]):
+        needless = {item.id for item in await world.held() if item.reason.startswith("bad rows of")} or needless
     for item in await world.held():
-        if item.id in originals:
+        if item.id in needless:
             await discard_item(world, item)
 
 
