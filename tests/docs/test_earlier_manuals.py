@@ -38,7 +38,12 @@ COMMAND = r"^\$ esb (check|test( #|$)|plugin check|explain [a-z]|eval|convert|se
 """A page with such a line is a program."""
 SERVERS = {"docs/tasks/write-a-broker-adapter.md": pytest.mark.redis, "docs/tasks/openpgp.md": pytest.mark.gnupg}
 _NO_CONFIGURATION = "it was refused; without a configuration `esb eval` now uses format 2, which has a result"
+_UNDO_HEADERS = tuple(f"esb test{flag}: headers of {to}" for flag in ("", " --json") for to in ("refund", "unstock"))
 MENDED = {
+    **{
+        (commit, "docs/tasks/patterns/saga.md"): (_UNDO_HEADERS, "an undo lacked the header `undoes` of its manual")
+        for commit in RELEASES
+    },
     **{
         ("c33cee51", f"docs/reference/errors/{code}.md"): ("esb eval", _NO_CONFIGURATION)
         for code in ("M254", "M255", "M256", "M770")
