@@ -14,7 +14,7 @@ CALLER_HEADER: Final = "esb-caller-waits"
 """Marks such a request, also in the routes behind its own and on other nodes. No sender can set it."""
 
 LoginOwner = Literal["caller", "bus", ""]
-"""Whose login a target checks; "" if its configuration does not say so."""
+"""The owner of the login that a target checks; "" if its configuration does not say so."""
 
 _RETRY_STATUSES: Final = (408, 425, 429, 503)
 _OF_ONE_ATTEMPT: Final = re.compile(
