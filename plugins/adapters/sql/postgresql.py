@@ -66,6 +66,8 @@ class Postgresql:
         return Rows(list(records[0].keys()) if records else [], plain_rows(records[:count]))
 
     def limit_bytes(self, size: int) -> AbstractContextManager[None]:
+        if self._connection.is_closed():
+            raise ConnectionLost("the connection is closed")
         return limit_received(self._connection._transport, size)
 
     async def pages(self, query: str, count: int) -> AsyncGenerator[Rows]:
@@ -128,18 +130,22 @@ class Postgresql:
             await self._connection.execute(self._begin)
 
     async def commit(self) -> None:
-        with self._errors():
-            await self._connection.execute("COMMIT")
+        await self._end("COMMIT")
 
     async def rollback(self) -> None:
-        with self._errors():
-            await self._connection.execute("ROLLBACK")
+        await self._end("ROLLBACK")
+
+    async def _end(self, statement: str) -> None:
+        """A query may have run without a transaction."""
+        if self._connection.is_closed() or self._connection.is_in_transaction():
+            with self._errors():
+                await self._connection.execute(statement)
 
     async def close(self) -> None:
         """The server runs a statement to its end, with its locks, even if its client has gone. So the driver gets a
         moment to cancel the statement."""
         try:
-            if (task := asyncio.current_task()) and task.cancelling() and self._connection.is_in_transaction():
+            if (task := asyncio.current_task()) and task.cancelling():
                 with suppress(OSError, asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError):
                     await asyncio.wait_for(self._connection.close(), CANCEL_TIMEOUT_S)
         finally:

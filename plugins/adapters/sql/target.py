@@ -179,6 +179,10 @@ class RowTarget:
         self._parameters = field_parameters(options)
         # Until the commit the database undoes everything, but a procedure or a statement may commit by itself.
         self._is_undone = options.table is not None or only_reads(options)
+        # A query that calls no function has nothing to undo, and BEGIN and COMMIT would be two of three round trips.
+        self._is_plain_query = (
+            address.kind == "postgresql" and only_reads(options) and "(" not in str(options.statement)
+        )
 
     async def deliver(self, delivery: Delivery) -> Receipt:
         (result,) = await self.deliver_many([delivery])
@@ -288,7 +292,8 @@ class RowTarget:
                     await self._allow_more_connections(database)
                 session.timer = timer
                 # A statement or a procedure may commit by itself: the connection must be known to work before it.
-                await database.begin(lazily=is_table and any(item.rows for item in items))
+                if not self._is_plain_query:
+                    await database.begin(lazily=is_table and any(item.rows for item in items))
                 can_repeat = self._is_undone
                 await self._bind_and_write(session, items)
             except BaseException as error:

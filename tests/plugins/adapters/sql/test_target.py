@@ -12,6 +12,7 @@ from datetime import datetime
 from pathlib import Path
 from typing import Any
 from unittest import mock
+from unittest.mock import patch
 from zoneinfo import ZoneInfo
 
 import asyncpg
@@ -559,6 +560,28 @@ async def test_odbc_calls_a_procedure_and_answers_a_query(db: Server) -> None:
         assert await outcomes(target, [{"id": -1}, {"id": 1}]) == ["Rejected", "Receipt"]
     async with opened(db, statement="SELECT * FROM t WHERE id >= :id; -- all") as target:
         assert await response(target, {"id": -1}) == [{"id": 1, "at": "2026-03-01T10:00:00Z"}]
+
+
+@on("postgresql")
+async def test_a_plain_query_needs_no_transaction_to_get_a_new_connection_or_be_cancelled(db: Server) -> None:
+    own = "FROM pg_stat_activity WHERE application_name = 'esb'"
+    db.run("CREATE TABLE t (id int); INSERT INTO t VALUES (1)")
+    async with opened(db, statement="SELECT id FROM t WHERE id = :id") as target:
+        for is_noticed in (False, True):
+            assert await response(target, {"id": 1}) == [{"id": 1}]
+            assert db.run(f"SELECT pg_terminate_backend(pid, 60000) {own} AND query LIKE '%FROM t WHERE%'") == ["t"]
+            if is_noticed:
+                await until(target._idle[0].database._connection.is_closed)
+        assert await response(target, {"id": 1}) == [{"id": 1}]
+        other = await asyncpg.connect(db.url, password=PASSWORD, ssl=False)
+        await other.execute("BEGIN; LOCK t")
+        asking = asyncio.ensure_future(response(target, {"id": 1}))
+        await until(lambda: db.run(f"SELECT 1 {own} AND wait_event_type = 'Lock'"))
+        with patch("esb_plugins.adapters.sql.postgresql.CANCEL_TIMEOUT_S", 60):
+            asking.cancel()
+            await asyncio.wait([asking])
+        await until(lambda: not db.run(f"SELECT 1 {own}"))
+        await other.close()
 
 
 # PgBouncer
