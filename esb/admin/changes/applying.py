@@ -21,7 +21,7 @@ from esb.admin.changes.lost_protection import describe_lost_protection
 from esb.admin.changes.new_routes import describe_moved_logins
 from esb.admin.changes.other_stores import import_history, import_holds
 from esb.admin.changes.rule_check import require_no_new_breach
-from esb.admin.changes.target_probe import probe_new_targets
+from esb.admin.changes.target_probe import LookupProbe, probe_new_targets
 from esb.admin.changes.trial_components import require_listed_hosts
 from esb.admin.changes.unapplied_files import log_leftovers, log_start_changes
 from esb.admin.store import config_history
@@ -200,8 +200,21 @@ async def apply(
         await check_approved(bus, requested_plan(bus.config, config, moved), act)
         if probe:
             await probe_new_targets(bus, config, registry)
+        if (lookups := bus.parts.find(LookupProbe)) and _reads_ahead(bus, config, dry=dry):
+            await apply_config(bus, config, registry, plan, act, dry=True)  # a refused change calls no database
+            await asyncio.to_thread(lookups.read_ahead, config)
+            config, registry = await load_planned(bus, name, moved)
+            plan = actual_plan(bus.config, config, moved)
         await apply_config(bus, config, registry, plan, act, dry=dry)
     return plan
+
+
+def _reads_ahead(bus: Bus, config: Config, *, dry: bool) -> bool:
+    """Whether a running lookup would lose its rows, and this process reads them now. The first worker does so in the
+    dry run, so that all load the same rows."""
+    workers, unread = bus.cluster.workers, config.raw_values.get("lookup", {}).keys() - config.lookups.keys()
+    is_reader = not dry if workers.own_folder is None else dry and workers.number <= 1
+    return is_reader and not unread.isdisjoint(bus.config.lookups)
 
 
 async def reload(bus: Bus, act: OperatorAction = RELOAD_BY_BUS, *, dry: bool = False) -> Plan:

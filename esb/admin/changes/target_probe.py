@@ -34,9 +34,11 @@ class TargetsUnreachable(EsbError):
 
 
 class LookupProbe(Struct, frozen=True):
-    """A part of the bus. `connect` logs in to the database of the lookup with this name. It blocks."""
+    """A part of the bus. `connect` logs in to the database of the lookup with this name. `read_ahead` saves the
+    rows of the running lookups to which this configuration gives another database. Both block."""
 
     connect: Callable[[str], object]
+    read_ahead: Callable[[Config], None]
 
 
 async def probe_target(spec: TargetSpec, services: BusServices) -> tuple[bool | None, str]:

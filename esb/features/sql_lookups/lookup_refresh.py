@@ -24,6 +24,7 @@ from esb.admin.api.members import ask_supervisor
 from esb.admin.changes.applying import PlanOutdated, apply_lookup_rows
 from esb.admin.endpoints import find_endpoint
 from esb.config.locations import rejection_reason
+from esb.config.model import Config
 from esb.config.sections.lookups import SQLITE_PREFIX, LookupQuery, first_fault, postgres_servers, read_queries
 from esb.engine.bus import Bus
 from esb.errors import Busy, EsbError, Unavailable, describe
@@ -32,7 +33,7 @@ from esb.message.guesses import Guess, noting_guesses
 from esb.network.egress import check_egress
 from esb.network.tls import Tls
 from esb.plugin.extras import install_hint
-from esb.redaction import shown
+from esb.redaction import Secrets, shown
 
 QUERY_TIMEOUT_S: Final = 30.0
 """The longest time of a query."""
@@ -207,6 +208,14 @@ def fetch(folder: Path, query: LookupQuery, secret: Callable[[str], str]) -> boo
     finally:
         part.unlink(missing_ok=True)
     return True
+
+
+def read_ahead(bus: Bus, config: Config) -> None:
+    """Reads the running lookups that get another database. Blocks. The refresh after the change reports a failure."""
+    for query in read_queries(config.raw_values, config.environment):
+        if query.name in bus.config.lookups and not query.result_file(config.folder).exists():
+            with suppress(EsbError, OSError):
+                fetch(config.folder, query, Secrets(config.secrets, config.folder).read)
 
 
 class LookupSchedule:

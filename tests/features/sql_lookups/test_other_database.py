@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import sqlite3
 from contextlib import closing
 from pathlib import Path
@@ -93,3 +94,15 @@ async def test_a_bus_applies_its_rows_although_another_environment_has_read(proj
     async with open_bus(config_of(project, "prod"), registry()) as bus:
         project.json("lookups", "--env", "dev")
         await until(lambda: values(bus.config) == ["prod"])
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("flags", [(), pytest.param(("--workers", "2"), marks=pytest.mark.soak)])
+async def test_an_apply_reads_another_database_first(project: CommandBus, flags: tuple[str, ...], monkeypatch) -> None:
+    monkeypatch.setenv("DB", "unused")
+    project.json("lookups")
+    async with project.running_beside(*flags):
+        (project.folder / "routes.toml").write_text(CONFIG.replace("dev.db", "prod.db"))
+        applied = await asyncio.to_thread(project.json, "apply", "--yes")
+        config = config_of(project)
+    assert (values(config), config.hash) == (["prod"], applied["table"])
