@@ -294,11 +294,12 @@ async def test_sources_are_accepted_while_the_broker_is_away(tmp_path: Path) -> 
         async with node(tmp_path, own.url, PLAIN, group()) as one:
             sent = [await one.send("{}") for _ in range(50)]
             assert one.bus.services.healths["broker"].state == "degraded"
-            assert not one.targets["erp"].taken
-            await asyncio.to_thread(own.start)
             for item in sent:
                 await settled(one, item.id)
+            await asyncio.to_thread(own.start)
             await one.is_up()
+            await settled(one, (await one.send("{}")).id)
+            assert len(one.targets["erp"].taken) == 51
             assert await one.balanced()
 
 
