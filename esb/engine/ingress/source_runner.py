@@ -11,7 +11,7 @@ from typing import Final, Protocol, runtime_checkable
 import msgspec
 from msgspec.structs import replace
 
-from esb.clock import Clock, sleep_or_event
+from esb.clock import Clock, cancel_and_wait, sleep_or_event
 from esb.config.contracts.export import export_contract
 from esb.config.model import Config, RouteSpec, SourceSpec
 from esb.config.policies.opening_hours import OpeningHours
@@ -185,10 +185,7 @@ def declared_encoding(planner: Planner | None) -> str | None:
 
 async def stop_sources(states: Sequence[SourceState]) -> None:
     """Stops these sources; returns when none runs."""
-    tasks = [state.task for state in states if state.task is not None]
-    for task in tasks:
-        task.cancel()
-    await asyncio.gather(*tasks, return_exceptions=True)
+    await cancel_and_wait(*(state.task for state in states if state.task is not None))
 
 
 async def run_source(state: SourceState, runner: SourceRunner) -> None:
@@ -259,9 +256,7 @@ async def _run_until_changed(state: SourceState, runner: SourceRunner) -> None:
     finally:
         ended = running.done()
         changed.cancel()
-        if not running.done():
-            running.cancel()
-        await asyncio.gather(running, return_exceptions=True)
+        await cancel_and_wait(running)
     if not ended:
         return
     if running.cancelled():
