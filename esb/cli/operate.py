@@ -45,8 +45,9 @@ class ScopeChoice(click.Choice[str]):
 
     def convert(self, value: Any, param: click.Parameter | None, context: click.Context | None) -> Any:
         if value not in self.choices and context is not None:
-            commands = f"esb {context.info_name} target {value}, or esb {context.info_name} route {value}"
-            self.fail(f"say whether {value} is a target or a route: {commands}", param, context)
+            name = value.removeprefix("target.").removeprefix("route.")
+            commands = f"esb {context.info_name} target {name}, or esb {context.info_name} route {name}"
+            self.fail(f"say whether {name} is a target or a route: {commands}", param, context)
         return super().convert(value, param, context)
 
 

@@ -72,8 +72,9 @@ def test_a_misspelt_command_exits_with_2_and_names_the_right_one() -> None:
     assert 'did you mean "check"?' in output.output
 
 
-def test_pause_needs_the_kind_before_the_name() -> None:
-    output = call("pause", "erp", "--reason", "maintenance")
+@pytest.mark.parametrize("name", ["erp", "target.erp", "route.erp"])
+def test_pause_needs_the_kind_before_the_name(name: str) -> None:
+    output = call("pause", name, "--reason", "maintenance")
     assert output.exit_code == 2
     assert "esb pause target erp, or esb pause route erp" in output.output
 
