@@ -12,6 +12,8 @@ from esb.message.exchange import Exchange
 
 CALLER_HEADER: Final = "esb-caller-waits"
 """Marks such a request, also in the routes behind its own and on other nodes. No sender can set it."""
+ONLY_READS: Final = "reads"
+"""Its value for a request that only reads."""
 
 LoginOwner = Literal["caller", "bus", ""]
 """The owner of the login that a target checks; "" if its configuration does not say so."""

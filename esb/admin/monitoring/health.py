@@ -96,8 +96,8 @@ def _reading_problems(control: ControlBus) -> list[ProblemJson]:
             "component": f"requests.{route}",
             "state": "degraded",
             "title": f"{counted(last.count, 'request')} of route {route} got no result",
-            "reason": last.reason,
-            "command": f"esb trace {last.uid}",
+            "reason": last.reason if last.count == 1 else f"{last.reason} (the reason of the last one)",
+            "command": f"esb trace {last.uid}" if last.uid else f"esb docs {last.code}",
         }
         for route, last in failures.items()
         if last.at + FAILURE_SHOWN_S > control.current_time

@@ -72,9 +72,9 @@ class Metrics:
         for waited_s, count in collections.Counter(waited).items():  # the messages of a batch have waited alike
             wait.add(waited_s, count)
 
-    def failed(self, route: str, target: str, kind: str, /) -> None:
+    def failed(self, route: str, target: str, kind: str, is_retried: bool = True, /) -> None:
         self._failed.labels(route, target, kind).inc()
-        self._retries.labels(route, target).inc()
+        self._retries.labels(route, target).inc(int(is_retried))
 
     def ended(self, route: str, target: str, state: str, /) -> None:
         self._ended.labels(route, target, state).inc()

@@ -57,11 +57,11 @@ class TrafficMeter:
         self.succeeded.add(target)
         self._counters.delivered_all(route, target, seconds, waited)
 
-    def failed(self, route: str, target: str, kind: str, /) -> None:
+    def failed(self, route: str, target: str, kind: str, is_retried: bool = True, /) -> None:
         self._present()["failed", route, target] += 1
         self.failed_attempts[target] += 1
         self.failing_since.setdefault(target, self._now())
-        self._counters.failed(route, target, kind)
+        self._counters.failed(route, target, kind, is_retried)
 
     def count_made(self, entries: Mapping[Entry, int]) -> None:
         """Counts the messages of a commit that no source has handed over: parts, and messages from other routes."""

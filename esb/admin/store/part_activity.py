@@ -13,6 +13,8 @@ from esb.admin.store.message_queries import nest_counts
 from esb.engine.store.journeys import AttemptRow, delivery_id
 from esb.engine.store.outbox.accounting import HOUR_S, IS_PROBE, PROBED_MESSAGES
 from esb.engine.store.outbox.rows import unpack_values
+from esb.engine.store.outbox.unsaved_counts import LAST_REQUEST
+from esb.engine.store.sqlite.cursor_table import read_unnamed
 from esb.engine.store.sqlite.selects import select_rows
 
 MAX_SEARCHED_ROWS = 2000
@@ -67,7 +69,8 @@ def read_last_messages(
     newest = dict(select_rows(db, "route, quote(accepted_at)", _NEWEST, (min(FIRST_SEARCHED_ROWS, max_rows),)))
     if found.keys() - newest.keys():
         newest = dict(select_rows(db, "route, quote(accepted_at)", _NEWEST, (max_rows,)))
-    for route, digits in newest.items():
+    unstored = [(owner.removeprefix(LAST_REQUEST), at) for owner, at in read_unnamed(db, LAST_REQUEST).items()]
+    for route, digits in (*newest.items(), *unstored):
         if route in found and float(digits) >= found[route].at:  # else later messages are pruned already
             found[route] = LastMessage(float(digits), True)
     return found

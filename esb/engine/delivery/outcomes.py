@@ -38,7 +38,7 @@ from esb.engine.routing.reply_correlation import delivered_reply, encode_reply, 
 from esb.engine.store.outbox.early_retries import CIRCUIT_OPEN, RETRY_AFTER
 from esb.engine.store.records import AttemptRecord, Settlement, SettlementResult, StoredDelivery
 from esb.errors import BodyDamaged, DeliveryError, Rejected, StoreError, Throttled, describe
-from esb.message.caller_rules import CALLER_HEADER, asks_for_retry, is_callers_fault
+from esb.message.caller_rules import CALLER_HEADER, ONLY_READS, asks_for_retry, is_callers_fault
 from esb.message.causes import Cause
 from esb.message.delivery_marks import (
     LISTED_KEY,
@@ -345,7 +345,6 @@ class OutcomeWriter:
 
         failure = self._classify(row, error, exchange)
         failure = replace(failure, text=mask(failure.text))
-        self._counters(row).failed(row.route, row.target, failure.kind)
         self._log_failure(row, failure, error, fields)
         evidence = error.evidence if isinstance(error, DeliveryError) and batch.keeps_evidence else b""
         attempt = AttemptRecord(
@@ -361,6 +360,7 @@ class OutcomeWriter:
         age = 0.0 if self._settings.expiry_suspended else self.policy.age(row.since or row.accepted_at, now)
         history = History(batch.id or row.id, row.attempts + 1, age)
         disposition = self.policy.decide(row, failure, history, now, counts=batch.counts)
+        self._counters(row).failed(row.route, row.target, failure.kind, not isinstance(disposition, (Dead, Park)))
         if isinstance(disposition, Dead) and has_answer(error) and (not batch.id or failure.kind == "permanent"):
             assert isinstance(error, DeliveryError)  # a rejected batch has one member; others fail together
             disposition = Dead(disposition.reason + masked_words(error, fields, recorder.without_secrets))
@@ -498,15 +498,19 @@ class OutcomeWriter:
         *,
         maybe_sent: bool,
     ) -> Settlement:
-        self._counters(row).ended(row.route, row.target, state)
+        """A request that only reads is not reported as parked, because it expires as soon as its caller has a reply."""
+        only_reads = row.headers.get(CALLER_HEADER) == ONLY_READS and row.made == "source" and self._is_awaited(row)
+        shown = "expired" if state == "parked" and only_reads else state
+        if shown == state:
+            self._counters(row).ended(row.route, row.target, state)
         request = "a failed request (if it holds its message: esb quarantine list; an undo: esb dead list)"
         log.warning(
             "%s of route %s is %s: %s",
             row.id,
             row.route,
-            request if row.is_request and state == "dead" else state,
+            request if row.is_request and state == "dead" else shown,
             reason[:600],
-            extra=about_delivery(row, f"delivery.{state}", attempt.code),
+            extra=about_delivery(row, f"delivery.{state}" if shown == state else "attempt.failed", attempt.code),
         )
         return Settlement(
             delivery=row,

@@ -23,7 +23,7 @@ from esb.engine.store.records import Acceptance, MessageOrigin, NewBody, Origina
 from esb.engine.store.sqlite.body_files import MAX_INLINE_BYTES
 from esb.engine.store.sqlite.inflight_journal import MAX_CRASHES, encode_entry
 from esb.errors import Closing, Conflict, EsbError, Invalid, NotReady, Refusal, StoreError
-from esb.message.caller_rules import CALLER_HEADER, key_of_caller
+from esb.message.caller_rules import CALLER_HEADER, ONLY_READS, key_of_caller
 from esb.message.ids import new_uid, uid_of_source_id
 from esb.message.message import HOPS_HEADER, REQUEST_HEADER, TOMBSTONE_TYPE, Headers, Message
 from esb.message.passed_headers import header_forms
@@ -407,7 +407,9 @@ class Preparer:
         if "passed_request" in incoming.about:
             headers[REQUEST_HEADER] = str(incoming.about["passed_request"])
         if self._waits_for_reply and self._last_planner is not None and self._last_planner.route.reading.has_callers:
-            headers[CALLER_HEADER] = "true"
+            headers[CALLER_HEADER] = (
+                ONLY_READS if self._last_planner.route.reading.applies_to(incoming.about) else "true"
+            )
         if hops:
             headers[HOPS_HEADER] = str(hops)
         if self._context.mark is not None:

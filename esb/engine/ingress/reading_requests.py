@@ -19,7 +19,13 @@ from esb.engine.outbound import Outbound
 from esb.engine.routing.component_services import BusServices
 from esb.engine.routing.log_extras import about_message
 from esb.engine.routing.plan_registry import PlanRegistry
-from esb.engine.routing.reply_correlation import PendingReplies, as_expired, open_reply, unanswered_reply
+from esb.engine.routing.reply_correlation import (
+    PendingReplies,
+    as_expired,
+    gateway_timeout_reply,
+    open_reply,
+    unanswered_reply,
+)
 from esb.engine.store.outbox.accounting import WAITING_STATES
 from esb.engine.store.outbox.facts import step_of_request
 from esb.engine.store.outbox.rows import HELD_STATES
@@ -46,10 +52,12 @@ STOPPED: Final = "the bus was stopped while its caller waited"
 
 
 class FailedRead(Struct, frozen=True):
-    """The last request of a route that got no result, and the number of such requests in this series."""
+    """The last request of a route that got no result, and the number of such requests in this series. `uid` is
+    "" if it was not stored."""
 
     at: float
     uid: str
+    code: str
     reason: str
     count: int
 
@@ -110,29 +118,31 @@ class ReadingRequests:
         future.cancel()
         why = ("D461", GONE) if is_abandoned() else ("D462", f"no result within {reading.timeout_s:g} s")
         with suppress(StoreError):  # the request expires with its timeout
-            while not await self._end_unsent(message, reading, *why) and self._clock.now() < ends:
+            while not (reply := await self._end_unsent(message, reading, *why)) and self._clock.now() < ends:
                 await self._clock.sleep(CHECK_INTERVAL_S)
+            return reply or open_reply(uid)
         return open_reply(uid)
 
     async def _end_unsent(
         self, message: NewMessage | OpenMessage, reading: ReadingRoute, code: str, reason: str
-    ) -> bool:
-        """Ends a request that is passed on, unless its target may have it. False: an attempt must end first."""
+    ) -> Reply | None:
+        """Ends a request that is passed on, unless its target may have it. Returns the reply for its caller, or None
+        if an attempt must end first."""
         uid, target = message.uid, reading.passed_to
         rows = await self._store.read(unfinished_work.read_undelivered, uid, ())
         own = [row for row in rows if row.target == target]
         unsent = {row.id for row in own if unfinished_work.is_unsent(row)}
         if reading.delivers_late or self._pending_replies.is_awaited(uid):
-            return True
+            return open_reply(uid)
         if (lane := self._outbound.lanes.get(target)) is not None:
             if not unsent.isdisjoint(lane.outcomes.under_way) or any(row.state == "forwarded" for row in own):
-                return False
+                return None
             # A row may be on its way to the broker, or have reached it just before a crash.
             uses_broker = lane.spec.partitions and lane.queue is not self._outbound.relay.windows.get(target)
             if uses_broker and (
                 isinstance(message, OpenMessage) or not all(self._take_back(target, it) for it in unsent)
             ):
-                return False
+                return None
         expire = partial(unfinished_work.expire_unsent, uid=uid, target=target, routes=reading.routes, reason=reason)
         self._store.erased_deliveries |= unsent  # before the write, during which a lane could begin
         try:
@@ -144,7 +154,7 @@ class ReadingRequests:
         if ended:
             self.report(message, code, reason)
             self._pending_replies.resolve(uid, unanswered_reply(uid, 503))  # for a repeat that has come meanwhile
-        return True
+        return gateway_timeout_reply(uid, is_unsent=True) if ended else open_reply(uid)
 
     async def _find_reading(self, route: str, config_hash: str) -> ReadingRoute:
         planner = await self._planners.planner(route, config_hash)
@@ -232,10 +242,12 @@ class ReadingRequests:
         self.report(message, "D461" if status == 503 else "D462", reason)
         return unanswered_reply(message.uid, status)
 
-    def report(self, message: NewMessage | OpenMessage, code: str, reason: str) -> None:
+    def report(self, message: NewMessage | OpenMessage, code: str, reason: str, *, is_stored: bool = True) -> None:
         route, before = message.route, self.failures.get(message.route)
         count = 1 if before is None or before.at + FAILURE_SHOWN_S <= self._clock.now() else before.count + 1
-        self.failures[route] = FailedRead(self._clock.now(), message.uid, f"{code} {reason}", count)
+        self.failures[route] = FailedRead(
+            self._clock.now(), message.uid if is_stored else "", code, f"{code} {reason}", count
+        )
         self._counters.refused(route, code)
         extra = about_message(message, "request.unanswered", code)
         text = "request %s of route %s got no result: %s; it has expired, and nothing waits for an operator"

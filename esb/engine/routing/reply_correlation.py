@@ -63,17 +63,18 @@ def refusal_answer(refusal: Invalid) -> Answer:
     return Answer(status=status, body=body, media_type="application/problem+json", reason=title)
 
 
-def unanswered_reply(uid: str, status: int) -> Reply:
+def unanswered_reply(uid: str, status: int, **fields: str) -> Reply:
     """The reply to a request that only reads and got no result: 503, or 504 when the time is over."""
     code, title = ("D461", "not available") if status == 503 else ("D462", "no result in time")
-    body = _json({"type": f"urn:esb:{code}", "title": title, "status": status, "code": code, "id": uid})
+    body = _json({"type": f"urn:esb:{code}", "title": title, "status": status, "code": code, "id": uid, **fields})
     return Reply(status=status, body=body, media_type="application/problem+json", headers={"retry-after": "5"})
 
 
-def gateway_timeout_reply(uid: str) -> Reply:
+def gateway_timeout_reply(uid: str, *, is_unsent: bool = False) -> Reply:
     """The `open_reply` for a request that is passed on. Its caller knows only the backend, and would take a 202 for
-    the backend's success. It is not invited to retry, because the backend may have the request."""
-    return replace(unanswered_reply(uid, 504), headers=open_reply(uid).headers)
+    the backend's success. It is not invited to retry, but told whether the backend may have the request."""
+    outcome = "not delivered" if is_unsent else "unknown"
+    return replace(unanswered_reply(uid, 504, outcome=outcome), headers=open_reply(uid).headers)
 
 
 def as_expired(reply: Reply) -> Reply:

@@ -8,6 +8,7 @@ from typing import Final
 import msgspec
 from msgspec import Struct
 
+from esb.engine.store.journeys import delivery_id
 from esb.engine.store.outbox.transitions import park_deliveries
 from esb.engine.store.records import Acceptance, NewBody, NewDelivery, NewMessage
 from esb.engine.store.sqlite import cursor_table
@@ -21,7 +22,8 @@ _PARKED_WITHIN_S: Final = 60.0
 
 
 class OpenWrite(Struct, frozen=True):
-    """`line` has the method and the path."""
+    """`line` has the method and the path. Caller and target know the request as `sent_uid`. Requests with one
+    idempotency key share that, and each may need a record, so the record has its own `uid`."""
 
     uid: str
     route: str
@@ -30,6 +32,7 @@ class OpenWrite(Struct, frozen=True):
     accepted_at: float
     config_hash: str
     line: str
+    sent_uid: str
 
     async def save(self, store: Store) -> None:
         note = msgspec.msgpack.encode(self)
@@ -38,9 +41,13 @@ class OpenWrite(Struct, frozen=True):
     async def delete(self, store: Store) -> None:
         await store.write(lambda transaction: cursor_table.delete(transaction.db, _OWNER, self.uid))
 
-    async def park(self, store: Store) -> None:
+    async def park(self, store: Store, attempts: int = 1) -> None:
         """Replaces the note by a parked delivery. Its mark keeps a release or replay from sending an empty request."""
-        reason = f"outcome unknown: {self.line} is not stored and cannot be released; check the target, then discard"
+        sent_id = delivery_id(self.sent_uid, self.target, 1, 0)
+        reason = (
+            f"outcome unknown: {self.line} is not stored and cannot be released; check the target, then discard; "
+            f"its ID for the target is {sent_id}"
+        )
         message = NewMessage(
             uid=self.uid,
             made="source",
@@ -48,19 +55,22 @@ class OpenWrite(Struct, frozen=True):
             accepted_at=self.accepted_at,
             body=NewBody(data=b""),
             headers={UNREADABLE_KEY: reason, UNSTORED_KEY: "true"},
+            keys={} if self.sent_uid == self.uid else {"sent_as": [self.sent_uid, sent_id]},
             caller=self.caller,
             config_hash=self.config_hash,
             deliveries=[NewDelivery(target=self.target, due=store.clock.now() + _PARKED_WITHIN_S, maybe_sent=True)],
         )
         await store.accept(Acceptance(message=message, source_id=self.uid, source_uid=self.uid))
         rows = [row.id for row in await store.read(read_undelivered, self.uid, ())]
-        await store.write(lambda transaction: park_deliveries(transaction, rows, reason, "unstored"))
+        await store.write(lambda transaction: park_deliveries(transaction, rows, reason, "unstored", attempts=attempts))
         await self.delete(store)
 
 
-def describe_write(message: NewMessage, target: str) -> OpenWrite:
+def describe_write(uid: str, message: NewMessage, target: str) -> OpenWrite:
     line = f"{message.source['method']} {message.source['url'].partition('?')[0][:200]}"
-    return OpenWrite(message.uid, message.route, target, message.caller, message.accepted_at, message.config_hash, line)
+    return OpenWrite(
+        uid, message.route, target, message.caller, message.accepted_at, message.config_hash, line, message.uid
+    )
 
 
 async def park_interrupted(store: Store) -> None:

@@ -49,6 +49,7 @@ class Responder:
         self._tasks = tasks
         self._waiting: set[UnstoredRequest] = set()
         self._ended: Counter[EndedRequest] = Counter()
+        self._last_times: dict[str, float] = {}
         self._is_watching = self._is_counting = False
 
     async def answer(self, acceptance: Acceptance, spec: ReplySpec, is_abandoned: Callable[[], bool] | None) -> Reply:
@@ -60,14 +61,14 @@ class Responder:
         request = UnstoredRequest(message, planner, planner.route.reading.applies_to(message.source), is_abandoned)
         write: OpenWrite | None = None
         self._waiting.add(request)
+        self._last_times[message.route] = message.accepted_at
         if not self._is_watching:
             self._is_watching = True
             self._tasks.start(self._watch(), "requests in memory")
         try:
             plan = await self._run_steps(request) if message.stage else message
             if plan.deliveries and not (request.only_reads or request.failure):
-                # Requests with one idempotency key have one uid, and each may need a record.
-                write = replace(describe_write(message, plan.deliveries[0].target), uid=acceptance.source_uid)
+                write = describe_write(acceptance.source_uid, message, plan.deliveries[0].target)
                 await write.save(self._store)
             return self._conclude(request, await self._deliver(request, plan, spec))
         except BaseException:
@@ -162,18 +163,19 @@ class Responder:
         if reply is None or failure is not None:
             return self._fail(request, *failure or (504, "no response will come"))
         if message.state in HELD_STATES:
-            self._reading.report(message, "D460", message.reason[:300] or "its target has refused it")
+            self._reading.report(message, "D460", message.reason[:300] or "its target has refused it", is_stored=False)
             return replies.as_expired(reply) if request.only_reads else reply
         return reply
 
     def _fail(self, request: UnstoredRequest, status: int, reason: str) -> Reply:
         """The caller of a write is not invited to retry, because the target may have it."""
         request.message = replace(request.message, state="expired")
-        if request.only_reads or not any(item.row.maybe_sent or item.is_under_way for item in request.deliveries):
-            self._reading.report(request.message, "D461" if status == 503 else "D462", reason)
+        is_unsent = not any(item.row.maybe_sent or item.is_under_way for item in request.deliveries if not item.name)
+        if request.only_reads or is_unsent:
+            self._reading.report(request.message, "D461" if status == 503 else "D462", reason, is_stored=False)
         if request.only_reads:
             return replies.unanswered_reply(request.message.uid, status)
-        return replace(replies.unanswered_reply(request.message.uid, 504), headers={})
+        return replace(replies.gateway_timeout_reply(request.message.uid, is_unsent=is_unsent), headers={})
 
     async def _end(self, request: UnstoredRequest, write: OpenWrite | None) -> None:
         """The caller does not wait for a write that is still under way."""
@@ -195,7 +197,7 @@ class Responder:
             request.message = replace(request.message, state="done")
         try:
             if any(item.row.maybe_sent and item.state != "delivered" for item in sent):
-                await write.park(self._store)
+                await write.park(self._store, sent[0].row.attempts or 1)
             else:
                 self._count(request)
                 await write.delete(self._store)
@@ -235,6 +237,6 @@ class Responder:
         ended, self._ended = self._ended, Counter()
         try:
             if ended:
-                await self._store.write(partial(count_requests, ended=ended))
+                await self._store.write(partial(count_requests, ended=ended, last_times=dict(self._last_times)))
         except StoreError:
             self._ended += ended

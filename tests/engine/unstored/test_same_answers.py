@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import re
 import tempfile
 from pathlib import Path
@@ -68,11 +69,11 @@ async def call(harness, accept, about, fault):
     target.answer(*FAULTS[fault], FOUND, FOUND)
     if fault == "paused":
         flow.stop(Pause("maintenance", by="anna"))
-    caller = asyncio.ensure_future(accept(Incoming(body=b"{}", about=about)))
+    caller = asyncio.ensure_future(accept(Incoming(body=b"{}", about=about, is_abandoned=lambda: False)))
     await harness.advance(3)
     flow.resume()
     await harness.settled()
-    reply = caller.result().reply
+    reply = (await caller).reply
     body = re.sub(rb"[0-9a-f-]{36}", b"ID", reply.body)
     return reply.status, body, reply.media_type, reply.headers.get("retry-after"), [it.body for it in target.received]
 
@@ -105,6 +106,13 @@ def compare(name, rounds):
 @pytest.mark.parametrize("name", ROUTES)
 def test_the_key_changes_no_answer_to_any_fault(name):
     compare(name, [("POST", fault) for fault in FAULTS])
+
+
+@pytest.mark.parametrize("keep", ["undelivered", "all"])
+async def test_a_caller_learns_whether_its_write_may_have_arrived(keep):
+    found, *_ = await answers("passed", keep, [("POST", "paused"), ("POST", "lost response")])
+    outcomes = [(status, json.loads(body)["outcome"]) for status, body, *_ in found]
+    assert outcomes == [(504, "not delivered"), (504, "unknown")]
 
 
 @settings(max_examples=5, deadline=None)

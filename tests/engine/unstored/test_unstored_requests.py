@@ -16,6 +16,7 @@ from support.servers.databases import PASSWORD, postgresql_server
 from support.waiting import connect_when_open, until
 
 from esb import Busy, ConfigError, Incoming
+from esb.admin.store.part_activity import read_last_messages
 from esb.config.loader import load, load_with_warnings
 from esb.engine.bus import open_bus
 from esb.engine.delivery.flow_control import Pause
@@ -319,6 +320,50 @@ async def test_a_lost_response_and_a_crash_leave_records_that_cannot_be_sent(tmp
             await until(lambda: bus.tail().count("is parked: outcome unknown: POST") == 2)
             assert await bus.balanced() and len(backend.seen) == 3
     assert marked_files(tmp_path) == []
+
+
+@pytest.mark.slow
+async def test_each_lost_write_is_found_by_the_ids_that_caller_and_backend_know(tmp_path):
+    port, bus = free_port(), BusProcess(tmp_path)
+    async with peer(Close(), Close()) as backend:
+        write(tmp_path, port, backend.port)
+        async with bus.running(port):
+            lost = [await call(port, "POST", more={"Idempotency-Key": MARK}) for _ in range(2)]
+            [sent_id] = {seen.headers["idempotency-key"] for seen in backend.seen}
+            for name in (json.loads(lost[0][1])["id"], sent_id):
+                records = (await bus.ask(f"/trace/{name}"))[1]["journeys"]
+                assert len(records) == 2
+            shown = (await typed(tmp_path, "held", "show", f"{records[0]['id']}.old"))[1]
+            assert sent_id in shown and "attempts: 1" in shown
+    assert marked_files(tmp_path) == []
+
+
+@pytest.mark.slow
+async def test_the_last_message_is_the_last_request_also_after_a_restart(tmp_path):
+    async with peer(Close()) as backend:
+        async with gateway(tmp_path, backend) as (bus, port):
+            await call(port, "POST")
+            before = bus.store.clock.now()
+            await call(port)
+            after = bus.store.clock.now()
+        async with gateway(tmp_path, backend) as (bus, _):
+            last = (await bus.store.query(read_last_messages, ["old"]))["old"]
+    assert last.is_exact and before <= last.at <= after
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("keep", "command"), [(KEEP, "esb docs D461"), ("", "esb trace ")])
+async def test_lost_reads_are_reported_as_neither_parked_nor_retried(tmp_path, keep, command):
+    port, bus = free_port(), BusProcess(tmp_path)
+    async with peer(Close(), Close()) as backend:
+        write(tmp_path, port, backend.port, keep=keep)
+        async with bus.running(port):
+            assert [(await call(port))[0] for _ in range(2)] == [503, 503]
+            metrics, status = (await bus.ask("/metrics"))[1], (await bus.ask("/status"))[1]
+    assert 'esb_retries_total{route="old",target="old"} 0.0' in metrics
+    assert "esb_ended_total{" not in metrics and "is parked" not in bus.tail()
+    [problem] = [item for item in status["problems"] if item["component"] == "requests.old"]
+    assert problem["reason"].endswith("(the reason of the last one)") and problem["command"].startswith(command)
 
 
 async def check_processes(folder, *words, **parts):

@@ -9,19 +9,24 @@ from esb.engine.store.outbox import repairs
 from esb.engine.store.outbox.accounting import ORIGIN_ENTRIES, PRUNED_PREFIX, hour_of
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import NewMessage
+from esb.engine.store.sqlite import cursor_table
 
 UNSAVED_BOOK = "not kept"
 """Beside the accounting: their deliveries by route and target."""
-
+LAST_REQUEST = "last request of "
+"""With the name of a route: the owner of the time of its last request in memory."""
 
 EndedRequest = tuple[str, int, str, tuple[tuple[str, str], ...]]
 """The route, hour and state of a request in memory, with the target and state of each delivery."""
 
 
-def count_requests(transaction: Transaction, ended: Mapping[EndedRequest, int]) -> None:
-    """Accounts for requests in memory as if they had been stored and pruned."""
+def count_requests(
+    transaction: Transaction, ended: Mapping[EndedRequest, int], last_times: Mapping[str, float]
+) -> None:
+    """Accounts for requests in memory as if they had been stored and pruned. `last_times` are by route."""
     for (route, hour, state, deliveries), count in ended.items():
         _add_pruned(transaction, ("messages", route, hour), ORIGIN_ENTRIES["source"], state, count)
+        cursor_table.save(transaction.db, LAST_REQUEST + route, "", repr(last_times[route]).encode())
         for target, end in deliveries:
             _add_pruned(transaction, ("deliveries", target, hour), "planned", end, count)
             transaction.entries.add((UNSAVED_BOOK, route, hour, target), count)
