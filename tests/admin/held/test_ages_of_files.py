@@ -231,3 +231,17 @@ async def test_a_correction_is_not_newer_than_the_next_file(tmp_path):
         await shop.put_back(await shop.send("A,1 B,ask", age_s=90000), b"1")
         await shop.send("B,2", age_s=3600)
         assert (await shop.problems(), shop.prices()["B"]) == ([], 2)
+
+
+async def test_a_bad_row_that_comes_again_with_its_once_key_keeps_its_age(tmp_path):
+    """The later row of B is a duplicate in the second and the third file, so its value does not become newer."""
+    async with open_shop(tmp_path, split=', once = "{body.sku}/{body.n}"') as shop:
+        for n in range(3):
+            await shop.send(f"A,{n} B,-1 B,2 C,-1")
+        with closing(sqlite3.connect(shop.file)) as db:
+            db.executescript(
+                """CREATE TABLE free (sku TEXT PRIMARY KEY, n INTEGER); INSERT INTO free SELECT * FROM prices;
+                DROP TABLE prices; ALTER TABLE free RENAME TO prices"""
+            )
+        await shop.repair("release", "dead", keep_newer=True)
+        assert shop.prices() == {"A": 2, "B": 2, "C": -1}

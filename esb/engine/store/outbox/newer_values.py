@@ -25,6 +25,7 @@ from esb.engine.store.journeys import delivery_id
 from esb.engine.store.outbox import ordering, transitions
 from esb.engine.store.outbox.facts import IS_NO_SLIP, IS_TO_RECIPIENT
 from esb.engine.store.outbox.home_records import read_claims
+from esb.engine.store.outbox.idempotency import IS_KEY, SOURCE_ID_LIFETIME_S, save_key
 from esb.engine.store.outbox.outdated_marks import has_mark
 from esb.engine.store.outbox.rows import unpack_values
 from esb.engine.store.outbox.transaction import Transaction, read_deliveries
@@ -32,6 +33,7 @@ from esb.engine.store.records import StoredDelivery
 from esb.engine.store.sqlite.body_table import file_of
 from esb.engine.store.sqlite.selects import Columns, select_value
 from esb.errors import StoreError
+from esb.message.ids import derived_uid
 from esb.message.joined_rows import ANY_KEY, ORIGINALS_KEY, DeliveryRows
 from esb.plugin.component import ListKey
 from esb.plugin.registry import is_shipped_file
@@ -55,6 +57,10 @@ _NEW: Final = f"""{_FROM} WHERE {{}} AND {_KEYED} AND (? OR d.edited IS NOT NULL
 AND (d.state IN ('due', 'forwarded', 'delivered') OR d.maybe_sent OR d.line IS NOT NULL)"""
 """A held delivery in a line counts too: an old value would stand behind it."""
 _LAST_MESSAGE: Final = "SELECT coalesce(max(id), 0) FROM message"
+_PLACE: Final = "SELECT parent, part, uid FROM message WHERE id = ?"
+_AGE_SCOPE: Final = "inherited age"
+_INHERITED_AGE: Final = f"SELECT sha256 FROM ledger WHERE message = ? AND {IS_KEY}"
+"""The ledger has the age in the place of a payload, and under a derived uid, since a release frees a part's keys."""
 
 Age = tuple[int, ...]
 """The row of the message that came in, then the numbers of the parts. The row of a delivery or of a part would not do:
@@ -316,6 +322,12 @@ def _original_of(originals: Sequence[int], part: int) -> int | None:
     return originals[min(part, len(originals)) - 1] if originals else None
 
 
+def inherit_age(transaction: Transaction, uid: str, row: int) -> None:
+    """Gives a new part the age of the failed part in this row, whose values it repeats."""
+    age = json.dumps(age_reader(transaction.db)(row)).encode()
+    save_key(transaction, (_AGE_SCOPE, uid), age, derived_uid(uid, _AGE_SCOPE), SOURCE_ID_LIFETIME_S)
+
+
 def age_reader(db: sqlite3.Connection) -> Callable[[int], Age]:
     """A function that gives the age of a message by its row."""
 
@@ -324,9 +336,11 @@ def age_reader(db: sqlite3.Connection) -> Callable[[int], Age]:
         return age_of(row), _read_originals(db, row)
 
     def age_of(row: int) -> Age:
-        parent, part = db.execute("SELECT parent, part FROM message WHERE id = ?", (row,)).fetchone() or (None, None)
+        parent, part, uid = db.execute(_PLACE, (row,)).fetchone() or (None, None, "")
         if parent is None or part is None:
             return (row,) if parent is None else age_of(parent)
+        if inherited := select_value(db, _INHERITED_AGE, (derived_uid(uid, _AGE_SCOPE),)):
+            return tuple(json.loads(inherited))
         age, originals = read_whole(parent)
         of_original = () if (original := _original_of(originals, part)) is None else (*age_of(original), sys.maxsize)
         return *of_original, *age, part

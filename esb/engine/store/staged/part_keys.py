@@ -26,6 +26,7 @@ from esb.engine.store.outbox.idempotency import (
     save_key,
     stored_payload,
 )
+from esb.engine.store.outbox.newer_values import inherit_age
 from esb.engine.store.outbox.rows import ENDED_IN_PLANNING, HAS_RECIPIENTS, HELD_STATES
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import MessageState, NewMessage, Original, PartKey, file_name
@@ -140,6 +141,8 @@ class PartKeys:
         if holder is None or holder.is_free or may_replace:
             self._take(key, new.uid, holder)
             new = replace(new, original=Original(holder.row)) if holder and holder.row else new
+            if holder and holder.row and holder.payload == key.payload:
+                inherit_age(self._transaction, new.uid, holder.row)  # as the duplicates around it keep theirs
             if holder is not None and has_pruned_writes(self._transaction.db, holder.uid):
                 # It takes the key with the mark, or else each repeat would wait too, even after its release.
                 mark_pruned_writes(self._transaction, new.uid, new.uid)
