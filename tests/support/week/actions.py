@@ -125,7 +125,7 @@ async def edit(world: World) -> None:
 
 async def insist(world: World) -> None:
     for item in (await _choose(world))[:1]:
-        world.judge.insisted.update(world.judge.with_fellows(item.row))
+        world.judge.insisted.update(world.judge.with_fellows(item.row), item.joined_rows)
         await _edit(world, item)
         await _release(world, [item], keep_newer=False)
 
@@ -147,7 +147,7 @@ async def redirect(world: World) -> None:
 
 async def discard(world: World) -> None:
     for item in (await _choose(world))[:1]:
-        world.judge.given_up.update(world.judge.with_fellows(item.row))
+        world.judge.given_up.update(world.judge.with_fellows(item.row), item.joined_rows)
         await discard_item(world, item)
 
 

@@ -37,6 +37,11 @@ class Item(NamedTuple):
     reason: str
     id: str
 
+    @property
+    def joined_rows(self) -> list[str]:
+        """The ids in a delivery of several rows."""
+        return find_ids(self.body) if self.body.startswith("[") else []
+
 
 class World:
     more_config = ""
