@@ -13,6 +13,7 @@ from support.merging import merged
 from support.page_bus import PageBus, open_page_bus
 from support.ports import free_port
 from support.users import SECTIONS, bearer, limited_user
+from support.waiting import until
 
 from esb.admin.monitoring.incidents import find_problems
 from esb.cli.status_problems import list_problems, next_command
@@ -139,9 +140,13 @@ async def test_the_page_shows_each_user_the_connections_of_own_routes(bus: PageB
     assert "payroll" not in await read(bus, "/status", "sam")
 
 
-async def test_a_probe_takes_the_name_of_a_connection(bus: PageBus) -> None:
-    for source in ("route.files", "route.files.1"):
-        bus.harness.bus.services.health(source, "down", f"folder missing: {source}: Stale file handle")
+async def test_a_probe_takes_the_name_of_a_connection(bus: PageBus, tmp_path: Path) -> None:
+    async def are_down() -> bool:
+        await bus.harness.advance(5)
+        return [health.state for health in bus.harness.bus.services.healths.values()].count("down") == 2
+
+    (tmp_path / "share").rename(tmp_path / "unmounted")
+    await until(are_down)
     assert next_command(json.loads(await read(bus, "/status"))) == "esb probe connection.share"
     expected = {"shop": True, "spare": None, "share": None, "connection.share": False, "other": 404}
     assert {name: await probe(bus, name) for name in expected} == expected
