@@ -200,8 +200,8 @@ class ClusterRun:
             left = await self._left()
             if not left and not self.lost():
                 return
-            if left != before:
-                deadline, before = time.monotonic() + patience, left
+            if (progress := (left, len(self.overtaken))) != before:  # the books do not count held messages as left
+                deadline, before = time.monotonic() + patience, progress
             elif time.monotonic() > deadline:
                 break
             await self._let_go_on()
