@@ -14,7 +14,7 @@ from esb.plugin.registry import load_plugins
 
 PEERS = ROOT / "benchmarks" / "peers"
 MESSAGES = 2000
-MAX_CALLS = 210
+MAX_CALLS = 205
 """A feature that a route does not use must cost its messages nothing."""
 OURS = (str(ROOT / "esb"), str(ROOT / "plugins"), "<expression>")
 LEFT_OUT = (str(ROOT / "esb/features/quality"), str(ROOT / "esb/plugin/registry"))
