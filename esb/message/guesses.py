@@ -40,7 +40,7 @@ class NameWatch(Protocol):
     def note_missing(self, scope: Any, name: str, compared: str) -> None: ...
 
 
-class Work(Struct, frozen=True, gc=False):
+class Work(Struct, frozen=True):
     """The code that runs for a bus: the `place` of its step, target or source, and its message, as far as there is one.
     `report` takes the notices of that bus. `find_uid` stands for `uid` in the work on many rows."""
 
