@@ -77,16 +77,23 @@ class Shop:
             await self.harness.advance(3700)
             await bus.store.maintenance.run({"r": bus.config.routes["r"].retain})
 
+    def allow_negative_prices(self):
+        with closing(sqlite3.connect(self.file)) as db:
+            db.executescript(
+                """CREATE TABLE free (sku TEXT PRIMARY KEY, n INTEGER); INSERT INTO free SELECT * FROM prices;
+                DROP TABLE prices; ALTER TABLE free RENAME TO prices"""
+            )
+
     def prices(self):
         with closing(sqlite3.connect(self.file)) as db:
             return dict(db.execute("SELECT sku, n FROM prices"))
 
 
 @asynccontextmanager
-async def open_shop(folder, job=UPSERT, split="", form="csv", order=""):
+async def open_shop(folder, job=UPSERT, split="", form="csv", order="", config=CONFIG):
     with closing(sqlite3.connect(file := folder / "shop.db")) as db:
         db.execute("CREATE TABLE prices (sku TEXT PRIMARY KEY, n INTEGER CHECK (n >= 0))")
-    text = CONFIG.format(job=job, split=split, form=form, order=order)
+    text = config.format(job=job, split=split, form=form, order=order)
     async with open_harness(text, folder=folder, real=["db"]) as harness:
         yield Shop(harness, file, form)
 
@@ -238,10 +245,35 @@ async def test_a_bad_row_that_comes_again_with_its_once_key_keeps_its_age(tmp_pa
     async with open_shop(tmp_path, split=', once = "{body.sku}/{body.n}"') as shop:
         for n in range(3):
             await shop.send(f"A,{n} B,-1 B,2 C,-1")
-        with closing(sqlite3.connect(shop.file)) as db:
-            db.executescript(
-                """CREATE TABLE free (sku TEXT PRIMARY KEY, n INTEGER); INSERT INTO free SELECT * FROM prices;
-                DROP TABLE prices; ALTER TABLE free RENAME TO prices"""
-            )
+        shop.allow_negative_prices()
         await shop.repair("release", "dead", keep_newer=True)
         assert shop.prices() == {"A": 2, "B": 2, "C": -1}
+
+
+async def test_a_refused_row_that_comes_again_does_not_overwrite_the_duplicates_after_it(tmp_path):
+    async with open_shop(tmp_path, split=', once = "{body.sku}/{body.n}"') as shop:
+        await shop.send("B,-1 B,2 C,-1 D,-1")
+        shop.allow_negative_prices()
+        await shop.send("B,-1 B,2 C,-1 D,-1 D,3")
+        assert shop.prices() == {"B": 2, "C": -1, "D": 3}
+        await shop.repair("release", "dead", keep_newer=False)
+        assert shop.prices() == {"B": -1, "C": -1, "D": 3}
+
+
+@pytest.mark.parametrize(
+    "steps",
+    [
+        "",
+        '{{ read = "json" }}, {{ set = {{ "body.rows" = "[body]" }} }}, {{ split = "body.rows" }}, {{ write = "json" }}',
+    ],
+)
+async def test_a_bad_row_that_comes_again_is_guarded_in_the_next_route_too(tmp_path, steps):
+    config = CONFIG.replace("int(body.n)", 'source.name == "first.csv" && body.n == "1" ? int(body.sku) : int(body.n)')
+    config = config.replace('to = ["db"]', 'to = ["route:next"]')
+    config += "[route.next]\nfrom = {{ route = true }}\n"
+    config += f'do = [{steps}]\nto = ["db"]\n'
+    async with open_shop(tmp_path, split=', once = "{body.sku}/{body.n}"', config=config) as shop:
+        await shop.send("B,1 B,2 C,1", "first")
+        assert shop.prices() == {"B": 2}
+        await shop.send("B,1 B,2 C,1", "second")
+        assert shop.prices() == {"B": 2, "C": 1}

@@ -7,6 +7,7 @@ this, its entry in the ledger has the state `unsent`.
 
 from __future__ import annotations
 
+import sqlite3
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -96,6 +97,23 @@ def apply_part_keys(transaction: Transaction, progress: Progress) -> Progress:
     return progress
 
 
+def find_repeated(db: sqlite3.Connection, progress: Progress) -> dict[str, int]:
+    """The rows of the failed parts that this chunk sends again unchanged, by the uids of their repeats."""
+    scope = _scope_of(progress)
+    return {
+        new.uid: holder.id
+        for new in progress.made
+        if new.part_key is not None and new.state not in HELD_STATES
+        for holder in map(_HOLDER.read, db.execute(_FIND, stored_name(db, (scope, new.part_key.key))))
+        if (holder.is_unsent or holder.is_refused)
+        and (holder.sha256 == new.part_key.payload or new.part_key.had(holder.sha256))
+    }
+
+
+def _scope_of(progress: Progress) -> str:
+    return key_scope(f"{progress.message.route}/part", progress.message.caller)
+
+
 def follow_broken_split(transaction: Transaction, progress: Progress) -> None:
     """Frees the keys of parts that are not gathered because their message broke off, until its split continues."""
     is_broken = Stage.parse(progress.stage).kind == "parts" and progress.reason
@@ -115,7 +133,7 @@ class PartKeys:
     def __init__(self, transaction: Transaction, progress: Progress) -> None:
         self._transaction = transaction
         self._progress = progress
-        self._scope = key_scope(f"{progress.message.route}/part", progress.message.caller)
+        self._scope = _scope_of(progress)
         self._is_file = bool(file_name(progress.message.source))
         self._unsent: set[str] = set()
         self._key_nodes = find_key_nodes(transaction.db)

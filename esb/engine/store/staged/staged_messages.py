@@ -17,7 +17,7 @@ from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.reader import Readers
 from esb.engine.store.records import NewMessage, StoredDelivery
 from esb.engine.store.sqlite.body_files import MAX_INLINE_BYTES, BodyFiles
-from esb.engine.store.staged import aggregates, faulty_files, returned_files, step_requests, unreturned_rows
+from esb.engine.store.staged import aggregates, faulty_files, part_keys, returned_files, step_requests, unreturned_rows
 from esb.engine.store.staged.aggregates import AggregationCommit
 from esb.engine.store.staged.continuation import commit_progress, draft_ahead
 from esb.engine.store.staged.failed_calls import supersede_failures
@@ -73,7 +73,7 @@ class StagedMessages:
     async def save_progress(self, progress: Progress) -> list[StoredDelivery]:
         """Commits one chunk of a message's planning as a whole; returns the deliveries that are due. Raises
         StoreError."""
-        ready = await self._prepare_progress(progress)
+        ready = await self._mark_repeated(await self._prepare_progress(progress))
         drafted = draft_ahead(ready, self._numbers, self._clock.now())
         due = await self._commit(
             lambda transaction: commit_progress(transaction, [ready], drafted),
@@ -131,6 +131,21 @@ class StagedMessages:
         number = await self._writer.enqueue_transaction(lambda it: returned_files.save_originals(it, file))
         return replace(file, source={**file.source, RELEASED_KEY: number})
 
+    async def _mark_repeated(self, chunk: Progress) -> Progress:
+        """Lets a chunk pass the guard of a release if it repeats a failed part. That part keeps its age, and the later
+        values of its key are not sent again, because they are duplicates."""
+        is_guarded = chunk.has_part_keys and self.new_guard is not None and self.new_guard().targets
+        if not is_guarded or not (repeated := await self._readers.read(part_keys.find_repeated, chunk)):
+            return chunk
+        # All chunks of the message share a guard, and no release has this number.
+        mark = {RELEASED_KEY: chunk.message.source.get(RELEASED_KEY, -chunk.message.row)}
+        await self._open_guard([(row, mark) for row in repeated.values()])
+        return replace(
+            chunk,
+            message=replace(chunk.message, source={**chunk.message.source, **mark}),
+            made=[_with_mark(part, mark) if part.uid in repeated else part for part in chunk.made],
+        )
+
     async def is_passed(self, message: OpenMessage) -> bool:
         """Whether this is a released message, and later values have gone to a target that overwrites."""
         found = await self._open_guard([(message.row, message.source)])
@@ -159,6 +174,10 @@ class StagedMessages:
             self._guards = {number: found}
             asyncio.get_running_loop().call_later(GUARD_LIFETIME_S, self._guards.clear)
         return found
+
+
+def _with_mark(new: NewMessage, mark: Mapping[str, int]) -> NewMessage:
+    return replace(new, source={**new.source, **mark}, made_messages=[_with_mark(it, mark) for it in new.made_messages])
 
 
 def _contents_of_files(made: Sequence[NewMessage], written: Sequence[NewMessage]) -> dict[str, bytes | None]:
