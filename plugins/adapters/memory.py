@@ -49,7 +49,7 @@ class MemorySource:
         try:
             await asyncio.Event().wait()
         finally:
-            del acceptors[self._name]
+            acceptors.pop(self._name, None)  # two nodes in one process share the name
 
 
 @asynccontextmanager

@@ -493,7 +493,7 @@ async def test_a_refused_broker_login_is_reported_without_the_password(
         await until(lambda: "no response yet" not in one.bus.services.healths["broker"].reason)
         assert "wrong" not in caplog.text + one.bus.services.healths["broker"].reason
         assert one.bus.services.healths["broker"].state == "degraded"
-        assert await one.state(sent.id) == "open"
+        await settled(one, sent.id)  # it needs no other node
 
 
 async def test_the_requests_of_a_message_are_made_by_the_node_that_stores_it_r20(
