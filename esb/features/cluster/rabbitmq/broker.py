@@ -434,10 +434,10 @@ class RabbitMQBroker:
         return self._started_at is not None and asyncio.get_running_loop().time() - self._started_at > timeout
 
     async def _open_connections(self) -> None:
-        publishing, consuming = await self._connect("out"), await self._connect("in")
-        self._connections = [publishing, consuming]
-        for connection in self._connections:
+        for name in ("out", "in"):  # each is noted at once, so that it is closed if the next one fails
+            self._connections.append(connection := await self._connect(name))
             connection.close_callbacks.add(lambda *_: self._changed.set())
+        publishing, consuming = self._connections
         self.exclusive_locks.on_connected(consuming)
         self.permanent_locks.on_connected(consuming)
         await self._lock_node_name()
@@ -481,7 +481,7 @@ class RabbitMQBroker:
     async def _health_state(self) -> tuple[str, str]:
         """The broker's state and its reason, while this node is connected."""
         if await self._is_blocked():
-            return "degraded", "it accepts nothing because its memory or disk is short: deliveries wait in the outbox"
+            return "degraded", "it accepts nothing because its memory or disk is short: deliveries may have to wait"
         return "up", ""
 
     def _can_publish(self) -> bool:

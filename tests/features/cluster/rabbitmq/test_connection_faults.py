@@ -14,6 +14,7 @@ from support.servers.rabbit import Rabbit
 from support.waiting import prolong_fault, until
 
 from esb.errors import Busy
+from esb.features.cluster.rabbitmq.connect import open_connection
 
 
 def group() -> str:
@@ -94,7 +95,8 @@ async def test_a_blocked_broker_is_reported_and_its_queued_deliveries_arrive_onc
     broker: Rabbit, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """No sender waits, no connection is given up, no second copy of a frame lies ready for when it recovers. A node that
-    starts meanwhile delivers, until it has two frames whose outcomes cannot go home."""
+    starts meanwhile delivers, until it has two frames whose outcomes cannot go home. Late messages pass the broker
+    by, unless a frame has left before the block was announced."""
     monkeypatch.setattr("esb.features.cluster.rabbitmq.broker.CHECK_INTERVAL_S", 0.2)
     monkeypatch.setattr("esb.features.cluster.rabbitmq.queues.CONNECT_TIMEOUT_S", 3.0)
     monkeypatch.setattr("esb.features.cluster.rabbitmq.broker.CONFIRM_TIMEOUT_S", 0.5)
@@ -131,7 +133,6 @@ async def test_a_blocked_broker_is_reported_and_its_queued_deliveries_arrive_onc
             monkeypatch.setattr("esb.features.cluster.nodes.membership.ECHO_TIMEOUT_S", 60.0)
             await stack.enter_async_context(node(tmp_path, broker.url, PLAIN, name, "b", one.targets))
             await until(lambda: arrived(one) & {f"{uid}.erp" for uid in first})
-            assert {await one.state(uid) for uid in late} == {"open"}
         finally:
             await asyncio.to_thread(broker.ctl, "set_vm_memory_high_watermark", "0.4")
         await all_done(one, [*first, *late])
@@ -164,6 +165,24 @@ async def test_without_a_broker_messages_are_taken_up_to_the_limit_of_the_outbox
             line = [f"{uid}.erp" for uid in sent[key::3]]
             assert [uid for uid in taken if uid in line] == line
         await all_done(one, [(await one.send('{"k": "1"}')).id])
+
+
+async def test_a_refused_second_connection_does_not_leave_the_first_open(broker, tmp_path, monkeypatch):
+    """Otherwise each attempt would take one more of a user's `max-connections`."""
+    publishing = []
+
+    async def connect(server, number, name):
+        if name.endswith(" in") and len(publishing) == 1:
+            raise ConnectionError("connection limit is reached")
+        connection = await open_connection(server, number, name)
+        if name.endswith(" out"):
+            publishing.append(connection)
+        return connection
+
+    monkeypatch.setattr("esb.features.cluster.rabbitmq.broker.open_connection", connect)
+    async with node(tmp_path, broker.url, PLAIN, group()) as one:
+        await connected(one)
+        assert [connection.is_closed for connection in publishing] == [True, False]
 
 
 async def test_a_slow_network_only_takes_longer(broker: Rabbit, tmp_path: Path) -> None:
