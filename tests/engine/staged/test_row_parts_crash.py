@@ -52,6 +52,9 @@ PERIOD, UNREADABLE, REFUSED_BY_MAP, REFUSED_BY_DATABASE = 1000, 2, 501, 777
 BAD_PIECES = {UNREADABLE: "1,1", REFUSED_BY_MAP: "many", REFUSED_BY_DATABASE: "-1"}
 """By the remainder of the line's number."""
 MAX_MEMORY_MB = 150
+MAX_LAST_MEMORY_MB = 185
+"""The outage fills the window and the kept rows of the last process (20 MB). It also makes the digests of the faulty
+file (16 MB for a million rows)."""
 
 
 def write_sales(file, lines):
@@ -164,4 +167,5 @@ async def test_each_row_is_in_the_table_once_or_waits_with_its_reason_r13(tmp_pa
                 account, bad = count_rows(db, uid), sum(n % PERIOD in BAD_PIECES for n in lines)
             assert (account["read"], account["delivered"], account["held"]) == (rows, rows - bad, bad)
         check_table(server, lines)
-    assert max(load.peaks_mb) < MAX_MEMORY_MB
+    assert max(load.peaks_mb[:-1]) < MAX_MEMORY_MB
+    assert load.peaks_mb[-1] < MAX_LAST_MEMORY_MB
