@@ -3,7 +3,8 @@ out, or a package that is not installed. Pure functions."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import Protocol, Self, TypeVar
 
 from esb.config.map_fields import Computed, Each, MapSpec
 from esb.config.model import Config, Place, RouteSpec, StepSpec, TargetSpec
@@ -83,7 +84,17 @@ def steps_of_config(config: Config) -> list[StepSpec]:
     ]
 
 
-def with_inner_steps(steps: Iterable[StepSpec]) -> Iterator[StepSpec]:
+class _NestedStep(Protocol):
+    """A step as it is configured, or as it is compiled."""
+
+    @property
+    def inner(self) -> Sequence[Sequence[Self]]: ...
+
+
+_Step = TypeVar("_Step", bound=_NestedStep)
+
+
+def with_inner_steps(steps: Iterable[_Step]) -> Iterator[_Step]:
     """These steps, each followed by the steps within it."""
     for step in steps:
         yield step

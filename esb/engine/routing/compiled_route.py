@@ -35,7 +35,7 @@ from esb.config.route_graph import DIRECT_EDGES, RouteGraph
 from esb.config.sections.overwrites import takes_repeats
 from esb.config.sections.part_keys import has_order, is_streamed, mentions_body, part_keys, part_once, part_order
 from esb.config.sections.topics import local_subscriptions
-from esb.config.sections.unavailable import steps_before_delivery
+from esb.config.sections.unavailable import steps_before_delivery, with_inner_steps
 from esb.config.sender_properties import SenderProperties, find_sender_properties
 from esb.config.writes import may_change
 from esb.engine.routing.content_router import Router, build_router
@@ -759,14 +759,6 @@ def _all_steps(
         yield from with_inner_steps(to.steps)
         if to.target is not None:
             yield from with_inner_steps(to.target.steps)
-
-
-def with_inner_steps(steps: Sequence[CompiledStep]) -> Iterator[CompiledStep]:
-    """These steps, each followed by its inner steps."""
-    for step in steps:
-        yield step
-        for inner in step.inner:
-            yield from with_inner_steps(inner)
 
 
 def _uses_body(cases: Sequence[CompiledCase], always: Sequence[RecipientItem]) -> bool:

@@ -18,7 +18,8 @@ from esb.config.loader import load
 from esb.config.locations import encode_config, lacks_included_companions, restore_config
 from esb.config.model import Config
 from esb.config.route_graph import DIRECT_EDGES, RouteGraph
-from esb.engine.routing.compiled_route import CompiledRoute, RouteCompiler, all_steps, with_inner_steps
+from esb.config.sections.unavailable import with_inner_steps
+from esb.engine.routing.compiled_route import CompiledRoute, RouteCompiler, all_steps
 from esb.engine.routing.component_services import BusServices
 from esb.engine.routing.planner import Planner
 from esb.engine.routing.short_read import with_short_read
