@@ -79,6 +79,7 @@ class Inbox:
         """The time and the connection of the last count that found a consumer."""
         self._consumers: int | None = None
         self._unread_since: float | None = None
+        self._is_home_up = True
 
     def follow(self, earlier: Sequence[Inbox]) -> None:
         """Lets the inboxes that its routes had before go first."""
@@ -131,6 +132,9 @@ class Inbox:
         if monotonic() - self._counted_at > COUNT_LIFETIME_S:
             self._counting = self._counting or self._bus.tasks.start(self._count_consumers(), "count of an inbox")
             await asyncio.wait([self._counting])
+        was_up, self._is_home_up = self._is_home_up, self._channel.node.homes.is_up(self.leading_route or "")
+        if self._is_home_up and not was_up and self._unread_since is not None:
+            self._unread_since, self._read_on = monotonic(), 0  # it announces its return before it reads
         if self._unread_since is None:
             return True if self._consumers and self._channel.node.control_channel.connected else None
         grace_s = READER_GRACE_S * (1 if self._read_on == self._connection else RECONNECT_GRACES)

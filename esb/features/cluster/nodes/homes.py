@@ -86,6 +86,11 @@ class Homes:
         """Whether this machine is the home of a route."""
         return self._is_own(self.home_of(route))
 
+    def is_up(self, route: str) -> bool:
+        """Whether the home of a route is another node that sends heartbeats."""
+        member = self._members.members.get(self.home_of(route) or "")
+        return member is not None and self._membership.state_of(member) == "up"
+
     def name_of(self, home: str) -> str:
         """The name of a home, without the number of a worker."""
         member = self._members.local if self._is_own(home) else self._members.members.get(home)

@@ -24,6 +24,7 @@ from support.waiting import connect_when_open, hang, record_calls, until
 from esb import Busy, Incoming, Reply
 from esb.admin.api.http_api import AdminApi
 from esb.admin.monitoring.metrics import Metrics
+from esb.features.cluster.inbox.forwarder import HomeForwarder
 from esb.features.cluster.inbox.frames import InboxFrame
 from esb.features.cluster.inbox.inboxes import Inboxes
 from esb.features.cluster.inbox.overtaking import ORDER_UNKNOWN, mark_if_overtaken, save_keys
@@ -179,6 +180,25 @@ async def test_an_unsent_request_ends_at_its_home_when_its_caller_leaves(group: 
     await until(home.accepted)
     caller.cancel()
     await until(lambda: "caller has gone" in home.bus.reading_requests.failures["prices"].reason)
+
+
+async def test_a_request_waits_for_a_home_that_is_up_again_and_does_not_read_yet(group, monkeypatch):
+    _, other = await group.start_both()
+    await group.stop("a")
+    await group.until_home_is("stopped")
+    assert (await group.call("b", "questions", {"id": 1}))[0] == 503
+    inbox = other.bus.parts[Inboxes].by_route["questions"]
+    monkeypatch.setattr("esb.features.cluster.inbox.reader.READER_GRACE_S", 60.0)
+    inbox._unread_since -= 3600
+    group.erp.answer(Reply(status=201, body=b"7"))
+    with monkeypatch.context() as patch, record_calls(HomeForwarder, "many") as calls:
+        patch.setattr(type(inbox), "_is_read_here", lambda self: False)
+        await group.start("a")
+        await group.until_home_is("up")
+        assert await inbox.has_reader() is None
+        caller = asyncio.ensure_future(group.call("b", "questions", {"id": 1}))
+        await until(lambda: calls.begun)
+    assert await caller == (201, 7)
 
 
 async def test_mllp_and_tcp_reach_the_home(group: Group) -> None:
