@@ -10,7 +10,7 @@ import pytest
 from support.small_configs import registry
 
 from esb.admin.control_bus import create_control_bus
-from esb.admin.held.dead_letter_commands import release_held, show_held
+from esb.admin.held.dead_letter_commands import discard_held, release_held, show_held
 from esb.config.loader import load
 from esb.engine.store.outbox.accounting import check_accounting_now
 from esb.testing.harness import Harness, open_config_harness, open_harness, write_config
@@ -197,6 +197,19 @@ async def test_the_view_and_the_release_of_a_dead_letter_warn_of_a_newer_value(e
         assert (await release_held(control, {"kind": "held", "ids": [old]}))["outdated"] == [old]
         response = await release_held(control, request)  # a script that was written for 0.5
         assert (response["released"], response["warnings"]) == (2, [warning.partition(";")[0]])
+
+
+async def test_a_discarded_newer_value_that_may_have_arrived_is_no_reason_to_discard_the_older() -> None:
+    async with open_harness(config(PUT)) as bus:
+        bus.targets["x"].answer("400", "timeout", "400")
+        await send(bus, OLD, NEW)
+        await bus.advance(120)
+        (old, new, _), control = (item.id for item in bus.targets["x"].received), create_control_bus(bus.bus)
+        await discard_held(control, {"kind": "dead", "ids": [new], "reason": "wrong price"})
+        response = await release_held(control, {"kind": "held", "ids": [old]})
+        doubt = f"{new} was given up, but may have arrived; check the target"
+        assert response["warnings"] == [f"sending {old} may overwrite a newer value: {doubt}"]
+        assert response["outdated"] == [old]
 
 
 async def test_a_careful_release_keeps_the_dead_letters_that_would_overwrite_a_newer_value() -> None:

@@ -95,7 +95,22 @@ async def _release(world: World, items: Sequence[Item], **options: object) -> No
         await _release(world, [item for item in items if item.id in undecided], **options, choice="keep-answers")
     for item in items:
         if item.id in response.get("outdated", ()):
-            await discard_item(world, item)
+            await _decide_outdated(world, item, response["warnings"])
+
+
+async def _decide_outdated(world: World, item: Item, warnings: Sequence[str]) -> None:
+    """The operator looks into the target only where esb asks for it."""
+    is_asked = any(text.startswith(f"sending {item.id} ") and "check the target" in text for text in warnings)
+    written = [write.id for write in world.system.writes() if write.target in PLACES]
+    if is_asked and not world.judge.has_newer(item.row, written):
+        await _overwrite(world, item)
+    else:
+        await discard_item(world, item)
+
+
+async def _overwrite(world: World, item: Item) -> None:
+    world.judge.insisted.update(world.judge.with_fellows(item.row), item.joined_rows)
+    await _release(world, [item], keep_newer=False)
 
 
 async def _edit(world: World, item: Item) -> None:
@@ -125,9 +140,8 @@ async def edit(world: World) -> None:
 
 async def insist(world: World) -> None:
     for item in (await _choose(world))[:1]:
-        world.judge.insisted.update(world.judge.with_fellows(item.row), item.joined_rows)
         await _edit(world, item)
-        await _release(world, [item], keep_newer=False)
+        await _overwrite(world, item)
 
 
 async def replay(world: World) -> None:

@@ -77,27 +77,26 @@ class Value(NamedTuple):
 
 
 class Outdated(NamedTuple):
-    """An item, and the delivery of a newer value. Without `is_sure` a key is not known. With `is_needless` all values
+    """An item, and the delivery of a newer value. `doubt` says why that is not certain. With `is_needless` all values
     of a held item are outdated. `newer` is empty if only the mark of the item is left to tell of that delivery, or
     if another node may have it."""
 
     id: str
     newer: str
-    is_sure: bool
-    is_needless: bool
+    doubt: str = ""
+    is_needless: bool = False
 
     @property
     def warning(self) -> str:
-        if not self.is_sure:
-            cause = "later rows were sent, whose keys are not known" if self.newer else HOME_MOVED
-            return f"sending {self.id} may overwrite a newer value: {cause}"
+        if self.doubt:
+            return f"sending {self.id} may overwrite a newer value: {self.doubt}"
         advice = f"; to keep the newer value, discard {self.id}" if self.is_needless else ""
         origin = f", that of {self.newer}" if self.newer else ""
         return f"sending {self.id} overwrites a newer value of its key{origin}{advice}"
 
     @classmethod
     def of_mark(cls, name: str) -> Outdated:
-        return cls(name, "", is_sure=True, is_needless=True)
+        return cls(name, "", is_needless=True)
 
 
 class NewerValues:
@@ -172,7 +171,7 @@ class NewerValues:
         found = db.execute(_OLD, (json.dumps(rows), json.dumps(self.targets), True)).fetchall() if ends else ()
         age_of = age_reader(db)
         return {
-            item.id: Outdated(_name(item), "", is_sure=False, is_needless=False)
+            item.id: Outdated(_name(item), "", HOME_MOVED)
             for item in map(_CELLS.read, found)
             if age_of(item.message)[0] <= ends.get(f"target {item.target}", 0)
         }
@@ -207,7 +206,7 @@ class NewerValues:
         deliveries that are `due` then."""
         outdated = self.find(transaction.db, transaction.repaired, are_new=True)
         for row, item in outdated.items():
-            reason = f"outdated: it {'would' if item.is_sure else 'may'} overwrite a newer value"
+            reason = f"outdated: it {'may' if item.doubt else 'would'} overwrite a newer value"
             reason += f", that of {item.newer}" if item.newer else ""
             due = [*due, *transitions.hold_back(transaction, row, reason)]
         return [item for item in due if item.row not in outdated]
@@ -220,8 +219,10 @@ class NewerValues:
         if not (row := sure[0] if sure else next(filter(None, unsure), 0)):
             return None
         newer = _CELLS.read(db.execute(f"{_FROM} WHERE d.id = ?", (row,)).fetchone())
-        is_needless = is_held and len(sure) == len(values)
-        return None if newer is None else Outdated(name, _name(newer), bool(sure), is_needless)
+        if newer is not None and sure and newer.state in ("dropped", "expired"):
+            return Outdated(name, _name(newer), f"{_name(newer)} was given up, but may have arrived; check the target")
+        doubt = "" if sure else "later rows were sent, whose keys are not known"
+        return None if newer is None else Outdated(name, _name(newer), doubt, is_held and len(sure) == len(values))
 
     def _find_newer(self, value: Value, key: str) -> int:
         age, row = self._newest.get((value.target, key), ((), 0))
