@@ -118,8 +118,7 @@ class ExplainWriter(PlanListener):
     def _add_unset_fields(self, step: CompiledStep, message: Message) -> None:
         """Adds a line with the fields that a contract or a format's columns declare and the map before did not set."""
         self._after_map = False
-        unset = _unset_fields(step, message.body)
-        if unset:
+        if unset := _unset_fields(step, message.body):
             self.lines.append(ExplainLine("map", "never set", join_paths(unset)))
 
     def on_turn(self, message: Message, text: str, key: str) -> None:

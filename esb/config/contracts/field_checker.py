@@ -356,8 +356,7 @@ class FieldChecker:
             return
         if not reading.typed and field.spec.type == "list" and type(value) is not list:
             value = [value]  # an element that occurs once is read as a single value
-        message = explain_invalid(field, value, reading)
-        if message:
+        if message := explain_invalid(field, value, reading):
             problems.append(self._problem(message, value, path, field.spec.severity))
         elif field.subfields:
             self._check_fields(field, value, path, reading, problems)

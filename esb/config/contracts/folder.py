@@ -162,7 +162,6 @@ class ContractFolder:
 
     def _suggest(self, name: str) -> str:
         names = self.names()
-        similar = get_close_matches(name, names, 1)
-        if similar:
+        if similar := get_close_matches(name, names, 1):
             return f'did you mean "{similar[0]}"?'
         return f"there are {', '.join(names)}" if names else f"put {name}.json, {name}.xsd or {name}.toml there"

@@ -97,7 +97,6 @@ def schema_places(tree: Any) -> list[str]:
 
 
 def _suggest(name: str, known: list[str]) -> str:
-    similar = get_close_matches(name, known, 1)
-    if similar:
+    if similar := get_close_matches(name, known, 1):
         return f'did you mean "{similar[0]}"?'
     return f"there are {', '.join(known[:8])}" if known else ""

@@ -155,8 +155,7 @@ class SchemaBundle:
         them would accept messages that the author means to refuse."""
         if "$ref" in schema:
             return {"$ref": schema["$ref"]}  # OpenAPI 3.0 ignores the keywords beside it
-        later = sorted(_ONLY_JSON_SCHEMA & set(schema))
-        if later:
+        if later := sorted(_ONLY_JSON_SCHEMA & set(schema)):
             raise ValueError(f'OpenAPI 3.0 has no "{later[0]}"; it came with openapi: 3.1.0')
         converted = dict(schema)
         if converted.pop("nullable", False) is True and isinstance(converted.get("type"), str):

@@ -187,8 +187,7 @@ class ExpressionChecker:
             for finding in problems.findings:
                 hint = self._improve_hint(finding.hint, text, finding.offset, finding.length, place)
                 message = f"{message_prefix(place)}{finding.message}"
-                left_out = self._left_out_plugin(finding, text)
-                if left_out:
+                if left_out := self._left_out_plugin(finding, text):
                     self._diagnostics.add_unavailable(
                         place, finding.code, message, left_out, left_out, offset=finding.offset
                     )

@@ -44,8 +44,7 @@ _PREFIXED_SECTIONS: Final = frozenset(
 def suggest_name(name: str, known: Iterable[str], section: str = "") -> str:
     """A hint for an unknown name: `did you mean "x"?`, or the names that exist and the `section` for a new one."""
     names = sorted(known)
-    match = closest_name(name, names)
-    if match:
+    if match := closest_name(name, names):
         return f'did you mean "{match}"?'
     if len(names) > 12:
         names.sort(key=lambda known: name.lower() not in known.lower())

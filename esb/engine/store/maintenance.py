@@ -184,8 +184,7 @@ class StoreMaintenance:
     async def _remove_orphaned_bodies(self) -> None:
         """Removes files of bodies that were written long ago and that no row names. The rows are read first, because a
         commit with an unknown outcome may have succeeded."""
-        names = self._bodies.pop_orphans()
-        if names:
+        if names := self._bodies.pop_orphans():
             known = await self._readers.read(engine_queries.body_file_names)
             self._bodies.remove([name for name in names if name not in known])
 
