@@ -91,8 +91,10 @@ async def _release(world: World, items: Sequence[Item], **options: object) -> No
     world.log += [f"  {item}" for item in items]
     request = {"kind": items[0].kind, "ids": [item.id for item in items], "keep_newer": True} | options
     response = await world.post("/held/{kind}/release", **request)
-    if undecided := [one["id"] for one in response.get("undecided", ())]:
-        await _release(world, [item for item in items if item.id in undecided], **options, choice="keep-answers")
+    for choice in ("keep-answers", "send-changed"):  # the first one that esb offers
+        undecided = [one["id"] for one in response.get("undecided", ()) if f"with --{choice}" in one["reason"]]
+        if undecided:
+            await _release(world, [item for item in items if item.id in undecided], **options, choice=choice)
     for item in items:
         if item.id in response.get("outdated", ()):
             await _decide_outdated(world, item, response["warnings"])
