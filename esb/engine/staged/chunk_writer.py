@@ -43,8 +43,9 @@ class ChunkWriter:
     async def commit_parts(self, planner: Planner, progress: Progress) -> None:
         """Commits a chunk of a split. Raises StoreError."""
         row, store = progress.message, self._context.store
-        # The guard for newer values is in the commit, so the parts of a released message are not sent before it.
-        if keeps_all_parts(planner.spec) or not store.unsaved.is_allowed or RELEASED_KEY in row.source:
+        # The guard for newer values is in the commit, so released and corrected parts are not sent before it.
+        is_guarded = RELEASED_KEY in row.source or progress.corrected
+        if keeps_all_parts(planner.spec) or not store.unsaved.is_allowed or is_guarded:
             await self.commit(progress)
             return
         progress = replace(progress, keeps_all_parts=False)

@@ -51,6 +51,12 @@ class Correction(Struct, frozen=True):
     faults: Sequence[int] = ()
     originals: Mapping[int, int] = {}
     written: str = ""
+    ages: Mapping[int, int] = {}
+    """The `originals` of a whole file, also of rows without writes. Returned rows get their age in another way."""
+
+    def find_corrected(self, parts: Sequence[NewMessage]) -> dict[str, int]:
+        """`Progress.corrected` for these parts."""
+        return {new.uid: self.ages[new.part] for new in parts if new.part in self.ages} if self.ages else {}
 
     def hold_repeats(self, parts: Sequence[NewMessage], policy: DuplicatePolicy) -> Sequence[NewMessage]:
         """The parts, of which the repeated ones are parked or dropped. With a doubt all are parked."""
@@ -254,7 +260,8 @@ def compare(file: FaultyFile, rows: bytes, *, is_returned: bool, by_likeness: bo
     replaced = [fault for fault in faults if fault not in file.handled] if fresh >= len(faults) else []
     left = [row for row in bad.values() if row not in file.handled]
     corrects, is_exact = file.uid if is_whole else "", is_whole or is_paired
-    return Correction(file.name, bytes(repeated), replaced, corrects, is_exact, faults=left, originals=originals)
+    found = Correction(file.name, bytes(repeated), replaced, corrects, is_exact, faults=left, originals=originals)
+    return replace(found, ages=originals) if is_whole else found
 
 
 def _are_in_place(places: Sequence[int], bad: Sequence[int], length: int) -> bool:

@@ -405,11 +405,15 @@ class Splitter:
                 made = correction.hold_repeats(made, planner.spec.duplicate)
                 made = beside_lists(route, made, is_list=reader.is_list) if route.list_targets else made
                 chunk = Progress(
-                    message=row, made=made, next_index=done + len(made), has_part_keys=route.part_once is not None
+                    message=row,
+                    made=made,
+                    next_index=done + len(made),
+                    has_part_keys=route.part_once is not None,
+                    corrected={} if route.list_targets else correction.find_corrected(made),  # a list is new as a whole
                 )
                 if route.row_targets:
                     # An outdated row would hold back all rows of its part.
-                    each_alone = await context.store.staged.is_passed(row)
+                    each_alone = bool(chunk.corrected) or await context.store.staged.is_passed(row)
                     parts = await thread.run(join_rows, route, made, each_alone, reader.usual_rows)
                     chunk = replace(chunk, made=parts, joined_rows=len(made) - len(parts))
                     context.store.body_rows.kept.add(made.trees if isinstance(made, PlannedRows) else {})

@@ -277,3 +277,26 @@ async def test_a_bad_row_that_comes_again_is_guarded_in_the_next_route_too(tmp_p
         assert shop.prices() == {"B": 2}
         await shop.send("B,1 B,2 C,1", "second")
         assert shop.prices() == {"B": 2, "C": 1}
+
+
+@pytest.mark.parametrize("fault", ["ask", "-1"])
+@pytest.mark.parametrize("split", ["", SIZE, ', once = "{body.id}"'])
+async def test_a_row_of_a_corrected_file_does_not_overwrite_the_duplicates_after_it(tmp_path, split, fault):
+    """The second target does not overwrite, so the file is not simply the newest list. It gets only the first row."""
+    cases = """cases = [{{ name = "a", when = 'body.sku == "A"', to = "log" }}, {{ name = "b", otherwise = true, to = "db" }}]"""
+    config = CONFIG.replace('to = ["db"]', cases) + '[target.log]\nsql = "sqlite:///log.db"\ntable = "log"\n'
+    rows = "id,sku,n\n1,A,1\n2,B,{0}\n3,B,2\n4,C,0\n5,C,{0}\n"
+    async with open_shop(tmp_path, split=split, config=config) as shop:
+        await shop.put("prices.csv", rows.format(fault).encode())
+        await shop.put("prices.csv", rows.format(1).encode())
+        assert shop.prices() == {"B": 2, "C": 1}
+        await shop.repair("release", "dead", keep_newer=False)
+        assert shop.prices() == {"B": 1, "C": 1}
+
+
+async def test_a_row_that_a_filter_has_dropped_before_is_new(tmp_path):
+    config = CONFIG.replace("{{ map =", """{{ keep = 'body.n != "draft"' }}, {{ map =""")
+    async with open_shop(tmp_path, split=', once = "{body.id}"', config=config) as shop:
+        await shop.put("monday.csv", b"id,sku,n\n1,A,draft\n2,A,2\n3,B,ask\n")
+        await shop.put("friday.csv", b"id,sku,n\n1,A,5\n3,B,1\n")
+        assert shop.prices() == {"A": 5, "B": 1}

@@ -324,7 +324,7 @@ def _original_of(originals: Sequence[int], part: int) -> int | None:
 
 
 def inherit_age(transaction: Transaction, uid: str, row: int) -> None:
-    """Gives a new part the age of the failed part in this row, whose values it repeats."""
+    """Gives a new part the age of the failed part in this row, which it repeats or corrects."""
     age = json.dumps(age_reader(transaction.db)(row)).encode()
     save_key(transaction, (_AGE_SCOPE, uid), age, derived_uid(uid, _AGE_SCOPE), SOURCE_ID_LIFETIME_S)
 

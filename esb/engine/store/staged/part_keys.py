@@ -34,6 +34,7 @@ from esb.engine.store.records import MessageState, NewMessage, Original, PartKey
 from esb.engine.store.sqlite.selects import Columns
 from esb.engine.store.sqlite.uid_index import ROW_OF_UID, row_of
 from esb.engine.store.staged.corrections import has_pruned_writes, mark_pruned_writes
+from esb.engine.store.staged.final_answers import HAS_FAILED
 from esb.engine.store.staged.stages import Progress
 from esb.message.causes import Cause
 from esb.message.ids import derived_uid
@@ -59,14 +60,15 @@ _BEFORE_PRUNING = f"""UPDATE ledger SET state = iif({HAS_RECIPIENTS} AND NOT ({_
 FROM message m WHERE m.id IN (SELECT value FROM json_each(?)) AND m.made = 'part' AND ledger.message = m.uid
 AND {IS_KEY} AND (ledger.state = 'unsent' OR ({_IS_UNSENT}) OR ({_IS_REFUSED}))"""
 _HOLDER = Columns(f"""l.expires, l.message, l.sha256, m.id, {_IS_UNSENT} AS is_unsent, {_IS_REFUSED} AS is_refused,
-l.state = 'unsent' AND NOT {HAS_RECIPIENTS} AS is_free""")
+l.state = 'unsent' AND NOT {HAS_RECIPIENTS} AS is_free,
+(({_IS_UNSENT} AND {HAS_FAILED}) OR ({_IS_REFUSED})) AS is_bad""")
 _FIND = f"""SELECT {_HOLDER}
 FROM ledger l LEFT JOIN message m ON m.id = {row_of("l.message")} WHERE l.scope = ? AND l.key = ?"""
 
 
 class Holder(NamedTuple):
     """The part that has a key. `row` is None when it is not in the store. `is_free`: it was pruned unsent, or waits
-    to be gathered from a message that broke off."""
+    to be gathered from a message that broke off. `is_bad`: it has failed, and was not just filtered out."""
 
     uid: str
     payload: bytes
@@ -74,6 +76,7 @@ class Holder(NamedTuple):
     is_unsent: bool
     is_free: bool
     is_refused: bool
+    is_bad: bool
 
     @property
     def has_failed(self) -> bool:
@@ -81,8 +84,10 @@ class Holder(NamedTuple):
 
 
 def apply_part_keys(transaction: Transaction, progress: Progress) -> Progress:
-    """Saves the keys of new or released parts. Returns the progress without the deliveries of repeated ones."""
+    """Saves the keys and ages of new or released parts. Returns the progress without the deliveries of repeats."""
     message = progress.message
+    for uid, row in progress.corrected.items():
+        inherit_age(transaction, uid, row)
     if message.made == "part" and Stage.parse(message.stage).kind in ("conflict", "taken"):
         mark_held(transaction, message.uid, progress.state)
     if progress.part_key is not None and Stage.parse(message.stage).kind == "release":
@@ -98,15 +103,14 @@ def apply_part_keys(transaction: Transaction, progress: Progress) -> Progress:
 
 
 def find_repeated(db: sqlite3.Connection, progress: Progress) -> dict[str, int]:
-    """The rows of the failed parts that this chunk sends again unchanged, by the uids of their repeats."""
+    """The rows of the failed parts whose keys this chunk has again, by the uids of the new parts."""
     scope = _scope_of(progress)
     return {
         new.uid: holder.id
         for new in progress.made
         if new.part_key is not None and new.state not in HELD_STATES
         for holder in map(_HOLDER.read, db.execute(_FIND, stored_name(db, (scope, new.part_key.key))))
-        if (holder.is_unsent or holder.is_refused)
-        and (holder.sha256 == new.part_key.payload or new.part_key.had(holder.sha256))
+        if holder.is_bad
     }
 
 
@@ -159,7 +163,7 @@ class PartKeys:
         if holder is None or holder.is_free or may_replace:
             self._take(key, new.uid, holder)
             new = replace(new, original=Original(holder.row)) if holder and holder.row else new
-            if holder and holder.row and holder.payload == key.payload:
+            if holder and holder.row and holder.is_bad and (self._is_file or holder.payload == key.payload):
                 inherit_age(self._transaction, new.uid, holder.row)  # as the duplicates around it keep theirs
             if holder is not None and has_pruned_writes(self._transaction.db, holder.uid):
                 # It takes the key with the mark, or else each repeat would wait too, even after its release.
@@ -227,6 +231,7 @@ class PartKeys:
             bool(found.is_unsent) or found.message in self._unsent,
             bool(found.is_free),
             bool(found.is_refused) and not self._progress.shares_keys,  # other nodes never forget a key
+            bool(found.is_bad),
         )
 
     def _find_same_conflict(self, key: PartKey, uid: str) -> Holder | None:

@@ -132,10 +132,11 @@ class StagedMessages:
         return replace(file, source={**file.source, RELEASED_KEY: number})
 
     async def _mark_repeated(self, chunk: Progress) -> Progress:
-        """Lets a chunk pass the guard of a release if it repeats a failed part. That part keeps its age, and the later
-        values of its key are not sent again, because they are duplicates."""
-        is_guarded = chunk.has_part_keys and self.new_guard is not None and self.new_guard().targets
-        if not is_guarded or not (repeated := await self._readers.read(part_keys.find_repeated, chunk)):
+        """Lets a chunk pass the guard of a release if it repeats or corrects a failed part. That keeps its age, and
+        the later values of its key are not sent again, because they are duplicates."""
+        if not (chunk.has_part_keys or chunk.corrected) or self.new_guard is None or not self.new_guard().targets:
+            return chunk
+        if not (repeated := chunk.corrected or await self._readers.read(part_keys.find_repeated, chunk)):
             return chunk
         # All chunks of the message share a guard, and no release has this number.
         mark = {RELEASED_KEY: chunk.message.source.get(RELEASED_KEY, -chunk.message.row)}

@@ -186,6 +186,8 @@ class Progress(Struct, frozen=True, kw_only=True):
     shares_keys: bool = False
     """Other nodes may own these keys."""
     has_part_keys: bool = False
+    corrected: Mapping[str, int] = {}
+    """By the uid of a part of a corrected file: the row of the bad part, whose age it keeps."""
     keeps_all_parts: bool = True
     config_hash: str = ""  # the configuration that planned it again, and continues at its stage
     file: SplitFile | None = None
