@@ -295,7 +295,7 @@ async def test_a_row_of_a_corrected_file_does_not_overwrite_the_duplicates_after
 
 
 async def test_a_row_that_a_filter_has_dropped_before_is_new(tmp_path):
-    config = CONFIG.replace("{{ map =", """{{ keep = 'body.n != "draft"' }}, {{ map =""")
+    config = CONFIG.replace("{{ map =", """{{ keep = 'body.n != "draft"', reason = "draft" }}, {{ map =""")
     async with open_shop(tmp_path, split=', once = "{body.id}"', config=config) as shop:
         await shop.put("monday.csv", b"id,sku,n\n1,A,draft\n2,A,2\n3,B,ask\n")
         await shop.put("friday.csv", b"id,sku,n\n1,A,5\n3,B,1\n")
