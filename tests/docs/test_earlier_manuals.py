@@ -36,6 +36,8 @@ SAMPLE = {
 """The programs that CI runs. The others have the mark `soak`."""
 COMMAND = r"^\$ esb (check|test( #|$)|plugin check|explain [a-z]|eval|convert|send [a-z])"
 """A page with such a line is a program."""
+ILLUSTRATION = ("fc5df87e", "docs/reference/plugins/plugin-check.md")
+"""Its only command is in a block of text, and names a file that the page does not have."""
 SERVERS = {"docs/tasks/write-a-broker-adapter.md": pytest.mark.redis, "docs/tasks/openpgp.md": pytest.mark.gnupg}
 _NO_CONFIGURATION = "it was refused; without a configuration `esb eval` now uses format 2, which has a result"
 _UNDO_HEADERS = tuple(f"esb test{flag}: headers of {to}" for flag in ("", " --json") for to in ("refund", "unstock"))
@@ -118,7 +120,7 @@ def assert_same_results(comparison: Comparison, commit: str, name: str) -> None:
     assert mended or not command, "the result is as it was: remove it from MENDED"
 
 
-@programs(list_files(COMMAND, "README.md", "docs"))
+@programs([page for page in list_files(COMMAND, "README.md", "docs") if page != ILLUSTRATION])
 def test_a_page_gives_the_results_of_its_release(commit: str, name: str, manual: Path, comparison: Comparison) -> None:
     comparison.follow(blocks(manual / name))
     assert_same_results(comparison, commit, name)
