@@ -33,7 +33,7 @@ from esb.engine.store.staged.awaited_parts import PartCounts
 from esb.engine.store.staged.stages import OpenMessage, Progress
 from esb.errors import MessageError
 from esb.expressions.key_template import former_text
-from esb.message.delivery_marks import without_times
+from esb.message.delivery_marks import RELEASED_KEY, without_times
 from esb.message.ids import derived_uid
 from esb.message.message import PROBE_HEADER, Decoded, Headers, Message, hops_of
 from esb.plugin.codecs import Codec
@@ -403,6 +403,8 @@ class AggregationBatch:
             "failed": [],
             **finished.details,
         }
+        # A corrected row must not hold back the rows that it is gathered with.
+        source = {name: it for name, it in without_times(origin.source).items() if name != RELEASED_KEY or it > 0}
         return Message(
             uid=origin.uid,
             route=finished.group.name.route,
@@ -410,7 +412,7 @@ class AggregationBatch:
             body=None,
             raw=b"null",
             headers=Headers(origin.headers),
-            source={**without_times(origin.source), "gathered": details},
+            source={**source, "gathered": details},
             format="json",
             codec=self._json,
             media_type=self._json.media_type,

@@ -413,7 +413,8 @@ class Splitter:
                 )
                 if route.row_targets:
                     # An outdated row would hold back all rows of its part.
-                    each_alone = bool(chunk.corrected) or await context.store.staged.is_passed(row)
+                    is_guarded = bool(chunk.corrected) and any(it.overwrite_key for it in route.row_targets.values())
+                    each_alone = is_guarded or await context.store.staged.is_passed(row)
                     parts = await thread.run(join_rows, route, made, each_alone, reader.usual_rows)
                     chunk = replace(chunk, made=parts, joined_rows=len(made) - len(parts))
                     context.store.body_rows.kept.add(made.trees if isinstance(made, PlannedRows) else {})

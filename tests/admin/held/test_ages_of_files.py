@@ -13,6 +13,7 @@ from esb_plugins.file_kit.rejected_files import rejected_files
 from esb.admin.control_bus import create_control_bus
 from esb.admin.endpoints import find_endpoint
 from esb.admin.held.outdated_watch import OutdatedWatch
+from esb.engine.store.outbox.newer_values import NewerValues
 from esb.testing.harness import open_harness
 
 pytestmark = pytest.mark.slow
@@ -300,3 +301,51 @@ async def test_a_row_that_a_filter_has_dropped_before_is_new(tmp_path):
         await shop.put("monday.csv", b"id,sku,n\n1,A,draft\n2,A,2\n3,B,ask\n")
         await shop.put("friday.csv", b"id,sku,n\n1,A,5\n3,B,1\n")
         assert shop.prices() == {"A": 5, "B": 1}
+
+
+ONCE = ', once = "{body.id}"'
+COLLECTION = '[target.crm]\nhttp = "PUT https://crm.example.org/customers"\n'
+
+
+async def list_states(shop):
+    return await shop.harness.bus.store.read(lambda db: [it for (it,) in db.execute("SELECT state FROM delivery")])
+
+
+@pytest.mark.parametrize(
+    ("job", "split", "old", "new"),
+    [
+        (UPSERT + 'order_by = "all"', ONCE, "", ""),
+        (COLLECTION, "", '["db"]', '["crm"]'),
+    ],
+)
+async def test_rows_of_other_records_do_not_outdate_a_corrected_row(tmp_path, job, split, old, new):
+    async with open_shop(tmp_path, job, split, config=CONFIG.replace(old, new)) as shop:
+        await shop.put("prices.csv", b"id,sku,n\n1,A,ask\n2,B,1\n3,C,1\n")
+        before = len(await list_states(shop))
+        await shop.put("prices.csv", b"id,sku,n\n1,A,1\n2,B,1\n3,C,1\n")
+        assert set((await list_states(shop))[before:]) == {"delivered"}
+
+
+async def test_corrected_rows_stay_joined_for_a_target_that_does_not_overwrite(tmp_path):
+    async with open_shop(tmp_path, "", SIZE) as shop:
+        await shop.send("A,ask B,ask C,1")
+        await shop.send("A,1 B,1 C,1 D,1 E,1")
+        assert (len(shop.prices()), await list_states(shop)) == (5, ["delivered"] * 2)
+
+
+async def test_a_refused_row_that_each_poll_finds_starts_no_search_for_newer_values(tmp_path, monkeypatch):
+    searches = []
+    monkeypatch.setattr(NewerValues, "has_later", lambda *_: searches.append(1))
+    async with open_shop(tmp_path, split=ONCE) as shop:
+        for n in range(3):
+            await shop.harness.send("r", b"id,sku,n\nx,A,-1\n%d,B,%d\n" % (n, n), about={"name": ""})
+            await shop.harness.settled()
+        assert (shop.prices(), len(await list_states(shop)), searches) == ({"B": 2}, 4, [])
+
+
+async def test_a_corrected_row_does_not_hold_back_the_rows_that_it_is_gathered_with(tmp_path):
+    config = CONFIG.replace("{{ write", '{{ gather = "split" }}, {{ write')
+    async with open_shop(tmp_path, split=ONCE, config=config) as shop:
+        await shop.put("monday.csv", b"id,sku,n\n1,A,ask\n2,B,1\n3,C,1\n")
+        await shop.put("friday.csv", b"id,sku,n\n4,B,2\n1,A,1\n")
+        assert shop.prices() == {"A": 1, "B": 2, "C": 1}

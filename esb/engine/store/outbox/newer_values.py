@@ -19,7 +19,7 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 from esb.config.model import Config
-from esb.config.sections.overwrites import find_overwritten
+from esb.config.sections.overwrites import find_overwritten, takes_repeats
 from esb.engine.store.encryption.sealing import cipher_of
 from esb.engine.store.journeys import delivery_id
 from esb.engine.store.outbox import ordering, transitions
@@ -109,6 +109,10 @@ class NewerValues:
     def __init__(self, config: Config, depth: int = sys.maxsize) -> None:
         keys = {name: find_overwritten(config, target) for name, target in config.targets.items()}
         self.targets = [name for name, key in keys.items() if key]
+        self.exact_targets = [
+            name for name, it in config.targets.items() if it.overwrites and takes_repeats(config, it)
+        ]
+        """Those where a later value of an order key surely replaces an earlier one."""
         self.left_alone: list[str] = []
         """The ids of the deliveries that `reenter` has not sent."""
         # Code of others may run only on the event loop.

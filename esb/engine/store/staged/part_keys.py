@@ -103,14 +103,15 @@ def apply_part_keys(transaction: Transaction, progress: Progress) -> Progress:
 
 
 def find_repeated(db: sqlite3.Connection, progress: Progress) -> dict[str, int]:
-    """The rows of the failed parts whose keys this chunk has again, by the uids of the new parts."""
-    scope = _scope_of(progress)
+    """The rows of the failed parts whose keys this chunk has again, by the uids of the new parts. Only in a file
+    does a corrected or a refused part keep its age."""
+    scope, is_file = _scope_of(progress), file_name(progress.message.source)
     return {
         new.uid: holder.id
         for new in progress.made
         if new.part_key is not None and new.state not in HELD_STATES
         for holder in map(_HOLDER.read, db.execute(_FIND, stored_name(db, (scope, new.part_key.key))))
-        if holder.is_bad
+        if holder.is_bad and (is_file or (holder.is_unsent and not new.stage and holder.sha256 == new.part_key.payload))
     }
 
 

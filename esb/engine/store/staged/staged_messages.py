@@ -134,7 +134,7 @@ class StagedMessages:
     async def _mark_repeated(self, chunk: Progress) -> Progress:
         """Lets a chunk pass the guard of a release if it repeats or corrects a failed part. That keeps its age, and
         the later values of its key are not sent again, because they are duplicates."""
-        if not (chunk.has_part_keys or chunk.corrected) or self.new_guard is None or not self.new_guard().targets:
+        if not (chunk.has_part_keys or chunk.corrected) or self.new_guard is None or not self.new_guard().exact_targets:
             return chunk
         if not (repeated := chunk.corrected or await self._readers.read(part_keys.find_repeated, chunk)):
             return chunk
@@ -171,6 +171,7 @@ class StagedMessages:
         number, _ = max(released)
         if (found := self._guards.get(number)) is None:
             guard = self.new_guard()
+            guard.targets = guard.exact_targets if number < 0 else guard.targets  # no operator is there to decide
             found = guard, await self._readers.read(guard.has_later, min(row for _, row in released))
             self._guards = {number: found}
             asyncio.get_running_loop().call_later(GUARD_LIFETIME_S, self._guards.clear)
