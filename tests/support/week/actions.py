@@ -246,6 +246,9 @@ async def _send_correction(world: World, rows: Sequence[Row]) -> None:
             for old in before:
                 if old.row == item.row:
                     await discard_item(world, old)
+                    # The discard of a request quarantines its message.
+                    for message in [it for it in await world.held() if old.id.startswith(f"{it.id}.")]:
+                        await discard_item(world, message)
             await _release(world, [item])
         elif is_doubt or item.reason.startswith(("duplicate", "corrected by", "bad rows of")):
             await discard_item(world, item)
