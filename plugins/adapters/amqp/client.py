@@ -194,6 +194,9 @@ class Client(asyncio.Protocol):
                     await self._request(frame.marshal(close_method, 0), commands.Connection.CloseOk)
             except TimeoutError:
                 self._abort("closed")
+            except asyncio.CancelledError:
+                self._abort("closed")  # a blocked broker does not answer, and heartbeats would keep the connection
+                raise
             except ConnectionEnded:
                 pass
         self._end(ConnectionEnded("closed"))

@@ -18,7 +18,7 @@ from pamqp import commands
 from support.amqp_bus import channel, running, short, source, state, waiting
 from support.plugin_context import FakeServices, make_context
 from support.small_configs import HEAD, lint_messages
-from support.waiting import delay_fault, until
+from support.waiting import delay_fault, record_calls, until
 
 from esb import Accepted, Closing, Incoming, Reply, Unavailable
 
@@ -135,9 +135,10 @@ async def test_during_an_alarm_replies_wait_on_one_connection_and_a_start_takes_
         )
         await made.declare_queue(answers, durable=True)
         await ask(0)
-        with broker.alarm(alarm):
+        with broker.alarm(alarm), record_calls(Client, "open") as opened:
             async with running(tmp_path, text) as (bus, _):
                 await reports(bus, "takes no requests")
+            assert {client.ended.done() for client, _ in opened.begun} == {True}
         async with running(tmp_path, text) as (bus, _):
             await until(lambda: has_answers(1))
         await ask(1, 2, 3)
