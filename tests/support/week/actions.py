@@ -232,6 +232,16 @@ async def correct_file(world: World) -> None:
         await _send_correction(world, [mend_row(row) if row in rows else row for row in latest])
 
 
+async def _discard_for_correction(world: World, old: Item) -> None:
+    if old.reason.startswith("outcome unknown"):
+        writes = [Write(to, old.row) for to in PLACES if f".{to}" in old.id]
+        world.judge.allow_repeat(writes, "R16: the operator sends a correction, although the row may have arrived")
+    await discard_item(world, old)
+    for message in await world.held():
+        if old.id.startswith(f"{message.id}."):  # the discard of a request quarantines its message
+            await discard_item(world, message)
+
+
 async def _send_correction(world: World, rows: Sequence[Row]) -> None:
     """Sends the rows, and decides what esb leaves to the operator, as the manual of `split` says."""
     corrected = {row.id for row in rows if row != world.judge.rows[row.id]}
@@ -245,10 +255,7 @@ async def _send_correction(world: World, rows: Sequence[Row]) -> None:
         if is_doubt and item.row in corrected and "; bad rows of" not in item.reason:  # that warns of a release
             for old in before:
                 if old.row == item.row:
-                    await discard_item(world, old)
-                    # The discard of a request quarantines its message.
-                    for message in [it for it in await world.held() if old.id.startswith(f"{it.id}.")]:
-                        await discard_item(world, message)
+                    await _discard_for_correction(world, old)
             await _release(world, [item])
         elif is_doubt or item.reason.startswith(("duplicate", "corrected by", "bad rows of")):
             await discard_item(world, item)
