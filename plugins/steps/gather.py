@@ -80,8 +80,7 @@ class Gather(Fold):
         _check_body(message.body, self._options.into)
         count = 1 if state is None else state["n"] + 1
         began = now if state is None else min(state["began"], now)  # the system clock may have been set back
-        reason = self._end_reason(message, count)
-        if reason:
+        if reason := self._end_reason(message, count):
             return self._end_group(reason, now, item=message.body, place=count)
         until = self._options.until
         deadlines = [at + time for at, time in ((now, until.idle), (began, until.max_age)) if time is not None]

@@ -147,8 +147,7 @@ async def _check_large_file(folder: Path, writer: Writer) -> None:
     readers = Readers(folder)
     try:
         await readers.open()
-        finding = await readers.read(check_integrity)
-        if finding:
+        if finding := await readers.read(check_integrity):
             writer.stop_accepting(StoreCorrupt(f"{folder / DATABASE_NAME} is damaged: {finding}; it was not changed"))
         else:
             log.info("the database check found no damage")

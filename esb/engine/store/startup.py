@@ -75,8 +75,7 @@ def begin_run(
         finding = open_checks.check_integrity(db) if small else ""
         if finding:
             raise StoreCorrupt(f"{file} is damaged: {finding}; it was not changed")
-    lost = open_checks.find_lost_rows(db, journal.committed)
-    if lost:
+    if lost := open_checks.find_lost_rows(db, journal.committed):
         raise StoreCorrupt(
             f"{file} is older than what was committed ({lost}): its -wal file is missing, or an older copy was put in"
             f" its place. Put the newer file back; to continue without the lost data, remove {folder / 'inflight'}",

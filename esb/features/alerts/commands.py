@@ -45,8 +45,7 @@ def _print_incidents(response: AlertList) -> None:
         for item in incidents
     ]
     print_table(rows, ["incident", "state", "since", "notified", "unsent", "what"])
-    still_open = [item for item in incidents if not item["resolved"]]
-    if still_open:
+    if still_open := [item for item in incidents if not item["resolved"]]:
         print_next({"next": min(still_open, key=lambda item: bool(item["severity"] != "failing"))["command"]})
 
 

@@ -201,8 +201,7 @@ def fetch(folder: Path, query: LookupQuery, secret: Callable[[str], str]) -> boo
             writing.write(found)
             writing.flush()
             os.fsync(writing.fileno())
-        wrong = first_fault(part, query)
-        if wrong:
+        if wrong := first_fault(part, query):
             raise LookupUnavailable(f"the rows from the database cannot be used: {wrong}")
         part.replace(file)
     finally:

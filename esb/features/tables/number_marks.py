@@ -65,8 +65,7 @@ def _mark_of_upload(table: Table, upload: CsvFile, texts: Sequence[str]) -> Mark
     """The mark that the numbers prove, or else the one that the delimiter suggests; "" when it is not known."""
     marked = [text for text in texts if "," in text or "." in text]
     fitting = ([mark for mark in _MARKS if cell_number(text, mark) is not None] for text in marked)
-    proven = {marks[0] for marks in fitting if len(marks) == 1}
-    if proven:
+    if proven := {marks[0] for marks in fitting if len(marks) == 1}:
         return proven.pop() if len(proven) == 1 else ""
     if upload.delimiter == table.file.delimiter and not table.file.is_workbook:
         return table.file.decimal_mark or "."

@@ -70,8 +70,7 @@ def find_retired_workers(data: Path, count: int) -> list[int]:
     numbers, now = [], SystemClock().now()
     for number, folder in find_orphan_stores(data, count).items():
         try:
-            content = count_contents(folder, now)
-            if content:
+            if content := count_contents(folder, now):
                 log.info("the store in %s has no worker; its deliveries are finished first: %s", folder, content)
                 numbers.append(number)
             else:

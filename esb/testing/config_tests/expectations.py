@@ -141,8 +141,7 @@ def _check_deliveries(key: str, name: str, wanted: Any, outcome: MessageOutcome,
         yield f"{key} of {name}: expected {len(items)}, there were {len(accepted)}"
         return
     for number, (item, received) in enumerate(zip(items, accepted, strict=True), 1):
-        lines = compare(item, received)
-        if lines:
+        if lines := compare(item, received):
             place = f"{name}" if len(items) == 1 else f"{name}, delivery {number}"
             yield "\n".join([f"{key} of {place}:", *(f"  {line}" for line in lines)])
 

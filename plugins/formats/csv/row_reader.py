@@ -294,8 +294,7 @@ class RowReader:
         if dialect.may_have_late_quote(record.text) and (late := _late_quote_error(record, dialect, keeps_spaces)):
             return BadRow(late, record.text, record.line)
         if len(cells) != len(columns):
-            message = self._length_fault(record)
-            if message:
+            if message := self._length_fault(record):
                 return BadRow(DecodeError(message, code="M217", line=record.line), record.text, record.line)
             if len(cells) > len(columns) + self._unnamed_count:
                 self._long_rows[len(cells)] = (self._long_rows.get(len(cells), (0, 0))[0] + 1, record.line)

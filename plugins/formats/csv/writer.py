@@ -126,8 +126,7 @@ class Writer:
         return value
 
     def _check_columns(self, row: Mapping[str, Any], columns: Sequence[str], place: str) -> None:
-        unexpected = [key for key in row if key not in columns]
-        if unexpected:
+        if unexpected := [key for key in row if key not in columns]:
             named = ", ".join(f'"{key}"' for key in unexpected[:5])
             declared = "declared columns" if self._options.columns else "columns of the first row; declare columns"
             raise EncodeError(f"{named} is not among the {declared}", code="M228", place=place)

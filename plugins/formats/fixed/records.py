@@ -78,8 +78,7 @@ def _read_lines(chunks: Iterable[bytes]) -> Iterator[RawRecord]:
         number += 1
         if len(text) > _MAX_LINE_BYTES:
             raise _endless_line(number)
-        raw = text.removesuffix("\n").encode("latin-1").removeprefix(BOM_UTF8)
-        if raw:
+        if raw := text.removesuffix("\n").encode("latin-1").removeprefix(BOM_UTF8):
             yield number, raw, text.endswith("\n")
 
 

@@ -78,8 +78,7 @@ def _lines(chunks: Iterable[bytes]) -> Iterator[tuple[bytes, int, int]]:
         for line, text in enumerate(iter(partial(file.readline, MAX_ITEM_BYTES + 1), ""), 1):
             if len(text) > MAX_ITEM_BYTES:
                 raise DecodeError(f"line {line} has over {MAX_ITEM_BYTES // 1_000_000} MB", code="M215", line=line)
-            raw = text.encode("latin-1").removeprefix(BOM_UTF8).rstrip()
-            if raw:
+            if raw := text.encode("latin-1").removeprefix(BOM_UTF8).rstrip():
                 yield raw, line, offset
             offset += len(text)
 

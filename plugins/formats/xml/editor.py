@@ -342,8 +342,7 @@ class Editor:
         lost = detect_losses(memory.parser.parse_whole(memory.raw), ordered=isinstance(memory.reader, JsonmlReader))
         if origin.ambiguous:
             lost.add("namespaces")
-        refused = sorted(lost.difference(self._form.lossy))
-        if refused:
+        if refused := sorted(lost.difference(self._form.lossy)):
             names = ", ".join(LOSSES[loss] for loss in refused)
             options = ", ".join(f'"{loss}"' for loss in refused)
             message = f"the document came with {names}, which would be lost; write lossy = [{options}] to allow that"

@@ -136,8 +136,7 @@ def _checkpoint_file(db: sqlite3.Connection) -> None:
     blocked, pages, copied = db.execute("PRAGMA wal_checkpoint(FULL)").fetchone()
     if blocked or pages != copied:
         raise sqlite3.OperationalError("the -wal file cannot be copied into the store's file")
-    found = check_integrity(db)
-    if found:
+    if found := check_integrity(db):
         raise sqlite3.DatabaseError(found)
 
 
