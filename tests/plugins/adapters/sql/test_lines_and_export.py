@@ -408,7 +408,8 @@ async def test_a_million_rows_are_exported_in_little_memory_in_spite_of_a_kill(d
     async with bus.running():
         (data,) = await until(lambda: files(tmp_path / "out"), seconds=900, pause=0.5)
         peak_kb = int(re.findall(r"VmHWM:\s+(\d+)", Path(f"/proc/{bus.process.pid}/status").read_text())[0])
-    driver_kb = 100_000 if "Driver=MariaDB" in db.url else 0  # a stated limit: this driver holds the whole result
+    # A stated limit: these ODBC drivers hold the whole result.
+    driver_kb = {"odbc:Driver=MariaDB Unicode": 100_000, "odbc:Driver=SQLite3": 650_000}.get(db.url.split(";")[0], 0)
     assert data.count(b"\n") == 1_000_001 and peak_kb < 150_000 + driver_kb
 
 
