@@ -71,12 +71,13 @@ class Export:
         context = self._context
         while True:
             try:
-                # Without an instant of an earlier run, a crash in the first run would lose that run.
-                if not _INSTANT.fullmatch(await context.checkpoint() or b""):
-                    await context.save_checkpoint(repr(context.clock.now()).encode())
                 timer, submit = self._timer, cast(Accept, partial(self._submit, accept))
                 reset = await context.checkpoint("reset")
                 asked_at = msgspec.json.decode(reset, type=Reset).at / 1000 if reset else 0.0
+                # Without an instant of an earlier run, a crash in the first run would lose that run.
+                if not _INSTANT.fullmatch(saved := await context.checkpoint() or b""):
+                    since = asked_at - 1 if asked_at and not saved else context.clock.now()  # a reset may come first
+                    await context.save_checkpoint(repr(since).encode())
                 if asked_at > float(await context.checkpoint() or 0):
                     await timer.submit_tick(submit, max(asked_at, context.clock.now()))
                 await timer.run(submit)

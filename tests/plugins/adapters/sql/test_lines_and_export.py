@@ -382,6 +382,16 @@ async def test_a_reset_exports_at_once_and_only_once(db: Server, tmp_path: Path)
         await until(lambda: len(files(tmp_path / "out")) == 2)
 
 
+async def test_a_reset_before_the_first_start_of_an_export_runs_it(db: Server, tmp_path: Path) -> None:
+    fill(db, 1)
+    text = config(db, nightly(query="SELECT id FROM t"))
+    async with started(text.replace("[route.stock]", '[route.stock]\npaused = "new"'), tmp_path) as bus:
+        await reset_source(control(bus), {"name": "stock"})
+    bus.clock.advance(60)
+    async with started(text, tmp_path, bus.clock):
+        assert await until(lambda: files(tmp_path / "out")) == [b"id\r\n1\r\n"]
+
+
 @pytest.mark.sshd
 async def test_an_export_goes_to_sftp(db: Server, tmp_path: Path) -> None:
     fill(db, 3)
