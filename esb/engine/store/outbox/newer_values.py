@@ -112,7 +112,7 @@ class NewerValues:
         self.exact_targets = [
             name for name, it in config.targets.items() if it.overwrites and takes_repeats(config, it)
         ]
-        """Those where a later value of an order key surely replaces an earlier one."""
+        """The targets where a later value of an order key surely replaces an earlier one."""
         self.left_alone: list[str] = []
         """The ids of the deliveries that `reenter` has not sent."""
         # Code of others may run only on the event loop.
