@@ -56,7 +56,7 @@ class Correction(Struct, frozen=True):
 
     def find_corrected(self, parts: Sequence[NewMessage]) -> dict[str, int]:
         """`Progress.corrected` for these parts."""
-        return {new.uid: self.ages[new.part] for new in parts if new.part in self.ages} if self.ages else {}
+        return {new.uid: self.ages[new.part or 0] for new in parts if new.part in self.ages} if self.ages else {}
 
     def hold_repeats(self, parts: Sequence[NewMessage], policy: DuplicatePolicy) -> Sequence[NewMessage]:
         """The parts, of which the repeated ones are parked or dropped. With a doubt all are parked."""
