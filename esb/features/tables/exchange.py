@@ -46,10 +46,15 @@ class Exchanged(TypedDict):
 
 
 async def make_offers(control: ControlBus, known: Mapping[str, float]) -> list[str]:
-    """The changes after these times, as far as they fit into one request."""
-    offers, room = list[str](), MAX_OFFER_BYTES
+    """The changes after these times, as far as they fit into one request.
+
+    A change is recorded before it runs, and a member that took it as history would never apply it. So this waits for a
+    change in progress, and leaves out one that a stop may have cut short."""
+    bus, offers, room = control.require_bus(), list[str](), MAX_OFFER_BYTES
     for name, after in known.items():
-        changes = await control.query(history.read_changes, name, history.MAX_CONTENTS, after)
+        async with bus.parts[ChangeState].files_lock:
+            changes = await control.query(history.read_changes, name, history.MAX_CONTENTS, after)
+            table = (await read_catalog(control)).get(name) if changes else None
         contents: list[bytes] = []
         for change in changes:
             content = await control.query(history.read_content, name, change.id)
@@ -57,9 +62,8 @@ async def make_offers(control: ControlBus, known: Mapping[str, float]) -> list[s
                 break
             contents.append(content)
             room -= len(content)
-        if contents:
-            table = (await read_catalog(control)).get(name)
-            offer = Offer(changes, contents, table is not None and table.version == changes[0].after)
+        offer = Offer(changes, contents, table is not None and table.version == changes[0].after)
+        if contents and (offer.is_running or bus.accepting):
             offers.append(b64encode(msgspec.msgpack.encode(offer)).decode())
     return offers
 
@@ -70,8 +74,7 @@ async def exchange(control: ControlBus, offers: Sequence[str] = ()) -> Replies:
     replies = await Members(control).ask(
         find_endpoint("POST", "/tables/exchange"), {"newest": newest, "offers": offers}
     )
-    for response in replies.answers.values():
-        await _adopt_all(control, response["offers"])
+    await _adopt_all(control, [offer for response in replies.answers.values() for offer in response["offers"]])
     return replies
 
 
@@ -85,10 +88,12 @@ async def answer_exchange(control: ControlBus, request: ExchangeRequest) -> Exch
 
 
 async def _adopt_all(control: ControlBus, offers: Sequence[str]) -> Exchanged:
+    """Running changes come first, because another member may offer the same change as history."""
     bus = control.require_bus()
     result: Exchanged = {"offers": [], "notes": [], "warnings": []}
-    for text in offers:
-        offer, before = msgspec.msgpack.decode(b64decode(text), type=Offer), running_replanner(bus)
+    decoded = [msgspec.msgpack.decode(b64decode(text), type=Offer) for text in offers]
+    for offer in sorted(decoded, key=lambda offer: not offer.is_running):
+        before = running_replanner(bus)
         try:
             async with bus.parts[ChangeState].files_lock:
                 is_applied = await _adopt(control, offer)
