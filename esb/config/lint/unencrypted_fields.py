@@ -16,7 +16,7 @@ from esb.config.lint.body_state import expressions_in
 from esb.config.lint.classified_fields import ANYWHERE, SAFE, Classified, Keys, Labels, merge
 from esb.config.lint.remotes import ContextOf, remotes_of
 from esb.config.model import ComponentSpec, Config, Place, RecipientSpec, RouteSpec, StepSpec
-from esb.config.sections.unavailable import each_of_step
+from esb.config.sections.unavailable import each_of_step, protects_fields
 from esb.errors import EsbError, Problem, join_first
 from esb.message.shapes.walks import places_of
 from esb.message.topic_names import topic_matches
@@ -99,7 +99,7 @@ class UnencryptedFields:
             branches = [self._after_steps(inner, state, way) for inner in step.inner]
             if not branches or step.effect.body != "inner":
                 branches.append(self._after_step(step, state))
-            is_noted = (step.bad or way.route.bad).kind == "note" and not _protects(step)
+            is_noted = (step.bad or way.route.bad).kind == "note" and not protects_fields(step)
             may_be_skipped = step.condition is not None or is_noted
             state = merge([*branches, state] if may_be_skipped else branches)
         return state
@@ -165,11 +165,6 @@ class UnencryptedFields:
             places = [("body", *keys) for keys in places_of(name, contract.shape)]
             for keys in places or [("body", ANYWHERE, name)]:
                 yield keys, self._config.field_classes.get(name, "secret")
-
-
-def _protects(step: StepSpec) -> bool:
-    """Whether the step, or one within it, replaces the values of fields: `bad = "note"` never skips it."""
-    return bool(step.effect.protects) or any(_protects(item) for steps in step.inner for item in steps)
 
 
 def _expressions(spec: ComponentSpec) -> list[str]:

@@ -9,6 +9,7 @@ from typing import Protocol, Self, TypeVar
 from esb.config.map_fields import Computed, Each, MapSpec
 from esb.config.model import Config, Place, RouteSpec, StepSpec, TargetSpec
 from esb.config.route_graph import DIRECT_EDGES, RouteGraph
+from esb.plugin.effects import StepEffect
 from esb.plugin.remote_steps import requested_route
 
 
@@ -90,6 +91,9 @@ class _NestedStep(Protocol):
     @property
     def inner(self) -> Sequence[Sequence[Self]]: ...
 
+    @property
+    def effect(self) -> StepEffect: ...
+
 
 _Step = TypeVar("_Step", bound=_NestedStep)
 
@@ -100,6 +104,11 @@ def with_inner_steps(steps: Iterable[_Step]) -> Iterator[_Step]:
         yield step
         for inner in step.inner:
             yield from with_inner_steps(inner)
+
+
+def protects_fields(step: _Step) -> bool:
+    """Whether the step, or one within it, replaces the values of fields: `bad = "note"` never skips it."""
+    return any(item.effect.protects for item in with_inner_steps([step]))
 
 
 def used_maps(name: str, maps: Mapping[str, MapSpec], seen: set[str]) -> Iterator[Place]:
