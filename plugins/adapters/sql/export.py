@@ -38,7 +38,10 @@ from esb import (
 )
 
 MAX_EXPORT_BYTES: Final = 2_000_000_000
+MANY_ROWS: Final = 100_000
+"""From here on the memory counts that a driver needs for a whole result."""
 MAX_RETRY_DELAY_S: Final = 300.0
+_HELD_WHOLE: Final = "%s: the ODBC driver holds the whole export in memory; an address with %s reads it in pages"
 _INSTANT: Final = re.compile(rb"[\d.]+")
 _ROW_PLACE: Final = re.compile(r"body\.rows\[(\d+)\]\.?")
 
@@ -111,6 +114,8 @@ class Export:
         ):
             while (page := await in_time(anext(pages))).values or not count:
                 piece = await asyncio.to_thread(self._write, page, count)
+                if count < MANY_ROWS <= count + len(page.values) and (scheme := database.dialect.streaming_scheme):
+                    self._context.logger("sql").warning(_HELD_WHOLE, self._context.name, scheme)
                 count, size = count + len(page.values), size + len(piece)
                 if size > MAX_EXPORT_BYTES:
                     raise Unavailable(f"the export has more than {MAX_EXPORT_BYTES // 10**9} GB; select less")

@@ -96,10 +96,12 @@ _DIALECTS: Final = {
     SQL_SERVER: dialects.SQL_SERVER,
     ORACLE: dialects.ORACLE,
     POSTGRESQL: replace(dialects.POSTGRESQL, block="{}"),
-    MARIADB: replace(_CHECKED_MARIADB, block="BEGIN NOT ATOMIC {}; END"),
+    MARIADB: replace(_CHECKED_MARIADB, block="BEGIN NOT ATOMIC {}; END", streaming_scheme="mariadb://"),
     "MySQL": _CHECKED_MARIADB,
     # Its driver returns rows only for a statement that begins like a query.
-    SQLITE: replace(sqlite.DIALECT, returning="WITH esb AS (SELECT 1) " + sqlite.DIALECT.returning),
+    SQLITE: replace(
+        sqlite.DIALECT, returning="WITH esb AS (SELECT 1) " + sqlite.DIALECT.returning, streaming_scheme="sqlite:"
+    ),
 }
 _PADDED: Final = {"char": "CAST({} AS CHAR(2000))", "nchar": "CAST({} AS NCHAR(1000))"}
 """Oracle ignores the spaces at the end of such a column only if the other side has a fixed length too."""

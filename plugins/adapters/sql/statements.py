@@ -113,6 +113,8 @@ class Dialect(Struct, frozen=True):
     """The driver reports how many rows a statement has changed."""
     minus: str = "EXCEPT"
     before_export: str = ""
+    streaming_scheme: str = ""
+    """The address to use instead, where this driver holds a whole result in memory."""
     block: str = ""
     """Makes one request of statements with semicolons between them, for a driver that would send each row alone."""
     savepoint: str = "SAVEPOINT piece"

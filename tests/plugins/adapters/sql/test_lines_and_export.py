@@ -20,7 +20,7 @@ from support.interchanges import control
 from support.servers.databases import PASSWORD, Server, mariadb_server, pgbouncer_server, postgresql_server
 from support.servers.sshd import running_sshd
 from support.small_configs import registry, written
-from support.sql_drivers import MARKS, OWN_MARKS, chosen_database
+from support.sql_drivers import MARKS, ODBC_MARKS, OWN_MARKS, chosen_database
 from support.sql_targets import delivery, opened, outcomes, response
 from support.waiting import until
 
@@ -403,6 +403,19 @@ async def test_an_export_goes_to_sftp(db: Server, tmp_path: Path) -> None:
             config(db, keys, f'{out}key = "secret:key"\n', f'key = "file:{sshd.key}"\n'), tmp_path
         ):
             assert await until(lambda: files(folder)) == [b"id\r\n1\r\n2\r\n3\r\n"]
+
+
+@pytest.mark.parametrize(
+    "db", ["sqlite", *(pytest.param(it, marks=ODBC_MARKS[it]) for it in ODBC_MARKS)], indirect=True
+)
+@pytest.mark.parametrize("rows", [3, 7])
+async def test_the_log_names_a_driver_that_holds_a_large_export_whole(db, tmp_path, monkeypatch, caplog, rows):
+    monkeypatch.setattr(export, "MANY_ROWS", 4)
+    fill(db, rows)
+    async with after_a_night(config(db, nightly(query="SELECT id FROM t")), tmp_path):
+        await until(lambda: files(tmp_path / "out"))
+    is_held = db.url.startswith(("odbc:Driver=MariaDB", "odbc:Driver=SQLite"))
+    assert caplog.text.count("holds the whole export") == (is_held and rows > 4)
 
 
 @pytest.mark.soak
