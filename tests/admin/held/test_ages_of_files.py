@@ -9,12 +9,15 @@ from io import BytesIO
 import openpyxl
 import pytest
 from esb_plugins.file_kit.rejected_files import rejected_files
+from support.bus_process import ESB, BusProcess
+from support.encryption import encrypting
+from support.waiting import until
 
 from esb.admin.control_bus import create_control_bus
 from esb.admin.endpoints import find_endpoint
 from esb.admin.held.outdated_watch import OutdatedWatch
 from esb.engine.store.outbox.newer_values import NewerValues
-from esb.testing.harness import open_harness
+from esb.testing.harness import open_harness, write_config
 
 pytestmark = pytest.mark.slow
 
@@ -86,14 +89,23 @@ class Shop:
             )
 
     def prices(self):
-        with closing(sqlite3.connect(self.file)) as db:
-            return dict(db.execute("SELECT sku, n FROM prices"))
+        return read_prices(self.file)
+
+
+def create_prices(folder):
+    with closing(sqlite3.connect(file := folder / "shop.db")) as db:
+        db.execute("CREATE TABLE prices (sku TEXT PRIMARY KEY, n INTEGER CHECK (n >= 0))")
+    return file
+
+
+def read_prices(file):
+    with closing(sqlite3.connect(file, timeout=60)) as db:
+        return dict(db.execute("SELECT sku, n FROM prices"))
 
 
 @asynccontextmanager
 async def open_shop(folder, job=UPSERT, split="", form="csv", order="", config=CONFIG):
-    with closing(sqlite3.connect(file := folder / "shop.db")) as db:
-        db.execute("CREATE TABLE prices (sku TEXT PRIMARY KEY, n INTEGER CHECK (n >= 0))")
+    file = create_prices(folder)
     text = config.format(job=job, split=split, form=form, order=order)
     async with open_harness(text, folder=folder, real=["db"]) as harness:
         yield Shop(harness, file, form)
@@ -293,6 +305,30 @@ async def test_a_row_of_a_corrected_file_does_not_overwrite_the_duplicates_after
         assert shop.prices() == {"B": 2, "C": 1}
         await shop.repair("release", "dead", keep_newer=False)
         assert shop.prices() == {"B": 1, "C": 1}
+
+
+async def test_encrypted_workers_guard_a_corrected_file_under_any_name(tmp_path):
+    file, quickly = create_prices(tmp_path), ', settled = "100ms", every = "100ms"'
+    text = CONFIG.format(job=UPSERT, split=', once = "{body.id}"', form="csv", order=quickly)
+    write_config(tmp_path, encrypting(text, tmp_path), {})
+    (tmp_path / "in").mkdir()
+
+    async def put(name, sku, n, expected):
+        (tmp_path / name).write_text(f"id,sku,n\n{sku}1,{sku},{n}\n{sku}2,{sku},2\n")
+        (tmp_path / name).rename(tmp_path / "in" / name)
+
+        async def has_ended():
+            targets = (await bus.ask("/status"))[1]["targets"]
+            return [(it["delivered"], it["dead"]) for it in targets if it["name"] == "db"] == [expected]
+
+        await until(has_ended, pause=0.1)
+
+    async with BusProcess(tmp_path, [*ESB, "run", "--workers", "2"]).running() as bus:
+        for done, sku in enumerate("ABCD"):
+            await put(f"{sku}.csv", sku, "ask", (done + 1, done))
+            await put(f"{sku}-corrected.csv", sku, 1, (done + 1, done + 1))
+        assert bus.stop() == 0
+    assert read_prices(file) == dict.fromkeys("ABCD", 2)
 
 
 async def test_a_row_that_a_filter_has_dropped_before_is_new(tmp_path):
