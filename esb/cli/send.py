@@ -126,8 +126,7 @@ def _print_dry_run(response: DryRun) -> None:
     print_lines(response["differences"], prefix="note: ", err=True)
     text = response["said"] if response["state"] == "refused" else response["reason"]
     print_line(" ".join(filter(None, ("=>", response["state"], printable(text)))))
-    parts = [item for item in response["held"] if item["part"] is not None]
-    if parts:
+    if parts := [item for item in response["held"] if item["part"] is not None]:
         states = Counter(STATE_NAMES.get(str(item["state"]), item["state"]) for item in parts)
         counts = ", ".join(f"{count} {'part' if count == 1 else 'parts'} {state}" for state, count in states.items())
         print_line(f"=> {counts}; the first reason is: {parts[0]['reason']}")

@@ -150,8 +150,7 @@ class Outbound:
             ordered = lane.spec.keeps_order
             if self._store.backlog.has_waiting(old) and await _move_deliveries(self._store, old, new, ordered):
                 self.wake([new])
-        parked = await park_unknown_targets(self._store, known)
-        if parked:
+        if parked := await park_unknown_targets(self._store, known):
             log.error("%d deliveries are parked: their target was removed from the configuration", parked)
 
 

@@ -237,9 +237,7 @@ def _is_one_element(scope: Any, value: Any, use: ListUse, names: tuple[str, ...]
             is_indexed = is_item and use.uses_key and not (use.as_key or use.as_text)
             return type(value) is not dict or is_indexed or _is_one_object(value, use)
         case "loop" if not (is_text or use.fields):
-            if use.as_key or use.as_text or is_root:
-                return False
-            if not is_item and use.only_copies:
+            if use.as_key or use.as_text or is_root or (not is_item and use.only_copies):
                 return False
             if not is_item:
                 raise _two_meanings(use, "is one element here", loop_hint(use.text))

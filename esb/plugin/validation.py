@@ -138,8 +138,7 @@ def _check_component(component: Component[Any], kind: Kind, plugin: str) -> None
         raise ConfigError(
             Problem("E135", f'{plugin}: "{component.name}" has no option named by main "{component.main}"')
         )
-    reserved = ({component.name} | (fields - {component.main})) & RESERVED_KEYS[kind]
-    if reserved:
+    if reserved := ({component.name} | (fields - {component.main})) & RESERVED_KEYS[kind]:
         raise ConfigError(
             Problem(
                 "E137", f'{plugin}: "{component.name}" uses {sorted(reserved)}, which belongs to the bus', "rename it"

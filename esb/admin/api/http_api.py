@@ -268,8 +268,7 @@ async def parse_request(endpoint: Endpoint, request: web.Request) -> Mapping[str
             raise BadRequest(f"the body is not JSON: {describe(error)[:80]}") from None
         if not isinstance(body, dict):
             raise BadRequest("the body is not a JSON object")
-        extra = set(body) - {item.name for item in endpoint.parameters if item.place == "body"}
-        if extra:
+        if extra := set(body) - {item.name for item in endpoint.parameters if item.place == "body"}:
             raise BadRequest(f"unknown: {', '.join(sorted(map(repr, extra)))[:80]}")
     places: dict[str, Mapping[str, Any]] = {
         "path": request.match_info,

@@ -71,8 +71,7 @@ class CaseReachability(Struct, frozen=True):
             program = None if case.when is None else self.expressions.parse_expression(case.when)
             if program is None or is_never_true(program.tree):
                 continue
-            covering = [before[index] for index in earlier.covering(program.tree)]
-            if covering:
+            if covering := [before[index] for index in earlier.covering(program.tree)]:
                 names = " or ".join(f'"{other.name}"' for other in covering)
                 message = (
                     f'route "{route.name}": case "{case.name}" never gets a message: all of them match {names} first'

@@ -337,8 +337,7 @@ class AggregationBatch:
         """Ends a group whose route can no longer be built. Its items become one message that needs attention."""
         self._emptied_groups.append(group)
         self._update_group(replace(group, state=None))
-        values = [item.value for item in items if item.value is not None]
-        if values:
+        if values := [item.value for item in items if item.value is not None]:
             origin, data = _decode_origin(group.about), (array := ItemArray()).piece(values)
             decisions = DecisionLog(after=group.name.step, marks=origin.marks, types=(array.types(), b""))
             new = NewMessage(

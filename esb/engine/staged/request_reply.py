@@ -247,8 +247,7 @@ class RequestReply:
         if not turns:
             return
         turns = [self._with_reply_deadline(self._hold_unawaited_refusal(turn)) for turn in turns]
-        deliveries = await asyncio.shield(self._store.staged.save_requests(turns))
-        if deliveries:
+        if deliveries := await asyncio.shield(self._store.staged.save_requests(turns)):
             self._context.enqueue(deliveries)
         for turn in turns:
             self._notify(turn.progress)

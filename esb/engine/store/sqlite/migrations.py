@@ -213,8 +213,7 @@ def add_stand_ins(db: sqlite3.Connection) -> None:
     """Lets a reading connection run today's queries on a store of an older version. The file is not changed."""
     _add_functions(db, cipher_of(db))
     present = {name for (name,) in db.execute("SELECT name FROM sqlite_schema")}
-    script = "".join(stand_in for name, stand_in in _STAND_INS.items() if name not in present)
-    if script:
+    if script := "".join(stand_in for name, stand_in in _STAND_INS.items() if name not in present):
         db.executescript(f"PRAGMA query_only = 0; PRAGMA temp_store = MEMORY;\n{script}PRAGMA query_only = 1;")
     uid_index.add_stand_ins(db)  # last: a change of `temp_store` deletes all temporary tables
 
