@@ -38,6 +38,7 @@ from esb.engine.store.journal_chain import OperatorAction
 from esb.errors import Busy, ConfigError
 from esb.features.canary.promotion import CANNOT_PROMOTE, NoCanary
 from esb.features.workers.backup import back_up_workers
+from esb.groups import group_pairs
 from esb.redaction import Secrets
 
 log = logging.getLogger("esb.admin")
@@ -167,15 +168,16 @@ class WorkersClient:
         async def request_change(more: Mapping[str, object]) -> tuple[int, Any]:
             responses = await self._request_all(endpoint, {**fields, **more})
             refused = [item if item.status else _timed_out(item) for item in responses if item.status != 200]
+            sockets = group_pairs(zip((item.status for item in responses), self.sockets.values(), strict=True))
+            # A worker that has died in the change restarts with the configuration of the others.
+            if sockets.keys() - {0} == {200} and not more.get("dry") and self.data_folder is not None:
+                await asyncio.to_thread(copy_worker_snapshot, self.data_folder, sockets[200][0].parent)
             return merge_responses(endpoint, refused or responses)
 
         status, response = await request_change({"dry": True})
         if status != 200 or fields.get("dry"):
             return status, response
-        status, response = await request_change(endpoint.after_dry_run(response) if endpoint.after_dry_run else {})
-        if status == 200 and self.data_folder is not None:
-            await asyncio.to_thread(copy_worker_snapshot, self.data_folder, next(iter(self.sockets.values())).parent)
-        return status, response
+        return await request_change(endpoint.after_dry_run(response) if endpoint.after_dry_run else {})
 
     async def _post_first(self, path: str, fields: Mapping[str, Any]) -> tuple[int, Any]:
         return await self._request_first(find_endpoint("POST", path), fields)
