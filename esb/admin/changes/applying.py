@@ -308,11 +308,11 @@ async def roll_back(
     """Returns to the configuration before the running one, or to the one whose hash begins with `name`. Access stays as
     it is, except for the settings in `restore`. The files on disk stay as they are; the next start ignores them unless
     they have changed. Raises UnknownConfig and ConfigError."""
+    running = bus.config  # a revocation or an edit that comes from here on makes the plan outdated
     wanted, definition = await find_earlier(bus, name)
     # Its messages may be planned from files of their own at the same time.
     folder = bus.config.data_folder / "tables" / f"{wanted}-again"
     stored, registry = await load_config(bus, await asyncio.to_thread(restore_config, definition, folder))
-    running = bus.config  # a revocation that comes from here on makes the plan outdated
     config, kept = await asyncio.to_thread(keep_access, running, stored, registry, restore)
     config = bus.adapt_config(config) if kept else stored
     earlier, config = config.bus, _for_rollback(running, config, wanted)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 import secrets
 from collections import defaultdict
 from functools import partial
@@ -36,6 +37,8 @@ from esb.features.tables.table import Table
 from esb.features.tables.trial import open_version, running_replanner
 from esb.groups import group_pairs
 
+log = logging.getLogger("esb.config")
+
 OLD_ROWS_UNFIT: Final = "the rows before this change no longer fit the configuration; ask an operator"
 
 
@@ -64,9 +67,11 @@ def _sum_up(reports: list[UpdateReport]) -> Finished:
     }
 
 
-async def finish_change(control: ControlBus, change: TableChange, before: Replanner) -> tuple[list[str], list[str]]:
+async def finish_change(
+    control: ControlBus, change: TableChange, before: Replanner | TableChange
+) -> tuple[list[str], list[str]]:
     """Updates or counts the waiting deliveries, and releases the messages that lacked a row. Returns notes and
-    warnings."""
+    warnings. `before` has the earlier rows: the planners that ran, or else the first change that this store missed."""
     actor, why = ", ".join(change.authors), f"{change.name}: {change.reason}"
     try:
         table = (await read_catalog(control))[change.name]
@@ -82,10 +87,8 @@ async def finish_change(control: ControlBus, change: TableChange, before: Replan
                 notes += describe_report(report)[:1]
             else:
                 warnings += _sum_up([report])["notes"]
-        examine = partial(has_its_row_now, table, before, running_replanner(control.require_bus()))
-        held = examine_held(control, of_routes(table.routes), examine, only_messages=True)
-        found, count = group_pairs([(kind, letter.id) async for kind, letter, _ in held]), 0
-        for kind, ids in found.items():
+        count = 0
+        for kind, ids in (await _find_mended(control, table, before)).items():
             done = await release_held(control, {"kind": kind, "ids": ids, "actor": actor, "reason": why})
             count += done["released"] - done.get("failed_again", 0)
             warnings += [f"not released: {text}" for text in done["warnings"]]
@@ -95,6 +98,23 @@ async def finish_change(control: ControlBus, change: TableChange, before: Replan
         return [], [f"the table is applied, but waiting and held messages may not have its rows: {error}"]
     released = counted(count, "message that lacked a row was", "messages that lacked a row were")
     return [*notes, *([f"{released} released"] if count else [])], warnings
+
+
+def log_outcome(table: str, notes: list[str], warnings: list[str]) -> None:
+    log.log(logging.WARNING if warnings else logging.INFO, "%s", "; ".join([f"{table} is applied", *notes, *warnings]))
+
+
+async def _find_mended(
+    control: ControlBus, table: Table, before: Replanner | TableChange
+) -> dict[HeldQueue, list[str]]:
+    """The ids of the held messages that lacked a row, and have it now."""
+    if isinstance(before, TableChange):
+        content, _ = await read_contents(control, table, before.id)
+        async with open_version(control.require_bus(), table, content) as (earlier, _):
+            return await _find_mended(control, table, earlier)
+    examine = partial(has_its_row_now, table, before, running_replanner(control.require_bus()))
+    held = examine_held(control, of_routes(table.routes), examine, only_messages=True)
+    return group_pairs([(kind, letter.id) async for kind, letter, _ in held])
 
 
 async def _find_altered(control: ControlBus, table: Table, change: str) -> list[tuple[HeldQueue, DeadLetter]]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from random import uniform
 from typing import Final
 
 import msgspec
@@ -162,26 +163,30 @@ def _build_change(table: Table, draft: Draft, content: DraftRows, at: float) -> 
 async def apply_draft(control: ControlBus, draft: Draft) -> Outcome:
     """Applies a draft here, and then on the other members. Raises Busy while they cannot be asked."""
     bus = control.require_bus()
-    if (await exchange(control)).alone:
+    if (asked := await exchange(control)).alone:
         raise Busy("the broker is down, so the other nodes cannot get the change; try again later")
     async with bus.parts[ChangeState].files_lock:
         table, _ = await open_draft(control, {}, draft.id, draft.revision)
         _check_rights(table, draft)
         last = max((item.at for item in await control.query(history.read_changes, table.name, 1)), default=0.0)
         content, before = await read_rows(control, table, draft), running_replanner(bus)
+        # Two members whose clocks are behind the last change must not choose the same time.
         change, contents = await asyncio.to_thread(
-            _build_change, table, draft, content, max(bus.clock.now(), last + 0.001)
+            _build_change, table, draft, content, max(bus.clock.now(), last + uniform(0.001, 0.01))
         )
         if bus.cluster.node.is_clustered and len(contents) > MAX_OFFER_BYTES:
             raise BadRequest(f"{table.name} is too large to be sent to other nodes; change its file on each of them")
         await apply_change(bus, change, contents)
-    report_trouble(bus, table.name, "")
-    offers = await make_offers(control, {table.name: last})
+        report_trouble(bus, table.name, "")
+    known = [answer["newest"].get(table.name, 0.0) for answer in asked.answers.values() if "newest" in answer]
+    offers = await make_offers(control, {table.name: min([last, *known])})
     (notes, warnings), others = await asyncio.gather(finish_change(control, change, before), exchange(control, offers))
     for name, response in others.answers.items():
         notes += [f"{name}: {text}" for text in response["notes"]]
         warnings += [f"{name}: {text}" for text in response["warnings"]]
     warnings += [f"{name} has not confirmed the change; it gets it when it responds again" for name in others.missing]
+    if trouble := bus.services.healths.get(f"table.{table.name}"):
+        warnings.append(trouble.reason)
     warnings += await describe_overtaken(control, table.name)
     if (await control.query(history.read_newest))[table.name].replaces:
         notes.append("the folder is read-only: the change is in the store, and esb tables export writes the file")

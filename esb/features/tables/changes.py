@@ -1,7 +1,7 @@
 """Changes one table of the running configuration, whatever else has changed on disk.
 
-The rename of the file decides: the store has the change as pending before it, and as done after it. `recover` completes
-a pending change whose file was written, and drops any other."""
+The rename of the file decides: the store has the change as pending before it, and as done once it runs. `recover`
+completes a pending change whose file was written, and drops any other."""
 
 from __future__ import annotations
 
@@ -137,6 +137,7 @@ async def apply_change(bus: Bus, change: TableChange, contents: bytes) -> None:
         await switch_config(bus, config, bus.registry, is_from_files=False, commit=commit)
         if trial is not None and trial.state == "undone" and bus.parts[CanarySlot].trial is None:
             bus.parts[CanarySlot].trial = trial
+        await bus.store.write(partial(history.confirm_change, change=change))
     finally:
         await asyncio.to_thread(_prune_snapshots, folder, is_used=bus.config.snapshot_folder == folder)
 
@@ -172,7 +173,7 @@ async def _commit(bus: Bus, running: Config, config: Config, change: TableChange
         raise StoreError(f"{change.name} is written, and takes effect as soon as this error ends: {error}") from error
 
     def record(transaction: Transaction) -> None:
-        history.save_change(transaction, change, contents)
+        history.save_change(transaction, change, contents, pending=config is not running)
         if config is not running:
             config_history.save_change(transaction, plan, action, moved)
         else:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from base64 import b64decode, b64encode
 from collections.abc import Mapping, Sequence
 from functools import partial
-from typing import Final, TypedDict
+from typing import Final, NotRequired, TypedDict
 
 import msgspec
 from msgspec import Struct
@@ -19,7 +19,7 @@ from esb.admin.endpoints import find_endpoint
 from esb.admin.request_parsing import BadRequest
 from esb.errors import EsbError
 from esb.features.tables import history
-from esb.features.tables.aftermath import finish_change
+from esb.features.tables.aftermath import finish_change, log_outcome
 from esb.features.tables.catalog import read_catalog
 from esb.features.tables.changes import TableConflict, apply_change, report_trouble
 from esb.features.tables.history import TableChange
@@ -40,6 +40,9 @@ class Offer(Struct, frozen=True):
 
 
 class Exchanged(TypedDict):
+    """`newest` has the time of the last change of each table at the member that responds."""
+
+    newest: NotRequired[dict[str, float]]
     offers: list[str]
     notes: list[str]
     warnings: list[str]
@@ -48,11 +51,10 @@ class Exchanged(TypedDict):
 async def make_offers(control: ControlBus, known: Mapping[str, float]) -> list[str]:
     """The changes after these times, as far as they fit into one request.
 
-    A change is recorded before it runs, and a member that took it as history would never apply it. So this waits for a
-    change in progress, and leaves out one that a stop may have cut short."""
-    bus, offers, room = control.require_bus(), list[str](), MAX_OFFER_BYTES
+    A member never applies a change that it took as history, so no change may come between the two readings."""
+    offers, room = list[str](), MAX_OFFER_BYTES
     for name, after in known.items():
-        async with bus.parts[ChangeState].files_lock:
+        async with control.require_bus().parts[ChangeState].files_lock:
             changes = await control.query(history.read_changes, name, history.MAX_CONTENTS, after)
             table = (await read_catalog(control)).get(name) if changes else None
         contents: list[bytes] = []
@@ -62,8 +64,8 @@ async def make_offers(control: ControlBus, known: Mapping[str, float]) -> list[s
                 break
             contents.append(content)
             room -= len(content)
-        offer = Offer(changes, contents, table is not None and table.version == changes[0].after)
-        if contents and (offer.is_running or bus.accepting):
+        if contents:
+            offer = Offer(changes, contents, table is not None and table.version == changes[0].after)
             offers.append(b64encode(msgspec.msgpack.encode(offer)).decode())
     return offers
 
@@ -81,8 +83,13 @@ async def exchange(control: ControlBus, offers: Sequence[str] = ()) -> Replies:
 async def answer_exchange(control: ControlBus, request: ExchangeRequest) -> Exchanged:
     """Adopts the offered changes, and responds with those that the sender lacks."""
     try:
-        known = {name: float(request["newest"].get(name, 0)) for name in await control.query(history.read_newest)}
-        return {**await _adopt_all(control, request["offers"]), "offers": await make_offers(control, known)}
+        newest = {name: change.at for name, change in (await control.query(history.read_newest)).items()}
+        known = {name: float(request["newest"].get(name, 0)) for name in newest}
+        return {
+            **await _adopt_all(control, request["offers"]),
+            "newest": newest,
+            "offers": await make_offers(control, known),
+        }
     except (ValueError, msgspec.DecodeError):
         raise BadRequest("this is no request of a worker or node") from None
 
@@ -102,7 +109,10 @@ async def _adopt_all(control: ControlBus, offers: Sequence[str]) -> Exchanged:
             report_trouble(bus, offer.changes[0].name, result["warnings"][-1])
             continue
         if is_applied:
-            notes, warnings = await finish_change(control, offer.changes[0], before)
+            # A start or a reload may have brought the rows before their change.
+            earlier = offer.changes[len(offer.contents) - 1] if before.config is bus.config else before
+            notes, warnings = await finish_change(control, offer.changes[0], earlier)
+            log_outcome(offer.changes[0].name, notes, warnings)
             result["notes"] += notes
             result["warnings"] += warnings
     return result
@@ -112,9 +122,9 @@ async def _adopt(control: ControlBus, offer: Offer) -> bool:
     """Of two changes that did not know of each other the later one wins; the status then names the other one."""
     bus, newest, trouble = control.require_bus(), offer.changes[0], ""
     own = await control.query(history.read_changes, newest.name)
-    if own and own[0].at >= newest.at:
-        return False
     table = (await read_catalog(control)).get(newest.name) if offer.is_running else None
+    if (own and own[0].at >= newest.at) or (offer.is_running and table is None):  # this member may get the table later
+        return False
     if table is not None:
         if table.version not in {version for item in offer.changes for version in (item.before, item.after)}:
             if not own or own[0].after != table.version:

@@ -49,14 +49,19 @@ def unpack_contents(content: bytes) -> tuple[bytes, bytes]:
 
 
 def save_change(transaction: Transaction, change: TableChange, content: bytes | None, *, pending: bool = False) -> None:
-    """Saves a change. One that is not pending ends the draft with its id."""
     values = change.id, change.name, change.at, pending, msgspec.msgpack.encode(change), content
     transaction.db.execute("INSERT OR REPLACE INTO table_change VALUES (?, ?, ?, ?, ?, ?)", values)
     if not pending:
-        transaction.db.execute("DELETE FROM draft WHERE id = ?", (change.id,))
-        transaction.db.execute(f"DELETE FROM table_change WHERE {_OLDER}", (change.name, MAX_CHANGES))
-        prune = f"UPDATE table_change SET content = NULL WHERE content IS NOT NULL AND {_OLDER}"
-        transaction.db.execute(prune, (change.name, MAX_CONTENTS))
+        confirm_change(transaction, change)
+
+
+def confirm_change(transaction: Transaction, change: TableChange) -> None:
+    """Makes a saved change part of the history, and ends the draft with its id."""
+    transaction.db.execute("UPDATE table_change SET pending = 0 WHERE id = ? AND pending", (change.id,))
+    transaction.db.execute("DELETE FROM draft WHERE id = ?", (change.id,))
+    transaction.db.execute(f"DELETE FROM table_change WHERE {_OLDER}", (change.name, MAX_CHANGES))
+    prune = f"UPDATE table_change SET content = NULL WHERE content IS NOT NULL AND {_OLDER}"
+    transaction.db.execute(prune, (change.name, MAX_CONTENTS))
 
 
 def delete_pending(transaction: Transaction, id: str) -> None:
