@@ -101,7 +101,9 @@ def run(
         for part in call_hook(esb_cli):
             part.before_load(data_folder(place))
     last_good = load_last_good(place) if again else None
-    config, registry, notice = _select_config(place, use_last_good) if last_good is None else (*last_good, "")
+    config, registry, notice = (
+        _select_config(place, use_last_good) if last_good is None else (*last_good, rejection_reason(last_good[0].file))
+    )
     changes: list[Callable[[Config], Config]] = []
     if broker is not None:
         changes.append(partial(_with_broker, _check_broker(broker)))

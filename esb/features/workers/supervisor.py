@@ -139,7 +139,7 @@ class Supervisor:
             if self._config.bus.reload == "watch":
                 tasks.start(watch_files(lambda: self._config, workers.reload), "configuration file watcher")
             tasks.start(_promote_canaries(workers), "canary promotion")
-            await asyncio.gather(*(self._run_worker(number) for number in self._numbers))
+            await asyncio.gather(*(self._run_worker(number, workers.changing) for number in self._numbers))
         return self._code
 
     def _stop(self) -> None:
@@ -151,7 +151,7 @@ class Supervisor:
         if is_second:
             os._exit(1)
 
-    async def _run_worker(self, number: int) -> None:
+    async def _run_worker(self, number: int, changing: asyncio.Lock) -> None:
         """Runs one worker, and restarts it whenever it dies."""
         pause = FIRST_RESTART_S
         loop = asyncio.get_running_loop()
@@ -186,4 +186,5 @@ class Supervisor:
                 pause = FIRST_RESTART_S
             log.error("worker %d ended with code %d and is restarted in %.1f s", number, code, pause)
             await wait_for_event(self._stopping, pause)
-            pause = min(pause * 2, MAX_RESTART_S)
+            async with changing:  # the snapshot is that of the others only when their change has ended
+                pause = min(pause * 2, MAX_RESTART_S)

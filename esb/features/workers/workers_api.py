@@ -45,6 +45,7 @@ log = logging.getLogger("esb.admin")
 
 CHANGE_TIMEOUT_S: Final = 40.0
 """The time that a worker has to respond to a change."""
+_MADE_BY_OTHERS: Final = "; the others have made the change, so see esb history before you repeat it"
 _METRIC_LINE: Final = re.compile(r"([a-zA-Z_:][\w:]*)(\{(.*)\})? (\S+.*)")
 
 
@@ -72,9 +73,11 @@ def _timeout_of(endpoint: Endpoint) -> float:
     return READ_TIMEOUT_S if endpoint.method == "GET" else CHANGE_TIMEOUT_S
 
 
-def _timed_out(item: MemberResponse) -> MemberResponse:
+def _timed_out(item: MemberResponse, is_made: bool = False) -> MemberResponse:
     """A worker that did not respond, as an error: a change needs all of them."""
-    return MemberResponse(item.name, 503, problem(503, "C503", f"{item.name} does not respond"))
+    return MemberResponse(
+        item.name, 503, problem(503, "C503", f"{item.name} does not respond{_MADE_BY_OTHERS if is_made else ''}")
+    )
 
 
 class WorkersClient:
@@ -88,7 +91,7 @@ class WorkersClient:
         self.data_folder: Path | None = None
         self.accounts = Accounts()
         self.failed_logins = failed_logins_counter()
-        self._changing = asyncio.Lock()
+        self.changing = asyncio.Lock()
 
     async def request(self, endpoint: Endpoint, fields: Mapping[str, Any], *, here: bool = False) -> tuple[int, Any]:
         """Status and merged response of the members that answer an endpoint. With `here` no other node is asked."""
@@ -133,7 +136,7 @@ class WorkersClient:
 
     async def _change(self, change: Callable[[], Awaitable[tuple[int, Any]]]) -> tuple[int, Any]:
         """Changes run one at a time, because two could reach the workers in different orders."""
-        async with self._changing:
+        async with self.changing:
             result = await change()
             await self._read_users()
             return result
@@ -167,11 +170,11 @@ class WorkersClient:
 
         async def request_change(more: Mapping[str, object]) -> tuple[int, Any]:
             responses = await self._request_all(endpoint, {**fields, **more})
-            refused = [item if item.status else _timed_out(item) for item in responses if item.status != 200]
             sockets = group_pairs(zip((item.status for item in responses), self.sockets.values(), strict=True))
             # A worker that has died in the change restarts with the configuration of the others.
-            if sockets.keys() - {0} == {200} and not more.get("dry") and self.data_folder is not None:
+            if (is_made := sockets.keys() - {0} == {200} and not more.get("dry")) and self.data_folder is not None:
                 await asyncio.to_thread(copy_worker_snapshot, self.data_folder, sockets[200][0].parent)
+            refused = [item if item.status else _timed_out(item, is_made) for item in responses if item.status != 200]
             return merge_responses(endpoint, refused or responses)
 
         status, response = await request_change({"dry": True})
