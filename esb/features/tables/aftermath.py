@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 import secrets
 from collections import defaultdict
+from collections.abc import Collection
 from functools import partial
+from operator import attrgetter
 from typing import Final
 
 from esb.admin.changes.waiting_report import PARKED, REPLACED, UpdateReport, describe_report
@@ -26,7 +27,7 @@ from esb.errors import ConfigError, EsbError, counted
 from esb.features.drafts.draft import actor_of
 from esb.features.replay.handlers import list_replays, start_replay
 from esb.features.tables.catalog import read_catalog
-from esb.features.tables.changes import TableConflict
+from esb.features.tables.changes import TableConflict, read_table_file
 from esb.features.tables.editing import read_contents
 from esb.features.tables.held_items import examine_held, has_its_row_now, is_altered, of_routes
 from esb.features.tables.history import TableChange
@@ -36,8 +37,6 @@ from esb.features.tables.rights import open_table, require_responsible
 from esb.features.tables.table import Table
 from esb.features.tables.trial import open_version, running_replanner
 from esb.groups import group_pairs
-
-log = logging.getLogger("esb.config")
 
 OLD_ROWS_UNFIT: Final = "the rows before this change no longer fit the configuration; ask an operator"
 
@@ -100,21 +99,21 @@ async def finish_change(
     return [*notes, *([f"{released} released"] if count else [])], warnings
 
 
-def log_outcome(table: str, notes: list[str], warnings: list[str]) -> None:
-    log.log(logging.WARNING if warnings else logging.INFO, "%s", "; ".join([f"{table} is applied", *notes, *warnings]))
-
-
 async def _find_mended(
-    control: ControlBus, table: Table, before: Replanner | TableChange
+    control: ControlBus, table: Table, before: Replanner | TableChange, with_rows: Collection[str] = ()
 ) -> dict[HeldQueue, list[str]]:
-    """The ids of the held messages that lacked a row, and have it now."""
+    """The ids of the held messages that lacked a row, and have it now. After a missed change, messages may have run
+    with the new rows: they are held for another reason."""
+    bus = control.require_bus()
     if isinstance(before, TableChange):
-        content, _ = await read_contents(control, table, before.id)
-        async with open_version(control.require_bus(), table, content) as (earlier, _):
-            return await _find_mended(control, table, earlier)
-    examine = partial(has_its_row_now, table, before, running_replanner(control.require_bus()))
-    held = examine_held(control, of_routes(table.routes), examine, only_messages=True)
-    return group_pairs([(kind, letter.id) async for kind, letter, _ in held])
+        async with open_version(bus, table, (await read_contents(control, table, before.id))[0]) as (earlier, _):
+            held = examine_held(control, of_routes(table.routes), attrgetter("message.config_hash"), only_messages=True)
+            names = {name async for *_, name in held}
+            with_rows = {name for name in names if await read_table_file(bus, table.name, name) == table.content}
+            return await _find_mended(control, table, earlier, with_rows)
+    examine = partial(has_its_row_now, table, before, running_replanner(bus), with_rows)
+    found = examine_held(control, of_routes(table.routes), examine, only_messages=True)
+    return group_pairs([(kind, letter.id) async for kind, letter, _ in found])
 
 
 async def _find_altered(control: ControlBus, table: Table, change: str) -> list[tuple[HeldQueue, DeadLetter]]:

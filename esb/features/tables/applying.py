@@ -185,8 +185,7 @@ async def apply_draft(control: ControlBus, draft: Draft) -> Outcome:
         notes += [f"{name}: {text}" for text in response["notes"]]
         warnings += [f"{name}: {text}" for text in response["warnings"]]
     warnings += [f"{name} has not confirmed the change; it gets it when it responds again" for name in others.missing]
-    if trouble := bus.services.healths.get(f"table.{table.name}"):
-        warnings.append(trouble.reason)
+    warnings += [health.reason for name, health in bus.services.healths.items() if name == f"table.{table.name}"]
     warnings += await describe_overtaken(control, table.name)
     if (await control.query(history.read_newest))[table.name].replaces:
         notes.append("the folder is read-only: the change is in the store, and esb tables export writes the file")

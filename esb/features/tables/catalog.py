@@ -30,7 +30,7 @@ async def read_catalog(control: ControlBus) -> dict[str, Table]:
     bus = control.require_bus()
     while bus not in _CATALOGS or _CATALOGS[bus][0] is not bus.config:
         config = bus.config
-        _CATALOGS[bus] = config, await asyncio.to_thread(_read_tables, config, await read_definition(bus, config))
+        _CATALOGS[bus] = config, await asyncio.to_thread(_read_tables, config, await read_definition(bus, config.hash))
     return _CATALOGS[bus][1]
 
 

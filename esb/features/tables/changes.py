@@ -66,16 +66,16 @@ class TableConflict(EsbError):
     admin_status = 409
 
 
-async def read_definition(bus: Bus, config: Config) -> bytes:
-    definition = await bus.store.read(engine_queries.definition, config.hash)
+async def read_definition(bus: Bus, config_hash: str) -> bytes:
+    definition = await bus.store.read(engine_queries.definition, config_hash)
     if definition is None:
-        raise StoreError("the store lacks the running configuration; restart the bus")
+        raise StoreError(f"the store lacks the configuration {config_hash[:12]}; restart the bus")
     return definition
 
 
-async def read_running(bus: Bus, name: str) -> bytes:
-    """The file of a table as the running configuration has it."""
-    files = await asyncio.to_thread(locations.decode_companion_files, await read_definition(bus, bus.config))
+async def read_table_file(bus: Bus, name: str, config_hash: str) -> bytes:
+    """The file of a table as a stored configuration has it."""
+    files = await asyncio.to_thread(locations.decode_companion_files, await read_definition(bus, config_hash))
     return files.get(f"{LOOKUPS_FOLDER}/{name}", b"")
 
 
@@ -100,7 +100,7 @@ async def load_changed(bus: Bus, name: str, content: bytes, folder: Path) -> tup
         (folder / LOOKUPS_FOLDER / name).write_bytes(content)
         return load_with_warnings(running.file, registry, texts, folder)
 
-    config, problems = await asyncio.to_thread(load, await read_definition(bus, running))
+    config, problems = await asyncio.to_thread(load, await read_definition(bus, running.hash))
     return with_open_admin(running, bus.adapt_config(config)), problems
 
 
@@ -122,7 +122,7 @@ async def apply_change(bus: Bus, change: TableChange, contents: bytes) -> None:
     """Runs, writes and records a change. The caller holds `files_lock`. Raises TableConflict, ConfigError and
     StoreError."""
     running, (_, content) = bus.config, await asyncio.to_thread(unpack_contents, contents)
-    version = version_of(await read_running(bus, change.name))
+    version = version_of(await read_table_file(bus, change.name, running.hash))
     if version not in (change.before, change.after):
         raise TableConflict(f"{change.name} was changed meanwhile; review the draft again")
     if version == change.after:

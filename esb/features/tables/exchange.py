@@ -19,7 +19,7 @@ from esb.admin.endpoints import find_endpoint
 from esb.admin.request_parsing import BadRequest
 from esb.errors import EsbError
 from esb.features.tables import history
-from esb.features.tables.aftermath import finish_change, log_outcome
+from esb.features.tables.aftermath import finish_change
 from esb.features.tables.catalog import read_catalog
 from esb.features.tables.changes import TableConflict, apply_change, report_trouble
 from esb.features.tables.history import TableChange
@@ -37,6 +37,9 @@ class Offer(Struct, frozen=True):
     changes: list[TableChange]
     contents: list[bytes]
     is_running: bool
+
+
+_decode_offer: Final = msgspec.msgpack.Decoder(Offer).decode
 
 
 class Exchanged(TypedDict):
@@ -98,8 +101,7 @@ async def _adopt_all(control: ControlBus, offers: Sequence[str]) -> Exchanged:
     """Running changes come first, because another member may offer the same change as history."""
     bus = control.require_bus()
     result: Exchanged = {"offers": [], "notes": [], "warnings": []}
-    decoded = [msgspec.msgpack.decode(b64decode(text), type=Offer) for text in offers]
-    for offer in sorted(decoded, key=lambda offer: not offer.is_running):
+    for offer in sorted(map(_decode_offer, map(b64decode, offers)), key=lambda offer: not offer.is_running):
         before = running_replanner(bus)
         try:
             async with bus.parts[ChangeState].files_lock:
@@ -112,7 +114,6 @@ async def _adopt_all(control: ControlBus, offers: Sequence[str]) -> Exchanged:
             # A start or a reload may have brought the rows before their change.
             earlier = offer.changes[len(offer.contents) - 1] if before.config is bus.config else before
             notes, warnings = await finish_change(control, offer.changes[0], earlier)
-            log_outcome(offer.changes[0].name, notes, warnings)
             result["notes"] += notes
             result["warnings"] += warnings
     return result

@@ -73,14 +73,15 @@ def _missed_rows(replanner: Replanner, item: StoredItem) -> Sequence[MissedRow]:
     return result.missed_rows if result is not None and result.state in FAILED_STATES else ()
 
 
-def has_its_row_now(table: Table, before: Replanner, after: Replanner, item: StoredItem) -> bool:
+def has_its_row_now(
+    table: Table, before: Replanner, after: Replanner, with_rows: Collection[str], item: StoredItem
+) -> bool:
     """Whether a message failed without a row of this table, and passes with the change. Only an operator sends a
-    duplicate or a conflict."""
-    if item.letter.cause in ("duplicate", "conflict"):
+    duplicate or a conflict. `with_rows` are the hashes of configurations that had the change already."""
+    if item.letter.cause in ("duplicate", "conflict") or item.message.config_hash in with_rows:
         return False
-    if not any(missed.section == use.place[:2] for missed in _missed_rows(before, item) for use in table.uses):
-        return False
-    result = _plan_message(after, item)
+    lacked = any(missed.section == use.place[:2] for missed in _missed_rows(before, item) for use in table.uses)
+    result = _plan_message(after, item) if lacked else None
     return result is not None and result.state not in FAILED_STATES
 
 

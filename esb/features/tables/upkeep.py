@@ -13,7 +13,7 @@ from esb.admin.control_bus import ControlBus, create_control_bus
 from esb.config.sections.table_uses import find_table_uses
 from esb.engine.bus import Bus
 from esb.errors import EsbError, Refusal, describe
-from esb.features.tables.aftermath import finish_change, log_outcome
+from esb.features.tables.aftermath import finish_change
 from esb.features.tables.applying import apply_draft
 from esb.features.tables.changes import check_stored, recover, report_trouble
 from esb.features.tables.conflicts import describe_overtaken
@@ -47,7 +47,7 @@ async def check_tables(control: ControlBus, *, is_thorough: bool = True) -> None
         if is_thorough:
             await check_stored(bus)
     for change in completed:
-        log_outcome(change.name, *await finish_change(control, change, change))
+        _log_outcome(change.name, *await finish_change(control, change, change))
     if is_thorough:
         await exchange(control)
     if bus.cluster.workers.own_folder is None or bus.cluster.workers.number == 1:  # it has taken over all drafts
@@ -77,4 +77,8 @@ async def _apply_due(control: ControlBus, draft: Draft) -> None:
         log.error("draft %s of %s was not applied at its time: %s", draft.id, draft.table, error.code)
         await save_draft(control, replace(draft.reopened(f"was not applied at its time: {error}"), has_failed=True))
     else:
-        log_outcome(draft.table, outcome["notes"], outcome["warnings"])
+        _log_outcome(draft.table, outcome["notes"], outcome["warnings"])
+
+
+def _log_outcome(table: str, notes: list[str], warnings: list[str]) -> None:
+    log.log(logging.WARNING if warnings else logging.INFO, "%s", "; ".join([f"{table} is applied", *notes, *warnings]))

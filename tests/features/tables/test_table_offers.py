@@ -190,3 +190,16 @@ async def test_a_member_that_gets_a_table_later_gets_its_changes_too(start, tmp_
     await reload(two.bus)
     await adopt(two, await ask(one))
     assert two.bus.config.lookups["more"].find("B") == "Ulm"
+
+
+async def test_a_late_change_releases_no_message_that_had_its_row(start, tmp_path):
+    one, two = await start("a"), await start("b")
+    await one.change(code="U", plant="Ulm", size="3")
+    shutil.copy(tmp_path / "a/lookups/plants.csv", tmp_path / "b/lookups")
+    await reload(two.bus)
+    await two.order(1, code="U", total=-5)
+    (tmp_path / "b/lookups/terms.csv").write_text("total,days\n>= -10,10\n")
+    await reload(two.bus)
+    await adopt(two, await ask(one))
+    await two.harness.settled()
+    assert two.sent() == []
