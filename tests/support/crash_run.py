@@ -136,6 +136,8 @@ class CrashRun:
             async with self.running_bus.running():
                 one.failing = two.failing = 0.0
                 self.patterns.end()
+                await asyncio.wait([through], timeout=300)
+                assert through.done(), f"a sender gets no acknowledgement: {self.patterns.last_refusals}"
                 await through
                 await self._drained()
                 await self._ended()
