@@ -317,6 +317,7 @@ class RouteSpec(Struct, frozen=True, kw_only=True):
     bad: OutcomeSpec = OutcomeSpec("quarantine")
     unmatched: OutcomeSpec = OutcomeSpec("park")
     missing: OutcomeSpec | None = None
+    strict: bool = False
     off: str | None = None
     paused: str | None = None
 
@@ -632,6 +633,7 @@ class Defaults(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     retry: str = "patient"
     unmatched: OutcomeSpec = OutcomeSpec("park")
     missing: OutcomeSpec | None = None
+    strict: bool = False
     bad: OutcomeSpec = OutcomeSpec("quarantine")
     retain: Retention = Retention()
     retain_by_class: RetentionByClass = RetentionByClass()

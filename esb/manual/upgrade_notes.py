@@ -22,6 +22,7 @@ STORE_FORMATS: Final = {
     "From 0.4 to 0.5": 21,
     "From 0.5 to 0.6": 22,
     "From 0.6 to 0.7": 22,
+    "From 0.7 to 0.8": 22,
 }
 """The format that the older version of each section writes. A store tells nothing else about its version."""
 

@@ -98,6 +98,7 @@ def read_route(context: ParseContext, name: str, value: Mapping[str, Any]) -> Ro
         hint = "write a reply in each case, or to = [...]" if has_reply_step(with_inner_steps(do)) else ""
         hint = hint or "write to = [...] or cases = [...]"
         context.diagnostics.add(place, "E167", f'route "{name}" has no target', hint)
+    is_strict = section.flag("strict", default=context.defaults.strict)
     route = RouteSpec(
         name=name,
         place=place,
@@ -126,11 +127,21 @@ def read_route(context: ParseContext, name: str, value: Mapping[str, Any]) -> Ro
         retry=context.read_retry(section, place, None),
         bad=context.read_outcome(value, "bad", place, forms.BAD_OUTCOMES) or context.defaults.bad,
         unmatched=context.read_outcome(value, "unmatched", place, OUTCOME_WORDS) or context.defaults.unmatched,
-        missing=context.read_outcome(value, "missing", place, OUTCOME_WORDS) or context.defaults.missing,
+        missing=_read_missing(context, value, place, is_strict=is_strict),
+        strict=is_strict,
         off=section.text("off", None),
         paused=section.text("paused", None),
     )
     return _with_keys_of_parts(context, with_empty_tree(context, route) if route.has_no_body else route)
+
+
+def _read_missing(
+    context: ParseContext, value: Mapping[str, Any], place: Place, *, is_strict: bool
+) -> OutcomeSpec | None:
+    written = context.read_outcome(value, "missing", place, OUTCOME_WORDS) or context.defaults.missing
+    if written is None and is_strict:
+        return OutcomeSpec("quarantine")
+    return written
 
 
 def _with_keys_of_parts(context: ParseContext, route: RouteSpec) -> RouteSpec:

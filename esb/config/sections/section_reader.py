@@ -31,8 +31,8 @@ class SectionReader(Struct, frozen=True):
         value = self.value.get(key)
         return value if isinstance(value, Mapping) else None
 
-    def flag(self, key: str) -> bool:
-        return bool(self._read(key, bool, False, "true or false", "bool"))
+    def flag(self, key: str, *, default: bool = False) -> bool:
+        return bool(self._read(key, bool, default, "true or false", "bool"))
 
     def number(self, key: str, default: Any) -> Any:
         """A whole number of 1 or more."""

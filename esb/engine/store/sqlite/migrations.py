@@ -66,6 +66,9 @@ def _dirty_fewer_pages(db: sqlite3.Connection) -> None:
     _run_script(db, _read_sql("account_sums.sql"))
 
 
+_FORMAT_23: dict[str, str] = {}
+"""The scripts of format 23, each by the name of its first table."""
+
 MIGRATIONS: tuple[str | Callable[[sqlite3.Connection], None], ...] = (
     """CREATE TABLE receipt (
         id INTEGER PRIMARY KEY, node TEXT NOT NULL, data BLOB NOT NULL, at REAL NOT NULL,
@@ -147,6 +150,7 @@ MIGRATIONS: tuple[str | Callable[[sqlite3.Connection], None], ...] = (
     _read_sql("facts.sql"),
     _dirty_fewer_pages,
     _read_sql("turns.sql"),
+    "".join(map(_read_sql, _FORMAT_23.values())),
 )
 """MIGRATIONS[0] makes version 2 of version 1, and so on: SQL, or a function on the connection."""
 
@@ -162,6 +166,7 @@ _STAND_INS = {
     "caller_day": "CREATE TEMP TABLE caller_day (day, source, caller, version, accepted, refused, last);",
     "message_facts": _read_sql("older_facts.sql"),
     "turn": "CREATE TEMP TABLE turn (seq, line, key, message, mode);",
+    **{table: _read_sql(name).replace("CREATE TABLE", "CREATE TEMP TABLE") for table, name in _FORMAT_23.items()},
 }
 """The script that a reading connection runs when the store lacks this table or view."""
 
