@@ -64,6 +64,10 @@ class Shop:
     async def put_back(self, bad, n):
         return await self.put(bad[0].replace(".bad.csv", ".csv"), bad[1].replace(b"ask", n).replace(b"-1", n))
 
+    async def put_back_with_reasons(self, bad, n):
+        """Only with its unchanged reasons does a file end the rows that it corrects."""
+        return await self.put("prices.csv", bad[1].replace(b",ask", b"," + n).replace(b",-1", b"," + n))
+
     async def repair(self, verb, kind, **fields):
         request = {"kind": kind, "all": True, "reason": "test", **fields}
         await find_endpoint("POST", f"/held/{{kind}}/{verb}").handler(create_control_bus(self.harness.bus), request)
@@ -385,3 +389,41 @@ async def test_a_corrected_row_does_not_hold_back_the_rows_that_it_is_gathered_w
         await shop.put("monday.csv", b"id,sku,n\n1,A,ask\n2,B,1\n3,C,1\n")
         await shop.put("friday.csv", b"id,sku,n\n4,B,2\n1,A,1\n")
         assert shop.prices() == {"A": 1, "B": 2, "C": 1}
+
+
+LOG = '[target.log]\nsql = "sqlite:///log.db"\ntable = "log"\n'
+TO_BOTH = CONFIG.replace('["db"]', '["db", "log"]') + LOG
+CASES = """[{{ name = "a", when = 'body.sku == "A"', to = "log" }}, {{ name = "b", otherwise = true, to = "db" }}]"""
+TO_EITHER = CONFIG.replace('to = ["db"]', f"cases = {CASES}") + LOG
+
+
+@pytest.mark.parametrize(("split", "first_try"), [("", b""), (SIZE, b""), ("", b"-1")])
+async def test_a_correction_is_no_newer_value_in_a_route_with_another_effect(tmp_path, split, first_try):
+    async with open_shop(tmp_path, split=split, config=TO_BOTH) as shop:
+        bad = await shop.send("A,1 B,ask C,ask")
+        await shop.send("C,2", "other")
+        await shop.put_back_with_reasons(bad, first_try or b"1")
+        if first_try:
+            shop.allow_negative_prices()
+            await shop.repair("release", "dead", keep_newer=True)
+        assert shop.prices() == {"A": 1, "B": int(first_try or 1), "C": 2}
+
+
+@pytest.mark.parametrize("fault", ["ask", "-1"])
+async def test_a_correction_does_not_hide_a_newer_value_that_was_pruned(tmp_path, fault):
+    async with open_shop(tmp_path, config=TO_EITHER) as shop:
+        bad = await shop.send(f"A,1 B,{fault} C,{fault}")
+        await shop.send("B,2", "other")
+        await shop.prune()
+        await shop.put_back_with_reasons(bad, b"1")
+        assert shop.prices() == {"B": 2, "C": 1}
+
+
+@pytest.mark.parametrize("fault", ["ask", "-1"])
+async def test_a_row_whose_key_was_corrected_is_not_outdated_by_its_wrong_key(tmp_path, fault):
+    async with open_shop(tmp_path) as shop:
+        name, bad = await shop.send(f"A,1 B,{fault}")
+        await shop.send("B,2", "other")
+        await shop.watch.check()
+        await shop.put_back((name, bad.replace(b"B,", b"Z,")), b"1")
+        assert shop.prices() == {"A": 1, "B": 2, "Z": 1}

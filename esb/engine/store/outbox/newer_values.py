@@ -22,11 +22,13 @@ from esb.config.model import Config
 from esb.config.sections.overwrites import find_overwritten, takes_repeats
 from esb.engine.store.encryption.sealing import cipher_of
 from esb.engine.store.journeys import delivery_id
+from esb.engine.store.old_records import HOURLY_HOURS
 from esb.engine.store.outbox import ordering, transitions
+from esb.engine.store.outbox.accounting import PRUNED_PREFIX, hour_of
 from esb.engine.store.outbox.facts import IS_NO_SLIP, IS_TO_RECIPIENT
 from esb.engine.store.outbox.home_records import read_claims
 from esb.engine.store.outbox.idempotency import IS_KEY, SOURCE_ID_LIFETIME_S, save_key
-from esb.engine.store.outbox.outdated_marks import has_mark
+from esb.engine.store.outbox.outdated_marks import has_mark, was_overwritten
 from esb.engine.store.outbox.rows import unpack_values
 from esb.engine.store.outbox.transaction import Transaction, read_deliveries
 from esb.engine.store.records import StoredDelivery
@@ -58,6 +60,8 @@ AND (d.state IN ('due', 'forwarded', 'delivered') OR d.maybe_sent OR d.line IS N
 """A held delivery in a line counts too: an old value would stand behind it."""
 _LAST_MESSAGE: Final = "SELECT coalesce(max(id), 0) FROM message"
 _PLACE: Final = "SELECT parent, part, uid FROM message WHERE id = ?"
+_PRUNED_SINCE: Final = f"""SELECT 1 FROM account WHERE hour >= ? AND book = 'deliveries' AND name = ?
+AND entry = '{PRUNED_PREFIX}delivered' LIMIT 1"""
 _AGE_SCOPE: Final = "inherited age"
 _INHERITED_AGE: Final = f"SELECT sha256 FROM ledger WHERE message = ? AND {IS_KEY}"
 """The ledger has the age in the place of a payload, and under a derived uid, since a release frees a part's keys."""
@@ -127,6 +131,7 @@ class NewerValues:
         """The keys that are read; with ANY_KEY all are."""
         self._newest: dict[tuple[str, str], tuple[Age, int]] = {}
         self._seen: set[int] = set()
+        self._lacks_bodies = False
         self._since, self._last = sys.maxsize, 0
 
     def of_lists(self) -> NewerValues:
@@ -163,10 +168,13 @@ class NewerValues:
         return outdated if are_new else self.find_left_behind(db, rows) | outdated
 
     def _has_pruned_successor(self, db: sqlite3.Connection, original: int, age: Age, values: Sequence[Value]) -> bool:
-        """Whether the bad row that these values correct is marked as outdated, and not by an earlier correction."""
-        deliveries = db.execute("SELECT id FROM delivery WHERE message = ?", (original,)).fetchall()
-        marks = [has_mark(db, original, is_message=True), *(has_mark(db, it, is_message=False) for (it,) in deliveries)]
-        return any(marks) and not self._judge(db, "", [value._replace(age=age) for value in values], True)
+        """Whether the bad row that these values correct is marked as outdated, and not by an earlier correction.
+        While all later values are stored, the mark says nothing: the correction may have another key."""
+        if not values or not was_overwritten(db, original, values[0].target):
+            return False
+        if not (self._lacks_bodies or _has_pruned_since(db, values[0].target, age)):
+            return False
+        return not self._judge(db, "", [value._replace(age=age) for value in values], True)
 
     def find_left_behind(self, db: sqlite3.Connection, rows: Sequence[int]) -> dict[int, Outdated]:
         """The ones among these deliveries whose messages were here when their target's home moved away. Only the new
@@ -266,6 +274,7 @@ class NewerValues:
             return [Value(item.target, new_key or item.order_key, age)]
         (stored,) = read_deliveries(db, (item.id,))
         body, rows = stored.content or b"", DeliveryRows.of(stored.values)
+        self._lacks_bodies |= not body and stored.body_file is None
         of_scopes: list[Value] = []
         if (of_list := self._list_keys.get(item.target)) is not None:
             # Each later list outdates all rows of its scopes, also those that it lacks. Its own rows do not.
@@ -313,6 +322,15 @@ def sort_by_age(db: sqlite3.Connection, rows: Sequence[int]) -> list[int]:
     """These deliveries, the oldest value first."""
     age_of, found = age_reader(db), map(_CELLS.read, db.execute(f"{_FROM} WHERE d.id {_LISTED}", (json.dumps(rows),)))
     return [it.id for it in sorted(found, key=lambda it: (age_of(it.message), it.id))]
+
+
+def _has_pruned_since(db: sqlite3.Connection, target: str, age: Age) -> bool:
+    """Whether the store may lack a value that the target has got after one of this age."""
+    accepted_at = select_value(db, "SELECT accepted_at FROM message WHERE id = ?", age[:1])
+    now = select_value(db, "SELECT accepted_at FROM message ORDER BY id DESC LIMIT 1")
+    if accepted_at is None or hour_of(now) - hour_of(accepted_at) >= HOURLY_HOURS:
+        return True
+    return bool(select_value(db, _PRUNED_SINCE, (hour_of(accepted_at), target)))
 
 
 def _name(item: Any) -> str:

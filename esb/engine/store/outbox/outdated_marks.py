@@ -31,6 +31,16 @@ def has_mark(db: sqlite3.Connection, row: int, *, is_message: bool) -> bool:
     return bool(select_value(db, f"{query} AND state IN ('dead', 'parked', 'unmatched', 'quarantined')", (row,)))
 
 
+def was_overwritten(db: sqlite3.Connection, message: int, target: str | None = None) -> bool:
+    """Whether marks tell of a newer value for a held message: at this target, or else for all that is held of it.
+    A row with the cause `corrected` has its mark only because it needs nobody any more."""
+    if has_mark(db, message, is_message=True):
+        return not select_value(db, "SELECT cause = 'corrected' FROM message_facts WHERE id = ?", (message,))
+    held = db.execute("SELECT id, target FROM delivery WHERE message = ? AND +state IN ('dead', 'parked')", (message,))
+    marks = [has_mark(db, row, is_message=False) for row, name in held.fetchall() if target in (None, name)]
+    return bool(marks) and all(marks)
+
+
 def set_mark(db: sqlite3.Connection, row: int, *, is_message: bool, is_outdated: bool) -> None:
     """Marks a held item, or removes its mark."""
     table = "message" if is_message else "delivery"

@@ -20,7 +20,7 @@ from esb.engine.store.encryption.sealing import cipher_of
 from esb.engine.store.encryption.statements import opened
 from esb.engine.store.outbox.facts import IS_TO_RECIPIENT, is_request
 from esb.engine.store.outbox.idempotency import IS_KEY
-from esb.engine.store.outbox.outdated_marks import set_mark
+from esb.engine.store.outbox.outdated_marks import set_mark, was_overwritten
 from esb.engine.store.outbox.rows import HAS_RECIPIENTS, pack, part_line, unpack_values
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import StoredDelivery, file_name
@@ -168,12 +168,7 @@ def save_file(transaction: Transaction, progress: Progress, file: SplitFile) -> 
     if not (file.digests or file.replaced or file.corrects or file.resembles):
         return
     for row in file.replaced:
-        reason = f"corrected by the file {file.name!r}"
-        change_held(transaction, row, "unmatched", f"{reason}: discard it")
-        supersede_refused(transaction, row, reason)
-        # Returned rows name their originals. That a whole file corrects a row is a guess, which a person must confirm.
-        if not file.corrects and select_value(db, _IS_PARKED_WITHOUT_TURN, (row,)):
-            set_mark(db, row, is_message=True, is_outdated=True)
+        _end_corrected(transaction, row, file)
     bad = {part: row for part, row, _, _ in db.execute(_BAD, (message.row,))}
     earlier: dict[int, int] = {}
     if not file.corrects and (original := _file_of(db, file.replaced)) is not None:
@@ -211,6 +206,18 @@ def save_file(transaction: Transaction, progress: Progress, file: SplitFile) -> 
         faulty = msgspec.structs.replace(faulty, bad=bad | own.bad, late=late, shared=own.shared, returned=own.returned)
     origin = origin_of(message.route, message.source) if faulty.bad or is_cut_off else _CLEAN
     _save(db, origin, faulty, transaction.now + file.lifetime_s)
+
+
+def _end_corrected(transaction: Transaction, row: int, file: SplitFile) -> None:
+    """Returned rows name their originals. That a whole file corrects a row is a guess, which a person must confirm."""
+    is_returned = not file.corrects
+    if is_returned and was_overwritten(transaction.db, row):
+        return  # its mark may be the only trace of the newer value
+    reason = f"corrected by the file {file.name!r}"
+    change_held(transaction, row, "unmatched", f"{reason}: discard it", cause="corrected" if is_returned else "")
+    supersede_refused(transaction, row, reason)
+    if is_returned and select_value(transaction.db, _IS_PARKED_WITHOUT_TURN, (row,)):
+        set_mark(transaction.db, row, is_message=True, is_outdated=True)
 
 
 def _forget(db: sqlite3.Connection, uid: str) -> None:

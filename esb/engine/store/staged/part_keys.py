@@ -276,10 +276,10 @@ def mark_held(transaction: Transaction, uid: str, state: str) -> None:
         save_key(transaction, (HELD_SCOPE, uid), b"", uid, SOURCE_ID_LIFETIME_S)
 
 
-def change_held(transaction: Transaction, row: int, state: MessageState, reason: str) -> None:
+def change_held(transaction: Transaction, row: int, state: MessageState, reason: str, cause: Cause = "") -> None:
     """Gives a message that needs attention another end. Any other message stays as it is."""
     if transaction.db.execute(f"SELECT 1 FROM message WHERE id = ? AND {ENDED_IN_PLANNING}", (row,)).fetchone():
-        transitions.end_message(transaction, row, state, reason)
+        transitions.end_message(transaction, row, state, reason, cause)
 
 
 def supersede_refused(transaction: Transaction, row: int, reason: str) -> None:
