@@ -355,7 +355,7 @@ class PauseRequest(ActionWithReason, total=False):
 
 
 class ResumeRequest(Action, total=False):
-    scope: Required[Literal[Scope, "clock", "bus"]]
+    scope: Required[Literal[Scope, "clock", "bus", "notice"]]
     name: str
 
 

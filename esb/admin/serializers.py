@@ -126,6 +126,9 @@ class ProblemJson(TypedDict):
     """An id. Alerts tell of a new one, although the component has an open incident."""
     at: NotRequired[Listed[str]]
     """The workers and nodes that have the problem."""
+    messages: NotRequired[list[str]]
+    """The IDs of the first messages with a wrong result, of `message_count`."""
+    message_count: NotRequired[int]
 
 
 class InformationJson(TypedDict):

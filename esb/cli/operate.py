@@ -67,7 +67,7 @@ def pause(scope: str, name: str, reason: str, until: str | None, file: Path | No
 
 
 @click.command(epilog="Example: esb resume target erp")
-@click.argument("scope", type=ScopeChoice(["target", "route", "clock", "bus"]))
+@click.argument("scope", type=ScopeChoice(["target", "route", "clock", "bus", "notice"]))
 @click.argument("name", default="")
 @update_option
 @config_option
@@ -76,7 +76,8 @@ def resume(scope: str, name: str, update: bool | None, file: Path | None, as_jso
     """Resume a paused target or route. If the configuration has changed meanwhile, esb offers to update the waiting
     deliveries first.
 
-    Use `esb resume clock` after the clock has jumped, and `esb resume bus` after a restore."""
+    Use `esb resume clock` after the clock has jumped, and `esb resume bus` after a restore. `esb resume notice NAME`
+    acknowledges the wrong results that `esb status` reports."""
     if update and scope != "target":
         raise click.UsageError("--update needs a target: esb resume target NAME --update")
     config, _ = find_bus(file)
@@ -87,8 +88,10 @@ def resume(scope: str, name: str, update: bool | None, file: Path | None, as_jso
     reports = offer_update(config, targets, update, resumes=True)
     if any(report["is_update"] and list_unreached(report) for report in reports):
         raise CommandError("not resumed, because the update is incomplete: try again, or use --no-update", 1)
-    response: Resumed = call_api(config, "POST", "/resume", {"scope": scope, "name": name}, local=False)
-    print_response({**response, "waiting": reports}, as_json, lambda result: print_line(f"resumed {result['resumed']}"))
+    is_notice = scope == "notice"
+    response: Resumed = call_api(config, "POST", "/resume", {"scope": scope, "name": name}, local=is_notice)
+    verb = "acknowledged" if is_notice else "resumed"
+    print_response({**response, "waiting": reports}, as_json, lambda result: print_line(f"{verb} {result['resumed']}"))
     print_next(response)
 
 

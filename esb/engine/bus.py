@@ -90,7 +90,7 @@ class Bus:
         self.started = clock.now()
         self.accepting = True
         self.change_lock = asyncio.Lock()
-        self.notices = Notices(running, clock)
+        self.notices = Notices(running, store)
         services.format.on_note = self.notices.add
         self.counters = slots.counters
 
@@ -256,6 +256,7 @@ class Bus:
             "pruning": self._prune,
             "retain.space": store.maintenance.check_space,
             "deliveries of removed targets": self._park_orphans_unless_changing,
+            "notices": self.notices.wrong_results.maintain,
             "free memory": release_free_memory,
             "the clock": partial(check_clock, clock),
             "secrets": lambda: fetch_secrets(self.config.secrets),
@@ -289,6 +290,7 @@ class Bus:
         """Starts all parts: the targets first, then the work that an earlier run has left, then the sources."""
         start = self.tasks.start
         await self.planners.store_config(self.config)
+        await self.notices.wrong_results.load()
         await self.pauses.restore()
         await self.pauses.check_clock()
         moved = await self.store.query(read_moved_targets)
@@ -351,6 +353,7 @@ class Bus:
         await stop_sources(self.inbound.sources)
         have_ended = await self.outbound.manager.drain(max(until - loop.time(), min(seconds, MIN_LANE_DRAIN_S)))
         await self.responder.drain()
+        await self.notices.wrong_results.save()
         return have_ended
 
 

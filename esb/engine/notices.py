@@ -7,17 +7,17 @@ import asyncio
 import logging
 from collections import Counter
 from contextlib import suppress
-from datetime import datetime
 
 from msgspec.structs import replace
 
-from esb.clock import Clock
 from esb.config.model import Config
 from esb.config.sections.unavailable import steps_before_delivery
-from esb.config.sections.waivers import is_waived
+from esb.config.sections.waivers import first_not_waived
 from esb.config.tools.affected_routes import affected_routes, changed_targets, places_of_route, routes_reaching
 from esb.engine.routing.guess_places import GuessLines, MadeGuess, add_origin, format_line, list_lines, locate_guess
 from esb.engine.running_config import RunningConfig
+from esb.engine.store.store import Store
+from esb.engine.wrong_results import WrongResults, name_notice
 from esb.errors import Problem
 from esb.message.config_format import MAX_NOTES
 from esb.message.guesses import Guess
@@ -26,12 +26,12 @@ log = logging.getLogger("esb.config")
 
 
 class Notices:
-    """Collects the notices in memory, and logs each once. After a start the next such message makes it again.
-    Problems and information each have their own limit."""
+    """Collects the notices in memory, and logs each once. Problems and information each have their own limit.
+    `wrong_results` also stores the problems among the guesses."""
 
-    def __init__(self, running: RunningConfig, clock: Clock) -> None:
+    def __init__(self, running: RunningConfig, store: Store) -> None:
         self._running = running
-        self._clock = clock
+        self.wrong_results = WrongResults(running, store)
         self._loop = asyncio.get_running_loop()
         self._seen: set[object] = set()
         self._notices: dict[MadeGuess, GuessLines] = {}
@@ -40,6 +40,21 @@ class Notices:
     def add(self, guess: Guess) -> None:
         """Takes a guess while it is made. Any thread may call it."""
         made = add_origin(guess)
+        route = self._running.config.routes.get(made.route)
+        if route is not None and route.once is not None and made.text and made.text in route.once:
+            made = replace(made, uid="")  # the message gets its id from this key
+        if guess.is_over:
+            self.wrong_results.end(made)
+        elif not (guess.is_information or guess.difference):
+            self.wrong_results.add(made)
+        self._collect(made)
+
+    def add_unstored(self, guess: Guess) -> None:
+        """Like `add`, for a guess that its maker finds again after each start."""
+        self._collect(add_origin(guess))
+
+    def _collect(self, made: MadeGuess) -> None:
+        guess = made.guess
         with suppress(RuntimeError):  # the bus has stopped
             if guess.is_over:
                 if made.key in self._seen:
@@ -63,9 +78,6 @@ class Notices:
             made = replace(made, guess=replace(made.guess, is_information=not _uses_all_rows(config, made.route)))
         if (made.guess.difference and config.format > 1) or self._counts[made.guess.is_information] >= MAX_NOTES:
             return
-        route = config.routes.get(made.route)
-        if route is not None and route.once is not None and made.text and made.text in route.once:
-            made = replace(made, uid="")  # the message gets its id from this key
         found = locate_guess(made, config, list_lines(config))
         if any(_is_same_notice(made, found, *known) for known in self._notices.items()):
             return
@@ -77,10 +89,7 @@ class Notices:
             log.warning("%s: %s", notice_title(made), notice_reason(config, problem), extra=extra)
 
     def _first_not_waived(self, made: MadeGuess) -> Problem | None:
-        running = self._running
-        today = datetime.fromtimestamp(self._clock.now(), running.services.zone).date()
-        problems = self._notices[made].problems
-        return next((item for item in problems if not is_waived(item, running.config, today)), None)
+        return first_not_waived(self._notices[made].problems, self._running.config, self.wrong_results.today())
 
     def list_open(self) -> list[tuple[MadeGuess, Problem]]:
         """The notices that no waiver covers, the oldest first, each with its problem."""
@@ -89,6 +98,7 @@ class Notices:
     def apply_config(self, before: Config) -> None:
         """Ends the notices whose line or format the running configuration has changed. The remedy of a guess may stand
         at another line, such as the `types` of a `read`, so any change of its route or target ends a guess."""
+        self.wrong_results.apply_config()
         after = self._running.config
         earlier, self._notices = self._notices, {}
         if earlier and before.format == after.format:
@@ -102,6 +112,14 @@ class Notices:
                     stays = bool(old.lines & new.lines) if old.lines else made.route not in affected
                 if stays:
                     self._notices[made] = new
+        self._recount()
+
+    def forget(self, name: str) -> None:
+        """Forgets an acknowledged notice, so that the next such message makes it again."""
+        self._notices = {made: lines for made, lines in self._notices.items() if name_notice(made) != name}
+        self._recount()
+
+    def _recount(self) -> None:
         self._seen = {made.key for made in self._notices}
         self._counts = Counter(made.guess.is_information for made in self._notices)
 
@@ -133,7 +151,7 @@ def _is_same_notice(made: MadeGuess, found: GuessLines, other: MadeGuess, known:
 
 
 def _routes_of(made: MadeGuess, config: Config) -> set[str]:
-    return routes_reaching(config, str(made.within[1])) if made.within[:1] == ("target",) else {made.route}
+    return routes_reaching(config, made.target) if made.target else {made.route}
 
 
 def _has_section(made: MadeGuess, before: Config, after: Config) -> bool:

@@ -92,7 +92,7 @@ OPERATION_ENDPOINTS: Final = (
     Endpoint(
         method="POST",
         path="/resume",
-        about="Ends a pause",
+        about="Ends a pause, or acknowledges a notice",
         handler=resume,
         scope=scopes.RESUME_PART,
         request=requests.ResumeRequest,

@@ -63,6 +63,7 @@ class OlderFiles:
 
     def __init__(self, bus: Bus, places: OverwrittenPlaces, route: str) -> None:
         self._store = bus.store
+        self._report = bus.notices.add_unstored
         self._planner = bus.planners.all()[route]
         self._places = places
         self._route = route
@@ -81,7 +82,7 @@ class OlderFiles:
             if list_orders(self._planner.spec) != {"mtime"}:
                 remedy += '; with order = "mtime" waiting files are read oldest first'
             work = replace(self._planner.work_on(file.uid), place=("route", self._route, "from"))
-            call_with(WORK, work, work.report, Guess(meaning, remedy, is_notice=True, is_over=file in before))
+            call_with(WORK, work, self._report, Guess(meaning, remedy, is_notice=True, is_over=file in before))
 
     def _follow_files(self, db: sqlite3.Connection) -> None:
         last = select_value(db, "SELECT coalesce(max(message), 0) FROM file_name")

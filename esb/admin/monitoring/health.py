@@ -8,7 +8,7 @@ from typing import Literal, TypedDict
 from esb.admin.changes.approvals import ChangeState
 from esb.admin.changes.unapplied_files import describe_unapplied
 from esb.admin.control_bus import ControlBus
-from esb.admin.monitoring.notice_entries import list_notices, notice_problems
+from esb.admin.monitoring.notice_entries import notice_information, notice_problems
 from esb.admin.monitoring.source_problems import list_source_information, list_source_problems
 from esb.admin.monitoring.subscription_lag import overdue_problems
 from esb.admin.request_types import NoParameters
@@ -72,7 +72,7 @@ async def list_problems(control: ControlBus) -> list[ProblemJson]:
         *_maintenance_problems(control),
         *await overdue_problems(control.config, control.query, control.current_time),
         *await _disk_config_problems(control),
-        *notice_problems(control),
+        *await notice_problems(control),
         *_reading_problems(control),
         *await list_source_problems(control),
         *[problem for part in call_hook(esb_status) for problem in await part.problems(control)],
@@ -82,7 +82,7 @@ async def list_problems(control: ControlBus) -> list[ProblemJson]:
 async def list_information(control: ControlBus) -> list[InformationJson]:
     """The information of the status."""
     return [
-        *list_notices(control, is_information=True),
+        *await notice_information(control),
         *await list_source_information(control),
         *[item for part in call_hook(esb_status) for item in await part.information(control)],
     ]

@@ -39,6 +39,7 @@ _UNTIL_RESUMED: Final = "; paused until esb resume bus"
 _UNREACHABLE: Final = re.compile(r"\bD4(?:1[1235]|81)\b|connection refused|connect call failed", re.IGNORECASE)
 """Marks a failure that holds for a whole server. Adapters report their health as text, not always with a code."""
 _NAMED_PARTS: Final = 3
+_NAMED_MESSAGES: Final = 5
 
 
 class Incident(Struct, frozen=True):
@@ -207,6 +208,7 @@ def _of_problems(status: BusStatus) -> Iterator[Incident]:
             continue
         if "title" in problem:
             title, reason, severity = problem["title"], problem["reason"], _severity_of(problem["state"])
+            reason += _name_messages(problem)
             line, cause = f"{title}: {reason}", problem.get("cause", "")
             yield Incident(severity, problem["component"], title, reason, problem["command"], line=line, cause=cause)
             continue
@@ -215,6 +217,15 @@ def _of_problems(status: BusStatus) -> Iterator[Incident]:
         title = f"{name[:1].upper()}{name[1:].replace('.', ' ', 1)} {what}"
         line = "" if component in paused or reason in restored else f"{name} {what}: {reason}"
         yield Incident(_severity_of(state), component, title, reason, line=line)
+
+
+def _name_messages(problem: ProblemJson) -> str:
+    """The end of a reason, for a problem with more messages than the one in its title."""
+    count = problem.get("message_count", 0)
+    if count < 2:
+        return ""
+    more = ", ... (esb status --json)" if count > _NAMED_MESSAGES else ""
+    return f"; {count} messages: {', '.join(problem['messages'][:_NAMED_MESSAGES])}{more}"
 
 
 def _severity_of(state: str) -> Severity:

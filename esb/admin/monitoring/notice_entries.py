@@ -1,42 +1,126 @@
-"""The notices of a bus as entries of its status."""
+"""The notices of a bus as entries of its status: the stored ones, and those that only the running bus has."""
 
 from __future__ import annotations
 
+import sqlite3
+from datetime import datetime
 from typing import Final
+from zoneinfo import ZoneInfo
+
+from msgspec import Struct
 
 from esb.admin.control_bus import ControlBus
 from esb.admin.serializers import InformationJson, ProblemJson
+from esb.config.model import Config
+from esb.config.sections.waivers import first_not_waived
 from esb.engine.notices import notice_reason, notice_title
+from esb.engine.routing.guess_places import MadeGuess, list_lines, locate_guess
+from esb.engine.store import notice_table
+from esb.engine.store.notice_table import MAX_NAMED_MESSAGES, NoticeRow
+from esb.engine.wrong_results import is_problem, name_notice, restore_guess
+from esb.errors import Problem
 
 MAX_SHOWN_NOTICES: Final = 10
 """Of the problems, and again of the information."""
+MAX_SHOWN_MESSAGES: Final = 1000
+"""Of one notice in one store."""
 
 
-def notice_problems(control: ControlBus) -> list[ProblemJson]:
+class _Stored(Struct, frozen=True):
+    """A stored notice with its first messages. `warning` is None while it is waived."""
+
+    row: NoticeRow
+    made: MadeGuess
+    uids: list[str]
+    warning: Problem | None
+    is_problem: bool
+
+
+async def notice_problems(control: ControlBus) -> list[ProblemJson]:
     """The first notices of results that are probably wrong. The bus stays ready."""
-    return [
-        {
-            "component": entry["component"],
-            "state": "degraded",
-            "title": entry["title"],
-            "reason": entry["reason"],
-            "command": entry["command"],
-        }
-        for entry in list_notices(control, is_information=False)
-    ]
+    stored = await _read_stored(control)
+    problems: list[ProblemJson] = []
+    for item in stored:
+        if item.is_problem and item.warning is not None:
+            problem = _as_problem(_describe(control.config, item.made, item.warning))
+            problem["reason"] += f"; {_describe_repair(item)}"
+            problem["messages"] = item.uids
+            problem["message_count"] = item.row.named
+            problems.append(problem)
+    problems += map(_as_problem, _list_unstored(control, stored, is_information=False))
+    return problems[:MAX_SHOWN_NOTICES]
 
 
-def list_notices(control: ControlBus, *, is_information: bool) -> list[InformationJson]:
-    """The first notices of one kind. Only title and command name the message, so that equal entries of several workers
-    become one."""
+async def notice_information(control: ControlBus) -> list[InformationJson]:
+    """The first notices that need nobody, beginning with the ended problems whose messages can be sent again."""
+    ended = [item for item in await _read_stored(control) if not item.is_problem and item.uids]
+    entries: list[InformationJson] = []
+    for item in ended:
+        if item.warning is not None:
+            entry = _describe(control.config, item.made, item.warning)
+            why = "the field is back" if item.row.is_over else "the configuration has changed since"
+            entry["reason"] = f"{item.warning.message}; {why}; {_describe_repair(item)}"
+            entries.append(entry)
+    entries += _list_unstored(control, ended, is_information=True)
+    return entries[:MAX_SHOWN_NOTICES]
+
+
+async def _read_stored(control: ControlBus) -> list[_Stored]:
+    if control.bus is not None:
+        await control.bus.notices.wrong_results.save()
+    return await control.query(_judge_stored, control.config, control.current_time)
+
+
+def _judge_stored(db: sqlite3.Connection, config: Config, now: float) -> list[_Stored]:
+    rows = [row for row in notice_table.read_notices(db) if not notice_table.is_harmless(db, row)]
+    lines = list_lines(config) if rows else ()
+    today = datetime.fromtimestamp(now, ZoneInfo(config.bus.time_zone)).date()
+    stored = []
+    for row in rows:
+        uids = notice_table.read_uids(db, row.name, MAX_SHOWN_MESSAGES)
+        made = restore_guess(row, uids[0] if uids else "")
+        warning = first_not_waived(locate_guess(made, config, lines).problems, config, today)
+        stored.append(_Stored(row=row, made=made, uids=uids, warning=warning, is_problem=is_problem(row, config)))
+    return stored
+
+
+def _list_unstored(control: ControlBus, stored: list[_Stored], *, is_information: bool) -> list[InformationJson]:
+    names = {item.row.name for item in stored}
     notices = [] if control.bus is None else control.bus.notices.list_open()
-    chosen = [(made, problem) for made, problem in notices if made.guess.is_information == is_information]
     return [
-        {
-            "component": f"{'format' if made.guess.difference else 'guess'}.{made.route}".rstrip("."),
-            "title": notice_title(made),
-            "reason": notice_reason(control.config, problem),
-            "command": f"esb explain {made.uid}" if made.uid else f"esb docs {problem.code}",
-        }
-        for made, problem in chosen[:MAX_SHOWN_NOTICES]
+        _describe(control.config, made, warning)
+        for made, warning in notices
+        if made.guess.is_information == is_information and name_notice(made) not in names
     ]
+
+
+def _describe(config: Config, made: MadeGuess, warning: Problem) -> InformationJson:
+    """Only title and command name the message, so that equal entries of several workers become one."""
+    return {
+        "component": f"{'format' if made.guess.difference else 'guess'}.{made.route}".rstrip("."),
+        "title": notice_title(made),
+        "reason": notice_reason(config, warning),
+        "command": f"esb explain {made.uid}" if made.uid else f"esb docs {warning.code}",
+    }
+
+
+def _describe_repair(item: _Stored) -> str:
+    """The commands that send the messages again, and that end the notice."""
+    row = item.row
+    acknowledge = f"to acknowledge: esb resume notice {row.name}"
+    if not row.named:
+        return acknowledge
+    is_of_delivery = item.made.within == ("target", item.made.target)
+    which = f"--target {item.made.target}" if is_of_delivery else "--changed"
+    bound = f"only the first {MAX_NAMED_MESSAGES} messages are known; " if row.named >= MAX_NAMED_MESSAGES else ""
+    return f"{bound}to send again: esb messages replay --group {row.name} {which}; {acknowledge}"
+
+
+def _as_problem(entry: InformationJson) -> ProblemJson:
+    return {
+        "component": entry["component"],
+        "state": "degraded",
+        "title": entry["title"],
+        "reason": entry["reason"],
+        "command": entry["command"],
+    }

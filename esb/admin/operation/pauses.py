@@ -5,15 +5,17 @@ from __future__ import annotations
 import logging
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
+from functools import partial
 
 from esb.admin.changes.waiting_report import UpdateReport, describe_total
 from esb.admin.changes.waiting_update import compare_waiting
 from esb.admin.control_bus import ControlBus
-from esb.admin.request_parsing import BadRequest, check_name, parse_action, parse_time
+from esb.admin.request_parsing import BadRequest, NotFound, check_name, parse_action, parse_time
 from esb.admin.request_types import Action, PauseRequest, ResumeRequest
 from esb.admin.serializers import WithNext
 from esb.config.model import RouteSpec, TargetSpec
 from esb.engine.delivery.flow_control import BY_OPENING_HOURS
+from esb.engine.store.notice_table import acknowledge_notice
 from esb.errors import EsbError
 
 log = logging.getLogger("esb.admin")
@@ -46,6 +48,8 @@ async def pause(control: ControlBus, request: PauseRequest) -> Paused:
 
 async def resume(control: ControlBus, request: ResumeRequest) -> Resumed:
     """Ends a pause. `outdated` has the deliveries of a target that are now sent with old content."""
+    if request["scope"] == "notice":
+        return await _acknowledge(control, request)
     bus, (scope, name) = control.require_bus(), _parse_scope(control, request)
     if scope in ("target", "route") and (off := _find_spec(control, scope, name).off):
         raise BadRequest(f"{scope} {name} is off in the configuration ({off}): remove off, then esb plan")
@@ -56,6 +60,18 @@ async def resume(control: ControlBus, request: ResumeRequest) -> Resumed:
     outdated = await _warn_of_outdated(control, name) if scope == "target" else None
     await bus.pauses.resume(scope, name, by=request.get("actor", ""))
     return {"resumed": f"{scope} {name}".rstrip(), "outdated": outdated, "next": "esb status"}
+
+
+async def _acknowledge(control: ControlBus, request: ResumeRequest) -> Resumed:
+    """Ends a stored notice, also of a stopped bus. Raises NotFound."""
+    name = request.get("name", "")
+    action = parse_action(request, "acknowledge")
+    was_stored = await control.access.commit(partial(acknowledge_notice, name=name, action=action))
+    if not was_stored:
+        raise NotFound(f"there is no notice {name!r:.60}; esb status --all shows the names")
+    if control.bus is not None:
+        control.bus.notices.forget(name)
+    return {"resumed": f"notice {name}", "outdated": None, "next": "esb status"}
 
 
 async def _warn_of_outdated(control: ControlBus, target: str) -> UpdateReport | None:

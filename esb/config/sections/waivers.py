@@ -73,6 +73,11 @@ def is_waived(problem: Problem, config: Config, today: date) -> bool:
     return any(waiver.until >= today and _matches(problem, waiver, config) for waiver in config.waivers)
 
 
+def first_not_waived(problems: Sequence[Problem], config: Config, today: date) -> Problem | None:
+    """The first of these warnings that no waiver covers on this day."""
+    return next((problem for problem in problems if not is_waived(problem, config, today)), None)
+
+
 def _matches(problem: Problem, waiver: Waiver, config: Config) -> bool:
     """The waiver of a connection also covers its uses."""
     at = waiver.at.strip()

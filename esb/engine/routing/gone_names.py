@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
@@ -33,7 +34,9 @@ class NameRun:
         self._path = path
         self._is_list = is_list
         self._had = self._lacked = self._idle = self._short_runs = 0
-        self._first_uid = self._last_uid = ""
+        self._last_uid = ""
+        self._unreported: deque[str] = deque(maxlen=SEVERAL)
+        """The messages of the present gap that no notice names yet."""
         self._siblings: set[str] = set()
 
     @property
@@ -51,8 +54,9 @@ class NameRun:
         if self._lacked:
             self._short_runs = self._short_runs + 1 if self._had < LONG_RUN else 0
             self._had = 0
+            self._unreported.clear()
         if not self._had:  # also after a reload, which keeps the notices
-            self._report(Guess("", "", is_over=True))
+            self._report(Guess("", "", is_over=True), "")
         self._had, self._lacked, self._idle = self._had + 1, 0, 0
         if len(self._siblings) < _MAX_SIBLINGS:
             self._siblings.update(owner)
@@ -62,15 +66,15 @@ class NameRun:
         is_counted, self._last_uid = uid == self._last_uid, uid
         if is_counted or self._short_runs >= _SHORT_RUNS_OF_OPTIONAL or self._find_owner(tree, rules) is not None:
             return
-        self._first_uid = self._first_uid if self._lacked else uid
+        self._unreported.append(uid)
         self._lacked += 1
         remedy = f"{_REMEDY} {'default(x, [])' if self._is_list else 'has(x) or default(x, ...)'}"
         if self._is_list and (other := self._find_other_list(tree, rules)):
             meaning = f'a missing list counts as empty, but "{other:.80}" has such items'
-            self._report(Guess(meaning, remedy, is_notice=True))
+            self._report_gap(Guess(meaning, remedy, is_notice=True))
         elif self._had >= LONG_RUN and self._lacked >= SEVERAL:
             meaning = "a long run of messages had this name, and then several in a row went on without it"
-            self._report(Guess(meaning, remedy, is_notice=True))
+            self._report_gap(Guess(meaning, remedy, is_notice=True))
 
     def _owners(self, tree: Any) -> Iterator[Mapping[str, Any]]:
         return (owner for owner in values_at(tree, self._path[:-1]) if isinstance(owner, Mapping))
@@ -93,8 +97,14 @@ class NameRun:
                 return str(name)
         return ""
 
-    def _report(self, guess: Guess) -> None:
-        work, field = replace(WORK.get(), place=self._point.place, uid=self._first_uid), field_path(self._path)
+    def _report_gap(self, guess: Guess) -> None:
+        for uid in self._unreported.copy():
+            self._report(guess, uid)
+        self._unreported.clear()
+
+    def _report(self, guess: Guess, uid: str) -> None:
+        work = replace(WORK.get(), place=self._point.place, uid=uid)
+        field = field_path(self._path)
         call_with(WORK, work, work.report, replace(guess, place=field, lacks=field))
 
 

@@ -40,6 +40,11 @@ class MadeGuess(Struct, frozen=True):
     uid: str
 
     @property
+    def target(self) -> str:
+        """The target that made the guess, itself or by one of its steps; else ""."""
+        return str(self.within[1]) if self.within[:1] == ("target",) else ""
+
+    @property
     def key(self) -> tuple[object, ...]:
         """Equal for a guess that repeats in its expression or step."""
         guess = self.guess

@@ -15,6 +15,7 @@ from typing import Any, TypeVar
 
 from esb.clock import Clock
 from esb.engine.store.journal_chain import OperatorAction
+from esb.engine.store.notice_table import Occurrence, save_occurrences
 from esb.engine.store.outbox import engine_queries, idempotency, lifecycle, positions, reentry, turns
 from esb.engine.store.outbox.lifecycle import ConcurrentChange
 from esb.engine.store.outbox.rows import Draft, draft_acceptance
@@ -69,6 +70,8 @@ class Writer:
         self.senders: replies.Senders = replies.NO_SENDERS
         self.has_turns: bool | None = None
         """Whether a route with `order_by` has used the store. None until the first transaction."""
+        self.unsaved_notices: list[Occurrence] = []
+        """The next transaction saves these first. Any thread may append."""
         self._connection = connection
         self._clock = clock
         self._space = space
@@ -236,8 +239,11 @@ class Writer:
 
     def _in_transaction(self, db: sqlite3.Connection, call: Callable[..., T], *arguments: Any) -> tuple[Transaction, T]:
         """Runs a function from BEGIN IMMEDIATE to COMMIT, in the connection's thread."""
+        notices = self.unsaved_notices.copy()
         db.execute("BEGIN IMMEDIATE")
         try:
+            if notices:
+                save_occurrences(db, notices)
             transaction = Transaction(
                 db,
                 self._connection.numbers,
@@ -267,6 +273,7 @@ class Writer:
                 # The last frame of the transaction was not written. Senders need not wait for a check of the file.
                 raise
             raise CommitUnknown(error) from error
+        del self.unsaved_notices[: len(notices)]
         return transaction, made
 
     async def _commit_one_by_one(self, batch: Batch) -> None:

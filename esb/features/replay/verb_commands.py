@@ -103,6 +103,7 @@ replay_options = combine_options(
 @click.argument("name", metavar="[ID|KEY]", required=False)
 @click.option("--route", help="Only messages of this route.")
 @click.option("--target", help="Only deliveries to this target.")
+@click.option("--group", metavar="NOTICE", help="Only the messages of a notice. `esb status` shows its name.")
 @click.option("--since", help="Only messages accepted from this time on.")
 @click.option("--until", help="Only messages accepted up to this time.")
 @click.option(
@@ -138,7 +139,7 @@ def replay_messages(
         fields = {"through": through or "now", "dry": diff, "reason": why, "keep_newer": False if overwrite else None}
         send_again(file, name, which, fields, as_json)
         return
-    if not (which["changed"] or (which["route"] and which["target"])):
+    if not (which["changed"] or which["group"] or (which["route"] and which["target"])):
         raise click.UsageError("name one message by its ID or key, or select many with --route and --target")
     from esb.features.replay.planned_commands import ReplayOptions, run_replay
 

@@ -52,6 +52,8 @@ READABLE = {
     "sent": "route",
     "held": "target state route",
     "held_group": "state route target",
+    "notice": "name route section settings",
+    "notice_message": "notice uid",
     "retrying": "target",
     "counted": "ticket",
     "awaited": "id target messages attempt state",

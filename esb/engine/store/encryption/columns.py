@@ -73,6 +73,7 @@ SEALED: Final[Mapping[str, Mapping[str, Sealer]]] = {
     "counter": {"name": indexed},
     "counted": {"numbers": sealed},
     "awaited": {"key": indexed, "envelope": indexed, "title": sealed, "reason": sealed, "answer": sealed},
+    "notice": {"text": sealed, "place": sealed, "meaning": sealed, "remedy": sealed, "lacks": sealed},
     "pause": {"reason": sealed},
     "action": {"object": _object, "why": sealed, "salt": sealed},
     "definition": {"body": sealed},

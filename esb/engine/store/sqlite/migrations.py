@@ -66,7 +66,9 @@ def _dirty_fewer_pages(db: sqlite3.Connection) -> None:
     _run_script(db, _read_sql("account_sums.sql"))
 
 
-_FORMAT_23: dict[str, str] = {}
+_FORMAT_23: dict[str, str] = {
+    "notice": "notices.sql",
+}
 """The scripts of format 23, each by the name of its first table."""
 
 MIGRATIONS: tuple[str | Callable[[sqlite3.Connection], None], ...] = (

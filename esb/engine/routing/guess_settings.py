@@ -1,0 +1,75 @@
+"""Finds the settings at which a guess can be corrected. Their hash tells a correction from an unrelated change, also
+after a restart. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from hashlib import sha256
+from typing import Any, Final
+
+from esb.config.model import Config, Place
+from esb.config.route_graph import DIRECT_EDGES, RouteGraph
+from esb.config.sections.option_values import leaves
+from esb.config.tools.affected_routes import routes_reaching, used_places
+from esb.engine.routing.guess_places import MadeGuess
+
+OPERATING_KEYS: Final = frozenset((
+    "about", "owner", "contact", "runbook", "why", "review_by", "keys", "retain", "strict", "paused", "off",
+    "retry", "timeout", "limit", "quota", "concurrency", "window", "except", "auth", "tls", "every", "once_for",
+    "open_after", "probe_every", "backlog", "dead_letters", "when_stuck", "node", "placement",
+))  # fmt: skip
+"""Keys of routes, sources and targets that change no content."""
+_NAMED_IN_TEXTS: Final = ("steps", "decision", "lookup", "var", "namespaces")
+"""The sections whose entries count if another setting has their name."""
+
+Settings = dict[Place, Any]
+
+
+def hash_settings(made: MadeGuess, config: Config) -> str:
+    """Changes when the configuration may have been corrected."""
+    settings: Settings = {("esb",): config.format}
+    for section in set(_list_sections(made, config)):
+        settings |= _choose_settings(made, section, _read_section(config, section))
+    for kind in _NAMED_IN_TEXTS:
+        words = set(re.findall(r"[\w-]+", repr(settings)))
+        for name in words.intersection(config.raw_values.get(kind, ())):
+            settings |= _read_section(config, (kind, name))
+    if made.guess.lacks:
+        settings |= _read_section(config, ("defaults", "missing"))
+    return sha256(ascii(sorted(map(ascii, settings.items()))).encode()).hexdigest()
+
+
+def _list_sections(made: MadeGuess, config: Config) -> Iterator[Place]:
+    """The section of the guess, and those of the routes that its messages have passed."""
+    if made.within:
+        yield made.within[:2]
+    if made.route:
+        names = RouteGraph(config.routes, DIRECT_EDGES).feeding([made.route])
+    else:
+        names = routes_reaching(config, made.target) if made.target else set(config.routes)
+    for name in config.routes.keys() & {*names, made.route}:
+        yield ("route", name)
+        yield from (place[:2] for place in used_places(config, config.routes[name]) if place[0] != "route")
+
+
+def _read_section(config: Config, section: Place) -> Settings:
+    kind, name = section
+    return dict(leaves(config.raw_values.get(str(kind), {}).get(name, {}), section))
+
+
+def _choose_settings(made: MadeGuess, section: Place, settings: Settings) -> Settings:
+    """Leaves out the settings of one section that cannot correct the guess."""
+    is_in_steps = made.within[:1] == ("route",) and made.within[2:3] == ("do",)
+    if section[0] == "map":
+        own_lines = {place: value for place, value in settings.items() if value == made.text}
+        variables = {place: value for place, value in settings.items() if "let" in place[2:]}
+        return own_lines | variables if own_lines else settings
+    if section[0] == "target" and section[1] != made.target and (is_in_steps or made.target):
+        return {}
+    return {place: value for place, value in settings.items() if not _is_operating(place)}
+
+
+def _is_operating(place: Place) -> bool:
+    keys = [key for key in place[2:] if isinstance(key, str) and key != "from"]
+    return place[0] in ("route", "target") and not OPERATING_KEYS.isdisjoint(keys[:1])

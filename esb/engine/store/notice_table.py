@@ -1,0 +1,142 @@
+"""The tables `notice` and `notice_message`: the results that are probably wrong, and their messages."""
+
+from __future__ import annotations
+
+import json
+import sqlite3
+from collections.abc import Sequence
+from itertools import groupby
+from operator import attrgetter
+from typing import Final
+
+from msgspec import Struct
+from msgspec.structs import asdict
+
+from esb.engine.store.journal_chain import OperatorAction, log_action
+from esb.engine.store.journeys import MESSAGE_CAUSE
+from esb.engine.store.outbox.transaction import Transaction
+from esb.engine.store.sqlite.selects import Columns, select_value
+from esb.engine.store.sqlite.uid_index import row_of
+from esb.groups import group_pairs
+from esb.message.config_format import MAX_NOTES
+
+MAX_NAMED_MESSAGES: Final = 10_000
+"""Of one notice, in one store."""
+
+_SAVE: Final = """INSERT INTO notice (name, route, section, text, place, meaning, remedy, lacks, settings)
+VALUES (:name, :route, :section, :text, :place, :meaning, :remedy, :lacks, :settings)"""
+_REOPEN: Final = "UPDATE notice SET settings = ?, is_over = 0 WHERE name = ?"
+_CELLS: Final = Columns("name, route, section, text, place, meaning, remedy, lacks, settings, is_over, named")
+_WITH_MESSAGE: Final = f"notice_message n LEFT JOIN message m ON m.id = {row_of('n.uid')}"
+_HAS_PASSED: Final = f"""SELECT 1 FROM {_WITH_MESSAGE} WHERE n.notice = ?
+AND (m.id IS NULL OR NOT (m.state = 'quarantined' OR {MESSAGE_CAUSE} = 'discarded')
+OR EXISTS (SELECT 1 FROM delivery WHERE message = m.id AND +state = 'delivered')
+OR EXISTS (SELECT 1 FROM message WHERE parent = m.id)) LIMIT 1"""
+_IS_STORED: Final = f"SELECT 1 FROM {_WITH_MESSAGE} WHERE n.notice = ? AND m.id IS NOT NULL ORDER BY n.uid DESC LIMIT 1"
+MESSAGES_OF_NOTICE: Final = f"""(WITH RECURSIVE named (id) AS (
+SELECT {row_of("n.uid")} FROM notice_message n WHERE n.notice = :notice
+UNION SELECT part.id FROM named CROSS JOIN message part ON part.parent = named.id) SELECT id FROM named)"""
+"""SQL for the right side of `IN`: the rows of the messages of `:notice`, and of all that were made of them."""
+
+
+class NoticeRow(Struct, frozen=True, kw_only=True):
+    """One notice. notices.sql describes the fields."""
+
+    name: str
+    route: str
+    section: tuple[str | int, ...]
+    text: str
+    place: str
+    meaning: str
+    remedy: str
+    lacks: str
+    settings: str
+    is_over: bool = False
+    named: int = 0
+
+
+class Occurrence(Struct, frozen=True):
+    """A notice with one of its messages; `uid` is "" where that is not known."""
+
+    notice: NoticeRow
+    uid: str
+
+
+def save_occurrences(db: sqlite3.Connection, occurrences: Sequence[Occurrence]) -> None:
+    """Opens or ends their notices, and adds their messages. A repeat changes nothing."""
+    for of_name in group_pairs((item.notice.name, item) for item in occurrences).values():
+        for notice, alike in groupby(of_name, attrgetter("notice")):
+            if notice.is_over:
+                db.execute("UPDATE notice SET is_over = 1 WHERE name = ?", (notice.name,))
+            else:
+                _save(db, notice, [item.uid for item in alike if item.uid])
+
+
+def _save(db: sqlite3.Connection, notice: NoticeRow, uids: Sequence[str]) -> None:
+    reopened = db.execute(_REOPEN, (notice.settings, notice.name)).rowcount
+    if not reopened:
+        if select_value(db, "SELECT count(*) FROM notice") >= MAX_NOTES:
+            return
+        db.execute(_SAVE, asdict(notice) | {"section": json.dumps(notice.section)})
+    room = MAX_NAMED_MESSAGES - select_value(db, "SELECT named FROM notice WHERE name = ?", (notice.name,))
+    rows = [(notice.name, uid) for uid in dict.fromkeys(uids)][:room]
+    if rows:
+        added = db.executemany("INSERT OR IGNORE INTO notice_message (notice, uid) VALUES (?, ?)", rows).rowcount
+        db.execute("UPDATE notice SET named = named + ? WHERE name = ?", (added, notice.name))
+
+
+def read_notices(db: sqlite3.Connection) -> list[NoticeRow]:
+    """All notices, the oldest first."""
+    rows = map(_CELLS.read, db.execute(f"SELECT {_CELLS} FROM notice ORDER BY rowid").fetchall())
+    return [
+        NoticeRow(
+            name=row.name,
+            route=row.route,
+            section=tuple(json.loads(row.section)),
+            text=row.text,
+            place=row.place,
+            meaning=row.meaning,
+            remedy=row.remedy,
+            lacks=row.lacks,
+            settings=row.settings,
+            is_over=bool(row.is_over),
+            named=row.named,
+        )
+        for row in rows
+    ]
+
+
+def read_uids(db: sqlite3.Connection, name: str, limit: int) -> list[str]:
+    """The first messages of a notice."""
+    query = "SELECT uid FROM notice_message WHERE notice = ? ORDER BY uid LIMIT ?"
+    return [uid for (uid,) in db.execute(query, (name, limit))]
+
+
+def is_harmless(db: sqlite3.Connection, notice: NoticeRow) -> bool:
+    """Whether all its messages were quarantined or discarded before a target got anything."""
+    return 0 < notice.named < MAX_NAMED_MESSAGES and select_value(db, _HAS_PASSED, (notice.name,)) is None
+
+
+def has_stored_messages(db: sqlite3.Connection, name: str) -> bool:
+    """Whether the store still has one of its messages."""
+    return select_value(db, _IS_STORED, (name,)) is not None
+
+
+def delete_notice(db: sqlite3.Connection, name: str) -> bool:
+    """Returns whether there was such a notice."""
+    db.execute("DELETE FROM notice_message WHERE notice = ?", (name,))
+    return db.execute("DELETE FROM notice WHERE name = ?", (name,)).rowcount > 0
+
+
+def delete_if_unchanged(transaction: Transaction, notice: NoticeRow) -> None:
+    """Deletes a notice, unless a message has opened it again since it was read."""
+    if notice in read_notices(transaction.db):
+        delete_notice(transaction.db, notice.name)
+
+
+def acknowledge_notice(transaction: Transaction, name: str, action: OperatorAction) -> bool:
+    """Deletes a notice, and writes that to the journal. Returns whether there was such a notice."""
+    was_stored = delete_notice(transaction.db, name)
+    if was_stored:
+        log_action(transaction, action, f"notice {name}")
+    return was_stored
