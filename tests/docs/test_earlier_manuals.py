@@ -19,7 +19,7 @@ from support.releases import unpack_source
 
 pytestmark = pytest.mark.slow
 
-RELEASES = ("c33cee51", "fb63c12d", "8ab15b27", "fc5df87e")
+RELEASES = ("c33cee51", "fb63c12d", "8ab15b27", "fc5df87e", "643adb00")
 MANUAL = ("README.md", "docs", "examples", "routes.toml")
 SAMPLE = {
     "c33cee51": (
@@ -32,19 +32,20 @@ SAMPLE = {
     "fb63c12d": ("docs/tasks/jobs/xml-order-to-json.md", "docs/tasks/patterns/multicast.md"),
     "8ab15b27": ("docs/tasks/patterns/batching.md",),
     "fc5df87e": ("docs/tasks/jobs/lines-to-one-order.md",),
+    "643adb00": ("docs/tasks/jobs/xml-orders-by-content.md",),
 }
 """The programs that CI runs. The others have the mark `soak`."""
 COMMAND = r"^\$ esb (check|test( #|$)|plugin check|explain [a-z]|eval|convert|send [a-z])"
 """A page with such a line is a program."""
-ILLUSTRATION = ("fc5df87e", "docs/reference/plugins/plugin-check.md")
-"""Its only command is in a block of text, and names a file that the page does not have."""
+ILLUSTRATIONS = [(commit, "docs/reference/plugins/plugin-check.md") for commit in ("fc5df87e", "643adb00")]
+"""The only command is in a block of text, and names a file that the page does not have."""
 SERVERS = {"docs/tasks/write-a-broker-adapter.md": pytest.mark.redis, "docs/tasks/openpgp.md": pytest.mark.gnupg}
 _NO_CONFIGURATION = "it was refused; without a configuration `esb eval` now uses format 2, which has a result"
 _UNDO_HEADERS = tuple(f"esb test{flag}: headers of {to}" for flag in ("", " --json") for to in ("refund", "unstock"))
 MENDED = {
     **{
         (commit, "docs/tasks/patterns/saga.md"): (_UNDO_HEADERS, "an undo lacked the header `undoes` of its manual")
-        for commit in RELEASES
+        for commit in RELEASES[: RELEASES.index("643adb00")]
     },
     **{
         ("c33cee51", f"docs/reference/errors/{code}.md"): ("esb eval", _NO_CONFIGURATION)
@@ -120,7 +121,7 @@ def assert_same_results(comparison: Comparison, commit: str, name: str) -> None:
     assert mended or not command, "the result is as it was: remove it from MENDED"
 
 
-@programs([page for page in list_files(COMMAND, "README.md", "docs") if page != ILLUSTRATION])
+@programs([page for page in list_files(COMMAND, "README.md", "docs") if page not in ILLUSTRATIONS])
 def test_a_page_gives_the_results_of_its_release(commit: str, name: str, manual: Path, comparison: Comparison) -> None:
     comparison.follow(blocks(manual / name))
     assert_same_results(comparison, commit, name)

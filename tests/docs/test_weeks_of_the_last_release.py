@@ -44,69 +44,7 @@ class Change:
         )
 
 
-OVERWRITING = "in-order|put-rows|upsert|replace|keep-equal"
-CHANGES = [
-    Change(
-        "an order that the ERP had booked was dropped, and its caller took it for refused",
-        Week("booking", 2),
-        job="booking",
-        was="answers: caller of .* gets 422|problems: status ends with 0",
-        now="held: quarantine|answers: caller of .* gets 502|problems: (route|status)|alerts: .* route",
-    ),
-    Change(
-        "a script of 0.5 stopped at an item that was held again, and its count lacked that item",
-        Week("xml", 0),
-        was=r"answers: \w+ release ends with 1",
-        now=r"answers: \w+ release ends with ., released [1-9]",
-        both="held: ",
-    ),
-    Change(
-        "an order without its optional list was a problem, although its result was right",
-        Week("xml", 0),
-        job="xml",
-        was=r"problems: (guess|status ends with 1)|alerts: problems \w+ guess",
-        now="problems: status ends with 0",
-    ),
-    Change(
-        "a list was parked as the correction of a row that no longer waited",
-        Week("post-rows", 114),
-        job="post-rows|batches|tenants",
-        was="held: parked|problems: (route|status ends with 1)|alerts: .* route",
-        now="got: POST|problems: status ends with 0",
-        both="^(?!held: (dead|quarantine))",
-    ),
-    Change(
-        "the rows of one shop waited for the outage of another, and the incident lasted longer",
-        Week("tenants", 1),
-        job="tenants|post-rows",
-        turns="answer 503 north",
-        was=r"alerts: \w+ (resolved|reminder) target",
-        now=r"(got: POST|held: dead) .*south|alerts: \w+ worsened target",
-    ),
-    Change(
-        "a held row or list stayed a problem although the target had a newer value",
-        Week("keep-equal", 1),
-        job=OVERWRITING,
-        was="problems: (route|target|status ends with 1)",
-        now="problems: status ends with 0",
-        both="held: ",
-    ),
-    Change(
-        "the incident of such a row stayed open, and hid the next failure",
-        Week("keep-equal", 1),
-        job=OVERWRITING,
-        turns="refuse|answer 403| with ",
-        was=r"alerts: \w+ (reminder|worsened|resolved) (route|target)",
-        now=r"alerts: \w+ (resolved|opened|reminder) (route|target)",
-    ),
-    Change(
-        "an alert with `down` was silent about a failed export",
-        Week("export", 1),
-        job="export",
-        was="alerts: problems resolved source",  # the end of an incident names only its first alert
-        now=r"alerts: failures \w+ source",
-    ),
-]
+CHANGES: list[Change] = []
 
 BROKEN_BY_0_6 = [
     ("a half-booked order is dropped", Week("booking", 2), "held: quarantine", "caller of .* gets 422"),
