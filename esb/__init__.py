@@ -92,6 +92,7 @@ __all__ = [
     "FolderTemplate",
     "FrameBuffer",
     "Frames",
+    "GuessedRows",
     "HeadedCodec",
     "HeaderFilter",
     "HeaderTemplate",

@@ -50,7 +50,7 @@ from esb.message.csv_reader import CsvDialect, CsvReader, CsvRecord
 from esb.message.database_zones import DatabaseZones
 from esb.message.element_text import element_text, key_text
 from esb.message.encoding import LineEncoding, as_declared, refuse_other_format
-from esb.message.guesses import note_guess
+from esb.message.guesses import GuessedRows, note_guess
 from esb.message.message import (
     BadPart,
     CaselessHeaders,

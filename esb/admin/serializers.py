@@ -322,7 +322,9 @@ def decode_decision(trace: bytes) -> dict[str, object]:
     if rows := read_part_rows(trace):
         fields["rows"] = len(rows.index_steps)
     return {
-        name: to_plain(value) for name, value in fields.items() if name not in ("leaves", ORIGINALS_KEY, UNSTORED_KEY)
+        name: to_plain(value)
+        for name, value in fields.items()
+        if name not in ("leaves", "doubts", ORIGINALS_KEY, UNSTORED_KEY)
     }
 
 

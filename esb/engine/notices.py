@@ -11,9 +11,8 @@ from contextlib import suppress
 from msgspec.structs import replace
 
 from esb.config.model import Config
-from esb.config.sections.unavailable import steps_before_delivery
 from esb.config.sections.waivers import first_not_waived
-from esb.config.tools.affected_routes import affected_routes, changed_targets, places_of_route, routes_reaching
+from esb.config.tools.affected_routes import affected_routes, changed_targets, routes_reaching
 from esb.engine.routing.guess_places import GuessLines, MadeGuess, add_origin, format_line, list_lines, locate_guess
 from esb.engine.running_config import RunningConfig
 from esb.engine.store.store import Store
@@ -74,8 +73,6 @@ class Notices:
 
     def _keep(self, made: MadeGuess) -> None:
         config = self._running.config
-        if made.guess.is_information == "if filtered":
-            made = replace(made, guess=replace(made.guess, is_information=not _uses_all_rows(config, made.route)))
         if (made.guess.difference and config.format > 1) or self._counts[made.guess.is_information] >= MAX_NOTES:
             return
         found = locate_guess(made, config, list_lines(config))
@@ -129,18 +126,6 @@ class Notices:
         self._seen.clear()
         self._counts.clear()
         self._running.services.format.forget()
-
-
-def _uses_all_rows(config: Config, name: str) -> bool:
-    """Whether a route has no condition that could leave out a row. A table that is only written as a table again
-    keeps each row in its place."""
-    if (route := config.routes.get(name)) is None:
-        return True
-    steps, places = list(steps_before_delivery(route, config.targets)), places_of_route(config, name)
-    is_copy = all(step.effect.body in ("read", "written") and step.main_value in ("csv", "xlsx") for step in steps)
-    lines = (line for line in list_lines(config) if line[0][:2] in places)
-    is_filtered = any(place[-1] in ("keep", "when") or ".filter(" in text for place, text in lines)
-    return not (is_filtered or (is_copy and steps[-1:] and steps[-1].effect.body == "written"))
 
 
 def _is_same_notice(made: MadeGuess, found: GuessLines, other: MadeGuess, known: GuessLines) -> bool:

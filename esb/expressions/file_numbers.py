@@ -13,7 +13,7 @@ from esb.expressions.cleansing import decimal
 from esb.expressions.conversions import read_decimal, to_double
 from esb.expressions.operators import UnreadableValue
 from esb.expressions.running_part import RUNNING
-from esb.message.guesses import WORK, note_guess
+from esb.message.guesses import WORK, GuessedRows, call_for_sent, note_guess
 from esb.message.item_scope import BodyScope, body_scope
 
 Mark = Literal["", ".", ","]
@@ -57,15 +57,36 @@ def cell_number(text: str, mark: Mark = "", delimiter: str = ",") -> Decimal | N
         return None
 
 
-def note_other_mark(seen: set[bool], text: str, mark: str, column: str = "") -> None:
+def note_other_mark(
+    seen: set[bool], text: str, mark: str, column: str = "", *, row: int = 0, unsure: list[int] | None = None
+) -> None:
     """Gives a notice when a column with a decimal comma has both 9.99 and 1.125, or the reverse with a point.
 
-    `seen` begins empty for each column of a file."""
-    if len(seen) < 2 and mark in _WITH_OTHER_MARK and (found := _WITH_OTHER_MARK[mark].fullmatch(text)):
-        seen.add(bool(found[1]))
-        if len(seen) == 2:
-            meaning = f"{column or 'a column'} has fractions with the wrong decimal mark, so some are read as thousands"
-            note_guess(meaning, f'send the whole file again with "{mark}" as its decimal mark', is_notice=True)
+    `seen` begins empty for each column of a file. So does `unsure`, with which a reader that gives the number of the
+    `row` lets the notice name the rows with 1.125."""
+    found = _WITH_OTHER_MARK[mark].fullmatch(text) if mark in _WITH_OTHER_MARK else None
+    if found is None:
+        return
+    has_thousands = bool(found[1])
+    is_first = has_thousands not in seen
+    seen.add(has_thousands)
+    is_mixed = len(seen) == 2
+    if unsure is not None:
+        if has_thousands:
+            unsure.append(row)
+        if unsure and (is_mixed or is_first):
+            _note_thousands(mark, column, GuessedRows(tuple(unsure), is_misread=True), is_certain=is_mixed)
+        if is_mixed:
+            unsure.clear()
+    elif is_mixed and has_thousands:
+        _note_thousands(mark, column)
+    elif is_mixed and is_first:
+        call_for_sent(_note_thousands, mark, column)
+
+
+def _note_thousands(mark: str, column: str, rows: GuessedRows | None = None, *, is_certain: bool = True) -> None:
+    meaning = f"{column or 'a column'} has fractions with the wrong decimal mark, so some are read as thousands"
+    note_guess(meaning, f'send the whole file again with "{mark}" as its decimal mark', is_notice=is_certain, rows=rows)
 
 
 @lru_cache(maxsize=256)

@@ -8,7 +8,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from esb.message.guesses import LISTENER, Guess, Listener, ignore_guess
+from esb.message.guesses import LISTENER, Guess, Listener, ignore_guess, is_noting_guesses
 
 FORMATS: Final = (1, 2)
 LATEST_FORMAT: Final = FORMATS[-1]
@@ -392,7 +392,7 @@ class ConfigFormat:
     def is_noted(self, place: str) -> bool:
         """Whether a difference is known at a place, so that the work of looking for one can be spared. A preview always
         looks: it neither sees nor hides the notes of real messages."""
-        return place in self._places and LISTENER.get() in (None, ignore_guess)
+        return place in self._places and not is_noting_guesses()
 
     def forget(self) -> None:
         """Lets the next message note every difference again."""

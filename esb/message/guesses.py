@@ -8,8 +8,25 @@ from contextvars import ContextVar
 from typing import Any, Final, Literal, Protocol, TypeVar
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 T = TypeVar("T")
+
+
+class GuessedRows(Struct, frozen=True, omit_defaults=True):
+    """The rows of a table that a reader's guess is about. It is a problem only if one of them reaches a target.
+
+    A reader that streams must note it before it yields the second part behind the row. If only later rows can tell, it
+    first notes the guess without `is_notice`: the bus then reads ahead."""
+
+    numbers: tuple[int, ...] = ()
+    """They count from 1, with the bad rows. Without any it is the row that was read last."""
+    cure: tuple[str, str | int] | None = None
+    """The option of the read, with its value, by which a row that is held already is right as it is."""
+    foot: int = 0
+    """The lowest `foot` that leaves the row out, if one does. A release then drops it."""
+    is_misread: bool = False
+    """Its values are in doubt, so that a copy of the table is wrong too."""
 
 
 class Guess(Struct, frozen=True):
@@ -24,9 +41,10 @@ class Guess(Struct, frozen=True):
     place: str = ""
     is_notice: bool = False
     difference: str = ""
-    is_information: bool | Literal["if filtered"] = False
+    is_information: bool = False
     lacks: str = ""
     is_over: bool = False
+    rows: GuessedRows | None = None
 
 
 Listener = Callable[[Guess], None]
@@ -42,18 +60,25 @@ class NameWatch(Protocol):
 
 class Work(Struct, frozen=True):
     """The code that runs for a bus: the `place` of its step, target or source, and its message, as far as there is one.
-    `report` takes the notices of that bus. `find_uid` stands for `uid` in the work on many rows."""
+    `report` takes the notices of that bus. `find_uid` stands for `uid` in the work on many rows. In its place
+    `keep_doubt` takes the guesses about rows, and with `is_strict` all whose result is probably wrong."""
 
     report: Listener
     place: tuple[str | int, ...] = ()
     route: str = ""
     uid: str = ""
     watch: NameWatch | None = None
+    keep_doubt: Listener | None = None
+    is_strict: bool = False
     find_uid: Callable[[], str] = str
 
 
 def ignore_guess(guess: Guess) -> None:
     """The listener for code whose result decides nothing."""
+
+
+def hide_guess(guess: Guess) -> None:
+    """The listener of a preview. A guess makes no notice there, but holds its message as in a running bus."""
 
 
 WORK: Final[ContextVar[Work]] = ContextVar("work", default=Work(ignore_guess))  # noqa: B039
@@ -68,19 +93,41 @@ def note_guess(
     *,
     is_notice: bool = False,
     is_information: bool | Literal["if filtered"] = False,
+    rows: GuessedRows | None = None,
 ) -> None:
     """Tells `esb explain` what esb has assumed, and how to say what is meant. A running bus reports it too, once for
     each line: with `is_notice` as a problem, for a result that is probably wrong, and with `is_information` as
-    information. `"if filtered"` is for a doubtful row, which is a problem only in a route that uses all rows. In an
-    expression, `FIELD` in `remedy` stands for each operand that is a field."""
+    information. With `strict` such a problem holds the message instead. A reader names the `rows` that are in doubt;
+    `"if filtered"` stands for the last one. In an expression, `FIELD` in `remedy` stands for each operand that is a
+    field."""
     is_notice = is_notice or bool(is_information)
-    if (listener := LISTENER.get()) is not None or is_notice:
-        (listener or WORK.get().report)(Guess(meaning, remedy, place, is_notice, "", is_information))
+    if is_information == "if filtered":
+        rows = rows or GuessedRows()
+        is_information = False
+    if is_notice or rows is not None or LISTENER.get() is not None:
+        report_guess(Guess(meaning, remedy, place, is_notice, "", bool(is_information), rows=rows))
+
+
+def report_guess(guess: Guess) -> None:
+    """Gives a guess to the message that it may hold, to the listener, or to the running bus."""
+    listener = LISTENER.get()
+    if listener is ignore_guess:
+        return
+    work = WORK.get()
+    is_doubt = not guess.is_information and (guess.rows is not None or (work.is_strict and guess.is_notice))
+    if is_doubt and work.keep_doubt is not None:
+        work.keep_doubt(guess)
+        if listener is not None and guess.rows is None:
+            listener(guess)
+    elif guess.is_notice:
+        (listener or work.report)(guess)
+    elif listener is not None and guess.rows is None:
+        listener(guess)
 
 
 def is_noting_guesses() -> bool:
     """Whether guesses that are no notices are recorded, so that the work of finding one can be spared."""
-    return LISTENER.get() not in (None, ignore_guess)
+    return LISTENER.get() not in (None, ignore_guess, hide_guess)
 
 
 def call_with(variable: ContextVar[Any], value: Any, call: Callable[..., T], *arguments: Any) -> T:
@@ -95,6 +142,11 @@ def call_with(variable: ContextVar[Any], value: Any, call: Callable[..., T], *ar
 def without_guesses(call: Callable[..., T], *arguments: Any) -> T:
     """Calls a function whose result decides nothing, such as a rule of the other format."""
     return call_with(LISTENER, ignore_guess, call, *arguments)
+
+
+def call_for_sent(call: Callable[..., T], *arguments: Any) -> T:
+    """Calls a function whose guesses are about messages that have gone on. They are problems, also with `strict`."""
+    return call_with(WORK, replace(WORK.get(), keep_doubt=None), call, *arguments)
 
 
 @contextmanager

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from decimal import Decimal
 from typing import Final
 
-from esb import Mark, cell_number, note_guess
+from esb import GuessedRows, Mark, cell_number, note_guess
 
 KEPT_ROWS: Final = 100
 """The last rows that a reader keeps for this check, so that it need not add up each row."""
@@ -26,9 +26,8 @@ def note_totals(rows: Sequence[Sequence[str]], count: int) -> None:
     """Checks the last of these last rows of a table that has `count` rows."""
     if len(rows) > 1 and _is_totals(rows[-1], rows[:-1], count - 1):
         remedy = "write foot = 1 in the read to leave it out, or foot = 0 if it is a row"
-        note_guess(
-            "the last line of a table looks like totals, and is read as a row", remedy, is_information="if filtered"
-        )
+        meaning = "the last line of a table looks like totals, and is read as a row"
+        note_guess(meaning, remedy, is_notice=True, rows=GuessedRows((count,), cure=("foot", 0), foot=1))
 
 
 def _is_totals(last: Sequence[str], above: Sequence[Sequence[str]], count: int) -> bool:

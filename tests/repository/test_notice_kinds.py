@@ -70,7 +70,7 @@ CAUSES = {
     "`enrich` or `ask`": ["a list only when it repeats"],
     "a batch of HL7": ["without BTS"],
     'with `short = "pad"`': ["a short last line"],
-    "a line of totals": ["looks like totals"],
+    "a line of totals": ["looks like totals", "a row that is too long", "the wrong decimal mark"],
 }
 """The beginning of each row of the page, with words from the meanings of its notices."""
 
@@ -90,7 +90,7 @@ def find_notices(source: Source) -> Iterator[tuple[str, str]]:
                 text = meaning if isinstance(node.args[0], ast.Name) else ast.unparse(node.args[0])
                 if given.get("is_information") != "True":
                     yield text, "Problems"
-                if "is_information" in given:
+                if given.keys() & {"is_information", "rows"}:
                     yield text, "Information"
 
 

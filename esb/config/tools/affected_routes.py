@@ -11,6 +11,7 @@ from esb.config.model import Config, Place, RouteSpec, StepSpec
 from esb.config.route_graph import DIRECT_EDGES, RouteGraph
 from esb.config.sections.option_values import leaves
 from esb.config.sections.unavailable import required_places, steps_before_delivery, used_maps, with_inner_steps
+from esb.config.sections.waivers import GUESS_WARNING
 from esb.expressions.encoding_functions import SIGNING_PREFIX
 from esb.groups import group_pairs
 from esb.plugin.option_types import Secret
@@ -113,6 +114,8 @@ def _route_inputs(config: Config, name: str, files_changed: bool) -> Any:
     routes = [config.routes[str(place[1])] for place in places if place[0] == "route" and place[1] in config.routes]
     steps = [step for route in routes for step in steps_before_delivery(route, config.targets)]
     steps += [step for place in places for step in _steps_of_target(config, place)]
+    if any(route.strict for route in routes):
+        inputs["waive",] = [(item.at, item.until) for item in config.waivers if item.code == GUESS_WARNING]
     if files_changed and steps:
         inputs["files",] = True
     for secret in (value for step in steps for _, value in leaves(step.options) if isinstance(value, Secret)):

@@ -86,8 +86,8 @@ class AbsenceWatch:
             for run in (run for run in self._watches[key].runs if run.name == name):
                 if compared:
                     note_compared(compared)
-                if work.uid and PURPOSE.get().counts:
-                    run.miss(scope.get("body"), TREE_RULES[scope.format], work.uid)
+                if work.uid:
+                    run.miss(scope.get("body"), TREE_RULES[scope.format], work.uid, counts=PURPOSE.get().counts)
                 if run.is_awake:
                     self.points[key] = self._watches[key]
 

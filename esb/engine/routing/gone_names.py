@@ -12,7 +12,7 @@ from esb.config.contracts.contract import field_path
 from esb.engine.routing.route_reads import Point
 from esb.expressions.absent_fields import values_at
 from esb.expressions.body_reads import ANY_KEY, Keys
-from esb.message.guesses import LISTENER, WORK, Guess, call_with
+from esb.message.guesses import LISTENER, WORK, Guess, call_with, report_guess
 from esb.message.tree_rules import TreeRules
 
 LONG_RUN: Final = 20
@@ -61,20 +61,37 @@ class NameRun:
         if len(self._siblings) < _MAX_SIBLINGS:
             self._siblings.update(owner)
 
-    def miss(self, tree: Any, rules: TreeRules, uid: str) -> None:
-        """Counts a message in which an expression has missed a field of this name, and reports good evidence."""
-        is_counted, self._last_uid = uid == self._last_uid, uid
-        if is_counted or self._short_runs >= _SHORT_RUNS_OF_OPTIONAL or self._find_owner(tree, rules) is not None:
+    def miss(self, tree: Any, rules: TreeRules, uid: str, *, counts: bool) -> None:
+        """Takes a message in which an expression has missed a field of this name, and reports good evidence. With
+        `strict` that holds the message, also when it is planned again."""
+        work = WORK.get()
+        is_new = counts and uid != self._last_uid
+        if is_new:
+            self._last_uid = uid
+        elif not work.is_strict:
             return
-        self._unreported.append(uid)
-        self._lacked += 1
+        if self._short_runs >= _SHORT_RUNS_OF_OPTIONAL or self._find_owner(tree, rules) is not None:
+            return
+        self._lacked += is_new
+        guess = self._find_evidence(tree, rules)
+        if guess is not None and work.is_strict:
+            at_point = replace(work, place=self._point.place)
+            call_with(WORK, at_point, report_guess, replace(guess, place=field_path(self._path)))
+        elif is_new:
+            self._unreported.append(uid)
+        if guess is not None and is_new:
+            self._report_gap(guess)
+
+    def _find_evidence(self, tree: Any, rules: TreeRules) -> Guess | None:
         remedy = f"{_REMEDY} {'default(x, [])' if self._is_list else 'has(x) or default(x, ...)'}"
-        if self._is_list and (other := self._find_other_list(tree, rules)):
+        other = self._find_other_list(tree, rules) if self._is_list else ""
+        if other:
             meaning = f'a missing list counts as empty, but "{other:.80}" has such items'
-            self._report_gap(Guess(meaning, remedy, is_notice=True))
-        elif self._had >= LONG_RUN and self._lacked >= SEVERAL:
+            return Guess(meaning, remedy, is_notice=True)
+        if self._had >= LONG_RUN and self._lacked >= SEVERAL:
             meaning = "a long run of messages had this name, and then several in a row went on without it"
-            self._report_gap(Guess(meaning, remedy, is_notice=True))
+            return Guess(meaning, remedy, is_notice=True)
+        return None
 
     def _owners(self, tree: Any) -> Iterator[Mapping[str, Any]]:
         return (owner for owner in values_at(tree, self._path[:-1]) if isinstance(owner, Mapping))

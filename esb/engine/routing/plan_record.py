@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Any
 
 from msgspec import Struct
@@ -58,6 +58,8 @@ class Unplanned(Struct):
     """The keys of a part."""
     used_s: float = 0.0
     """The time that has counted against the limit of a part."""
+    restore: Callable[[], Message] | None = None
+    """Computes `message` again, for one that continues behind a staged step."""
 
 
 class PlanRecorder:

@@ -21,6 +21,7 @@ from esb.config.route_graph import DIRECT_EDGES, RouteGraph
 from esb.config.sections.unavailable import with_inner_steps
 from esb.engine.routing.compiled_route import CompiledRoute, RouteCompiler, all_steps
 from esb.engine.routing.component_services import BusServices
+from esb.engine.routing.doubts import DoubtWarnings
 from esb.engine.routing.planner import Planner
 from esb.engine.routing.short_read import with_short_read
 from esb.engine.running_config import RunningConfig
@@ -54,6 +55,7 @@ async def compile_planners(config: Config, compiler: RouteCompiler, zone: ZoneIn
     planners = RoutePlanners(compiler.stack)
     following: dict[str, dict[str, Planner]] = {name: {} for name in config.routes}
     problems: list[Problem] = []
+    warnings = DoubtWarnings(config, zone)
     for spec in config.routes.values():
         if spec.name in config.stopped_routes:
             continue
@@ -63,7 +65,9 @@ async def compile_planners(config: Config, compiler: RouteCompiler, zone: ZoneIn
             problems.extend(error.problems)
         else:
             found = following[spec.name].get
-            planners[spec.name] = Planner(compiled, config.var, zone, found, config.bus.name, compiler.compile_stand_in)
+            planners[spec.name] = Planner(
+                compiled, config, zone, routes=found, warnings=warnings, stand_in=compiler.compile_stand_in
+            )
         await asyncio.sleep(0)
     if problems:
         raise ConfigError(problems)

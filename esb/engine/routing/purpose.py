@@ -12,7 +12,8 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.config.model import Place
-from esb.message.guesses import call_with, ignore_guess, noting_guesses
+from esb.engine.routing.doubts import Doubt
+from esb.message.guesses import call_with, hide_guess, noting_guesses
 from esb.message.message import Message
 
 T = TypeVar("T")
@@ -45,6 +46,8 @@ class Purpose(Struct, frozen=True, kw_only=True):
     """Collects the rows that a dry run misses."""
     passed_steps: list[tuple[Place, Message]] | None = None
     """Collects the place and the input of each step that runs in any route, while two configurations are compared."""
+    left_out: Doubt | None = None
+    """Its read leaves its rows out, to find out whether they change the result."""
 
 
 PURPOSE: Final[ContextVar[Purpose]] = ContextVar("purpose", default=Purpose())  # noqa: B039
@@ -65,7 +68,7 @@ def planning_with(**changes: Any) -> Iterator[None]:
 @contextmanager
 def previewing() -> Iterator[None]:
     """Plans without any effect. The block must not await or start tasks."""
-    with planning_with(is_preview=True, counts=False, logs=False), noting_guesses(ignore_guess):
+    with planning_with(is_preview=True, counts=False, logs=False), noting_guesses(hide_guess):
         yield
 
 

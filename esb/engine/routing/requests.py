@@ -29,6 +29,7 @@ from esb.engine.store.records import (
 )
 from esb.errors import MessageError
 from esb.message.delivery_marks import REPEATABLE_KEY, REQUEST_ID_KEY
+from esb.message.guesses import WORK, call_with
 from esb.message.ids import derived_uid
 from esb.message.message import Message
 from esb.plugin.remote_steps import Answer, Question, RemoteStep, requested_route
@@ -87,6 +88,8 @@ def call_step(
     stand_in = StepCall(call)
     context = PlanContext(decisions, message.raw, message.headers)
     planner.steps.run([replace(planner.route.steps[stop], step=stand_in)], [message], context)
+    if decisions.doubts:
+        planner.doubts.require_none(decisions.doubts, message)
     return stand_in.result
 
 
@@ -97,11 +100,12 @@ def plan_request(
     message = question.message
     context = PlanContext(DecisionLog(), message.raw, stored_headers, first_step=number)
     target = planner.route.steps[stop].request_targets[question.target]
+    work = planner.work_on(message.uid, context.decisions.keep_doubt)
     if requested_route(question.target) is None:
-        planner.recipients.add_delivery(target, message, context)
+        call_with(WORK, work, planner.recipients.add_delivery, target, message, context)
         delivery = context.deliveries[0]
     else:
-        body, media = planner.recipients.encode_body(message, context)
+        body, media = call_with(WORK, work, planner.recipients.encode_body, message, context)
         delivery = NewDelivery(target=question.target, body=body, due=message.accepted_at, media=media)
     if delivery.target != question.target:  # the stand-in of a test message accepts deliveries, but does not reply
         delivery = replace(delivery, target=question.target, state="dropped", reason=NOT_SENT)
@@ -116,6 +120,8 @@ def plan_request(
     if question.promise or question.target in planner.route.steps[stop].spec.promises:
         delivery = replace(delivery, values={**delivery.values, REPEATABLE_KEY: ""})
     beside = planner.recipients.make_copies(context) if context.copies else ()
+    if context.decisions.doubts:
+        planner.doubts.require_none(context.decisions.doubts, message)
     return PlannedRequest(delivery, [replace(copy, uid=derived_uid(copy.uid, question.target)) for copy in beside])
 
 

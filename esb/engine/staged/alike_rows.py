@@ -11,13 +11,14 @@ from typing import Any
 from msgspec.structs import replace
 
 from esb.engine.routing.compiled_route import CompiledRecipients, CompiledRoute
+from esb.engine.routing.doubts import Doubt
 from esb.engine.routing.message_keys import fill_business_keys
 from esb.engine.routing.plan_record import Unplanned
 from esb.engine.routing.planner import Planner
 from esb.engine.routing.step_runner import PLUGIN_ERRORS
 from esb.engine.staged.row_parts import Row
 from esb.message.flat_rows import are_read_back, list_numbers
-from esb.message.guesses import WORK, Work
+from esb.message.guesses import WORK, Guess, Work
 from esb.message.message import Message, Part, RowScope
 from esb.message.typed_values import mark_to_add
 from esb.plugin.watchdog import GuardedCall
@@ -45,6 +46,7 @@ class AlikeRows:
         self._begin = begin
         self._finders = {name: to.overwrite_key for name, to in planner.route.row_targets.items() if to.overwrite_key}
         self._keeps_trees = all(to.merges_rows for to in planner.route.list_targets.values())  # else no part is sent
+        self._needs_own_plan = False
         self.source: object = None
 
     def follow(self, model: Row, pattern: Message) -> None:
@@ -55,7 +57,8 @@ class AlikeRows:
             return
         self.model, self._scope = model, RowScope(planner.scope(pattern), self._own_message)
         self.needs_marks = bool(mark_to_add(pattern.codec))
-        work = replace(planner.work_on(""), find_uid=self._find_uid)
+        self._pattern = pattern
+        work = replace(planner.work_on("", self._keep_doubt), find_uid=self._find_uid)
         self._stages: list[tuple[Work, Callable[[Any], Any]]] = (
             [(work, self._fill_keys)] if planner.route.part_keys else []
         )
@@ -70,8 +73,8 @@ class AlikeRows:
         self.source = pattern.source
 
     def plan(self, items: list[Row | Unplanned], call: GuardedCall) -> None:
-        """Passes the rows through one stage after the other, each row within a time limit. One that fails is replaced
-        by an `Unplanned`: its own plan has the error again, and names the cause. The caller restores `WORK`."""
+        """Passes the rows through one stage after the other, each row within a time limit. One that fails or has a
+        doubt is replaced by an `Unplanned`: its own plan names the cause. The caller restores `WORK`."""
         size, meter = max([len(row.raw) for row in items if type(row) is Row], default=0), call.meter
         for work, convert in self._stages if self.source is not None else ():
             WORK.set(work)
@@ -88,7 +91,11 @@ class AlikeRows:
                     try:
                         row.data = convert(row.data)
                     except PLUGIN_ERRORS:
-                        items[at], renewed_s = self._begin_alone(), None
+                        self._needs_own_plan = True
+                    if self._needs_own_plan:
+                        self._needs_own_plan = False
+                        items[at] = self._begin_alone()
+                        renewed_s = None
         for row in items:
             if type(row) is Row:
                 row.part = None  # its memory is used again for the next rows, while it is still in the cache
@@ -101,10 +108,16 @@ class AlikeRows:
             return False
         with suppress(*PLUGIN_ERRORS):
             bodies = self._write_rows(trees)
+        if self._needs_own_plan:
+            self._needs_own_plan = False
+            return False
         is_kept = bodies is not None and self._keeps_trees and are_read_back(numbers)
         for row, tree, body in zip(rows, trees, bodies or (), strict=False):
             row.data, row.tree = body, tree if is_kept else None
         return bodies is not None
+
+    def _keep_doubt(self, guess: Guess) -> None:
+        self._needs_own_plan |= self._planner.doubts.is_open(Doubt.of(guess), self._pattern)
 
     def _fill_keys(self, body: Any) -> Any:
         self._scope["body"] = body

@@ -7,6 +7,7 @@ import re
 from collections import deque
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from contextlib import closing, suppress
+from functools import partial
 from io import BytesIO
 from itertools import chain, islice
 from typing import Any, Final, TypeVar
@@ -17,6 +18,7 @@ from esb.config.contracts.waivers import RULE_PREFIX, broken_rules, waivers_of
 from esb.config.sections.part_keys import part_size
 from esb.engine.routing.compiled_route import all_steps
 from esb.engine.routing.decimal_marks import marks_of
+from esb.engine.routing.doubt_review import call_without_rows
 from esb.engine.routing.message_keys import content_digest
 from esb.engine.routing.plan_record import Unplanned
 from esb.engine.routing.planner import Planner
@@ -26,7 +28,15 @@ from esb.engine.routing.stored_variables import source_with_variables
 from esb.engine.staged.alike_rows import AlikeRows, treats_rows_alike
 from esb.engine.staged.carry import Carried, Carry, branches
 from esb.engine.staged.chunk_limit import MAX_CHUNK_PARTS as MAX_CHUNK_PARTS
-from esb.engine.staged.resume import message_at_stop, part_variables, read_step, step_index, stored_message
+from esb.engine.staged.part_doubts import PartDoubts
+from esb.engine.staged.resume import (
+    decisions_of,
+    message_at_stop,
+    part_variables,
+    read_step,
+    step_index,
+    stored_message,
+)
 from esb.engine.staged.row_likeness import DESCRIBED_ROWS, LikenessDigests, Rows, describe_cells
 from esb.engine.staged.row_parts import PlannedRows, Row, read_row
 from esb.engine.staged.typed_parts import typed_parts, types_of_parts
@@ -37,7 +47,7 @@ from esb.engine.store.staged.stages import OpenMessage
 from esb.errors import DecodeError, MessageError, Problem
 from esb.message.absent_list import check_absent_list
 from esb.message.content_type import ContentType
-from esb.message.guesses import WORK, call_with
+from esb.message.guesses import WORK, Work, call_with, ignore_guess
 from esb.message.ids import NumberedUids
 from esb.message.joined_rows import name_part
 from esb.message.message import PROBE_HEADER, BadPart, Message, Part
@@ -134,6 +144,9 @@ class PartReader:
         self._unwrapping = planner.route.steps[: split_at - 1] if planner.route.streaming else ()
         if self._unwrapping:
             self._message = self._message.with_(media_type=read_step(planner).codec.media_type)
+        self._doubts = PartDoubts(planner.doubts, self._message)
+        self._work = planner.work_on(row.uid, self._doubts.keep)
+        self._rereading = planner.work_on(row.uid, ignore_guess)
         self._index = 0
         self._uids = NumberedUids(row.uid, "part")
         self._parts: Iterator[tuple[Part | BadPart, bool]] = iter(())
@@ -164,7 +177,7 @@ class PartReader:
                 self._read_to_end()
             if allows_bad is not None:
                 self._require_few_bad(allows_bad)
-            self._watchdog.guard_in_thread(f"route {self._row.route}", self._row.size, self._start, skip)
+            self._guard(self._work, self._start, skip)
             takes_lists = bool(self._planner.route.list_targets) and PROBE_HEADER not in self._row.headers
             self.returned_head = self._read_returned() if takes_lists or self._is_file else None
             self.is_list = takes_lists and self.returned_head is None
@@ -178,6 +191,11 @@ class PartReader:
         while self._streams:
             if isinstance(stream := self._streams.pop(), Generator):
                 stream.close()
+
+    def _guard(self, work: Work, call: Callable[..., T], *arguments: Any) -> T:
+        """Calls a function within the time limit. The `work` gets its guesses."""
+        guard: Callable[..., T] = self._watchdog.guard_in_thread
+        return call_with(WORK, work, guard, f"route {self._row.route}", self._row.size, call, *arguments)
 
     def _read_returned(self) -> bytes | None:
         if _RETURNED_NAME.search(file_name(self._row.source)):
@@ -207,7 +225,7 @@ class PartReader:
         """Plans all parts and keeps none. Raises MessageError when too many are invalid, or the input breaks off."""
         trial = PartReader(self._planner, self._row, self._json, self._watchdog)
         trial._streams, trial._count, trial._message = self._streams, self._count, self._message
-        self._watchdog.guard_in_thread(f"route {self._row.route}", self._row.size, trial._start, 0)
+        self._guard(trial._work, trial._start, 0)
         parts, is_finished = BadParts(), False
         while not is_finished:
             made, error, is_finished = trial.next_chunk()
@@ -219,7 +237,7 @@ class PartReader:
 
     def read_sample(self, size: int) -> list[Any]:
         """The trees of the parts within the first bytes of the body, up to an error, without `start`."""
-        return self._watchdog.guard_in_thread(f"route {self._row.route}", self._row.size, self._read_sample, size)
+        return self._guard(self._rereading, self._read_sample, size)
 
     def _read_sample(self, size: int) -> list[Any]:
         trees = []
@@ -235,17 +253,17 @@ class PartReader:
     def _read_to_end(self) -> None:
         """Counts the parts, and keeps their `about`, which is complete now. The time limit holds for each part, as it
         does when the parts are made."""
-        within, owner = self._watchdog.guard_in_thread, f"route {self._row.route}"
-        parts = iter(within(owner, self._row.size, self._source, carries=False))
+        parts = iter(self._guard(self._rereading, partial(self._source, carries=False)))
         count, about = 0, self._about
-        while (part := within(owner, self._row.size, next, parts, None)) is not None:
+        while (part := self._guard(self._rereading, next, parts, None)) is not None:
             count, about = count + 1, part.about if isinstance(part, Part) else about
         self._count = count
         if self._is_end_needed_by_codec():
             self._message = self._message.with_(source={**self._message.source, **about})
 
     def _start(self, skip: int) -> None:
-        self._parts = with_last(iter(self._source()))
+        self._parts = with_last(self._doubts.follow(self._source(), self._read_ahead))
+        self._inherit_doubts()
         self._message = whole = self._message.with_(source=source_with_variables(self._message))
         self._whole_source = whole.source
         codec = self._json if self._raw_json and whole.codec is None else whole.codec
@@ -271,6 +289,23 @@ class PartReader:
                 raise MessageError(MOVED_PARTS, code="M283")
             self._index += 1
 
+    def _read_ahead(self) -> None:
+        """Lets the codec see all rows. An error is reported when the parts get there."""
+        with suppress(MessageError):
+            parts = read_step(self._planner).codec.parts(self._read_again(), self._split.path)
+            deque(self._closed_at_end(parts), maxlen=0)
+
+    def _inherit_doubts(self) -> None:
+        """Finds the parts that the steps before the split have made of doubtful rows."""
+        for doubt in decisions_of(self._row).doubts:
+            if doubt.rows is not None and not self._planner.route.streaming:
+                others = call_without_rows(doubt, self._list_items)
+                self._doubts.add_differing(doubt, self._list_items(), others or ())
+
+    def _list_items(self) -> list[Any]:
+        before = self._message_at_split()
+        return list(self._split.items(before.body, before.format))
+
     def _part_types(self) -> TreeTypes | None:
         return types_of_parts(self._message.types_of_body, self._message.codec, self._split.path)
 
@@ -288,7 +323,7 @@ class PartReader:
     def read_head(self, size: int) -> bytes:
         """The first bytes of the body, or of its text when the format is packed."""
         with suppress(MessageError):  # reported with the first part
-            return self._watchdog.guard_in_thread(f"route {self._row.route}", self._row.size, self._read_head, size)
+            return self._guard(self._rereading, self._read_head, size)
         return b""
 
     def _read_head(self, size: int) -> bytes:
@@ -307,10 +342,9 @@ class PartReader:
         """Reads the body once more, after `start`. Describes its first parts, up to an error."""
         digests, likenesses, likeness = BytesIO(), BytesIO(), LikenessDigests()
         cells: list[list[Cell]] = []
-        within, owner = self._watchdog.guard_in_thread, f"route {self._row.route}"
         with suppress(MessageError):
-            parts = islice(within(owner, self._row.size, self._source), limit)
-            while (part := within(owner, self._row.size, next, parts, None)) is not None:
+            parts = islice(self._guard(self._rereading, self._source), limit)
+            while (part := self._guard(self._rereading, next, parts, None)) is not None:
                 values = self._values(part, 0)
                 digests.write(self._digest(part))
                 likenesses.write(likeness.of(values))
@@ -429,10 +463,10 @@ class PartReader:
         return iter(stream)
 
     def _message_at_split(self) -> Message:
+        data = self._row.body or b""
         if self._row.body is None and self._row.body_file is not None:
             data = self._row.body_file.read()
-            self._message = self._message.with_(body=data, raw=data)
-        return message_at_stop(self._planner, self._row, self._message.raw, self._json, step_index(self._row.stage))
+        return message_at_stop(self._planner, self._row, data, self._json, step_index(self._row.stage))
 
     def _is_divided(self) -> bool:
         """Whether the parts are more than the items of a list."""
@@ -486,10 +520,10 @@ class PartReader:
         rows that share a plan fill several `usual_rows`, up to `most_rows`."""
         made: list[Any] = []
         plans = made if self._alike is None else PlannedRows(made)
-        row, count = self._row, 1 if only_one else self.usual_rows
+        count = 1 if only_one else self.usual_rows
         most = count if only_one or self._alike is None else max(count, most_rows // count * count)
         try:
-            finished = self._watchdog.guard_in_thread(f"route {row.route}", row.size, self._fill, made, count, most)
+            finished = self._guard(self._work, self._fill, made, count, most)
         except MessageError as error:
             return plans, error, False
         own = made if self._alike is None else [item.plan for item in made if item.kind is None]
@@ -541,6 +575,7 @@ class PartReader:
                 call.renew(self._row.size)
         if not self._index:
             self._require_list()
+            self._doubts.require_none()
         return last, room
 
     def _to_row(self, part: Part | BadPart, last: bool) -> Row | Unplanned:
@@ -550,7 +585,7 @@ class PartReader:
         if alike is None or alike.source is not pattern.source or type(part) is not Part:
             return self._to_message(part, last)
         is_other = part.about is not self._about and self._has_new_about(part)
-        if is_other or part.memory is not None or part.annotate is not None:
+        if is_other or part.memory is not None or part.annotate is not None or index in self._doubts.of_parts:
             return self._to_message(part, last)
         place = index, self._count or part.count, last, part.line
         tree = tree_from(pattern.codec, part.tree) if alike.needs_marks else part.tree
@@ -578,7 +613,7 @@ class PartReader:
         uid, place, begin = self._uids.uid(index), (self._row.uid, index, last), self._planner.begin_part
         body = NewBody(data=raw, size=len(raw), media=pattern.media_type)
         count = self._count or (part.count if isinstance(part, Part) else None)
-        decisions = DecisionLog(part=(index, count, last, part.line))
+        decisions = DecisionLog(part=(index, count, last, part.line), doubts=self._doubts.of_parts.get(index, ()))
         if self._raw_json:
             decisions.raw_json, decisions.format, decisions.marks = True, pattern.format, marks_of(self._message)
             decisions.types = encode_types(part.tree, decisions.marks), b""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from array import array
 from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
 from decimal import Decimal
@@ -18,6 +19,7 @@ from esb import (
     CsvReader,
     CsvRecord,
     DecodeError,
+    GuessedRows,
     as_declared,
     cell_number,
     note_guess,
@@ -83,10 +85,11 @@ class RowReader:
         self._repeated_header: str | None = None
         self.columns: Sequence[str] = options.columns
         self._unnamed_count = 0
-        self._long_rows: dict[int, tuple[int, int]] = {}  # for a number of cells: how many rows, and the last line
+        self._long_rows: dict[int, array[int]] = {}  # the numbers of the rows, by their number of cells
+        self._last_long_lines: dict[int, int] = {}
         self._bad_count = self._split_count = 0
         numbers = (name for name, kind in options.types.items() if options.decimal and kind in ("decimal", "int"))
-        self._other_marks = {name: set[bool]() for name in numbers}
+        self._other_marks = {name: (set[bool](), list[int]()) for name in numbers}
         self.row_count = 0
         self.sums = dict.fromkeys(options.sums, Decimal(0))
         self.first_fault: DecodeError | None = None
@@ -134,12 +137,25 @@ class RowReader:
     def _note_long_rows(self) -> None:
         """A delimiter in a cell without quotes shifts the cells behind it. If the last column is empty, the only sign
         is that the row is longer than others. If all rows are long, each must seem to have a split number."""
-        long_count, line = min(self._long_rows.values(), default=(0, 0))
+        widths = sorted(self._long_rows)
+        counts = list(map(len, self._long_rows.values()))
         good_count = self.row_count - self._bad_count
-        are_all_split = self._split_count >= good_count and not self._is_part
-        if long_count and (long_count < good_count or are_all_split) and not self._options.pad:
-            remedy = f'put quotes around the cell if line {line} has a delimiter in one, or else write short = "pad"'
-            note_guess("a row that is too long only ends in empty cells", remedy, is_notice=True)
+        are_all_split = self._split_count >= good_count
+        if not counts or not (min(counts) < good_count or are_all_split):
+            return
+        if sum(counts) >= good_count and not are_all_split:
+            widths = widths[1:]  # the sender ends each row with a delimiter
+        numbers = chain.from_iterable(self._long_rows[width] for width in widths)
+        _note_long(numbers, self._last_long_lines[widths[-1]], is_certain=True)
+
+    def _add_long_row(self, record: CsvRecord) -> None:
+        if self._is_part or self._options.pad:
+            return
+        if not self._long_rows:
+            _note_long([self.row_count], record.line, is_certain=False)
+        self._long_rows.setdefault(len(record.cells), array("I")).append(self.row_count)
+        self._last_long_lines[len(record.cells)] = record.line
+        self._split_count += record.may_have_split_number()
 
     def _rows_of_block(self, cells: list[list[str]], texts: list[str]) -> Iterator[Row | BadRow]:
         """The rows of the lines that the reader has just read."""
@@ -297,8 +313,7 @@ class RowReader:
             if message := self._length_fault(record):
                 return BadRow(DecodeError(message, code="M217", line=record.line), record.text, record.line)
             if len(cells) > len(columns) + self._unnamed_count:
-                self._long_rows[len(cells)] = (self._long_rows.get(len(cells), (0, 0))[0] + 1, record.line)
-                self._split_count += record.may_have_split_number()
+                self._add_long_row(record)
             cells = cells[: len(columns)] + [""] * (len(columns) - len(cells))
         null = self._options.null
         values: dict[str, Any] = dict(zip(columns, cells, strict=True))
@@ -349,9 +364,9 @@ class RowReader:
     def _convert_types(self, values: dict[str, Any], line: int) -> None:
         """Converts texts to the declared types. Null stays null."""
         options = self._options
-        for column, seen in self._other_marks.items():
+        for column, (seen, unsure) in self._other_marks.items():
             if values[column] and options.decimal not in values[column]:
-                note_other_mark(seen, values[column], options.decimal, column)
+                note_other_mark(seen, values[column], options.decimal, column, row=self.row_count, unsure=unsure)
         for column, kind in options.types.items():
             if values[column] is not None:
                 try:
@@ -361,6 +376,12 @@ class RowReader:
                     if kind == "date" and not options.dates:
                         hint = '; name its format, such as dates = "%d.%m.%Y"'
                     raise _type_error(column, line, f"{error}{hint}") from None
+
+
+def _note_long(numbers: Iterable[int], line: int, *, is_certain: bool) -> None:
+    remedy = f'put quotes around the cell if line {line} has a delimiter in one, or else write short = "pad"'
+    rows = GuessedRows(tuple(numbers), cure=("short", "pad"), is_misread=True)
+    note_guess("a row that is too long only ends in empty cells", remedy, is_notice=is_certain, rows=rows)
 
 
 def _type_error(column: str, line: int, problem: str) -> DecodeError:

@@ -1,0 +1,136 @@
+"""Decides what the doubts of a planned message come to: a hold, a problem, or only information."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from typing import Any, TypeVar
+
+from msgspec.structs import replace
+
+from esb.engine.routing.compiled_route import CompiledRoute, all_steps
+from esb.engine.routing.doubts import Doubt, DoubtWarnings
+from esb.engine.routing.plan_record import Unplanned
+from esb.engine.routing.purpose import PURPOSE, planning_with, previewing
+from esb.engine.routing.step_runner import PlanEnded
+from esb.engine.store.outbox.rows import HELD_STATES
+from esb.engine.store.records import NewMessage
+from esb.errors import MessageError
+from esb.message.guesses import WORK, Work, call_with, is_noting_guesses
+from esb.message.message import Message
+
+T = TypeVar("T")
+
+
+class DoubtReview:
+    """Reviews the plans of one route that have doubts."""
+
+    def __init__(self, route: CompiledRoute, warnings: DoubtWarnings) -> None:
+        self._route = route
+        self.warnings = warnings
+
+    def review(self, item: Unplanned, new: NewMessage, plan_again: Callable[[], NewMessage]) -> PlanEnded | None:
+        """The end that takes the place of this plan, if there is one. Reports the doubts that hold nothing."""
+        decisions = item.context.decisions
+        if any(map(self._is_foot, decisions.doubts)):
+            return PlanEnded("dropped", "this line is the foot of its table")
+        if PURPOSE.get().left_out is not None or (new.state in HELD_STATES and not list(_list_sent(new))):
+            return None
+        of_rows = [doubt for doubt in decisions.doubts if doubt.rows is not None and self.is_open(doubt, item.message)]
+        if new.stage and self._sends_nothing_at(item.stop):
+            of_rows = []  # they are reviewed behind that step
+        used = [doubt for doubt in of_rows if self._reaches_target(doubt, new, plan_again)]
+        uid = (new.parent or new.uid) if self._route.list_targets else new.uid  # a list has no message for each row
+        for doubt in of_rows:
+            if doubt not in used or not self._route.spec.strict or is_noting_guesses():
+                self.report(doubt, uid, is_harmless=doubt not in used)
+        return self._find_hold([*used, *_without_rows(decisions.doubts)], item.message)
+
+    def require_none(self, doubts: Iterable[Doubt], message: Message) -> None:
+        """Raises PlanEnded if a staged step has guessed for this message."""
+        ending = self._find_hold(_without_rows(doubts), message)
+        if ending is not None:
+            raise ending
+
+    def is_open(self, doubt: Doubt, message: Message) -> bool:
+        """Whether a doubt is neither waived, nor cured since its file was read."""
+        cure = doubt.rows.cure if doubt.rows is not None and doubt.is_of_part else None
+        if cure is not None and cure in self._read_options().items():
+            return False
+        return self.warnings.find(doubt, message.route, message.accepted_at, message.source) is not None
+
+    def report(self, doubt: Doubt, uid: str, *, is_harmless: bool = False) -> None:
+        """Makes the notice of a doubt."""
+        work = Work(self._route.report_guess, doubt.within, self._route.spec.name, uid)
+        call_with(WORK, work, work.report, replace(doubt.to_guess(), is_information=is_harmless))
+
+    def report_refused(self, item: Unplanned) -> None:
+        """Makes the notices of a message that its sender has got back, so that nothing can be held."""
+        for doubt in item.context.decisions.doubts:
+            self.report(doubt, item.message.uid, is_harmless=doubt.rows is not None)
+
+    def _find_hold(self, doubts: Iterable[Doubt], message: Message) -> PlanEnded | None:
+        error = self.warnings.find_error(doubts, message) if self._route.spec.strict else None
+        return None if error is None else PlanEnded("quarantined", str(error), error.errors)
+
+    def _read_options(self) -> Mapping[str, Any]:
+        reads = [step for step in self._route.steps[: self._route.split_index] if step.kind == "read"]
+        return reads[-1].spec.options.codec_options if reads else {}
+
+    def _is_foot(self, doubt: Doubt) -> bool:
+        """Whether the read would now leave out the row that this part was made of."""
+        if doubt.rows is None or not doubt.is_of_part:
+            return False
+        return bool(0 < doubt.rows.foot <= self._read_options().get("foot", 0))
+
+    def _sends_nothing_at(self, stop: int | None) -> bool:
+        """Whether a staged step only splits or looks something up."""
+        step = self._route.steps[stop or 0]
+        only_reads = step.kind == "remote" and not any(to.may_change for to in step.request_targets.values())
+        return only_reads or stop == self._route.split_index
+
+    def _reaches_target(self, doubt: Doubt, new: NewMessage, plan_again: Callable[[], NewMessage]) -> bool:
+        """The rows of a whole table reach a target if it would get something else without them."""
+        sent = list(_list_sent(new))
+        if doubt.is_of_part or new.stage or not sent:
+            return bool(sent)
+        if self._is_copy(doubt):
+            return False
+        if not any(step.kind == "read" and step.spec.place == doubt.within for step in all_steps(self._route)):
+            return True
+        other = call_without_rows(doubt, plan_again)
+        return other is None or list(_list_sent(other)) != sent
+
+    def _is_copy(self, doubt: Doubt) -> bool:
+        """Whether a table stays a table, in which a line that is no record keeps its place."""
+        if doubt.rows is None or doubt.rows.is_misread:
+            return False
+        steps = (step for step in all_steps(self._route) if step.effect.body != "same")
+        return all(step.effect.body in ("read", "written") and step.step.format in ("csv", "xlsx") for step in steps)
+
+
+def call_without_rows(doubt: Doubt, plan: Callable[[], T]) -> T | None:
+    """The result of some planning in which the read leaves out the doubtful rows. None if it fails then."""
+    try:
+        with previewing(), planning_with(left_out=doubt, logs_faults=False, missed_rows=None, passed_steps=None):
+            return plan()
+    except (PlanEnded, MessageError):
+        return None
+
+
+def _without_rows(doubts: Iterable[Doubt]) -> list[Doubt]:
+    return [doubt for doubt in doubts if doubt.rows is None]
+
+
+def _list_sent(new: NewMessage) -> Iterator[object]:
+    """Everything that leaves the bus by this plan, or may do so later. Copies of a tap do not count."""
+    for delivery in new.deliveries:
+        yield delivery.target, delivery.values, (delivery.body or new.body).data
+    if new.answer is not None:
+        yield new.answer.body
+    if new.stage or new.made == "event":
+        yield new.body.data
+    for made in new.made_messages:
+        if made.state in HELD_STATES:
+            yield made.body.data
+        elif made.made != "tap":
+            yield from _list_sent(made)

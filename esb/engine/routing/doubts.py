@@ -1,0 +1,103 @@
+"""Doubts: the guesses whose result is probably wrong. With `strict` they hold a message, unless they are waived."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from datetime import datetime, tzinfo
+from functools import cached_property
+from shlex import quote
+from typing import Any
+
+from msgspec import Struct
+
+from esb.config.contracts.waivers import rule_name, waivers_of
+from esb.config.model import Config, Place
+from esb.config.sections.waivers import is_waived
+from esb.engine.routing.guess_places import Lines, MadeGuess, add_origin, format_line, list_lines, locate_guess
+from esb.errors import MessageError, Problem
+from esb.message.config_format import MAX_NOTES
+from esb.message.guesses import Guess, GuessedRows
+from esb.message.message import Message
+
+
+class Doubt(Struct, frozen=True, omit_defaults=True):
+    """A guess as a message carries it through planning; see `MadeGuess`. One about `rows` counts only if they reach a
+    target. With `is_of_part` the message is such a row, and keeps the doubt, since its file is not read again."""
+
+    meaning: str
+    remedy: str
+    place: str
+    text: str
+    within: Place
+    rows: GuessedRows | None = None
+    is_of_part: bool = False
+
+    @classmethod
+    def of(cls, guess: Guess) -> Doubt:
+        """Call it while the guess is made."""
+        made = add_origin(guess)
+        return cls(
+            meaning=guess.meaning,
+            remedy=made.guess.remedy,
+            place=made.guess.place,
+            text=made.text,
+            within=made.within,
+            rows=guess.rows,
+        )
+
+    def to_guess(self) -> Guess:
+        return Guess(self.meaning, self.remedy, self.place, True)
+
+    def leave_out(self, message: Message) -> Message:
+        """The result of the read as it would be without these rows. Raises an error if it is no table."""
+        assert self.rows is not None
+        rows = message.body["rows"]
+        numbers = set(self.rows.numbers or [len(rows)])
+        others = [row for number, row in enumerate(rows, 1) if number not in numbers]
+        return message.with_body({**message.body, "rows": others})
+
+
+class DoubtWarnings:
+    """Finds the warnings for the doubts under one configuration."""
+
+    def __init__(self, config: Config, zone: tzinfo) -> None:
+        self._zone = zone
+        self.config = config
+        self._located: dict[MadeGuess, Sequence[Problem]] = {}
+
+    @cached_property
+    def _lines(self) -> Lines:
+        return list_lines(self.config)
+
+    def find(self, doubt: Doubt, route: str, at: float, source: Mapping[str, Any] = {}) -> Problem | None:
+        """None if a `[[waive]]` covers the doubt at this time, or an operator has waived it in this `source`."""
+        made = MadeGuess(guess=doubt.to_guess(), text=doubt.text, within=doubt.within, route=route, uid="")
+        problems = self._located.get(made) or locate_guess(made, self.config, self._lines).problems
+        if len(self._located) < MAX_NOTES:
+            self._located[made] = problems
+        day = datetime.fromtimestamp(at, self._zone).date()
+        found = next((problem for problem in problems if not is_waived(problem, self.config, day)), None)
+        if found is None or any(waiver.rule == _rule_of(found) for waiver in waivers_of(source)):
+            return None
+        return found
+
+    def find_error(self, doubts: Iterable[Doubt], message: Message) -> MessageError | None:
+        """The error that holds a message with these doubts; None if all are waived."""
+        found = (self.find(doubt, message.route, message.accepted_at, message.source) for doubt in doubts)
+        warnings = list(dict.fromkeys(filter(None, found)))
+        if not warnings:
+            return None
+        first = warnings[0]
+        insist = f"esb quarantine waive --rule {quote(_rule_of(first))}"
+        errors = [Problem(item.code, item.message, item.hint, place=item.place) for item in warnings]
+        reason = f"{self.describe(first)}. Then release it, or insist with {insist}"
+        return MessageError(reason, code=first.code, errors=errors)
+
+    def describe(self, warning: Problem) -> str:
+        """The reason of a hold: the guess, its line and its cure."""
+        line = format_line(self.config, warning)
+        return f"{warning.code} held by strict: {line}{warning.message}; {warning.hint}"
+
+
+def _rule_of(warning: Problem) -> str:
+    return rule_name(warning.message, warning.place)

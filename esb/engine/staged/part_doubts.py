@@ -1,0 +1,102 @@
+"""Gives each guess that is made while a message is split to the part that it is about."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from typing import Any, TypeVar
+
+from msgspec.structs import replace
+
+from esb.engine.routing.doubt_review import DoubtReview
+from esb.engine.routing.doubts import Doubt
+from esb.message.guesses import Guess
+from esb.message.message import Message
+
+T = TypeVar("T")
+
+
+class PartDoubts:
+    """The doubts of one split message. `of_parts` has them by the number of their part."""
+
+    def __init__(self, review: DoubtReview, whole: Message) -> None:
+        self._review = review
+        self._whole = whole
+        self._new: list[Doubt] = []
+        self._has_suspects = False
+        self._knows_all_rows = False
+        self.of_parts: dict[int, tuple[Doubt, ...]] = {}
+
+    def keep(self, guess: Guess) -> None:
+        """Takes a guess while it is made."""
+        if guess.rows is not None and self._knows_all_rows:
+            return
+        if guess.is_notice:
+            self._new.append(Doubt.of(guess))
+        else:
+            self._has_suspects = True
+
+    def follow(self, parts: Iterable[T], read_ahead: Callable[[], None]) -> Iterator[T]:
+        """Yields the parts. `read_ahead` reads them all once more, when only later rows can show that one is wrong.
+        Raises MessageError for a doubt of the whole message."""
+        number = 0
+        for number, part in enumerate(parts, 1):
+            if self._new:
+                self._assign(number, is_end=False)
+            if self._has_suspects:
+                self._read_ahead(read_ahead, number)
+            yield part
+        self._assign(number, is_end=True)
+
+    def require_none(self) -> None:
+        """Raises MessageError for the guesses since the last part."""
+        self._assign(0, is_end=True)
+
+    def add_differing(self, doubt: Doubt, items: Sequence[Any], others: Sequence[Any]) -> None:
+        """Gives a doubt about rows to the items that are not among the `others`, which are made without those rows."""
+        assert doubt.rows is not None
+        unchanged = set(map(repr, others))
+        numbers = [number for number, item in enumerate(items, 1) if repr(item) not in unchanged]
+        if not numbers:
+            self._review.report(doubt, self._whole.uid, is_harmless=True)
+        if not others or len(numbers) != len(items) - len(others):  # they also have values of other rows
+            doubt = replace(doubt, rows=replace(doubt.rows, foot=0))
+        self._add_rows(doubt, numbers)
+
+    def _read_ahead(self, read_ahead: Callable[[], None], number: int) -> None:
+        read_ahead()
+        self._has_suspects = False
+        self._knows_all_rows = True
+        self._new = [doubt for doubt in self._new if doubt.rows is not None and doubt.rows.numbers]
+        self._assign(number, is_end=False)
+
+    def _assign(self, number: int, *, is_end: bool) -> None:
+        """`number` is that of the last part that was read. The part before it is still unplanned, except at the end."""
+        doubts = self._new
+        self._new = []
+        first_unplanned = number if is_end else number - 1
+        for doubt in doubts:
+            if doubt.rows is not None:
+                numbers = doubt.rows.numbers or [number]
+                if min(numbers) < first_unplanned and min(numbers) not in self.of_parts:
+                    self._review.report(doubt, self._whole.uid)
+                self._add_rows(doubt, numbers)
+            elif is_end or doubt.text:  # a release of a part would not evaluate `carry` again
+                self._hold_whole(doubt)
+            else:
+                self._add(doubt, number)
+
+    def _hold_whole(self, doubt: Doubt) -> None:
+        error = self._review.warnings.find_error([doubt], self._whole)
+        if error is not None:
+            raise error
+
+    def _add_rows(self, doubt: Doubt, numbers: Iterable[int]) -> None:
+        assert doubt.rows is not None
+        if self._review.is_open(doubt, self._whole):
+            for number in numbers:
+                self._add(replace(doubt, rows=replace(doubt.rows, numbers=(number,)), is_of_part=True), number)
+
+    def _add(self, doubt: Doubt, number: int) -> None:
+        known = self.of_parts.get(number, ())
+        if doubt not in known:
+            self.of_parts[number] = (*known, doubt)
