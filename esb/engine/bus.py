@@ -36,6 +36,7 @@ from esb.engine.ingress.source_runner import SourceState, source_id_lifetimes, s
 from esb.engine.lane_manager import LaneManager, limit_backlogs
 from esb.engine.maintenance import Job, Maintenance, check_clock
 from esb.engine.metrics import Counters, NullCounters
+from esb.engine.mounts.guard import BusMounts
 from esb.engine.notices import Notices
 from esb.engine.outbound import Outbound
 from esb.engine.pauses import Pauses
@@ -278,6 +279,10 @@ class Bus:
 
     async def build(self, stack: AsyncExitStack) -> None:
         """Compiles the routes and creates the lanes. Raises ConfigError with all that is wrong; nothing runs yet."""
+        mounts = BusMounts(self.store, self.services, self.outbound.wake)
+        await mounts.known.load()
+        self.services.make_mounts = mounts.make_guard
+        self.pauses.accept_moves = mounts.accept_moves
         stack.push_async_callback(self.planners.close)
         planners = await self.planners.build(self.config, self.services)
         self.planners.activate(self.config, self.registry, planners)

@@ -64,6 +64,7 @@ class Pauses:
         self.clock_problem = ""
         self.store: PauseStore = store.pauses
         self.find_notice: Callable[[str, str], Notice | None] = lambda scope, name: None
+        self.accept_moves: Callable[[str, str], None] = lambda scope, name: None
 
     def record_hang(self, owner: str, seconds: float) -> None:
         """Saves which target or route has blocked the process, which is about to be ended: the next start pauses it.
@@ -188,6 +189,7 @@ class Pauses:
                 if (notice := self.find_notice(*held)) is not None:
                     self.apply_notice(notice)
         else:
+            self._accept_moves_unless_paused(scope, name)
             writes.append(self._resume(scope, name, by=by, pause_store=self.store))
         extra = {"component": f"{scope}.{name}", "event": "operator.resumed"}
         log.info("%s is resumed by %s", f"{scope} {name}".rstrip(), by or "an operator", extra=extra)
@@ -228,10 +230,18 @@ class Pauses:
         ):
             return
         if not notice.on:
+            if not notice.automatic and notice.at > self._started:
+                self._accept_moves_unless_paused(*key)
             if self._is_paused(*key) and (spec.paused is None or notice.at > self._started):
                 self._resume(*key, by=notice.by, pause_store=self._store.pauses)
         elif notice.automatic or notice.until is None or notice.until > self._services.clock.now():
             self._pause_by_notice(notice)
+
+    def _accept_moves_unless_paused(self, scope: str, name: str) -> None:
+        """The end of a pause, as for the maintenance of a share, does not say that its folders have moved."""
+        is_known = scope == "route" or (scope == "target" and name in self._lanes)
+        if is_known and not self._is_paused(scope, name):
+            self.accept_moves(scope, name)
 
     def _is_paused_by_operator(self, target: str) -> bool:
         """Whether an operator or the configuration has paused the target."""

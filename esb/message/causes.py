@@ -18,6 +18,7 @@ DeliveryCause = Literal[
     "replayed",
     "unconfirmed",
     "undeleted",
+    "unmounted",
     "unnumbered",
     "unstored",
     "whole-list",

@@ -21,6 +21,7 @@ from esb.message.message import Message
 from esb.message.sent_secrets import SentSecrets
 from esb.plugin.callers import ANONYMOUS, Caller, Credentials
 from esb.plugin.codecs import Codec
+from esb.plugin.mounts import Mounts
 from esb.plugin.numbering import Acknowledgement
 from esb.plugin.old_names import move_old_fields, renamed, with_new_names
 from esb.plugin.option_types import RequestMap
@@ -312,6 +313,8 @@ class Context(Struct, frozen=True, kw_only=True):
     """Sources: returns why the route cannot store a message now, such as a full backlog; "" when it has room."""
     problems: SourceProblems = SourceProblems()
     """Sources: the problems that outlast a restart."""
+    mounts: Mounts = Mounts()
+    """Sources and targets with folders: notices a share that is no longer mounted."""
     lag: Callable[[], Awaitable[Lag]] | None = None
     """Sources that do not block: calls the `lag` of the component, if it has one."""
     subscription: str = ""

@@ -7,9 +7,10 @@ import mimetypes
 import os
 import stat
 from base64 import b64encode
-from collections.abc import Iterable
-from contextlib import AbstractAsyncContextManager, nullcontext
+from collections.abc import AsyncIterator, Iterable
+from contextlib import asynccontextmanager
 from pathlib import Path
+from posixpath import dirname
 from typing import Any, Final
 from unicodedata import normalize
 
@@ -75,6 +76,7 @@ class FileReader:
 
     def _read(self, name: str | None) -> tuple[str, bytes] | None:
         """The name and the content; None when there is no such file. Blocks."""
+        self._context.mounts.require(self._context.folder / self._options.folder / dirname(name or ""))
         folder = (self._context.folder / self._options.folder).resolve(strict=True)
         os.scandir(folder).close()
         names = self._newest(folder) if name is None else (name, normalize("NFC", name), normalize("NFD", name))
@@ -135,11 +137,14 @@ def _check(options: ReadFileOptions) -> None:
             raise OptionError("newest", "this pattern can match no file", 'write for example "*.csv"') from error
 
 
-def _open(options: ReadFileOptions, context: Context) -> AbstractAsyncContextManager[FileReader]:
-    return nullcontext(FileReader(options, context))
+@asynccontextmanager
+async def _open(options: ReadFileOptions, context: Context) -> AsyncIterator[FileReader]:
+    async with context.mounts.watch(context.folder / options.folder):
+        yield FileReader(options, context)
 
 
 async def _probe(options: ReadFileOptions, context: Context) -> str:
+    await context.thread(context.mounts.require, context.folder / options.folder)
     try:
         names: list[str] = await context.thread(os.listdir, context.folder / options.folder)
     except OSError as error:

@@ -11,6 +11,7 @@ from contextlib import suppress
 from typing import Final
 
 from esb_plugins.file_kit.file_names import display_name
+from esb_plugins.file_kit.open_lines import WAIT_KEY
 
 from esb import Context, StoreError
 
@@ -72,7 +73,8 @@ class BadFiles:
     async def _load(self) -> None:
         if not self._is_loaded:
             for key in await self._problems.list_keys():
-                self._remember(*json.loads(key))
+                if key != WAIT_KEY:
+                    self._remember(*json.loads(key))
             self._is_loaded = True
 
     def _remember(self, origin: str, path: str) -> None:

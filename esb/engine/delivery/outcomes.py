@@ -27,7 +27,7 @@ from esb.engine.delivery.hidden_values import (
 )
 from esb.engine.delivery.lane_context import DeliveryCounters, DeliveryQueue, LaneContext, LocalOutcomes
 from esb.engine.delivery.outage import OutageMonitor
-from esb.engine.delivery.sender import NotAttempted
+from esb.engine.delivery.sender import NotAttempted, Unmounted
 from esb.engine.delivery.sent_record import SentRecorder
 from esb.engine.metrics import NullCounters
 from esb.engine.routing.log_extras import about_delivery
@@ -332,7 +332,8 @@ class OutcomeWriter:
         if isinstance(error, Rejected) and error.needs_consent:
             self._park(row, self.mask_for(row).text(str(error)), maybe_sent=False, cause="unconfirmed")
             return
-        if isinstance(error, NotAttempted):
+        tries_next_member = isinstance(error, Unmounted) and self._settings.spec.members
+        if isinstance(error, NotAttempted) and not tries_next_member:
             self._postpone(row, error)
             return
         now = self._context.clock.now()

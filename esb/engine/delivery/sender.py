@@ -29,6 +29,13 @@ class NotAttempted(Unavailable):
     cause: Cause = ""
 
 
+class Unmounted(NotAttempted):
+    """A folder was on a mounted share, and no longer is."""
+
+    code = "D475"
+    cause = "unmounted"
+
+
 class Unnumbered(NotAttempted):
     """The delivery waits for the counters."""
 

@@ -69,6 +69,7 @@ class RouteFormat:
                 reads_cookie=planner.route.reads_cookie,
                 answers_head=planner.route.reading.has_callers,
                 passed_logins=planner.route.passed_logins,
+                is_strict=planner.route.spec.strict,
             )
             has_topic = any(to.topic is not None for to in planner.route.spec.recipients)
             self._known = planner, replace(found, is_ordered=planner.route.is_ordered or has_topic)

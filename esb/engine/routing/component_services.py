@@ -68,6 +68,7 @@ from esb.plugin.codecs import Codec
 from esb.plugin.context import Auth, Context, DecisionTable, Program, Services, TextFormat
 from esb.plugin.loop_affinity import require_loop
 from esb.plugin.members import CodecMembers
+from esb.plugin.mounts import Mounts
 from esb.plugin.numbering import Acknowledgement, Numbering
 from esb.plugin.option_types import decode_option
 from esb.plugin.registry import Registry
@@ -308,6 +309,7 @@ class BusServices(Services):
         self.position_reader: Callable[[str], Awaitable[Mapping[str, int]]] | None = None
         self.refusal_reader: Callable[[str, RefusedRows | None], Awaitable[RefusedRows | None]] | None = None
         self.counters = CounterService()
+        self.make_mounts: Callable[[str], Mounts] = lambda component: Mounts()
         self.only_previews = False
         self.checkpoint_reader = checkpoint
         self.status_reader = message_status
@@ -329,6 +331,7 @@ class BusServices(Services):
         services.subscriptions, services.checkpoint_writer = self.subscriptions, self.checkpoint_writer
         services.position_reader, services.gate = self.position_reader, self.gate
         services.refusal_reader = self.refusal_reader
+        services.make_mounts = self.make_mounts
         services.stragglers, services.counters = self.stragglers, self.counters
         services.format.on_note = self.format.on_note
         if config.secrets == self.config.secrets:
@@ -419,6 +422,7 @@ class BusServices(Services):
             shares_ports={item.shared for item in self.config.listeners.values()} == {True},
             passes_headers=self.config.passes_headers,
             named_columns=self.config.named_columns.get(spec.place_in(name), frozenset()),
+            mounts=self.make_mounts(name),
             is_traced=self.config.bus.tracing is not None,
         )
 

@@ -38,6 +38,8 @@ from esb.message.cipher import Cipher, KeyedCipher
 
 log = logging.getLogger("esb.store")
 
+NEW_STORE_TEXT = "created a new store in %s; if this bus has run before, stop it and bring its data folder back"
+
 START_BYTES = 1_000_000
 """Free space that a start needs, about."""
 
@@ -69,7 +71,9 @@ async def open_store(
         stack.enter_context(running_with(folder, cipher))
         stack.enter_context(running_with(bus_data_folder(folder), cipher))  # for the files that workers share
         check_local_disk(folder)
-        await asyncio.to_thread(create_database, folder, node)
+        is_new = await asyncio.to_thread(create_database, folder, node)
+        if is_new and durable:
+            log.info(NEW_STORE_TEXT, folder, extra={"event": "store.created"})
         with disk_errors(folder):
             move_misplaced_files(folder)
             journal = InflightJournal(folder / "inflight", space.release)

@@ -95,6 +95,7 @@ class AppendingTarget:
 
     def _append(self, name: str, items: Sequence[Waiting]) -> None:
         """Gives each item its result, in order. Raises the error of all remaining ones."""
+        self._require_share(name)
         durable_files.make_parents(self._folder, name)
         journal, now = self._journal(name), self._context.clock.now()
         with journal.lock():
@@ -112,9 +113,19 @@ class AppendingTarget:
                     reason = f"{error.file} begins with another header than this message"
                     self._fail(name, [left.popleft()], Rejected(reason, code="D473"))
                     continue
+                self._require_share(name)  # if the lines have reached the share, its journal prevents a repeat
                 for entry in entries:
                     written.add(entry.delivery_id)
                     self._succeed(left.popleft(), join(dirname(name), entry.file), f" at {entry.start}")
+
+    def _require_share(self, name: str) -> None:
+        """Raises Unavailable. The state of the journal is then read again when the share is back."""
+        try:
+            self._context.mounts.require(self._folder / dirname(name))
+        except Unavailable:
+            if name in self._journals:
+                self._journals.pop(name).close_index()
+            raise
 
     def _succeed(self, item: Waiting, file: str, remark: str) -> None:
         item.delivery.exchange.request(f"{self._folder}/{file}")

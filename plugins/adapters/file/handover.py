@@ -31,7 +31,7 @@ from esb_plugins.file_kit.source_rules import MAX_BATCH_FILES, TODAY_PLACEHOLDER
 from esb_plugins.file_kit.unpacking import member_file_name, member_message
 from msgspec import Struct
 
-from esb import Accept, Accepted, Busy, Closing, Context, Incoming, MessageError, StoreError, describe
+from esb import Accept, Accepted, Busy, Closing, Context, Incoming, MessageError, StoreError, Unavailable, describe
 
 MAX_REASONS = 10_000
 """Reasons of earlier runs that are read at the start."""
@@ -289,13 +289,14 @@ class Handover:
             async for file in self._context.refused_rows():
                 folder = self._root / file.folder
                 await self._context.thread(self._write_rejected, folder, file.name, file, True)
-        except (OSError, StoreError) as error:
+        except (OSError, StoreError, Unavailable) as error:
             self.return_problem = f"refused rows cannot be returned: {describe(error)}"
 
     def _write_rejected(self, folder: Path, name: str, parts: Rejections, extends: bool = False) -> None:
         """Writes the rejected rows to the bad folder, numbered if the name is in use. A repeat after a crash writes
         nothing. With `extends` they replace the newest file of that name, if they include its rows."""
         place = self._bad.path_at(folder, self._context.clock.now())
+        self._context.mounts.require(place)
         place.mkdir(parents=True, exist_ok=True)
         for bad_name, content in rejected_files(name, parts.rejected, parts.format).items() if parts.rejected else ():
             used = list(takewhile(Path.is_file, map(place.joinpath, numbered_names(bad_name)))) if extends else []
@@ -318,11 +319,12 @@ class Handover:
         place = self._bad.path_at(folder, self._context.clock.now())
         try:
             async with self._return_lock:  # one at a time, so that a file and its reason get the same number
+                await self._context.thread(self._context.mounts.require, place)
                 moved: Path = await self._context.thread(_write_reason, path, place, name, reason, member)
                 if not is_held:
                     await self._bad_files.add(self._short_path(folder, name), self._short_path(place, moved.name))
                 await self._context.thread(_move_beside_reason, path, moved, member)
-        except (OSError, StoreError) as error:
+        except (OSError, StoreError, Unavailable) as error:
             self._report_stuck(path, error, name)
             return None
         self._context.logger("file").warning(REFUSAL_LOG_TEXT, display_name(str(moved)))
@@ -334,7 +336,7 @@ class Handover:
         try:
             await self._bad_files.note_accepted(self._short_path(folder, name))
             return await self._file_mover.move(path, place, name)
-        except (OSError, StoreError) as error:
+        except (OSError, StoreError, Unavailable) as error:
             self._report_stuck(path, error, name)
             return None
 
@@ -397,9 +399,17 @@ class FileMover:
 
     async def _move_waiting(self) -> None:
         batch, self._waiting = self._waiting, []
-        outcomes = await self._context.thread(claimed_files.move_files, [move for move, _ in batch])
+        outcomes = await self._context.thread(self._move_all, [move for move, _ in batch])
         for (_, future), outcome in zip(batch, outcomes, strict=True):
             future.set_result(outcome)
+
+    def _move_all(self, moves: Sequence[tuple[Path, Path, str]]) -> Sequence[Path | OSError]:
+        try:
+            for folder in {folder for _, folder, _ in moves}:
+                self._context.mounts.require(folder)
+        except (Unavailable, OSError) as error:
+            return [OSError(errno.ENODEV, describe(error))] * len(moves)
+        return claimed_files.move_files(moves)
 
 
 def split_batches(items: Sequence[Any]) -> Iterator[Sequence[Any]]:

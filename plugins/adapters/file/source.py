@@ -3,13 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-import errno
 import os
-import stat
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, Mapping, Sequence
 from contextlib import aclosing, asynccontextmanager, contextmanager, nullcontext, suppress
 from functools import partial
-from os import scandir
 from pathlib import Path
 from typing import TypeVar
 from zoneinfo import ZoneInfo
@@ -20,6 +17,7 @@ from esb_plugins.adapters.file.folder_lock import FolderLock
 from esb_plugins.adapters.file.handover import Handover, OutcomeFolder, split_batches
 from esb_plugins.adapters.file.peers import source_peer
 from esb_plugins.adapters.file.triggers import claim_release, find_releases, finish_releases
+from esb_plugins.adapters.file.unread_files import Unread, find_unread
 from esb_plugins.file_kit import file_names, source_rules
 from esb_plugins.file_kit.archives import Unpack
 from esb_plugins.file_kit.file_names import check_match, display_name
@@ -32,50 +30,18 @@ from esb_plugins.file_kit.file_order import (
     runs_in_order,
 )
 from esb_plugins.file_kit.markers import Trigger, check_trigger
+from esb_plugins.file_kit.open_lines import OpenLineWait, ends_within_line
 from esb_plugins.file_kit.source_rules import RECHECK_FACTOR, TODAY_PLACEHOLDER
 from esb_plugins.file_kit.target_rules import way_up
 from esb_plugins.file_kit.unpacking import check_unpack, file_fields, limits_of
 from msgspec import Struct
 
-from esb import Accept, Component, Context, Duration, Location, OptionError, Reach, Sample
+from esb import Accept, Component, Context, Duration, Location, OptionError, Reach, Sample, Unavailable
 
 T = TypeVar("T")
 Listing = Mapping[Path, Sequence[FileState]]
 SEARCH_INTERVAL_S = 60.0
 """Time between two searches, because a folder can have many files."""
-MAX_NAMES = 100
-"""Maximum number of names in the result of one search."""
-
-
-class Unread(Struct, frozen=True):
-    """Why a file is not read, and the age in seconds from which on that is reported."""
-
-    reason: str
-    after_s: float
-    is_about_marker: bool = False
-
-
-def find_unread(folder: Path, now: float, explain: Callable[[str], Unread | None]) -> dict[str, str]:
-    """Returns the names of old files with the reason why no source reads them. `explain` returns None for a file that
-    will be read. Raises OSError."""
-    found: dict[str, str] = {}
-    with scandir(folder) as entries:
-        for entry in entries:
-            if entry.name.startswith(".") or len(found) >= MAX_NAMES:
-                continue
-            unread = explain(entry.name)
-            if unread is not None and _age(Path(entry.path), now) >= unread.after_s:
-                found[entry.name] = unread.reason
-    return dict(sorted(found.items()))
-
-
-def _age(path: Path, now: float) -> float:
-    """The seconds since a file was written or moved here; less than 0 for anything else."""
-    try:
-        state = path.stat(follow_symlinks=False)
-    except OSError:
-        return -1.0
-    return now - max(state.st_mtime, state.st_ctime) if stat.S_ISREG(state.st_mode) else -1.0
 
 
 class FileOptions(Struct, frozen=True, forbid_unknown_fields=True):
@@ -114,7 +80,8 @@ class FileSource:
         self._interval_s = context.every or 1.0
         self._share = context.share
         self._lock = FolderLock(self._folder / "work", context)
-        self._share_device: int | None = None
+        self._line_wait = OpenLineWait(context, options.settled, has_marker=options.trigger is not None)
+        self._open_ended: set[tuple[Path, FileState]] = set()
         self._unchanged_since: dict[tuple[Path, FileState], float] = {}
         self._blocked: dict[str, str] = {}
         self._special: dict[str, str] = {}
@@ -143,6 +110,8 @@ class FileSource:
                         await self._poll(folders, accept)
             except OSError as error:
                 self._context.health("down", f"folder missing: {self._folder}: {error.strerror or error}")
+            except Unavailable as error:
+                self._context.health("down", f"folder missing: {self._folder}: {error}")
             else:
                 self._report()
             await self._context.clock.sleep(self._interval_s)
@@ -164,7 +133,10 @@ class FileSource:
         """Submits the leftover files of earlier runs, then the settled ones, each in the order of the whole source."""
         await self._handover.recheck_bad()
         await self._submit_claimed(await self._context.thread(self._for_each, folders, self._list_leftover), accept)
+        self._line_wait.begin_poll()
         present, ready = await self._context.thread(self._scan, folders)
+        waiting = [str((folder / item.name).relative_to(self._folder)) for folder, item in self._open_ended]
+        await self._line_wait.report(waiting)
         if self._trigger is not None:
             await self._submit_claimed(await self._claim_released(self._trigger, present, ready), accept)
         else:
@@ -319,8 +291,9 @@ class FileSource:
 
     def _watched_folders(self) -> list[Path]:
         """Returns the watched folder, and with `recursive` its subfolders except `work`, `done`, `bad` and hidden ones.
-        Raises OSError when the folder is not available."""
-        self._check_mounted()
+        Raises OSError or Unavailable when the folder is not available."""
+        self._require_shares()
+        self._folder.stat()
         if not self._options.recursive:
             return [self._folder]
         folders_found = [self._folder]
@@ -333,18 +306,36 @@ class FileSource:
                 for path in link.iterdir() if link.is_symlink() else ():
                     if path.is_dir() and not self._is_own_folder(path, link):
                         self._pass_over(link, path.name, "it is a subfolder behind a link")
-        return folders_found
+        return self._without_unmounted(folders_found)
 
     def _block_unreadable(self, error: OSError) -> None:
         if error.filename != str(self._folder):
             self._block(self._folder, os.path.relpath(error.filename, self._folder), error)
 
-    def _check_mounted(self) -> None:
-        """Raises OSError when a network share is not mounted: its empty mount point is then on our own disk."""
-        device, own_device = self._folder.stat().st_dev, self._context.folder.stat().st_dev
-        if device == own_device != (self._share_device or own_device):
-            raise OSError(errno.ENODEV, "the share is not mounted")
-        self._share_device = device
+    def _require_shares(self) -> None:
+        now = self._context.clock.now()
+        for folder in (self._folder, self._done.path_at(self._folder, now), self._bad.path_at(self._folder, now)):
+            self._context.mounts.require(folder)
+
+    def _without_unmounted(self, folders: Sequence[Path]) -> list[Path]:
+        """Reports the subfolders that have lost their share, also those that have gone with it."""
+        mounts = self._context.mounts
+        known = filter(self._enters, mounts.list_below(self._folder))
+        lost = set()
+        for folder in sorted({*folders, *known}):
+            try:
+                mounts.require(folder)
+            except Unavailable as error:
+                if folder == self._folder:
+                    raise
+                lost.add(folder)
+                self._pass_over(folder.parent, folder.name, str(error))
+        return [folder for folder in folders if folder not in lost]
+
+    def _enters(self, subfolder: Path) -> bool:
+        """Whether `recursive` leads into this subfolder."""
+        levels = [level for level in (subfolder, *subfolder.parents) if self._folder in level.parents]
+        return not any(self._is_own_folder(level, level.parent) for level in levels)
 
     def _is_own_folder(self, folder: Path, parent: Path) -> bool:
         hidden = folder.name == "work" or folder.name.startswith(".")
@@ -364,8 +355,11 @@ class FileSource:
         keys = ((folder, item) for folder, items in present.items() for item in items)
         since = self._unchanged_since = {key: self._unchanged_since.get(key, now) for key in keys}
         unsettled = {key for key, time in since.items() if max(begun - time, 0) < self._options.settled}
+        recent = {key for key, time in since.items() if max(begun - time, 0) < self._line_wait.seconds}
+        self._open_ended = {key for key in recent - unsettled if key in self._open_ended or self._may_be_cut(*key)}
+        unsettled |= self._open_ended
         latest = latest_readable((item.mtime for _, item in unsettled), self._options.order)
-        overdue = begun - self._options.settled - HELD_AFTER_S
+        overdue = begun - max(self._options.settled, self._line_wait.seconds) - HELD_AFTER_S
         if any(item.mtime > latest and time <= overdue for (_, item), time in since.items()):
             place, oldest = min(unsettled, key=lambda key: key[1].mtime)
             self._pass_over(place, oldest.name, HOLDS_UP)
@@ -373,6 +367,12 @@ class FileSource:
             folder: [item for item in items if item.mtime <= latest and (folder, item) not in unsettled]
             for folder, items in present.items()
         }
+
+    def _may_be_cut(self, folder: Path, item: FileState) -> bool:
+        try:
+            return ends_within_line(folder / item.name)
+        except OSError:  # its sender may hold it locked; after the wait the handover reports it
+            return True
 
 
 def _name_and_time(claimed: Path) -> tuple[str, float]:
@@ -399,7 +399,8 @@ async def open_source(options: FileOptions, context: Context) -> AsyncIterator[F
     source = FileSource(options, context, active)
     active.sources.append(source)
     try:
-        yield source
+        async with context.mounts.watch(context.folder / options.folder):
+            yield source
     finally:
         active.sources.remove(source)
 

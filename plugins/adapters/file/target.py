@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
+from posixpath import dirname
 from typing import Any, Final, Literal
 
 from esb_plugins.adapters.file import durable_files
@@ -72,10 +73,18 @@ class FileTarget:
         receipt = await self._write_data(name, compressed(delivery, self._options.compression, self._context))
         if marker is not None:
             try:
-                await self._context.thread(durable_files.create_empty, self._folder / marker)
+                await self._context.thread(self._write_marker, self._folder / marker)
             except OSError as error:
                 raise Unavailable(f"{marker} cannot be written: {error.strerror or error}", code="D472") from error
         return receipt
+
+    def _write_marker(self, path: Path) -> None:
+        self._context.mounts.require(path.parent)
+        durable_files.create_empty(path)
+
+    def _make_parents(self, name: str) -> Path:
+        self._context.mounts.require(self._folder / dirname(name))
+        return durable_files.make_parents(self._folder, name)
 
     async def _write_data(self, name: str, delivery: Delivery) -> Receipt:
         self._record_file(delivery, name)
@@ -99,7 +108,7 @@ class FileTarget:
 
     async def _write_streamed(self, name: str, delivery: Delivery) -> Receipt:
         """Writes the body in chunks, so that it is never completely in memory."""
-        folder = await self._context.thread(durable_files.make_parents, self._folder, name)
+        folder = await self._context.thread(self._make_parents, name)
         file = await self._context.thread(durable_files.open_part, folder)
         try:
             async for piece in delivery.chunks():
@@ -111,7 +120,7 @@ class FileTarget:
             Path(file.name).unlink(missing_ok=True)
 
     def _write(self, name: str, body: bytes, delivery: Delivery) -> Receipt:
-        part = durable_files.write_part(durable_files.make_parents(self._folder, name), body)
+        part = durable_files.write_part(self._make_parents(name), body)
         try:
             return self._rename_part(part, name, delivery)
         finally:
@@ -119,6 +128,7 @@ class FileTarget:
 
     def _rename_part(self, part: Path, name: str, delivery: Delivery) -> Receipt:
         """Renames a written temporary file to its final name."""
+        self._context.mounts.require(part.parent)  # if the share goes after this, the rename fails
         write_context(part, delivery.trace_headers)
         number = self._options.exists == "number"
         # A crash between the rename and the commit repeats the delivery; then its own file exists already.
@@ -143,10 +153,11 @@ async def open_target(options: FileTargetOptions, context: Context) -> AsyncIter
     pattern = path_pattern(options.folder, options.name)
     subfolders = "**/" if "**" in pattern else "*/" * pattern.count("/")
     await context.thread(durable_files.remove_stale_parts, folder, subfolders)
-    if options.append:
-        yield AppendingTarget(folder, FilePaths("folder", options.folder), options.roll, context)
-    else:
-        yield FileTarget(options, folder, context)
+    async with context.mounts.watch(folder):
+        if options.append:
+            yield AppendingTarget(folder, FilePaths("folder", options.folder), options.roll, context)
+        else:
+            yield FileTarget(options, folder, context)
 
 
 def check_options(options: FileTargetOptions) -> None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections import Counter, defaultdict, deque
+from collections import Counter, deque
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import ExitStack, asynccontextmanager, nullcontext, suppress
 from posixpath import join
@@ -22,14 +22,14 @@ from esb_plugins.adapters.remote_files.handover import Handover, StoredFiles
 from esb_plugins.adapters.remote_files.options import SourceOptions, address_of
 from esb_plugins.adapters.remote_files.problems import Problems
 from esb_plugins.adapters.remote_files.remote_file import RemoteFile, new_claim, split_claimed, split_pending_delete
+from esb_plugins.adapters.remote_files.selection import Release, Selection
 from esb_plugins.adapters.remote_files.session import Entry, InUse, Refused, Session, Sessions, check_count
-from esb_plugins.file_kit import file_names, source_rules
+from esb_plugins.file_kit import source_rules
 from esb_plugins.file_kit.file_names import display_name
 from esb_plugins.file_kit.file_order import HELD_AFTER_S, HOLDS_UP, latest_readable, runs_in_order
-from esb_plugins.file_kit.markers import Trigger
+from esb_plugins.file_kit.open_lines import OpenLineWait, ends_within_line
 from esb_plugins.file_kit.source_rules import MAX_BATCH_FILES, UNREAD_AFTER_S
 from esb_plugins.file_kit.unpacking import remove_stale_scratch
-from msgspec import Struct
 from msgspec.structs import replace
 
 from esb import Accept, Context, DeliveryError, Refusal, StoreError, Unauthorized, describe
@@ -43,62 +43,6 @@ MAX_BREAKS: Final = 3
 """A file whose download has ended a poll so often is read after all others."""
 MAX_PAUSE_S: Final = 30.0
 """The longest wait between two readings of a file. The session is idle for that time."""
-
-
-class Release(Struct, frozen=True):
-    """A trigger file, and the files that it releases."""
-
-    marker: RemoteFile
-    files: tuple[RemoteFile, ...]
-
-
-class Selection:
-    """The rules of `match` and `trigger`."""
-
-    def __init__(self, options: SourceOptions) -> None:
-        self._options = options
-        self.trigger = None if options.trigger is None else Trigger(options.trigger)
-
-    def is_marker(self, name: str) -> bool:
-        return self.trigger is not None and self.trigger.is_marker(name)
-
-    def reads(self, name: str) -> bool:
-        return file_names.matches(name, self._options.match) and not self.is_marker(name)
-
-    def in_order(self, files: Sequence[RemoteFile]) -> list[RemoteFile]:
-        """Sorts the files of one folder by name. Files that were renamed earlier come first."""
-        return sorted(files, key=lambda file: (not file.claim, file.name, file.mtime))
-
-    def releases(self, files: Sequence[RemoteFile], unsettled: Sequence[RemoteFile]) -> list[Release]:
-        """The releases in one folder. A marker waits until all its files are settled. A marker that is renamed already
-        belongs to a release that was interrupted; it does not release a second file of a name."""
-        if self.trigger is None:
-            return []
-        waiting = {self.trigger.marker_name(file.name).lower() for file in unsettled if not file.claim}
-        groups: dict[str, list[RemoteFile]] = defaultdict(list)
-        for file in files:
-            if self.reads(file.name):
-                groups[self.trigger.marker_name(file.name).lower()].append(file)
-        found = []
-        for marker in self.in_order([file for file in files if self.is_marker(file.name)]):
-            group = groups.pop(marker.name.lower(), [])
-            taken = {file.name for file in group if file.claim and file.claim == marker.claim}
-            released = tuple(file for file in group if not file.claim and file.name not in taken)
-            if marker.name.lower() not in waiting and (released or marker.claim):
-                found.append(Release(marker, released))
-        return found
-
-    def unread_reason(self, name: str, age_s: float) -> str | None:
-        """Why a file that has been there for this long is not read; None when that is no problem."""
-        if name.startswith(".") or age_s < source_rules.UNREAD_AFTER_S:
-            return None
-        if self.is_marker(name):
-            return "it is a marker file, and its data file is missing"
-        if not self.reads(name):
-            return "no route reads a file of this name; correct match or the name"
-        if self.trigger is None or (self.trigger.is_shared and age_s < source_rules.MARKER_AFTER_S):
-            return None
-        return f"it waits for its marker file {self.trigger.marker_name(name)}"
 
 
 def first_seen(files: Sequence[RemoteFile], before: Mapping[RemoteFile, float], now: float) -> dict[RemoteFile, float]:
@@ -135,6 +79,9 @@ class RemoteSource:
         self._unreadable: list[tuple[str, Entry]] = []
         self._changing_since: dict[str, float] = {}
         self._listed = 0
+        self._listed_at = 0.0
+        self._line_wait = OpenLineWait(context, options.settled, has_marker=options.trigger is not None)
+        self._open_ended: set[RemoteFile] = set()
 
     async def load_checkpoint(self) -> None:
         self._handover.stored = StoredFiles(await self._context.checkpoint() or b"")
@@ -176,6 +123,8 @@ class RemoteSource:
         """Returns whether files are waiting to settle."""
         self._root = resolve(self._address.folder, session.home)
         begun = self._context.clock.now()  # a listing may be slow: only the time between two of them is certain
+        self._listed_at = begun
+        self._line_wait.begin_poll()
         folders = await self._list(session, self._root, 0)
         present = [file for files in folders for file in files]
         now = self._context.clock.now()
@@ -190,7 +139,8 @@ class RemoteSource:
         wanted = {file for files in folders for file in files if self._is_wanted(file)}
         waiting = [file for file in present if file in wanted and self._is_unsettled(file, begun)]
         latest = latest_readable((file.mtime for file in waiting), self._options.order)
-        if any(file.mtime > latest and not self._is_unsettled(file, begun - HELD_AFTER_S) for file in wanted):
+        overdue = begun - self._line_wait.seconds - HELD_AFTER_S
+        if any(file.mtime > latest and not self._is_unsettled(file, overdue) for file in wanted):
             self._problems.add(min(waiting, key=lambda file: file.mtime).path, f"is not read: {HOLDS_UP}")
         readable: dict[int, list[RemoteFile]] = {}
         for number, files in enumerate(folders):
@@ -204,14 +154,19 @@ class RemoteSource:
         for file, count in reversed(self._breaks.most_common()):
             if count >= MAX_BREAKS:
                 await self._submit(session, deque([file]), accept)
-        self._report_changing(waiting, now)
-        return bool(waiting)
+        self._report_changing([file for file in waiting if file not in self._open_ended], now)
+        await self._line_wait.report([join(file.folder, file.name) for file in self._open_ended])
+        return bool(waiting or self._open_ended)
 
     def _is_wanted(self, file: RemoteFile) -> bool:
         return self._selection.reads(file.name) and not self._is_stored(file)
 
     def _is_unsettled(self, file: RemoteFile, listed_at: float) -> bool:
-        return max(listed_at - self._since[file], 0) < self._options.settled
+        return file in self._open_ended or max(listed_at - self._since[file], 0) < self._options.settled
+
+    def _is_recent(self, file: RemoteFile) -> bool:
+        """Whether the file must still wait if it ends within a line."""
+        return max(self._listed_at - self._since[file], 0) < self._line_wait.seconds
 
     def _remember(self, present: Sequence[RemoteFile], now: float) -> None:
         """Notes the files of a listing, and forgets all others."""
@@ -221,6 +176,7 @@ class RemoteSource:
         self._since = first_seen(present, self._since, now)
         self._breaks = Counter({file: count for file, count in self._breaks.items() if file in self._since})
         self._too_large.intersection_update(self._since)
+        self._open_ended = set(filter(self._is_recent, self._open_ended.intersection(present)))
         is_whole = not self._problems.found and all(entry.name for _, entry in self._unreadable)
         if present and is_whole:  # an empty or partial listing may be a fault of the server
             self._handover.stored.keep_only([*present, *(RemoteFile.of(*item) for item in self._unreadable)])
@@ -356,14 +312,39 @@ class RemoteSource:
         """Adds the files of one commit. A large file ends the batch, so that there is one temporary file at a time."""
         for _ in range(min(len(files), MAX_BATCH_FILES)):
             listed = files.popleft()
+            if listed.mtime > latest_readable((file.mtime for file in self._open_ended), self._options.order):
+                continue
             with self._problems.reporting(listed.path, "cannot be renamed"):
                 file = await self._claim(session, listed, new_claim())
                 with self._problems.reporting(file.path, "cannot be read"):
                     item = await self._download(session, file, spools)
-                    if not self._is_stored(item.file, item.sha256):
+                    is_new = not self._is_stored(item.file, item.sha256)
+                    if is_new and await self._must_settle_longer(session, item):
+                        await self._put_back(session, file, listed)
+                    elif is_new:
                         batch.append(item)
                     if item.size > MAX_INLINE_BYTES:
                         return
+
+    async def _must_settle_longer(self, session: Session, item: Fetched) -> bool:
+        """Whether a downloaded file ends within a line, and can be read again later."""
+        if not self._is_recent(item.file) or not await self._context.thread(ends_within_line, item.message.body):
+            return False
+        try:
+            size, _ = await measure(session, item.file.path)
+        except InUse:
+            return True
+        except Refused:  # some servers let a file be read only once, and the content must not be lost
+            return False
+        return size >= item.size
+
+    async def _put_back(self, session: Session, file: RemoteFile, listed: RemoteFile) -> None:
+        """Lets a file wait under the name with which it was listed, so that its sender can resume the upload."""
+        with suppress(Refused):
+            if file != listed and await session.size(listed.path) is None:
+                await session.rename(file.path, listed.path)
+                file = listed
+        self._open_ended.add(file)
 
     async def _download(self, session: Session, file: RemoteFile, spools: ExitStack) -> Fetched:
         download = Download(file, spools, self._context, self._options)

@@ -62,6 +62,7 @@ READABLE = {
     "row_use": "name",
     "turn": "line mode",
     "caller_day": "source version",
+    "folder_mount": "component folder mount_point file_system",
     "legal_hold": "name route",
     "on_hold": "hold",
     "erasure": "id",

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager
 from email.utils import formatdate
 from pathlib import Path
@@ -13,11 +13,13 @@ import pytest
 from esb_plugins.adapters.aws.peers import Answer, serve_requests
 from esb_plugins.adapters.aws.s3_peer import MemoryBucket, StoredObject
 from esb_plugins.adapters.remote_files.components import SECRET, _server
+from esb_plugins.file_kit.open_lines import OpenLineWait
 from support.plugin_context import FakeAccept, FakeServices, make_context, options_of, running
 from support.remote_folders import COMPONENTS
-from support.waiting import pace, until
+from support.waiting import pace, until, until_called
 
 from esb.clock import SystemClock
+from esb.plugin.sources import AcceptedFormat, SourceProblems
 
 SOURCES = [
     name
@@ -47,12 +49,13 @@ class SteppedClock(SystemClock):
 
 
 @asynccontextmanager
-async def folder_of(kind: str, root: Path) -> AsyncIterator[tuple[dict[str, Any], Callable[[str], None]]]:
+async def folder_of(kind: str, root: Path) -> AsyncIterator[tuple[dict[str, Any], Callable[..., None]]]:
     """The options that lead to a folder, and a function that puts a file of BY_AGE there."""
     bucket = BucketWithFolders()
 
-    def put(name: str) -> None:
-        content, time = name.partition("/")[2].encode(), 1_700_000_000 + 86400 * BY_AGE.index(name.removesuffix(".ok"))
+    def put(name: str, end: bytes = b"") -> None:
+        content = name.partition("/")[2].encode() + end
+        time = 1_700_000_000 + 86400 * BY_AGE.index(name.removesuffix(".ok"))
         bucket.objects[f"/shop/in/{name}"] = StoredObject(content, modified=formatdate(time, usegmt=True))
         (path := root / "server/in" / name).parent.mkdir(parents=True, exist_ok=True)
         path.write_bytes(content)
@@ -72,12 +75,14 @@ async def folder_of(kind: str, root: Path) -> AsyncIterator[tuple[dict[str, Any]
 
 
 @asynccontextmanager
-async def reading(kind: str, clock: Any = None, **given: Any) -> AsyncIterator[tuple[FakeAccept, FakeServices]]:
+async def reading(
+    kind: str, clock: Any = None, context: Mapping[str, Any] = {}, **given: Any
+) -> AsyncIterator[tuple[FakeAccept, FakeServices]]:
     component, accept = COMPONENTS["source", kind], FakeAccept()
     services = FakeServices(secrets={"login": SECRET})
     options = options_of(component, recursive=True, **{"settled": "0s"} | given)
     async with (
-        component.open(options, make_context(services, every=0.02, clock=clock)) as source,
+        component.open(options, make_context(services, every=0.02, clock=clock, **context)) as source,
         running(source, accept),
     ):
         yield accept, services
@@ -171,3 +176,41 @@ async def test_the_order_holds_for_files_that_were_claimed_before_a_crash(tmp_pa
             path.rename(path.parent / "work" / f"{number:032}.{path.name}")
         async with reading("file", order="mtime", **place) as (accept, _):
             assert await arrived(accept) == ORDERS["mtime"]
+
+
+class ShownProblems(SourceProblems):
+    text = ""
+
+    async def report(self, key: str, state: str, title: str, reason: str) -> None:
+        self.text = f"{state}: {reason}"
+
+    async def end(self, key: str) -> None:
+        self.text = ""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", SOURCES)
+async def test_with_strict_a_file_that_ends_within_a_line_settles_longer_and_keeps_its_turn(
+    tmp_path: Path, kind: str
+) -> None:
+    async def settle() -> None:
+        await until_called(OpenLineWait, "report", 2)
+        clock.seconds += 21
+        await until_called(OpenLineWait, "report", 3)
+
+    clock = SteppedClock()
+    shown = ShownProblems()
+    context = {"problems": shown, "accepted_format": lambda: AcceptedFormat(is_strict=True)}
+    async with folder_of(kind, tmp_path) as (place, put):
+        for name, end in zip(BY_AGE, (b"\n", b",12", b"\n", b",7"), strict=True):
+            put(name, end)
+        async with reading(kind, clock, context, settled="20s", order="mtime", **place) as (accept, _):
+            await settle()
+            assert shown.text.startswith("up") and "north/b" in shown.text
+            assert [item.body for item in accept.taken] == [b"d\n"]
+            put("north/b", b",1250\n")
+            await settle()
+            assert "north/c ends within a line" in shown.text
+            clock.seconds += 600
+            assert await arrived(accept) == "d\nb,1250\na\nc,7"
+            await until(lambda: not shown.text)

@@ -75,6 +75,15 @@ def release_untried(transaction: Transaction, rows: Sequence[int]) -> None:
     transaction.db.executemany(f"{_MAKE_DUE} AND {_IS_UNTRIED}", [(transaction.now, number) for number in rows])
 
 
+def release_unmounted(transaction: Transaction, target: str) -> None:
+    """Makes the rows due that have waited for a share."""
+    transaction.db.execute(
+        "UPDATE delivery SET due = :now"
+        " WHERE target = :target AND state = 'due' AND due IS NOT NULL AND due > :now AND cause = 'unmounted'",
+        {"now": transaction.now, "target": target},
+    )
+
+
 def _packed(flag: str) -> bytes:
     """A flag as it is in the stored parameters."""
     return msgspec.msgpack.encode(flag) + msgspec.msgpack.encode(True)

@@ -1,0 +1,24 @@
+"""Tells a folder whose share is not mounted from one that is only empty or deleted."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import AbstractAsyncContextManager, nullcontext
+from pathlib import Path
+
+
+class Mounts:
+    """The mounts on which the folders of one component were. Paths are absolute. This one is for a component without
+    a bus, and remembers nothing."""
+
+    def watch(self, folder: Path) -> AbstractAsyncContextManager[None]:
+        """Enter it while the component is open. A target is down while one of its folders has lost its share."""
+        return nullcontext()
+
+    def require(self, folder: Path) -> None:
+        """Raises Unavailable if the folder was on a mounted share, and no longer is. That error costs a delivery no
+        attempt. The folder need not exist. Blocks."""
+
+    def list_below(self, folder: Path) -> Sequence[Path]:
+        """The subfolders that were on a share of their own."""
+        return ()

@@ -1,0 +1,44 @@
+"""Finds the old files of a folder that no source reads."""
+
+from __future__ import annotations
+
+import stat
+from collections.abc import Callable
+from os import scandir
+from pathlib import Path
+
+from msgspec import Struct
+
+MAX_NAMES = 100
+"""Maximum number of names in the result of one search."""
+
+
+class Unread(Struct, frozen=True):
+    """Why a file is not read, and the age in seconds from which on that is reported."""
+
+    reason: str
+    after_s: float
+    is_about_marker: bool = False
+
+
+def find_unread(folder: Path, now: float, explain: Callable[[str], Unread | None]) -> dict[str, str]:
+    """Returns the names of old files with the reason why no source reads them. `explain` returns None for a file that
+    will be read. Raises OSError."""
+    found: dict[str, str] = {}
+    with scandir(folder) as entries:
+        for entry in entries:
+            if entry.name.startswith(".") or len(found) >= MAX_NAMES:
+                continue
+            unread = explain(entry.name)
+            if unread is not None and _age(Path(entry.path), now) >= unread.after_s:
+                found[entry.name] = unread.reason
+    return dict(sorted(found.items()))
+
+
+def _age(path: Path, now: float) -> float:
+    """The seconds since a file was written or moved here; less than 0 for anything else."""
+    try:
+        state = path.stat(follow_symlinks=False)
+    except OSError:
+        return -1.0
+    return now - max(state.st_mtime, state.st_ctime) if stat.S_ISREG(state.st_mode) else -1.0

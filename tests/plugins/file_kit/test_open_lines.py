@@ -1,0 +1,36 @@
+"""Which files end within a line."""
+
+from __future__ import annotations
+
+import gzip
+
+import pytest
+from esb_plugins.file_kit.open_lines import ends_within_line
+
+COMPLETE = [
+    "Müller,1250\n",
+    "a\x011250\r",
+    '{"a": {"b": [1]}, "c": 2}',
+    "[[1], [2]]",
+    '<?xml version="1.0"?><!-- <b> --><a x="1"><b/><b>1</b></a>',
+    '<a x="1"/>',
+    "UNB+UNOA:1+A+B'UNH+1'UNZ+1+77'",
+    "ISA*00~GE*1*1~IEA*1*000000905~",
+]
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "cp1252", "utf-16", "utf-16-be", "utf-32"])
+@pytest.mark.parametrize("text", COMPLETE)
+def test_a_text_waits_wherever_it_is_cut_and_not_when_it_is_complete(text: str, encoding: str) -> None:
+    assert not ends_within_line(text.encode(encoding))
+    assert all(ends_within_line(text[:end].encode(encoding)) for end in range(1, len(text)))
+
+
+@pytest.mark.parametrize("content", [b"", gzip.compress(b"a", mtime=0), b"%PDF-1.4\n%%EOF", b'{"a":1}\n{"a":2}'])
+def test_other_complete_files_do_not_wait(content: bytes) -> None:
+    assert not ends_within_line(content)
+
+
+def test_a_long_text_is_judged_by_its_end_before_the_reserved_room() -> None:
+    assert ends_within_line(b"1,1000\n" * 5000 + b"3,12" + bytes(100))
+    assert not ends_within_line(("1,1000\n" * 5001).encode("utf-16"))
