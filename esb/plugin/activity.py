@@ -11,11 +11,11 @@ import os
 import resource
 import threading
 import types
-from collections.abc import Awaitable, Callable, Coroutine, Generator
-from contextlib import suppress
+from collections.abc import Awaitable, Callable, Coroutine, Generator, Iterator
+from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from pathlib import Path
-from typing import Any, Final, ParamSpec, TypeVar
+from typing import Any, Final, ParamSpec, Protocol, TypeVar
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -23,7 +23,15 @@ R = TypeVar("R")
 MAX_GROWTH_KB: Final = 64_000
 """An attempt during which the process has grown by more stays active while it waits: it may hold that memory."""
 
-_current: ContextVar[Activity | None] = ContextVar("activity", default=None)
+_current: ContextVar[Follower | None] = ContextVar("activity", default=None)
+
+
+class Follower(Protocol):
+    """Runs the tasks and the calls in threads that some code starts, to see when they are active."""
+
+    async def follow(self, coroutine: Coroutine[Any, Any, R]) -> R: ...
+
+    def call(self, code: Callable[[], R], /) -> R: ...
 
 
 class Activity:
@@ -43,35 +51,18 @@ class Activity:
         async def run() -> R:
             return await attempt()
 
-        _follow_tasks(asyncio.get_running_loop())
-        token = _current.set(self)
+        follow_tasks(asyncio.get_running_loop())
         try:
-            return await self.follow(run())
+            with followed_by(self):
+                return await self.follow(run())
         finally:
-            with suppress(ValueError):  # a coroutine that is collected is closed in another context
-                _current.reset(token)
             with self._lock:
                 self._has_ended = True
                 self._report(False)
 
     async def follow(self, coroutine: Coroutine[Any, Any, R]) -> R:
         """Awaits a coroutine. Its code between two waits is active."""
-        return await (coroutine if self._has_ended else self._step_through(coroutine))
-
-    @types.coroutine
-    def _step_through(self, coroutine: Coroutine[Any, Any, R]) -> Generator[Any, Any, R]:
-        value: Any = None
-        error: BaseException | None = None
-        while True:
-            try:
-                waited = self.call(coroutine.send, value) if error is None else self.call(coroutine.throw, error)
-            except StopIteration as done:
-                result: R = done.value
-                return result
-            try:
-                value, error = (yield waited), None
-            except BaseException as thrown:
-                error = thrown
+        return await (coroutine if self._has_ended else step_through(coroutine, self.call))
 
     def call(self, code: Callable[P, R], /, *arguments: P.args, **options: P.kwargs) -> R:
         """Runs active code."""
@@ -88,12 +79,44 @@ class Activity:
                 self._report(self._running > 0 or _read_peak_kb() - self._peak_kb > MAX_GROWTH_KB)
 
 
+@types.coroutine
+def step_through(coroutine: Coroutine[Any, Any, R], call: Callable[[Any, Any], Any]) -> Generator[Any, Any, R]:
+    """Awaits a coroutine, and runs its code between two waits by `call`."""
+    value: Any = None
+    error: BaseException | None = None
+    while True:
+        try:
+            waited = call(coroutine.send, value) if error is None else call(coroutine.throw, error)
+        except StopIteration as done:
+            result: R = done.value
+            return result
+        try:
+            value, error = (yield waited), None
+        except BaseException as thrown:
+            error = thrown
+
+
+def current_follower() -> Follower | None:
+    return _current.get()
+
+
+@contextmanager
+def followed_by(follower: Follower) -> Iterator[None]:
+    """The follower gets the calls of `asyncio.to_thread` in the block, and after `follow_tasks` its new tasks."""
+    token = _current.set(follower)
+    try:
+        yield
+    finally:
+        with suppress(ValueError):  # a coroutine that is collected is closed in another context
+            _current.reset(token)
+
+
 def _read_peak_kb() -> int:
     return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
 
 
 def as_followed(code: Callable[[], R]) -> Callable[[], R]:
-    """The call for a thread. It counts as running for the attempt that is watched here, if there is one."""
+    """The call for a thread. It counts as running for the attempt or poll that is watched here, if there is one."""
     activity = _current.get()
     return code if activity is None else lambda: activity.call(code)
 
@@ -106,7 +129,7 @@ def _create_task(loop: asyncio.AbstractEventLoop, coroutine: Any, **options: Any
     return task
 
 
-def _follow_tasks(loop: asyncio.AbstractEventLoop) -> None:
+def follow_tasks(loop: asyncio.AbstractEventLoop) -> None:
     if loop.get_task_factory() is None:
         loop.set_task_factory(_create_task)
 

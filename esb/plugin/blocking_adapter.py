@@ -17,8 +17,10 @@ from msgspec.structs import replace
 
 from esb.errors import DeliveryError, EsbError, Unavailable, describe
 from esb.message.message import Delivery
+from esb.plugin.activity import as_followed
 from esb.plugin.component import Component
 from esb.plugin.context import Context, StopFlag
+from esb.plugin.progress import expected_wait
 from esb.plugin.sources import Accept, Accepted, Incoming
 from esb.plugin.stragglers import GIVE_UP_S
 from esb.plugin.targets import Receipt
@@ -58,7 +60,8 @@ class ComponentThread:
 
     async def call(self, method: str, argument: object) -> Any:
         """Calls a method of the open component. A cancellation ends the wait, but not the call."""
-        return await self._submit(lambda: self._run_interruptibly(lambda: getattr(self._opened, method)(argument)))
+        work = partial(self._run_interruptibly, lambda: getattr(self._opened, method)(argument))
+        return await self._submit(as_followed(work) if self._component.kind == "source" else work)
 
     def close(self) -> asyncio.Future[None]:
         """Sets `context.stopping`, and closes the component when the running call has returned. That call gets a
@@ -189,7 +192,8 @@ class BlockingAccept:
         return self._wait(self._accept.many(messages))
 
     def _wait(self, accepting: Coroutine[Any, Any, R]) -> R:
-        return asyncio.run_coroutine_threadsafe(accepting, self._loop).result()
+        with expected_wait():
+            return asyncio.run_coroutine_threadsafe(accepting, self._loop).result()
 
 
 class BlockingTarget:

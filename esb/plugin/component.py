@@ -79,7 +79,7 @@ Trait = Literal[
     "null cells", "own days", "own numbers", "no days", "accumulates", "whole lists", "typed columns",
     "own names", "packed", "internal", "login", "appends", "confirms", "delimited", "record", "waits", "callers",
     "guarded", "repeats", "reply headers", "pages", "reads", "writes", "transactions", "passes requests", "no body",
-    "partitions", "broker", "unstored", "folder",
+    "partitions", "broker", "unstored", "folder", "polls",
 ]  # fmt: skip
 """A property of a source, target or codec that the bus acts on. `TRAITS` has the meanings."""
 TRAITS: Final[Mapping[Trait, str]] = {
@@ -91,6 +91,7 @@ TRAITS: Final[Mapping[Trait, str]] = {
     "partitions": "sources: the broker gives all messages of a key to one reader. Any other source with `lag` runs in "
     "one process if its messages lead to an order",
     "broker": "targets: publishes to a broker, so esb reports the `properties` of a source that it leaves out",
+    "polls": "sources: pauses by `Context.clock` or `Context.stopping`, so any other long wait is a problem",
     "login": "sources: logs in at another system, so its `auth` is a login for outgoing calls",
     "waits": "sources: `accept` waits for as long as `limit` or `quota` needs, and does not answer with `OverLimit`",
     "callers": "sources: checks its senders with `Context.authenticate`. `esb check` tests its options `scopes` and "
@@ -150,6 +151,7 @@ BusOption = Literal[
     "require_tls",
     "pass_headers",
     "timeout",
+    "answer_timeout",
 ]
 """An option of a component that the bus reads too, whichever component has it. `BUS_OPTIONS` has the meanings."""
 BUS_OPTIONS: Final[Mapping[BusOption, str]] = {
@@ -167,6 +169,7 @@ BUS_OPTIONS: Final[Mapping[BusOption, str]] = {
     "pass_headers": "targets: the patterns of a `HeaderFilter`. When a target has any, messages keep the capitals and "
     "the types of their headers",
     "timeout": "steps that undo: `esb check` compares it with the wait of `ask_first`",
+    "answer_timeout": "sources that poll: a shorter wait is no problem",
 }
 
 OverwrittenKey = Sequence[Template] | Callable[[bytes], str | None] | ListKey

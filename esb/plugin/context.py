@@ -25,6 +25,7 @@ from esb.plugin.mounts import Mounts
 from esb.plugin.numbering import Acknowledgement
 from esb.plugin.old_names import move_old_fields, renamed, with_new_names
 from esb.plugin.option_types import RequestMap
+from esb.plugin.progress import expected_wait
 from esb.plugin.sources import AcceptedFormat, Events, Lag, RefusedRows, Share, SourceProblems
 
 
@@ -259,6 +260,10 @@ class StopFlag(threading.Event):
 
     def __bool__(self) -> bool:
         return self.is_set()
+
+    def wait(self, timeout: float | None = None) -> bool:
+        with expected_wait():
+            return super().wait(timeout)
 
 
 class ComponentLogger(logging.LoggerAdapter[logging.Logger]):
@@ -498,7 +503,7 @@ class Context(Struct, frozen=True, kw_only=True):
 
     def waiting(self, seconds: float) -> AbstractContextManager[None]:
         """For a step with `blocking = true`: waiting in this block, up to that many seconds, does not count against
-        `step_timeout`."""
+        `step_timeout`. For a source: it does not count as a poll that hangs."""
         return self.services.waiting(seconds)
 
     def is_preview(self) -> bool:

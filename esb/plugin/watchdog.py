@@ -22,6 +22,7 @@ from esb.errors import StepTimeout
 from esb.plugin.loop_affinity import GivenUp
 from esb.plugin.loop_budget import BUDGET_S, LoopBudget, can_give_up
 from esb.plugin.process_clock import ProcessClock, ThreadClock
+from esb.plugin.progress import expected_wait
 
 IDLE_SHARE = 0.05
 """A process that uses less of a processor is idle: the measured code waits by its own choice."""
@@ -106,14 +107,15 @@ def name_if_slow(name: str, call: Callable[P, R], *arguments: P.args, **options:
 
 @contextmanager
 def allow_waiting(seconds: float) -> Iterator[None]:
-    """Extends the time limit of this thread's code by the time that it waits in the block, at most `seconds`. Without
-    effect on the event loop, where no code may wait."""
+    """Extends the time limit of this thread's code by the time that it waits in the block, at most `seconds`. Code on
+    the event loop gets no more time. The poll of a source may stand still for so long."""
     call: GuardedCall | None = getattr(_thread_state, "call", None)
     started = 0.0 if call is None else call.meter.used_s
     if call is not None:
         call.extend(seconds)
     try:
-        yield
+        with expected_wait(seconds):
+            yield
     finally:
         if call is not None:
             call.extend(min(0.0, call.meter.used_s - started - seconds))
@@ -312,7 +314,8 @@ class Watchdog:
 
         self._awaited += 1
         try:
-            return await asyncio.to_thread(guarded)
+            with expected_wait():  # the call has a time limit of its own
+                return await asyncio.to_thread(guarded)
         finally:
             self._awaited -= 1
 

@@ -9,7 +9,7 @@ from esb.admin.changes.approvals import ChangeState
 from esb.admin.changes.unapplied_files import describe_unapplied
 from esb.admin.control_bus import ControlBus
 from esb.admin.monitoring.notice_entries import notice_information, notice_problems
-from esb.admin.monitoring.source_problems import list_source_information, list_source_problems
+from esb.admin.monitoring.source_problems import list_hanging_polls, list_source_information, list_source_problems
 from esb.admin.monitoring.subscription_lag import overdue_problems
 from esb.admin.request_types import NoParameters
 from esb.admin.serializers import InformationJson, ProblemJson
@@ -74,6 +74,7 @@ async def list_problems(control: ControlBus) -> list[ProblemJson]:
         *await _disk_config_problems(control),
         *await notice_problems(control),
         *_reading_problems(control),
+        *list_hanging_polls(control),
         *await list_source_problems(control),
         *[problem for part in call_hook(esb_status) for problem in await part.problems(control)],
     ]

@@ -1,4 +1,4 @@
-"""The stored problems of sources for the status, such as rejected files and failed exports."""
+"""The problems of sources for the status: polls that hang, and stored ones such as rejected files."""
 
 from __future__ import annotations
 
@@ -25,6 +25,22 @@ async def list_source_problems(control: ControlBus) -> list[ProblemJson]:
         cast(ProblemJson, {**entry, "state": item.state, "cause": item.id})
         for item, entry in await _read_entries(control, needs_person=True)
         if item.state != "down" or item.source not in down
+    ]
+
+
+def list_hanging_polls(control: ControlBus) -> list[ProblemJson]:
+    """The sources whose poll makes no progress. The bus stays ready: its other sources work."""
+    sources = [] if control.bus is None else control.bus.inbound.sources
+    return [
+        {
+            "component": source.name,
+            "state": "down",
+            "title": f"Route {source.route.name} has a poll that hangs",
+            "reason": source.watch.problem,
+            "command": "esb docs troubleshooting",
+        }
+        for source in sources
+        if source.watch is not None and source.watch.problem
     ]
 
 

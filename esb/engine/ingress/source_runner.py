@@ -16,6 +16,7 @@ from esb.config.contracts.export import export_contract
 from esb.config.model import Config, RouteSpec, SourceSpec
 from esb.config.policies.opening_hours import OpeningHours
 from esb.engine.ingress.ingress_context import ClosableAccept
+from esb.engine.ingress.poll_watch import PollWatch, is_polling
 from esb.engine.routing.compiled_route import CompiledRoute, all_steps, first_read_encoding
 from esb.engine.routing.component_services import BusServices
 from esb.engine.routing.planner import Planner
@@ -117,7 +118,8 @@ class SourceState(msgspec.Struct):
     """One running source. `paused` is why it may not run, `paused_until` the end of the pause (seconds since the
     epoch). `changed` is set when its state changes, `task` runs it. `is_local`: this process runs it, no other worker
     or node. `closed_reason` is set outside its opening hours. `schedule` is set while a timer runs.
-    `has_failed`: its last run has ended by itself. `is_opening`: this process is about to run it."""
+    `has_failed`: its last run has ended by itself. `is_opening`: this process is about to run it. `watch` is
+    set while it polls."""
 
     route: RouteSpec
     spec: SourceSpec
@@ -131,6 +133,7 @@ class SourceState(msgspec.Struct):
     schedule: Schedule | None = None
     has_failed: bool = False
     is_opening: bool = False
+    watch: PollWatch | None = None
 
     def set_pause(self, reason: str | None, until: float | None) -> None:
         """Pauses the source for this reason; None resumes it."""
@@ -295,6 +298,7 @@ async def _run_leased(state: SourceState, runner: SourceRunner) -> None:
     finally:
         standing_by.cancel()
         state.is_local, state.is_opening, state.schedule = False, False, None
+        state.watch = None
 
 
 def _sibling_options(state: SourceState, config: Config) -> list[object]:
@@ -318,6 +322,9 @@ async def _open_and_run(state: SourceState, runner: SourceRunner, share: Share, 
         is_spare_worker=is_spare_worker(runner.worker, state.spec),
         runs_on_other_nodes=state.spec.node is None and runner.config().bus.broker != "embedded",
     )
+    if is_polling(state.spec):
+        state.watch = PollWatch(state.name, state.spec, context.clock)
+        context = replace(context, clock=state.watch.clock)
     async with AsyncExitStack() as stack:
         opening = threads.open_component(state.spec.component, state.spec.options, context)
         try:
@@ -342,9 +349,10 @@ def _is_foreign(state: SourceState, source: Source) -> bool:
 async def _run_opened(state: SourceState, runner: SourceRunner, source: Source, acceptor: ClosableAccept) -> None:
     state.has_failed = True  # a source that works ends only by its cancellation
     try:
-        running = source.run(acceptor)
+        running = source.run(acceptor if state.watch is None else state.watch.wrap(acceptor))
         is_guarded = _is_foreign(state, source)
-        await (runner.watchdog.guard_coroutine(f"route {state.route.name}", running) if is_guarded else running)
+        guarded = runner.watchdog.guard_coroutine(f"route {state.route.name}", running) if is_guarded else running
+        await (guarded if state.watch is None else state.watch.follow(running, guarded))
     except asyncio.CancelledError:
         state.has_failed = False
         raise

@@ -153,6 +153,7 @@ S3_SOURCE: Final = Component(
     warnings=lambda options: [*bucket_warnings(options), *order_warnings(options)],
     exclusive_names=s3_source.exclusive_names,
     probe=s3_source.probe,
+    traits=lambda options: ["polls"] if options.notifications is None else [],
     rereads=lambda options: options.after == "leave",
     placement="one node",
     sample=replace(_SAMPLE, source_peer=s3_peer.source_peer),

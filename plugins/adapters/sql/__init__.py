@@ -177,6 +177,7 @@ SOURCE: Final = Component(
     needs_with=driver_of,
     probe=probe,
     position=position,
+    traits=lambda options: ["polls"],
     # With `growing` a restart reads again all rows above the floor, such as rows with a time in the future.
     source_id_lifetime=lambda options: 6 * 3600.0 if options.growing is None else None,
     rereads=lambda options: options.growing is not None or options.export is not None,

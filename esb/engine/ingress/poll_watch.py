@@ -1,0 +1,162 @@
+"""The rule for all sources that poll: a poll that stands still is a problem. The poll is never interrupted."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import math
+from collections.abc import Awaitable, Callable, Coroutine, Sequence
+from functools import partial
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from esb.clock import Clock
+from esb.config.model import SourceSpec
+from esb.plugin.activity import follow_tasks, followed_by
+from esb.plugin.option_types import Duration
+from esb.plugin.progress import Progress
+from esb.plugin.sources import Accepted, Incoming, PipelinedAccept, PlanResult
+
+log = logging.getLogger("esb.sources")
+
+CHECK_INTERVAL_S: Final = 5.0
+MIN_LIMIT_S: Final = 30.0
+MAX_LIMIT_S: Final = 300.0
+
+Run = Coroutine[Any, Any, None]
+
+
+def is_polling(spec: SourceSpec) -> bool:
+    """A source that listens may be silent for ever. A plugin without the trait shows by `every` that it polls."""
+    return "polls" in spec.traits or (spec.every is not None and not spec.component.trusted)
+
+
+def standstill_limit(spec: SourceSpec, last_standstill_s: float) -> float:
+    """Seconds for which a poll may stand still. A rare poll is overdue later, and so is one whose partner was slow in
+    the poll before, but did respond."""
+    every = float(spec.every or 0)
+    limit = min(max(MIN_LIMIT_S, every, 2 * last_standstill_s), MAX_LIMIT_S)
+    timeout = spec.option("answer_timeout")
+    if isinstance(timeout, (int, float)):
+        limit = max(limit, timeout)
+    return limit if spec.component.trusted else limit + every  # a pause by `time.sleep` looks like a call that hangs
+
+
+class PollWatch:
+    """Watches one run of a source. `problem` describes a poll that stands still. The source gets `clock`."""
+
+    def __init__(self, name: str, spec: SourceSpec, clock: Clock) -> None:
+        self._name = name
+        self._spec = spec
+        self._progress = Progress()
+        self.clock = _PausingClock(clock, self._progress)
+        self.problem = ""
+
+    def wrap(self, accept: PipelinedAccept) -> PipelinedAccept:
+        """The `accept` for the source."""
+        return _WatchedAccept(accept, self._progress)
+
+    async def follow(self, run: Run, guarded: Awaitable[None]) -> None:
+        """Awaits `guarded`, which is the `run` of the source or a guard around it."""
+
+        async def await_guarded() -> None:
+            await guarded
+
+        if not self._spec.component.trusted:  # this costs every task of the process a little
+            follow_tasks(asyncio.get_running_loop())
+        checking = asyncio.ensure_future(self._check(run))
+        try:
+            with followed_by(self._progress):
+                await self._progress.follow(await_guarded())
+        finally:
+            checking.cancel()
+            self.problem = ""
+
+    async def _check(self, run: Run) -> None:
+        slow_poll = 0
+        slow_s = 0.0
+        while True:
+            poll = self.clock.pauses
+            limit_s = standstill_limit(self._spec, slow_s if poll <= slow_poll + 1 else 0.0)
+            still_s = await self._wait_for_progress(run, limit_s)
+            if 2 * still_s > MIN_LIMIT_S:
+                slow_poll = poll
+                slow_s = still_s
+            if self.problem:
+                log.info("%s: its poll goes on", self._name, extra={"component": self._name})
+                self.problem = ""
+
+    async def _wait_for_progress(self, run: Run, limit_s: float) -> float:
+        """Returns the seconds of the standstill. They are counted, not read from a clock: a suspended machine or a
+        blocked event loop is no fault of the source."""
+        mark = self._progress.read_mark()
+        still_s = 0.0
+        while True:
+            await asyncio.sleep(CHECK_INTERVAL_S)
+            allowed_s = self._progress.allowed_s
+            if self._progress.read_mark() != mark or allowed_s == math.inf or _is_sleeping(run):
+                return still_s
+            still_s += CHECK_INTERVAL_S
+            if still_s >= limit_s + allowed_s and not self.problem:
+                self.problem = f"it has got no response for over {Duration(still_s)}; check its server or share"
+                log.warning("%s: its poll hangs: %s", self._name, self.problem, extra={"component": self._name})
+
+
+def _is_sleeping(coroutine: object) -> bool:
+    """Whether it waits in `asyncio.sleep`, as a plugin may between its polls."""
+    while coroutine is not None:
+        if getattr(coroutine, "cr_code", None) is asyncio.sleep.__code__:
+            return True
+        coroutine = getattr(coroutine, "cr_await", None)
+    return False
+
+
+class _PausingClock:
+    """A source that sleeps is not in a poll. `pauses` counts the sleeps."""
+
+    def __init__(self, clock: Clock, progress: Progress) -> None:
+        self._clock = clock
+        self._progress = progress
+        self.pauses = 0
+
+    def now(self) -> float:
+        return self._clock.now()
+
+    async def sleep(self, seconds: float) -> None:
+        self.pauses += 1
+        with self._progress.waiting(math.inf):
+            await self._clock.sleep(seconds)
+
+
+class _WatchedAccept:
+    """A source that waits for the bus does not hang."""
+
+    def __init__(self, accept: PipelinedAccept, progress: Progress) -> None:
+        self._accept = accept
+        self._progress = progress
+
+    async def __call__(self, message: Incoming, /) -> Accepted:
+        with self._progress.calling_bus():
+            return self._watched(await self._accept(message))
+
+    async def many(self, messages: Sequence[Incoming], /) -> Sequence[Accepted | Exception]:
+        return await self._wait_for_all(self._accept.many(messages))
+
+    async def many_after(
+        self, messages: Sequence[Incoming], earlier: Callable[[], Awaitable[object]], /
+    ) -> Sequence[Accepted | Exception]:
+        return await self._wait_for_all(self._accept.many_after(messages, earlier))
+
+    async def _wait_for_all(self, results: Awaitable[Sequence[Accepted | Exception]]) -> list[Accepted | Exception]:
+        with self._progress.calling_bus():
+            return [self._watched(item) if isinstance(item, Accepted) else item for item in await results]
+
+    def _watched(self, accepted: Accepted) -> Accepted:
+        if accepted.planned is None:
+            return accepted
+        return replace(accepted, planned=partial(self._wait_for_plan, accepted.planned))
+
+    async def _wait_for_plan(self, planned: Callable[[], Awaitable[PlanResult]]) -> PlanResult:
+        with self._progress.calling_bus():
+            return await planned()

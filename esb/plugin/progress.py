@@ -1,0 +1,86 @@
+"""Observes whether the code of a source that polls goes on. A poll that hangs cannot report that itself."""
+
+from __future__ import annotations
+
+import math
+import threading
+import time
+from collections.abc import Callable, Coroutine, Iterator
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
+from typing import Any, TypeVar
+
+from esb.plugin.activity import current_follower, followed_by, step_through
+
+R = TypeVar("R")
+
+
+class Progress:
+    """Code goes on when one of its coroutines is resumed, or one of its threads uses the processor. So a download or
+    the listing of a large folder needs no reports of its own."""
+
+    def __init__(self) -> None:
+        self._steps = 0
+        self._thread_clocks: list[int] = []
+        self._allowed_s: list[float] = []
+        self._calls_of_bus = 0
+
+    async def follow(self, coroutine: Coroutine[Any, Any, R]) -> R:
+        """Awaits a coroutine of the source."""
+        return await step_through(coroutine, self._resume)
+
+    def _resume(self, step: Callable[[Any], Any], value: Any) -> Any:
+        self._steps += 1
+        return step(value)
+
+    def call(self, code: Callable[[], R], /) -> R:
+        """Runs a call of the source in the current thread."""
+        clock = time.pthread_getcpuclockid(threading.get_ident())
+        self._thread_clocks.append(clock)
+        try:
+            with followed_by(self):
+                return code()
+        finally:
+            self._thread_clocks.remove(clock)
+            self._steps += 1
+
+    def read_mark(self) -> list[int]:
+        """A value that stays the same for as long as no code runs."""
+        mark = [self._steps]
+        for clock in self._thread_clocks.copy():
+            with suppress(OSError):  # the thread has just ended
+                mark.append(time.clock_gettime_ns(clock))
+        return mark
+
+    @property
+    def allowed_s(self) -> float:
+        """Seconds for which the source has a reason to stand still. The bus is no reason while a thread is in a call:
+        it may be copying a file from a share that hangs."""
+        if self._calls_of_bus and not self._thread_clocks:
+            return math.inf
+        return max(self._allowed_s, default=0.0)
+
+    @contextmanager
+    def waiting(self, seconds: float) -> Iterator[None]:
+        """The source may stand still for so long in the block."""
+        self._allowed_s.append(seconds)
+        try:
+            yield
+        finally:
+            self._allowed_s.remove(seconds)
+            self._steps += 1
+
+    @contextmanager
+    def calling_bus(self) -> Iterator[None]:
+        """The source waits for the bus in the block, for example for room or for its `limit`."""
+        self._calls_of_bus += 1
+        try:
+            yield
+        finally:
+            self._calls_of_bus -= 1
+            self._steps += 1
+
+
+def expected_wait(seconds: float = math.inf) -> AbstractContextManager[None]:
+    """`Progress.waiting` of the source whose code runs here. Without effect in other code."""
+    follower = current_follower()
+    return follower.waiting(seconds) if isinstance(follower, Progress) else nullcontext()
