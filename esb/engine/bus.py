@@ -55,6 +55,7 @@ from esb.engine.store.opening import open_store
 from esb.engine.store.outbox import turns
 from esb.engine.store.outbox.newer_values import NewerValues
 from esb.engine.store.records import StoredDelivery
+from esb.engine.stored_documents import StoredDocuments
 from esb.engine.tasks import watched_tasks
 from esb.engine.unstored.open_writes import park_interrupted
 from esb.engine.unstored.responder import Responder
@@ -94,6 +95,7 @@ class Bus:
         self.notices = Notices(running, store)
         services.format.on_note = self.notices.add
         self.counters = slots.counters
+        self._documents = StoredDocuments(running, store)
 
         lanes: dict[str, Lane] = {}
         sources: list[SourceState] = []
@@ -200,6 +202,7 @@ class Bus:
             policies=self.policies,
             keep_answer=self.slots.keep_answer,
             keeps_sent=lambda route: keeps_sent(self.config, route),
+            is_strict=lambda route: self.config.routes.get(route, self.config.defaults).strict,
             reads_status=lambda route: reads_status(self.config, route),
             enqueue=relay.enqueue,
             on_reply=self.staged.request_reply.on_outcome,
@@ -258,6 +261,7 @@ class Bus:
             "retain.space": store.maintenance.check_space,
             "deliveries of removed targets": self._park_orphans_unless_changing,
             "notices": self.notices.wrong_results.maintain,
+            "known documents": self._documents.save_again,
             "free memory": release_free_memory,
             "the clock": partial(check_clock, clock),
             "secrets": lambda: fetch_secrets(self.config.secrets),
@@ -283,6 +287,7 @@ class Bus:
         await mounts.known.load()
         self.services.make_mounts = mounts.make_guard
         self.pauses.accept_moves = mounts.accept_moves
+        await self._documents.restore()
         stack.push_async_callback(self.planners.close)
         planners = await self.planners.build(self.config, self.services)
         self.planners.activate(self.config, self.registry, planners)

@@ -30,6 +30,8 @@ class Exchange(Struct):
     """The secrets in the request, other than logins. They are hidden in all that is stored of the attempt."""
     is_recorded: bool = True
     """Whether a trace will show the attempt."""
+    unexpected: str = ""
+    """Why the response is not the expected document."""
 
     def __repr__(self) -> str:
         """Leaves out the logins and secrets, because the driver of the store logs its arguments for debugging."""

@@ -21,6 +21,7 @@ from esb.message.message import Message
 from esb.message.sent_secrets import SentSecrets
 from esb.plugin.callers import ANONYMOUS, Caller, Credentials
 from esb.plugin.codecs import Codec
+from esb.plugin.known_documents import KnownDocuments
 from esb.plugin.mounts import Mounts
 from esb.plugin.numbering import Acknowledgement
 from esb.plugin.old_names import move_old_fields, renamed, with_new_names
@@ -297,6 +298,8 @@ class Context(Struct, frozen=True, kw_only=True):
     """The time zone of the bus."""
     config_format: ConfigFormat = field(default_factory=ConfigFormat)
     """The format of the configuration."""
+    documents: KnownDocuments = field(default_factory=KnownDocuments)
+    """Recognises an unexpected document."""
     id_header: str | None = None
     """Targets: the header under which the delivery id is sent."""
     reply: str | None = None

@@ -12,6 +12,8 @@ from esb.message.config_format import DIFFERENCES, HARMLESS_DIFFERENCES
 
 CAUSES = {
     "the `if` of a split": ["a message continues whole"],
+    "a response is [not": ["a response counts as a success"],
+    "a document lacks its list": ["a document counts as empty"],
     "a step of a case": ["a step of case"],
     "a step drops a delivery": ["a step that drops one delivery"],
     "a step drops the delivery": ["one target of a slip"],

@@ -29,6 +29,7 @@ from esb.engine.delivery.lane_context import DeliveryCounters, DeliveryQueue, La
 from esb.engine.delivery.outage import OutageMonitor
 from esb.engine.delivery.sender import NotAttempted, Unmounted
 from esb.engine.delivery.sent_record import SentRecorder
+from esb.engine.delivery.unexpected_responses import UnexpectedResponse, note_unexpected, to_error
 from esb.engine.metrics import NullCounters
 from esb.engine.routing.log_extras import about_delivery
 from esb.engine.routing.masked_text import masked_error
@@ -205,7 +206,9 @@ class OutcomeWriter:
         for (result, _), run in groupby(zip(results, list(map(_outcome_key, rows)), strict=True)):
             alike = rows[at : at + len(list(run))]
             at += len(alike)
-            if len(alike) > 1 and not isinstance(result, Exception) and not self._is_awaited(alike[0]):
+            exchange = alike[0].exchange
+            are_usual = len(alike) > 1 and (exchange is None or not exchange.unexpected)
+            if are_usual and not isinstance(result, Exception) and not self._is_awaited(alike[0]):
                 self._delivered_all(alike, result, started, ended)
                 continue
             for row in alike:
@@ -250,6 +253,11 @@ class OutcomeWriter:
             )
         if CALLER_HEADER in row.headers and isinstance(result, Receipt):
             result = self._unless_put_off(row, result)
+        if row.exchange is not None and row.exchange.unexpected and isinstance(result, Receipt):
+            if context.is_strict(row.route):
+                result = to_error(row, row.exchange)
+            else:
+                note_unexpected(row, row.exchange)
         if isinstance(result, Exception):
             self.failed(row, result, started, REJECTED_APART)
             return
@@ -361,6 +369,8 @@ class OutcomeWriter:
         age = 0.0 if self._settings.expiry_suspended else self.policy.age(row.since or row.accepted_at, now)
         history = History(batch.id or row.id, row.attempts + 1, age)
         disposition = self.policy.decide(row, failure, history, now, counts=batch.counts)
+        if isinstance(error, UnexpectedResponse):
+            disposition = Park(f"outcome unknown: {failure.text}")
         self._counters(row).failed(row.route, row.target, failure.kind, not isinstance(disposition, (Dead, Park)))
         if isinstance(disposition, Dead) and has_answer(error) and (not batch.id or failure.kind == "permanent"):
             assert isinstance(error, DeliveryError)  # a rejected batch has one member; others fail together

@@ -66,6 +66,7 @@ from esb.network.tls import Tls
 from esb.plugin.callers import Caller, Credentials
 from esb.plugin.codecs import Codec
 from esb.plugin.context import Auth, Context, DecisionTable, Program, Services, TextFormat
+from esb.plugin.known_documents import KnownDocuments
 from esb.plugin.loop_affinity import require_loop
 from esb.plugin.members import CodecMembers
 from esb.plugin.mounts import Mounts
@@ -310,6 +311,7 @@ class BusServices(Services):
         self.refusal_reader: Callable[[str, RefusedRows | None], Awaitable[RefusedRows | None]] | None = None
         self.counters = CounterService()
         self.make_mounts: Callable[[str], Mounts] = lambda component: Mounts()
+        self.documents = KnownDocuments()
         self.only_previews = False
         self.checkpoint_reader = checkpoint
         self.status_reader = message_status
@@ -332,6 +334,7 @@ class BusServices(Services):
         services.position_reader, services.gate = self.position_reader, self.gate
         services.refusal_reader = self.refusal_reader
         services.make_mounts = self.make_mounts
+        services.documents = self.documents
         services.stragglers, services.counters = self.stragglers, self.counters
         services.format.on_note = self.format.on_note
         if config.secrets == self.config.secrets:
@@ -415,6 +418,7 @@ class BusServices(Services):
             auth=None if auth is None else for_component(self.auths.get(auth)),
             time_zone=self.config.bus.time_zone,
             config_format=self.format,
+            documents=self.documents,
             id_header=getattr(spec, "id_header", None),
             reply=spec.reply.text if isinstance(spec, SourceSpec) else None,
             reply_headers=dict(spec.reply.headers) if isinstance(spec, SourceSpec) else {},

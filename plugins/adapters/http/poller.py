@@ -22,6 +22,7 @@ from esb_plugins.adapters.http.outcome import (
     media_type_of,
 )
 from esb_plugins.adapters.http.paging import Progress, next_address, parse_response, source_message_ids
+from esb_plugins.adapters.http.poll_documents import PollDocuments
 from esb_plugins.adapters.http.poll_options import HttpPoll
 from esb_plugins.adapters.http.poll_request import PollRequests
 from esb_plugins.adapters.http.poll_state import kind_of, state_after, state_after_empty_page, uses_item, went_back
@@ -154,6 +155,7 @@ class HttpPoller:
         is_counted = options.page is not None and options.cursor is None
         self._numbers = page_numbers(options.page or "", options.first, options.step) if is_counted else None
         self._requests = PollRequests(options, context)
+        self._documents = PollDocuments(options, context)
         self._state = {name: context.expression(text) for name, text in options.state.items()}
         self._has_positions = self._items is not None and any(uses_item(program) for program in self._state.values())
         self._codecs = {name: context.codec(name) for name in ("json", "xml")}
@@ -419,6 +421,12 @@ class HttpPoller:
         scope |= {"status": response.status, "header": headers, "body": parse_response(response, self._codecs)}
         scope["Link"] = next_link(response.headers.get("link", ""))
         items = self._extract_items(scope, response)
+        try:
+            self._documents.require_expected(response, scope["body"], has_items=bool(items))
+        except Rejected:
+            if self._progress.url:  # the address of a later page may have expired
+                self._progress = self._progress.restarted()
+            raise
         json = self._codecs["json"]
         bodies = [response.body for _ in items] if self._items is None else [json.encode(item) for item in items]
         digests = digests_of(bodies)

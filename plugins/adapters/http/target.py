@@ -98,6 +98,7 @@ class HttpCaller:
         self.has_secret_body = bool(options.secrets) or any("secret:" in text for text in fields)
         """Whether a redirect must not take the body to another server."""
         self.recognises_result = redirects is not None and classifier.recognises_result()
+        self._reads_reply = "reply" in (options.ok or "")
         self._options = options
         self._context = context
         self._client = client
@@ -139,6 +140,22 @@ class HttpCaller:
         return passed_receipt(response, method, base, prefix)
 
     def _check(self, delivery: Delivery, response: Response) -> Receipt:
+        receipt = self._classify(delivery, response)
+        if response.status < 300 and not self._options.passes_requests:
+            reason = self._check_document(delivery, response)
+            if reason and not self._classifier.recognises_result():
+                delivery.exchange.unexpected = reason
+        return receipt
+
+    def _check_document(self, delivery: Delivery, response: Response) -> str:
+        """Says why the response is not the expected document. Each host is a partner of its own."""
+        call = self._options.http
+        root = ROOT.match(split_call(delivery.values.get("http", call))[1]) if self._has_host_from_message else None
+        partner = self._context.documents.partner(self._context.name, call, root[0] if root else "")
+        is_read = self._reads_reply or delivery.wants_response or delivery.exchange.batch
+        return partner.check_response(response.body, response.headers.get("content-type", ""), is_unread=not is_read)
+
+    def _classify(self, delivery: Delivery, response: Response) -> Receipt:
         repeats_key = self._sends_key and delivery.maybe_sent and delivery.attempt <= MAX_IN_PROGRESS_ATTEMPTS
         if not response.redirects:
             return self._classifier.check_response(response, self._auth, repeats_key=repeats_key)

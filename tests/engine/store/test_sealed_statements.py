@@ -60,6 +60,8 @@ READABLE = {
     "draft": "id kind",
     "table_change": "id name",
     "row_use": "name",
+    "partner": "key kind",
+    "partner_name": "partner",
     "turn": "line mode",
     "caller_day": "source version",
     "folder_mount": "component folder mount_point file_system",

@@ -69,6 +69,7 @@ def _dirty_fewer_pages(db: sqlite3.Connection) -> None:
 _FORMAT_23: dict[str, str] = {
     "folder_mount": "folder_mounts.sql",
     "notice": "notices.sql",
+    "partner": "partners.sql",
 }
 """The scripts of format 23, each by the name of its first table."""
 

@@ -1,0 +1,38 @@
+"""The outcome of a delivery whose target has reported a success with an unexpected document."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from esb.engine.store.records import StoredDelivery
+from esb.errors import DeliveryError, MaybeSent, Rejected
+from esb.message.exchange import Exchange
+from esb.message.guesses import WORK, call_with, note_guess
+
+_IF_RIGHT = "if such a response is right, write an ok that recognises it"
+
+
+class UnexpectedResponse(MaybeSent):
+    """Parks the delivery, whatever its retry policy is."""
+
+    code = "D543"
+
+
+def to_error(row: StoredDelivery, exchange: Exchange) -> DeliveryError:
+    """The failure in a route with `strict`. The request of a step fails for good, so that its message is held."""
+    reason = f"answered {exchange.status}, but not with the expected document: {exchange.unexpected}; {_IF_RIGHT}"
+    evidence = b"" if exchange.batch else (exchange.answer or b"")[:4096]
+    if row.is_request:
+        return Rejected(reason, evidence=evidence, code=UnexpectedResponse.code)
+    return UnexpectedResponse(reason, evidence=evidence, is_answered=True)
+
+
+def note_unexpected(row: StoredDelivery, exchange: Exchange) -> None:
+    """Reports the message of a delivery that counts as delivered."""
+    work = replace(WORK.get(), place=("target", row.target), route=row.route, uid=row.uid)
+    call_with(WORK, work, _note, exchange.unexpected)
+
+
+def _note(reason: str) -> None:
+    meaning = f"a response counts as a success, but is not the expected document: {reason}"
+    note_guess(meaning, f"replay the messages that the partner lacks; {_IF_RIGHT}", is_notice=True)

@@ -1,0 +1,132 @@
+"""The rule for "this is not the expected document". Pure functions.
+
+It needs evidence: the same document is an outage of one partner, and the usual answer of another."""
+
+from __future__ import annotations
+
+import re
+from codecs import BOM_UTF8
+from collections.abc import Collection, Mapping, Sequence
+from itertools import islice
+from typing import Any, Final, Literal
+from zlib import crc32
+
+import msgspec
+from msgspec import Struct
+from msgspec.structs import replace
+
+MAX_NAMES: Final = 300
+"""A partner with so many names uses them as data, so a new one is no evidence."""
+_MAX_ERROR_BYTES: Final = 4096
+_PAGE_TYPES: Final = ("text/html", "application/xhtml+xml")
+_PROLOG: Final = rb"(?:\xef\xbb\xbf)?\s*+(?>(?:<\?xml[^>]*>|<!--.*?-->)\s*)*+"
+_PAGE: Final = re.compile(_PROLOG + rb"<(?:!doctype\s+html|html)[\s>]", re.IGNORECASE | re.DOTALL)
+_PAGE_PART: Final = re.compile(
+    _PROLOG + rb"<(?:head|body|title|meta|script|style|center|div|h[1-3]|p)[\s>]", re.IGNORECASE | re.DOTALL
+)
+_ERROR_FIELD: Final = re.compile(rb'"(?:errors?"|(?:success|ok)"\s*:\s*false)')
+
+Kind = Literal["data", "web page", "report of an error"]
+
+
+class Evidence(Struct, frozen=True):
+    """The good documents of a partner: their `kind`, and digests of the `names` around their list. Each is None before
+    the first such document."""
+
+    kind: Kind | None = None
+    names: frozenset[int] | None = None
+
+
+def is_web_page(body: bytes, media_type: str = "") -> bool:
+    """Whether a body is HTML. The media type alone is too little, because small servers call everything `text/html`."""
+    if _PAGE.match(body):
+        return True
+    return media_type.lower().startswith(_PAGE_TYPES) and _PAGE_PART.match(body) is not None
+
+
+def reports_error(body: bytes) -> bool:
+    """Whether a body is a short JSON object that says that its request has failed."""
+    if len(body) > _MAX_ERROR_BYTES or not _ERROR_FIELD.search(body):
+        return False
+    try:
+        fields = msgspec.json.decode(body.removeprefix(BOM_UTF8), type=dict)
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        return False
+    verdict = fields.get("success", fields.get("ok"))
+    if isinstance(verdict, bool):
+        return not verdict
+    contents = {name for name, value in fields.items() if value}
+    return bool(contents) and contents <= {"error", "errors"}
+
+
+def judge_kind(evidence: Evidence, kind: Kind) -> str:
+    """Says why a document of this kind is unexpected; "" if it is not."""
+    if kind == "data" or evidence.kind in (None, kind):
+        return ""
+    return f"it is a {kind}, and this partner has so far answered without one"
+
+
+class ListPlace(Struct, frozen=True):
+    """The `owners` are the objects of a document on the `path` to its list. `value` is None if it lacks the list."""
+
+    path: Sequence[str]
+    owners: Sequence[Mapping[str, Any]]
+    value: Any
+
+    def other_fields(self) -> dict[int, tuple[str, Any]]:
+        """The name and value of each field beside the path, by a digest. A name may be personal data."""
+        return {
+            crc32(ascii((depth, name)).encode()): (name, value)
+            for depth, owner in enumerate(self.owners)
+            for name, value in islice(owner.items(), MAX_NAMES + 1)
+            if name != self.path[depth]
+        }
+
+    def is_plainly_empty(self) -> bool:
+        """Whether the document has an empty list, an empty element for it, or no content at all."""
+        has_empty_parent = 0 < len(self.owners) == len(self.path) - 1 and self.owners[-1].get(self.path[-2]) == ""
+        if self.value is not None or has_empty_parent:
+            return True
+        return not any(_has_content(value) for _, value in self.other_fields().values())
+
+
+def find_list(tree: Any, path: Sequence[str]) -> ListPlace:
+    """Follows a path through objects. A list on the way counts as the list."""
+    owners: list[Mapping[str, Any]] = []
+    value = tree
+    for name in path:
+        if not isinstance(value, dict):
+            return ListPlace(path, owners, value if isinstance(value, list) else None)
+        owners.append(value)
+        value = value.get(name)
+    return ListPlace(path, owners, value)
+
+
+def judge_names(evidence: Evidence, place: ListPlace, read_names: Collection[str], *, is_record: bool) -> str:
+    """Says why a document without its list is unexpected; "" if it only omits an empty list. The configuration expects
+    the `read_names`. A record, such as an order, may have an optional value among its usual fields."""
+    if evidence.names is None or len(evidence.names) >= MAX_NAMES:
+        return ""
+    fields = place.other_fields()
+    unknown = [field for digest, field in fields.items() if digest not in evidence.names]
+    new = {name: value for name, value in unknown if _has_content(value) and name not in read_names}
+    is_mostly_known = len(fields) - len(unknown) > len(new)
+    if not new or (is_record and is_mostly_known and list not in map(type, new.values())):
+        return ""
+    return "it lacks the list, and has names that the good documents never had"
+
+
+def with_names(evidence: Evidence, place: ListPlace) -> Evidence:
+    """The evidence after a good document."""
+    known = evidence.names or frozenset()
+    new = place.other_fields().keys() - known
+    return replace(evidence, names=known.union(islice(new, MAX_NAMES - len(known))))
+
+
+def _has_content(value: Any) -> bool:
+    """`"count": 0` is a way to say that a list is empty, and `"success": false` is not."""
+    if isinstance(value, dict):
+        return any(map(_has_content, value.values()))
+    if isinstance(value, str):
+        return value.strip() not in ("", "0")
+    return value is False or bool(value)

@@ -1,0 +1,141 @@
+"""Remembers the good documents of each partner, as the evidence for `esb.message.expected_documents`."""
+
+from __future__ import annotations
+
+import hashlib
+import re
+import threading
+from collections.abc import Callable, Collection, Sequence
+from functools import lru_cache
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from esb.message.expected_documents import (
+    MAX_NAMES,
+    Evidence,
+    Kind,
+    ListPlace,
+    find_list,
+    is_web_page,
+    judge_kind,
+    judge_names,
+    reports_error,
+    with_names,
+)
+from esb.message.guesses import note_guess
+
+MAX_PARTNERS: Final = 5000
+DATA_RUN: Final = 5
+"""So many answers with data in a row show that a partner's first answer, a web page, was an outage."""
+_BODY_PATH: Final = re.compile(r"""(?<![\w.])body((?:\.\??@?\w+\b(?!\()|\[\??(?:"[^"]*"|'[^']*')\])+)""")
+_PATH_NAME: Final = re.compile(r"""\.\??(@?\w+)|"([^"]*)"|'([^']*)'""")
+
+
+class Partner:
+    """The sender of the documents at one place of the configuration. Each check learns from a good document, and
+    returns "". For an unexpected one it returns the reason."""
+
+    def __init__(self, evidence: Evidence, save: Callable[[Evidence], None], is_waived: Callable[[], bool]) -> None:
+        self._evidence = evidence
+        self._save = save
+        self._is_waived = is_waived
+        self._data_run = 0
+        self._last_names: list[list[str]] | None = None
+
+    def check_response(self, body: bytes, media_type: str, *, is_unread: bool = False) -> str:
+        """Checks for a web page, and for a report of an error if nothing reads the response."""
+        kind: Kind = "data"
+        if is_web_page(body, media_type):
+            kind = "web page"
+        elif is_unread and reports_error(body):
+            kind = "report of an error"
+        if kind == self._evidence.kind:
+            self._data_run = 0
+            return ""
+        if reason := judge_kind(self._evidence, kind):
+            return "" if self._is_waived() else reason
+        self._data_run += kind == "data" and bool(body)
+        if self._evidence.kind is None or self._data_run >= DATA_RUN:
+            self._keep(replace(self._evidence, kind=kind))
+        return ""
+
+    def check_items(self, tree: Any, items: str, others: str, *, has_items: bool) -> str:
+        """Checks a page for the list of the expression `items`. `others` has the other expressions that read it."""
+        paths = _find_paths(items)
+        if not paths:
+            return ""
+        places = [find_list(tree, path) for path in paths]
+        if has_items:
+            self.learn(places[0])
+            return ""
+        if any(place.value is not None for place in places[1:]):
+            return ""
+        return self.check_empty(places[0], {name for path in _find_paths(others) for name in path})
+
+    def check_empty(self, place: ListPlace, read_names: Collection[str] = (), *, is_record: bool = False) -> str:
+        """Checks a document without items. An error may have an empty list too, so it adds to no evidence."""
+        if self._evidence.names is None and not is_record and place.is_plainly_empty():
+            self.learn(place)
+        if place.value is not None:
+            return ""
+        reason = judge_names(self._evidence, place, read_names, is_record=is_record)
+        if reason and self._is_waived():
+            self.learn(place)
+            return ""
+        return reason
+
+    def learn(self, place: ListPlace) -> None:
+        """Takes a good document."""
+        names = list(map(list, place.owners))
+        if names != self._last_names:
+            self._last_names = names if sum(map(len, names)) <= MAX_NAMES else None
+            self._keep(with_names(self._evidence, place))
+
+    def note_empty(self, reason: str, place: str = "") -> None:
+        """Reports the running message, whose unexpected document counts as an empty list."""
+        meaning = f"a document counts as empty, but is not the expected one: {reason}"
+        note_guess(meaning, "get the document again, or correct the name of the list", place, is_notice=True)
+
+    def _keep(self, evidence: Evidence) -> None:
+        if evidence != self._evidence:
+            self._evidence = evidence
+            self._save(evidence)
+
+
+class KnownDocuments:
+    """The partners of a bus. A running bus fills `evidence` from its store, and sets the two functions."""
+
+    def __init__(self) -> None:
+        self.evidence: dict[str, Evidence] = {}
+        self.on_change: Callable[[str], None] = lambda key: None
+        self.is_waived: Callable[[str], bool] = lambda place: False
+        self._lock = threading.Lock()
+        self._partner = lru_cache(MAX_PARTNERS)(self._make_partner)
+
+    def partner(self, place: str, *settings: str) -> Partner:
+        """The partner at a place such as `target.erp`. Other `settings`, such as a new URL, make it another one."""
+        return self._partner(place, settings)
+
+    def _make_partner(self, place: str, settings: Sequence[str]) -> Partner:
+        key = hashlib.sha256(ascii((place, settings)).encode()).hexdigest()[:32]
+        return Partner(
+            evidence=self.evidence.get(key, Evidence()),
+            save=lambda evidence: self._save(key, evidence),
+            is_waived=lambda: self.is_waived(place),
+        )
+
+    def _save(self, key: str, evidence: Evidence) -> None:
+        with self._lock:
+            self.evidence[key] = evidence
+            if len(self.evidence) > MAX_PARTNERS:
+                oldest = next(iter(self.evidence))
+                del self.evidence[oldest]
+                self.on_change(oldest)
+        self.on_change(key)
+
+
+@lru_cache(1024)
+def _find_paths(expression: str) -> Sequence[Sequence[str]]:
+    """The names of each path below `body`, up to its first index or function."""
+    return [list(map("".join, _PATH_NAME.findall(path))) for path in _BODY_PATH.findall(expression)]

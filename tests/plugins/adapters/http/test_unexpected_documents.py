@@ -1,0 +1,128 @@
+"""A poll or a response that is not the expected document is a problem, by the evidence of earlier ones."""
+
+from __future__ import annotations
+
+from contextlib import AbstractAsyncContextManager
+from pathlib import Path
+
+import pytest
+from support.http_peer import Peer, answer, peer
+from support.small_configs import registry
+from support.waiting import until
+
+from esb.config.loader import load
+from esb.testing.harness import Harness, open_config_harness, write_config
+
+pytestmark = pytest.mark.slow
+
+HEAD = 'esb = 2\ndefaults.owner = "a"\ntarget.out.memory = "out"\n'
+SENDS = f"""{HEAD}route.r = {{ from.memory = "r", do = [{{ read = "json" }}], to = ["api"] }}
+[target.api]
+http = "POST URL"
+"""
+ASKS = SENDS.replace('}], to = ["api"]', '}, { enrich = "api", with = "1", into = "body.a" }], to = ["out"]')
+POLLS = f"""{HEAD}[route.r]
+to = ["out"]
+[route.r.from]
+poll = "GET URL?from={{period.start}}&to={{period.end}}"
+every = "10s"
+period = {{ start = "2020-01-01" }}
+"""
+STRICT = "defaults.strict = true\n"
+WAIVER = '\n[[waive]]\ncode = "W481"\nat = "{}"\nreason = "right"\nuntil = 2099-01-01\n'
+PAGE = answer(200, "<!DOCTYPE html><html><body>Back soon</body></html>", content_type="text/html")
+
+
+def document(text: str) -> bytes:
+    return answer(200, text, content_type="application/xml" if text.startswith("<") else "application/json")
+
+
+GOOD = document('{"status": "ok", "data": [{"id": 1}]}')
+ERROR = document('{"status": "error", "message": "expired"}')
+
+
+def run(folder: Path, text: str, there: Peer) -> AbstractAsyncContextManager[Harness]:
+    config = load(write_config(folder, text.replace("URL", there.url()), {}), registry())
+    return open_config_harness(config, registry(), folder, real=["api"], sources="poll" in text)
+
+
+async def send(bus: Harness, count: int = 1) -> None:
+    for _ in range(count):
+        await bus.send("r", b'{"id": 1}')
+        assert await bus.run_until_done(600)
+
+
+async def states(bus: Harness, table: str) -> list[str]:
+    return await bus.bus.store.read(
+        lambda db: [state for (state,) in db.execute(f"SELECT state FROM {table} ORDER BY id")]
+    )
+
+
+async def poll(bus: Harness, there: Peer, count: int) -> str:
+    """The health of the source after so many polls in all."""
+    healths = bus.bus.services.healths
+    if count > 1:
+        healths.pop("route.r")
+        await bus.advance(10)
+    await until(lambda: len(there.seen) >= count and "route.r" in healths and (count > 1 or bus.targets["out"].bodies))
+    await bus.settled()
+    return healths["route.r"].state
+
+
+@pytest.mark.parametrize(
+    ("text", "script", "is_problem"),
+    [
+        (SENDS, [GOOD, PAGE], True),
+        (SENDS + 'ok = "status in [200, 204]"', [answer(204), PAGE], True),
+        (SENDS + "batch = { count = 1 }", [GOOD, PAGE], True),
+        (SENDS, [GOOD, document('{"success": false, "error": "closed"}')], True),
+        (ASKS, [GOOD, PAGE], True),
+        (ASKS, [GOOD, document('{"error": "unknown"}')], False),
+        (SENDS, [PAGE, answer(204), PAGE], False),
+        (SENDS + "ok = 'reply.contains(\"soon\")'", [answer(200, "soon"), PAGE], False),
+    ],
+    ids=["page", "after no content", "batch", "error", "enrich", "error that is read", "always pages", "ok"],
+)
+async def test_an_unexpected_response_is_delivered_with_a_problem(tmp_path, text, script, is_problem):
+    async with peer(*script) as there, run(tmp_path, text, there) as bus:
+        await send(bus, len(script))
+        assert set(await states(bus, "delivery")) == {"delivered"}
+        assert bool(bus.bus.notices.list_open()) == is_problem
+
+
+@pytest.mark.parametrize(
+    ("text", "table", "state"),
+    [
+        (SENDS, "delivery", "parked"),
+        (SENDS.replace("POST", "PUT"), "delivery", "parked"),
+        (SENDS + WAIVER.format("target.api"), "delivery", "delivered"),
+        (ASKS, "message", "quarantined"),
+    ],
+    ids=["POST", "PUT", "waived", "enrich"],
+)
+async def test_strict_holds_each_unexpected_response_also_after_a_restart(tmp_path, text, table, state):
+    async with peer(GOOD, PAGE, PAGE) as there:
+        async with run(tmp_path, STRICT + text, there) as bus:
+            await send(bus)
+        async with run(tmp_path, STRICT + text, there) as bus:
+            await send(bus, 2)
+            assert (await states(bus, table))[1:] == [state, state]
+
+
+@pytest.mark.parametrize(
+    ("items", "good", "other", "health"),
+    [
+        ('items = "body.data"', GOOD, ERROR, "down"),
+        ('items = "body.data[*]"', GOOD, document('{"code": 401, "data": null}'), "down"),
+        ('items = "body.L.O"', document("<L><O><a>1</a></O></L>"), document("<Error>no</Error>"), "down"),
+        ("", GOOD, PAGE, "down"),
+        ("", PAGE, PAGE, "up"),
+        ('items = "body.data"', GOOD, document('{"status": "ok", "count": 0}'), "up"),
+        ('items = "body.data"' + WAIVER.format("route.r.from"), GOOD, ERROR, "up"),
+    ],
+    ids=["error", "null", "xml", "page", "always pages", "omitted", "waived"],
+)
+async def test_an_unexpected_page_moves_no_position(tmp_path, items, good, other, health):
+    async with peer(good, other, other, good) as there, run(tmp_path, POLLS + items + "\n", there) as bus:
+        assert [await poll(bus, there, count) for count in (1, 2, 3, 4)] == ["up", health, health, "up"]
+        assert (there.seen[1].line == there.seen[3].line) == (health == "down")
