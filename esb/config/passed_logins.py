@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Final
 
 from esb.config.model import Config, RouteSpec, TargetSpec
@@ -33,10 +33,10 @@ def _with_members(config: Config, names: Iterable[str]) -> list[TargetSpec]:
 
 def named_logins(config: Config, route: RouteSpec) -> frozenset[str]:
     """The headers with a login that the targets of a route have in `pass_headers`."""
-    return _LOGINS & {name for target in used_targets(config, route) for name in _listed(target)}
+    return _LOGINS & {name for target in used_targets(config, route) for name in listed_headers(target)}
 
 
-def _listed(target: TargetSpec) -> set[str]:
+def listed_headers(target: TargetSpec) -> set[str]:
     return set(map(str.lower, target.option("pass_headers") or ()))
 
 
@@ -44,7 +44,7 @@ def _free_logins(config: Config, target: TargetSpec) -> frozenset[str]:
     """The named logins whose headers the target's `auth` leaves to the caller."""
     auth = config.auth.get(target.auth or "")
     own = "" if auth is None else auth.value.lower() if auth.kind == "header" else "authorization"
-    return (_LOGINS & _listed(target)) - {own}
+    return (_LOGINS & listed_headers(target)) - {own}
 
 
 def passed_logins(config: Config, route: RouteSpec) -> frozenset[str]:
@@ -66,9 +66,19 @@ def find_login_owner(config: Config, route: str, name: str) -> LoginOwner:
     return "bus" if any(target.auth for target in targets) else ""
 
 
+def called_routes(config: Config, names: Sequence[str]) -> Sequence[RouteSpec]:
+    """The routes among these callees, and the routes behind them."""
+    return RouteGraph(config.routes, ONWARD_EDGES).reached(filter(None, map(requested_route, names)))
+
+
+def called_targets(config: Config, names: Sequence[str]) -> list[TargetSpec]:
+    """The targets that a request to these targets or routes can reach."""
+    behind = [target for route in called_routes(config, names) for target in used_targets(config, route)]
+    return _with_members(config, names) + behind
+
+
 def passed_headers(config: Config, *names: str) -> tuple[str, ...]:
     """Patterns for the caller's headers that these targets or routes send beside the standard ones."""
-    routes = RouteGraph(config.routes, ONWARD_EDGES).reached(filter(None, map(requested_route, names)))
-    targets = _with_members(config, names) + [target for route in routes for target in used_targets(config, route)]
+    targets = called_targets(config, names)
     read = [one for target in targets for _, text in leaves(target.options) for one in _HEADER.findall(str(text))]
-    return tuple(sorted(set(map(str.lower, read)).union(*map(_listed, targets))))
+    return tuple(sorted(set(map(str.lower, read)).union(*map(listed_headers, targets))))

@@ -29,8 +29,9 @@ from esb.config.model import (
     TargetSpec,
     TopicSpec,
 )
-from esb.config.passed_logins import callees_of, passed_headers, passed_logins
+from esb.config.passed_logins import callees_of, passed_logins
 from esb.config.reading_routes import ReadingRoute, find_reading
+from esb.config.request_inputs import InputFinder, RequestInputs
 from esb.config.route_graph import DIRECT_EDGES, RouteGraph
 from esb.config.sections.overwrites import takes_repeats
 from esb.config.sections.part_keys import has_order, is_streamed, mentions_body, part_keys, part_once, part_order
@@ -238,7 +239,7 @@ class CompiledRoute(Struct, frozen=True, kw_only=True, dict=True):
     reads_cookie: bool = True
     is_unstored: bool = False
     passed_logins: frozenset[str] = frozenset()
-    headers_by_callee: Mapping[str, Sequence[str]] = {}
+    inputs_by_callee: Mapping[str, RequestInputs] = {}
     passes_headers: bool = False
     """See `Config.passes_headers`."""
     sender_properties: SenderProperties | None = None
@@ -427,7 +428,7 @@ class RouteCompiler:
             reading=find_reading(self._config, spec),
             expects_body=spec.name not in self._config.routes_without_body,
             is_unstored=any("unstored" in source.traits for source in spec.sources),
-            headers_by_callee={name: passed_headers(self._config, name) for name in callees_of(spec)},
+            inputs_by_callee={name: self._input_finder.find(name) for name in callees_of(spec)},
             passed_logins=passed_logins(self._config, spec),
             reads_cookie=spec.name not in self._config.routes_without_cookie,
             passes_headers=self._config.passes_headers,
@@ -474,6 +475,10 @@ class RouteCompiler:
     def _reads_part_count(self, spec: RouteSpec, steps: Iterable[CompiledStep]) -> bool:
         texts = (program.text for step in steps for program in step.members.programs)
         return spec.name in self._counting_routes or any(map(_PART_COUNT.search, texts))
+
+    @cached_property
+    def _input_finder(self) -> InputFinder:
+        return InputFinder(self._config)
 
     @cached_property
     def _counting_routes(self) -> set[str]:

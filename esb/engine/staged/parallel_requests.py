@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import OrderedDict
 from collections.abc import Callable, Collection, Sequence
+from hashlib import sha256
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -21,7 +22,6 @@ from esb.engine.store.records import NewDelivery, NewMessage
 from esb.engine.store.staged.resumed_calls import ResumedCall
 from esb.engine.store.staged.stages import Progress
 from esb.engine.store.staged.step_requests import RequestState, RequestTurn
-from esb.message.caller_rules import CALLER_HEADER, key_of_caller
 from esb.plugin.remote_steps import Answer, Question, requested_route
 
 MAX_CACHED_REPLIES, MAX_CACHED_REPLY_BYTES = 10_000, 65_536
@@ -35,16 +35,16 @@ class ReplyCache:
     def __init__(self) -> None:
         self._answers: OrderedDict[str, tuple[float, Answer, str]] = OrderedDict()
 
-    def get(self, key: str, now: float) -> Answer | None:
-        """The cached reply to a request; None when there is none, or it has expired."""
-        until, answer, _ = self._answers.get(key, (0.0, None, ""))
-        return answer if until > now else None
+    def get(self, key: str, reuse_seconds: Callable[[Answer], float], now: float) -> Answer | None:
+        """The cached reply to a request; None when there is none, or it is too old for the step that asks."""
+        since, answer, _ = self._answers.get(key, (0.0, None, ""))
+        return answer if answer is not None and since <= now < since + reuse_seconds(answer) else None
 
-    def put(self, key: str, target: str, answer: Answer, until: float, now: float) -> None:
-        """Caches a reply, unless it has expired or is too large."""
-        if until <= now or len(answer.body) > MAX_CACHED_REPLY_BYTES:
+    def put(self, key: str, target: str, answer: Answer, now: float) -> None:
+        """Caches a reply, unless it is too large."""
+        if len(answer.body) > MAX_CACHED_REPLY_BYTES:
             return
-        self._answers[key] = until, answer, target
+        self._answers[key] = now, answer, target
         self._answers.move_to_end(key)
         while len(self._answers) > MAX_CACHED_REPLIES:
             self._answers.popitem(last=False)
@@ -113,9 +113,7 @@ class ParallelRequests:
             name = request.target
             deadline, reply = state.waiting.get(name), state.answers.get(name)
             if reply is not None:
-                self.cache.put(
-                    _cache_key(planner, request, reply.about), name, reply, now + step.reuse_seconds(reply), now
-                )
+                self._cache_reply(waiting, request, reply, now)
             elif name in state.failed:
                 replies[name] = replace(state.failed[name], about=state.marks.get(name, b""))
             elif deadline is not None and deadline <= now and self._can_expire():
@@ -126,7 +124,8 @@ class ParallelRequests:
                 fingerprint = request_fingerprint(request, planned.delivery)
                 label = request_label(planner.route.steps, stop, name)
                 repeat = decide_repeat(waiting, planned.delivery, fingerprint, label, waiting.release.unmatched)
-                known = repeat.answer or self.cache.get(_cache_key(planner, request, fingerprint), now)
+                key = _cache_key(waiting, request, planned.delivery, fingerprint)
+                known = repeat.answer or self.cache.get(key, step.reuse_seconds, now)
                 if known is not None:
                     replies[name] = known
                 elif (route := requested_route(name)) is None:
@@ -135,6 +134,12 @@ class ParallelRequests:
                     entering = plan_route_request(planner, route, request.message, planned.delivery.nr)
                     new[name] = NewRequest(repeat.delivery, fingerprint, [entering], repeat.call)
         return replies, new
+
+    def _cache_reply(self, waiting: Resumed, request: Question, reply: Answer, now: float) -> None:
+        """Plans the request again for its key, because the steps of its target may have set headers."""
+        if waiting.step.step.reuse_seconds(reply) > 0:
+            planned = call_as_repeat(waiting.request, request, request_numbers(waiting.stop).start, None)
+            self.cache.put(_cache_key(waiting, request, planned.delivery, reply.about), request.target, reply, now)
 
     def replay(self, waiting: Resumed, reply_to: ReplySource) -> dict[str, Answer] | UnknownReplies | None:
         """The known replies, if they are enough for the step."""
@@ -151,14 +156,12 @@ class ParallelRequests:
         return UnknownReplies(unknown) if unknown and not step.enough(replies, len(unknown)) else replies
 
 
-def _cache_key(planner: Planner, request: Question, fingerprint: bytes) -> str:
-    """No caller gets the cached reply of another."""
-    key, headers, passed = (
-        fingerprint.hex(),
-        request.message.headers,
-        planner.route.headers_by_callee.get(request.target),
-    )
-    return key_of_caller(key, headers, passed) if passed and CALLER_HEADER in headers else key
+def _cache_key(waiting: Resumed, request: Question, delivery: NewDelivery, fingerprint: bytes) -> str:
+    """Differs for requests that differ in anything that can choose the response, such as a tenant's header."""
+    headers = request.message.headers if delivery.headers is None else delivery.headers
+    inputs = waiting.planner.route.inputs_by_callee.get(request.target)
+    values = sorted(headers.items()) if inputs is None else inputs.select(headers, request.message.source)
+    return sha256(fingerprint + ascii(values).encode()).hexdigest() if values else fingerprint.hex()
 
 
 def reply_deadline(planner: Planner, stop: int, name: str, now: float) -> float | None:
