@@ -61,7 +61,7 @@ def find_reading(config: Config, route: RouteSpec) -> ReadingRoute:
     if not replies or any(reply.kind != "from" for reply in replies):
         return ReadingRoute()
     found = ReadingRoute(timeout_s=replies[0].timeout)
-    if _passes_on(config, target := replies[0].target or ""):
+    if passes_on(config, target := replies[0].target or ""):
         found = replace(found, passed_to=target, passed_headers=passed_headers(config, target, *callees_of(route)))
     if any(reply.late == "deliver" for reply in replies):
         return replace(found, delivers_late=True)
@@ -95,10 +95,10 @@ def _only_reads(config: Config, route: RouteSpec, awaited: set[str | None]) -> b
 
 def _target_reads(config: Config, name: str) -> bool:
     """A target that passes a request on does what the caller's method says."""
-    return _passes_on(config, name) or not target_may_change(config, name)
+    return passes_on(config, name) or not target_may_change(config, name)
 
 
-def _passes_on(config: Config, name: str) -> bool:
+def passes_on(config: Config, name: str) -> bool:
     """A group passes requests on if all its members do."""
     names = (config.targets[name].members if name in config.targets else ()) or (name,)
     return all(one in config.targets and "passes requests" in config.targets[one].traits for one in names)

@@ -20,6 +20,7 @@ from esb.config.lint.missing_features import find_missing_features
 from esb.config.lint.remotes import find_unlisted_hosts
 from esb.config.model import Config
 from esb.config.passed_logins import find_login_owner
+from esb.config.passed_writes import find_unrepeated
 from esb.config.pseudonyms import build_mask
 from esb.config.sections.callable_routes import reads_status
 from esb.config.sections.topics import retention_by_name
@@ -102,6 +103,7 @@ class Bus:
         staged = asyncio.Event()
         relay = OutboxRelay({})
         self.replies, self.policies = replies_of(config), policies_of(config)
+        self.unrepeated = find_unrepeated(config)
         self.pending_replies = PendingReplies(clock)
         self.planners = setup.planners
         self.subscriptions = Subscriptions(store)
@@ -200,6 +202,7 @@ class Bus:
             has_waiting_caller=self.pending_replies.is_awaited,
             login_owner=lambda route, target: find_login_owner(self.config, route, target),
             policies=self.policies,
+            unrepeated=self.unrepeated,
             keep_answer=self.slots.keep_answer,
             keeps_sent=lambda route: keeps_sent(self.config, route),
             is_strict=lambda route: self.config.routes.get(route, self.config.defaults).strict,

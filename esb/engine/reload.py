@@ -14,6 +14,7 @@ from esb.config.lint.component_files import check_component_files
 from esb.config.lint.missing_features import find_missing_features
 from esb.config.lint.remotes import find_unlisted_hosts
 from esb.config.model import Config, RouteSpec, SourceSpec
+from esb.config.passed_writes import find_unrepeated
 from esb.config.tools.hot_reload_rules import find_restart_problems, same_source, targets_to_open
 from esb.engine.bus import Bus
 from esb.engine.delivery.lane import Lane
@@ -158,7 +159,11 @@ def _swap(bus: Bus, ready: NewConfig, moved: Mapping[str, str]) -> Leftovers:
     for step in ready.steps:
         step.after_swap()
     bus.outbound.wake(())
-    for shared, new in ((bus.replies, replies_of(config)), (bus.policies, policies_of(config))):
+    for shared, new in (
+        (bus.replies, replies_of(config)),
+        (bus.policies, policies_of(config)),
+        (bus.unrepeated, find_unrepeated(config)),
+    ):
         shared.clear()
         shared.update(new)  # type: ignore[arg-type]
     bus.store.set_senders(Senders(bus.replies))

@@ -9,6 +9,7 @@ from hashlib import sha256
 from typing import Final, Literal
 
 from esb.message.exchange import Exchange
+from esb.message.message import REQUEST_HEADER
 
 CALLER_HEADER: Final = "esb-caller-waits"
 """Marks such a request, also in the routes behind its own and on other nodes. No sender can set it."""
@@ -18,6 +19,7 @@ ONLY_READS: Final = "reads"
 LoginOwner = Literal["caller", "bus", ""]
 """The owner of the login that a target checks; "" if its configuration does not say so."""
 
+_IDEMPOTENT_METHODS: Final = ("GET", "HEAD", "OPTIONS", "TRACE", "PUT", "DELETE")
 _RETRY_STATUSES: Final = (408, 425, 429, 503)
 _OF_ONE_ATTEMPT: Final = re.compile(
     r"(?:esb|cf(?!-access)|x-b3|x-envoy|x-datadog|amz-sdk)-.*|host|via|forwarded|b3|baggage|idempotency-key"
@@ -33,6 +35,11 @@ def is_callers_fault(kind: str, exchange: Exchange | None, owner: LoginOwner) ->
     if kind == "auth" and exchange is not None and exchange.status:
         return owner == "caller" or not (owner or exchange.logins or exchange.secrets is not None)
     return kind == "permanent"
+
+
+def is_idempotent(headers: Mapping[str, str]) -> bool:
+    """Whether the method of a request that is passed on allows a repeat (RFC 9110, 9.2.2)."""
+    return headers.get(REQUEST_HEADER, "").partition(" ")[0] in _IDEMPOTENT_METHODS
 
 
 def asks_for_retry(status: int, headers: Mapping[str, str]) -> bool:

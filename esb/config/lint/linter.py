@@ -51,6 +51,7 @@ from esb.config.lint.variables import check_variables
 from esb.config.lint.whole_lists import check_whole_lists
 from esb.config.map_fields import Computed, Fixed
 from esb.config.model import ComponentSpec, Config, Place, RouteSpec, SourceSpec, StepSpec, TargetSpec
+from esb.config.passed_writes import list_unrepeated_targets
 from esb.config.sections.batches import check_batches
 from esb.config.sections.callable_routes import check_calls, request_recipients
 from esb.config.sections.expressions import ExpressionChecker, Scope
@@ -456,9 +457,10 @@ class Linter:
 
     @cached_property
     def _harmless_targets(self) -> set[str | None]:
-        """The targets that only lend their keys, or only get requests that are safe to repeat."""
+        """The targets that only lend their keys, or only get requests that are safe to repeat or not repeated."""
         config = self._config
-        return (used_targets(config) | config.lending_targets) - used_targets(config, with_promises=False)
+        safe = (used_targets(config) | config.lending_targets) - used_targets(config, with_promises=False)
+        return safe | list_unrepeated_targets(config)
 
     def _check_timeout(self, spec: TargetSpec) -> None:
         """Warns of a timeout over the half hour after which RabbitMQ gives the delivery to another node as well."""

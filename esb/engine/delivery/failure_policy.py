@@ -9,9 +9,10 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.config.model import TargetSpec
-from esb.config.policies.retry import Dead, Disposition, Failure, History, RetryAt, RetryPolicy, decide
+from esb.config.policies.retry import Dead, Disposition, Failure, History, RetryAt, RetryPolicy, UnknownPolicy, decide
 from esb.engine.delivery.flow_control import FlowControl
 from esb.engine.store.records import AttemptRecord, StoredDelivery
+from esb.message.caller_rules import is_idempotent
 from esb.message.delivery_marks import AMONG_GOOD_KEY, REPEATABLE_KEY
 
 
@@ -25,11 +26,15 @@ class LaneSettings(Struct):
     spec: TargetSpec
     policy: RetryPolicy
     route_policies: Mapping[str, RetryPolicy]
+    unrepeated: Mapping[str, frozenset[str]]
     expiry_suspended: bool = False
 
     def policy_of(self, row: StoredDelivery) -> RetryPolicy:
-        """The retry policy of the delivery's route, else the target's."""
-        return self.route_policies.get(row.route, self.policy)
+        """The retry policy of the delivery's route, else the target's. `strict` overrides it for a passed POST."""
+        policy = self.route_policies.get(row.route, self.policy)
+        if row.route in self.unrepeated.get(self.spec.name, ()) and not is_idempotent(row.headers):
+            return replace(policy, unknown=UnknownPolicy("park"))
+        return policy
 
 
 class FailurePolicy(Protocol):
@@ -84,8 +89,8 @@ class TargetFailurePolicy:
     def recorded_begins(self) -> int:
         settings = self._settings
         policies = (settings.policy, *settings.route_policies.values())
-        parks = self._may_park and any(policy.unknown.as_ == "park" for policy in policies)
-        return settings.spec.concurrency if parks or self._asks_first else 0
+        parks = settings.spec.name in settings.unrepeated or any(policy.unknown.as_ == "park" for policy in policies)
+        return settings.spec.concurrency if (parks and self._may_park) or self._asks_first else 0
 
     def age(self, since: float, now: float) -> float:
         return self._flow.age(since, now)

@@ -44,7 +44,7 @@ def make_lane(
     """A lane that does not run yet. `lanes` are all lanes of the bus, for a target that is a group of others. With
     `has_journal` the deliveries are rows of this node's store. `key_owner` sends to the node that owns the key of a
     message, when the target is that node's internal one."""
-    settings = LaneSettings(spec, config.retry[spec.retry], context.policies)
+    settings = LaneSettings(spec, config.retry[spec.retry], context.policies, context.unrepeated)
     flow = FlowControl(spec, context.clock, context.pause_store, context.health, context.zone)
     component_context = services.context(spec, f"target.{spec.name}")
     open_target = partial(blocking_adapter.open_component, spec.component, spec.options, component_context)

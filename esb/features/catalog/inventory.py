@@ -72,7 +72,7 @@ def list_route_rules(route: RouteSpec) -> Iterator[Rule]:
         yield f"It is not delivered within {route.expires}", "It expires, and is not sent any more."
 
 
-def list_target_rules(target: TargetSpec, policy: RetryPolicy) -> Iterator[Rule]:
+def list_target_rules(target: TargetSpec, policy: RetryPolicy, *, parks_posts: bool) -> Iterator[Rule]:
     """The rules for the deliveries to a target."""
     transient, again = policy.transient, "It is retried as when the target is down"
     limit = f"{transient.max_age}" + ("" if transient.attempts == "forever" else f" or {transient.attempts} attempts")
@@ -91,6 +91,8 @@ def list_target_rules(target: TargetSpec, policy: RetryPolicy) -> Iterator[Rule]
         unknown = f"{again}, because it only reads."
     elif target.safe_to_repeat:
         unknown = f"{again}, because a repeat does no harm."
+    elif parks_posts and policy.unknown.as_ != "park":
+        unknown += " A POST or PATCH is parked instead."
     yield f"It does not answer within {target.timeout}", f"The target may have the delivery. {unknown}"
     paused = f"The target is paused, and one delivery is tried every {policy.auth.probe}."
     yield "It refuses the login", paused if policy.auth.pause == "target" else f"{again}."

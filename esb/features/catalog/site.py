@@ -15,12 +15,14 @@ from msgspec import Struct
 from esb.config.contracts.contract import Contract
 from esb.config.contracts.export import export_contract
 from esb.config.contracts.versions import VersionedContract
-from esb.config.model import Config, RouteSpec
+from esb.config.model import Config, RouteSpec, TargetSpec
+from esb.config.passed_writes import find_unrepeated
 from esb.config.route_graph import DIRECT_EDGES, RouteGraph
 from esb.config.tools.describe import describe_case, describe_route, describe_step
 from esb.config.tools.graph import RouteLinks, build_graph
 from esb.features.catalog.inventory import (
     RouteEntry,
+    Rule,
     build_inventory,
     describe_outcome,
     list_route_rules,
@@ -142,6 +144,7 @@ class Catalog:
     def __init__(self, config: Config, load_contract: Callable[[str], Contract]) -> None:
         self.config = config
         self._load_contract = load_contract
+        self._unrepeated = find_unrepeated(config)
         self._graph = graph = build_graph(config)
         self._targets = {item.name: item for item in graph.systems if item.kind.startswith("to ")}
         self._senders = group_pairs((name, route.name) for route in graph.routes for name in route.to)
@@ -189,11 +192,12 @@ class Catalog:
                 (case, describe_case(case), case.outcome and describe_outcome(case.outcome)) for case in route.cases
             ],
             rules=list(list_route_rules(route)),
-            targets=[
-                (self._targets[spec.name], list(list_target_rules(spec, config.retry[route.retry or spec.retry])))
-                for spec in specs
-            ],
+            targets=[(self._targets[spec.name], self._list_rules(route, spec)) for spec in specs],
         )
+
+    def _list_rules(self, route: RouteSpec, target: TargetSpec) -> list[Rule]:
+        policy = self.config.retry[route.retry or target.retry]
+        return list(list_target_rules(target, policy, parks_posts=route.name in self._unrepeated.get(target.name, ())))
 
     def _draw(self, route: RouteSpec, links: RouteLinks) -> Picture:
         callers = [f"route {name}" for name in self._senders.get(f"route:{route.name}", ())]

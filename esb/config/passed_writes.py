@@ -1,0 +1,45 @@
+"""Finds where `strict` forbids the repeat of a request that is passed on (RFC 9110, 9.2.2)."""
+
+from __future__ import annotations
+
+from esb.config.model import Config, TargetSpec
+from esb.config.reading_routes import passes_on
+from esb.config.tools.affected_routes import routes_by_target
+
+
+def find_unrepeated(config: Config) -> dict[str, frozenset[str]]:
+    """For each target the routes whose POST or PATCH is parked after an unknown outcome, whatever the policy says."""
+    strict = {route.name for route in config.routes.values() if route.strict}
+    passing = [target for target in config.targets.values() if passes_on(config, target.name)]
+    if not strict or not passing:
+        return {}
+    senders = routes_by_target(config)
+    names = [target.name for target in passing if not _asks_for_repeats(config, target)]
+    return {name: senders[name] & strict for name in names if not strict.isdisjoint(senders.get(name, ()))}
+
+
+def list_unrepeated_targets(config: Config) -> set[str]:
+    """The targets for which that holds on all their routes."""
+    unrepeated = find_unrepeated(config)
+    senders = routes_by_target(config) if unrepeated else {}
+    return {name for name, routes in unrepeated.items() if routes == senders[name]}
+
+
+def _asks_for_repeats(config: Config, target: TargetSpec) -> bool:
+    """An inherited key does not count, because it would vouch for every path of a backend."""
+    if target.is_safe_to_repeat or target.ask_first is not None:
+        return True
+    if any(_has_own_key(config, target, key) for key in ("id_header", "share_ids")):
+        return True
+    policy = config.retry.get(target.retry)
+    is_stated = policy is not None and config.source_map.has(("retry", target.retry, "unknown"))
+    if is_stated and _has_own_key(config, target, "retry"):
+        return config.retry[target.retry].unknown.as_ == "transient"
+    members = config.find_targets(target.members)
+    return bool(members) and all(_asks_for_repeats(config, member) for member in members)
+
+
+def _has_own_key(config: Config, target: TargetSpec, key: str) -> bool:
+    place = (*target.place, key)
+    value = config.raw_values.get("target", {}).get(target.name, {}).get(key)
+    return bool(value) and config.source_map.require_location(place).path[-len(place) :] == place

@@ -1,0 +1,122 @@
+"""With `strict`, a POST or PATCH that is passed on is repeated only if its own target asks for that."""
+
+from __future__ import annotations
+
+from contextlib import asynccontextmanager
+
+import aiohttp
+import pytest
+from support.http_peer import Close, answer, peer
+from support.ports import free_port
+from support.waiting import connect_when_open
+
+from esb.config.loader import load, load_with_warnings
+from esb.config.passed_writes import find_unrepeated
+from esb.engine.bus import open_bus
+from esb.engine.reload import switch_config
+from esb.plugin.registry import load_plugins
+from esb.testing.harness import write_config
+
+CONFIG = """esb = 2
+[bus]
+http = "127.0.0.1:{port}"
+[defaults]
+owner = "you@example.org"
+retry = "again"
+strict = {strict}
+[retry.again]
+transient = {{ first = "10ms" }}
+unknown = {{ as = "transient" }}
+[retry.quick]
+transient = {{ first = "10ms" }}
+[route.old]
+from = {{ http = "* /old/{{rest...}}", reply = {{ from = "old", timeout = "2s" }}, keep = "{keep}" }}
+to = ["old"]
+[target.old]
+{target}
+"""
+PLAIN = 'http = "* URL"\n'
+KEY = 'id_header = "Idempotency-Key"\n'
+CONNECTED = f'connection = "erp"\nmethod = "*"\n[connection.erp]\nhttp = "URL"\nretry = "again"\n{KEY}'
+GROUP = f'any_of = ["a", "b"]\n[target.a]\n{PLAIN}{KEY}[target.b]\n{PLAIN}'
+
+
+def write(folder, target, url="http://127.0.0.1:9001", port=8080, strict="true", keep="undelivered"):
+    text = CONFIG.format(port=port, strict=strict, keep=keep, target=target.replace("URL", url))
+    return write_config(folder, text, {})
+
+
+@asynccontextmanager
+async def gateway(folder, backend, target, **parts):
+    port = free_port()
+    registry = load_plugins()
+    async with open_bus(load(write(folder, target, backend.url(""), port, **parts), registry), registry) as bus:
+        (await connect_when_open(port))[1].close()
+        yield bus, port
+
+
+async def call(port, method):
+    async with aiohttp.request(method, f"http://127.0.0.1:{port}/old/orders") as response:
+        return response.status
+
+
+@pytest.mark.parametrize(
+    ("target", "repeats"),
+    [
+        (PLAIN, False),
+        (PLAIN + 'retry = "quick"', False),
+        (CONNECTED, False),
+        (f'like = "other"\n[target.other]\n{PLAIN}{KEY}', False),
+        (GROUP, False),
+        (GROUP + KEY, True),
+        (KEY + CONNECTED, True),
+        (PLAIN + 'retry = "again"', True),
+        (PLAIN + "safe_to_repeat = true", True),
+        ('http = "POST URL"', True),
+    ],
+)
+def test_only_the_keys_of_the_target_itself_ask_for_a_repeat(tmp_path, target, repeats):
+    config = load(write(tmp_path, target, keep="all"), load_plugins())
+    assert ("old" not in find_unrepeated(config)) == repeats
+
+
+@pytest.mark.parametrize(
+    ("strict", "more", "warns"),
+    [
+        ("true", "", False),
+        ("false", "", True),
+        ("true", 'retry = "again"', True),
+        ("true", '[route.lax]\nstrict = false\nfrom = { http = "* /lax/{rest...}" }\nto = ["old"]', True),
+    ],
+)
+def test_the_warning_is_only_for_a_target_that_can_get_a_repeat(tmp_path, strict, more, warns):
+    _, warnings = load_with_warnings(write(tmp_path, PLAIN + more, strict=strict), load_plugins(), {}, None)
+    assert any(item.code == "W302" for item in warnings) == warns
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("keep", "method", "target"),
+    [("undelivered", "POST", PLAIN), ("undelivered", "PATCH", CONNECTED), ("all", "POST", GROUP)],
+)
+async def test_a_write_is_parked_when_its_kept_connection_ends_and_a_put_is_repeated(tmp_path, keep, method, target):
+    async with (
+        peer(Close(), answer(), Close()) as backend,
+        gateway(tmp_path, backend, target, keep=keep) as (bus, port),
+    ):
+        assert [await call(port, "PUT"), await call(port, method)] == [200, 504]
+        parked = await bus.store.read(lambda db: db.execute("SELECT 1 FROM delivery WHERE state = 'parked'").fetchall())
+    assert [seen.connection for seen in backend.seen] == [1, 2, 2]
+    assert len(parked) == 1
+
+
+@pytest.mark.slow
+async def test_a_post_is_repeated_until_a_reload_makes_its_route_strict(tmp_path):
+    async with (
+        peer(Close(), answer(), Close()) as backend,
+        gateway(tmp_path, backend, PLAIN, strict="false") as (bus, port),
+    ):
+        assert await call(port, "POST") == 200
+        config = load(write(tmp_path, PLAIN, backend.url(""), port), bus.registry)
+        await (await switch_config(bus, config, bus.registry, {}))
+        assert await call(port, "POST") == 504
