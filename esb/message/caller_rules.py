@@ -8,6 +8,7 @@ from fnmatch import fnmatchcase
 from hashlib import sha256
 from typing import Final, Literal
 
+from esb.errors import Rejected
 from esb.message.exchange import Exchange
 from esb.message.message import REQUEST_HEADER
 
@@ -21,6 +22,10 @@ LoginOwner = Literal["caller", "bus", ""]
 
 _IDEMPOTENT_METHODS: Final = ("GET", "HEAD", "OPTIONS", "TRACE", "PUT", "DELETE")
 _RETRY_STATUSES: Final = (408, 425, 429, 503)
+_STATUSES_OF_SETTINGS: Final = (405, 406, 415)
+"""The method and the media types come from the configuration."""
+_CODES_OF_VALUES: Final = ("D442", "D444", "D447", "D448")
+"""No request can be made of a value, or it is not found."""
 _OF_ONE_ATTEMPT: Final = re.compile(
     r"(?:esb|cf(?!-access)|x-b3|x-envoy|x-datadog|amz-sdk)-.*|host|via|forwarded|b3|baggage|idempotency-key"
     r"|x-forwarded-(?:for|port|server)|x-real-(?:ip|port)"
@@ -35,6 +40,17 @@ def is_callers_fault(kind: str, exchange: Exchange | None, owner: LoginOwner) ->
     if kind == "auth" and exchange is not None and exchange.status:
         return owner == "caller" or not (owner or exchange.logins or exchange.secrets is not None)
     return kind == "permanent"
+
+
+def refuses_value(error: BaseException, exchange: Exchange | None, *, passes_headers: bool) -> bool:
+    """Whether such a refusal is about a value that the caller can correct. An unusable response is not, nor is the
+    demand for a login from a target that gets no header of the caller."""
+    if not isinstance(error, Rejected):
+        return passes_headers
+    if error.is_about_values or error.answer_type or error.code in _CODES_OF_VALUES:
+        return True
+    status = 0 if exchange is None else exchange.status or 0
+    return 400 <= status < 500 and status not in _STATUSES_OF_SETTINGS
 
 
 def is_idempotent(headers: Mapping[str, str]) -> bool:

@@ -14,7 +14,6 @@ from esb.admin.monitoring.subscription_lag import overdue_problems
 from esb.admin.request_types import NoParameters
 from esb.admin.serializers import InformationJson, ProblemJson
 from esb.config.locations import rejection_reason
-from esb.engine.ingress.reading_requests import FAILURE_SHOWN_S
 from esb.errors import counted
 from esb.hooks import call_hook, esb_status
 
@@ -90,8 +89,8 @@ async def list_information(control: ControlBus) -> list[InformationJson]:
 
 
 def _reading_problems(control: ControlBus) -> list[ProblemJson]:
-    """The routes whose callers have lately got no result. The bus stays ready, so that it gets further requests."""
-    failures = {} if control.bus is None else control.bus.reading_requests.failures
+    """The routes whose callers get no result. The bus stays ready, so that it gets further requests."""
+    failures = {} if control.bus is None else control.bus.reading_requests.problems.list_open()
     return [
         {
             "component": f"requests.{route}",
@@ -101,7 +100,6 @@ def _reading_problems(control: ControlBus) -> list[ProblemJson]:
             "command": f"esb trace {last.uid}" if last.uid else f"esb docs {last.code}",
         }
         for route, last in failures.items()
-        if last.at + FAILURE_SHOWN_S > control.current_time
     ]
 
 

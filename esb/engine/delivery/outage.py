@@ -71,6 +71,7 @@ class OutageMonitor:
 
     def __init__(self, settings: LaneSettings, queue: DeliveryQueue, context: LaneContext, *, may_defer: bool) -> None:
         self.is_open = False
+        self.answers = 0
         self._settings = settings
         self._target = settings.spec.name
         self._queue = queue
@@ -101,6 +102,7 @@ class OutageMonitor:
         """The target has accepted or rejected a delivery. This ends an outage. Retries that were paced while other
         tenants worked are released only by a retry."""
         self._answered_at = now
+        self.answers += 1
         if not (self._failures or self._unavailable_failures or is_retry):
             return
         was_down = self._failures >= FAILURES_BEFORE_WARNING and now - self._began_at >= MIN_OUTAGE_S

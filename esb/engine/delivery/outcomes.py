@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from collections import deque
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from functools import partial
 from itertools import groupby
@@ -39,7 +40,7 @@ from esb.engine.routing.reply_correlation import delivered_reply, encode_reply, 
 from esb.engine.store.outbox.early_retries import CIRCUIT_OPEN, RETRY_AFTER
 from esb.engine.store.records import AttemptRecord, Settlement, SettlementResult, StoredDelivery
 from esb.errors import BodyDamaged, DeliveryError, Rejected, StoreError, Throttled, describe
-from esb.message.caller_rules import CALLER_HEADER, ONLY_READS, asks_for_retry, is_callers_fault
+from esb.message.caller_rules import CALLER_HEADER, ONLY_READS, asks_for_retry, is_callers_fault, refuses_value
 from esb.message.causes import Cause
 from esb.message.delivery_marks import (
     LISTED_KEY,
@@ -109,6 +110,8 @@ class OutcomeWriter:
     ) -> None:
         self.outage = outage
         self.policy = policy
+        self.wrong_values: deque[int] = deque(maxlen=1000)
+        """The last rows in which the target has refused or not found the value of a waiting caller."""
         self.on_idle: Callable[[], None] = lambda: None
         self._settings = settings
         self._flow = flow
@@ -252,6 +255,8 @@ class OutcomeWriter:
                 '"not found" is a dead letter, and no response', remedy, f"target.{row.target}", is_information=True
             )
         if CALLER_HEADER in row.headers and isinstance(result, Receipt):
+            if result.reply is not None and 400 <= result.reply.status < 500:
+                self.wrong_values.append(row.row)
             result = self._unless_put_off(row, result)
         if row.exchange is not None and row.exchange.unexpected and isinstance(result, Receipt):
             if context.is_strict(row.route):
@@ -397,6 +402,10 @@ class OutcomeWriter:
             return replace(failure, kind="unknown")
         has_caller = CALLER_HEADER in row.headers and not row.is_released and self._is_awaited(row)
         if has_caller and is_callers_fault(failure.kind, exchange, self._context.login_owner(row.route, row.target)):
+            if not spec.component.trusted or refuses_value(
+                error, exchange, passes_headers=bool(spec.option("pass_headers"))
+            ):
+                self.wrong_values.append(row.row)
             return replace(failure, kind="permanent", is_about_values=True)
         return failure
 

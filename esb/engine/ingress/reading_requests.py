@@ -5,16 +5,15 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Any, Final
 
-from msgspec import Struct
-
 from esb.config.reading_routes import ReadingRoute
 from esb.engine.delivery.outage import NOT_CONNECTED
 from esb.engine.ingress.ingress_context import IngressCounters
+from esb.engine.ingress.request_problems import FailedRead, RequestProblems
 from esb.engine.outbound import Outbound
 from esb.engine.routing.component_services import BusServices
 from esb.engine.routing.log_extras import about_message
@@ -26,6 +25,7 @@ from esb.engine.routing.reply_correlation import (
     open_reply,
     unanswered_reply,
 )
+from esb.engine.staged.resume import decisions_of
 from esb.engine.store.outbox.accounting import WAITING_STATES
 from esb.engine.store.outbox.facts import step_of_request
 from esb.engine.store.outbox.rows import HELD_STATES
@@ -34,7 +34,7 @@ from esb.engine.store.staged import unfinished_work
 from esb.engine.store.staged.open_messages import stored_messages
 from esb.engine.store.staged.stages import OpenMessage
 from esb.engine.store.store import Store
-from esb.errors import StoreError
+from esb.errors import Problem, StoreError
 from esb.plugin.targets import Reply
 
 log = logging.getLogger("esb.delivery")
@@ -45,25 +45,13 @@ PROBE_WAIT_S: Final = 1.0
 """Time for a request that tests whether a target which is down works again."""
 CRASH_MARGIN_S: Final = 60.0
 """Added to the timeout in the search for the requests that the end of a run has interrupted."""
-FAILURE_SHOWN_S: Final = 900.0
-"""Time for which the status shows the last failure of a route."""
 GONE: Final = "its caller has gone"
+ANSWERED: Final = "its caller has its reply"
 STOPPED: Final = "the bus was stopped while its caller waited"
 
 
-class FailedRead(Struct, frozen=True):
-    """The last request of a route that got no result, and the number of such requests in this series. `uid` is
-    "" if it was not stored."""
-
-    at: float
-    uid: str
-    code: str
-    reason: str
-    count: int
-
-
 class ReadingRequests:
-    """Accompanies the requests that belong to their callers. `failures` are for the status, by route."""
+    """Accompanies the requests that belong to their callers. `problems` are for the status."""
 
     def __init__(
         self,
@@ -74,7 +62,7 @@ class ReadingRequests:
         counters: IngressCounters,
         services: BusServices,
     ) -> None:
-        self.failures: dict[str, FailedRead] = {}
+        self.problems = RequestProblems(outbound, store.clock, self._is_down)
         self._store = store
         self._clock = store.clock
         self._outbound = outbound
@@ -114,6 +102,7 @@ class ReadingRequests:
         while not future.done() and not is_abandoned() and self._clock.now() < ends:
             await self._pending_replies.wait(future, uid, CHECK_INTERVAL_S)
         if future.done():
+            self.problems.add_result(message.route, future.result().status)
             return future.result()
         future.cancel()
         why = ("D461", GONE) if is_abandoned() else ("D462", f"no result within {reading.timeout_s:g} s")
@@ -138,8 +127,7 @@ class ReadingRequests:
             if not unsent.isdisjoint(lane.outcomes.under_way) or any(row.state == "forwarded" for row in own):
                 return None
             # A row may be on its way to the broker, or have reached it just before a crash.
-            uses_broker = lane.spec.partitions and lane.queue is not self._outbound.relay.windows.get(target)
-            if uses_broker and (
+            if self.problems.uses_broker(lane) and (
                 isinstance(message, OpenMessage) or not all(self._take_back(target, it) for it in unsent)
             ):
                 return None
@@ -152,7 +140,7 @@ class ReadingRequests:
         self._store.erased_deliveries.update(ended)
         self._withdraw(ended, promoted)
         if ended:
-            self.report(message, code, reason)
+            self.report(message, reading, code, reason, targets=ended.values())
             self._pending_replies.resolve(uid, unanswered_reply(uid, 503))  # for a repeat that has come meanwhile
         return gateway_timeout_reply(uid, is_unsent=True) if ended else open_reply(uid)
 
@@ -230,38 +218,76 @@ class ReadingRequests:
             rows = await self._store.read(unfinished_work.read_undelivered, uid, routes) if reply.status == 502 else []
             if outage := self.find_outage(rows):
                 return await self._fail(message, reading, *outage)
-            if left := await self._store.read(unfinished_work.read_unfinished, uid, routes):
-                await self._expire(uid, reading, "its caller has its reply")
-            if held := [item for item in left if item.state in HELD_STATES]:
-                self.report(message, "D460", held[0].reason[:300] or "its target has refused it")
+            left = await self._store.read(unfinished_work.read_unfinished, uid, routes)
+            held = [item for item in left if item.state in HELD_STATES]
+            if held:
+                await self._end_held(message, reading, held)
                 return as_expired(reply)
+            if left:
+                await self._expire(uid, reading, ANSWERED)
+        self.problems.add_result(message.route, reply.status)
         return reply
 
+    async def _end_held(self, message: NewMessage, reading: ReadingRoute, held: Sequence[Any]) -> None:
+        """Raises StoreError."""
+        try:
+            rows = await self._store.read(stored_messages, [item.id for item in held], self._store.bodies.file)
+            sent = await self._store.read(unfinished_work.read_targets, message.uid, reading.routes)
+        finally:
+            await self._expire(message.uid, reading, ANSWERED)
+        errors = [error for row in rows for error in decisions_of(row).errors]
+        self.report_held(message, held[0].reason, errors, sent)
+
     async def _fail(self, message: NewMessage | OpenMessage, reading: ReadingRoute, status: int, reason: str) -> Reply:
-        await self._expire(message.uid, reading, reason)
-        self.report(message, "D461" if status == 503 else "D462", reason)
+        targets = await self._expire(message.uid, reading, reason)
+        self.report(message, reading, "D461" if status == 503 else "D462", reason, targets=targets)
         return unanswered_reply(message.uid, status)
 
-    def report(self, message: NewMessage | OpenMessage, code: str, reason: str, *, is_stored: bool = True) -> None:
-        route, before = message.route, self.failures.get(message.route)
-        count = 1 if before is None or before.at + FAILURE_SHOWN_S <= self._clock.now() else before.count + 1
-        self.failures[route] = FailedRead(
-            self._clock.now(), message.uid if is_stored else "", code, f"{code} {reason}", count
-        )
+    def report(
+        self,
+        message: NewMessage | OpenMessage,
+        reading: ReadingRoute,
+        code: str,
+        reason: str,
+        *,
+        targets: Iterable[str],
+    ) -> None:
+        """Counts a request that has waited for these targets in vain."""
+        failure = self._count(message, code, reason)
+        names = sorted(self._outbound.lanes.keys() & targets)
+        if reason is GONE:
+            self.problems.add_abandoned(message.route, failure, names, message.accepted_at + reading.timeout_s)
+        else:
+            self.problems.add_failure(message.route, failure, names)
+
+    def report_held(self, message: NewMessage, reason: str, errors: Sequence[Problem], sent: Mapping[int, str]) -> None:
+        """Counts a request that a step or a target has refused. `sent` has the targets of its deliveries by row."""
+        failure = self._count(message, "D460", reason[:300] or "its target has refused it")
+        last = max(((row, target) for row, target in sent.items() if target in self._outbound.lanes), default=None)
+        is_unplannable = last is None and message.state == "dead"
+        if is_unplannable or not self.problems.is_wrong_value(errors, last):
+            self.problems.add_failure(message.route, failure, () if last is None else last[1:])
+
+    def _count(self, message: NewMessage | OpenMessage, code: str, reason: str) -> FailedRead:
+        route = message.route
         self._counters.refused(route, code)
         extra = about_message(message, "request.unanswered", code)
         text = "request %s of route %s got no result: %s; it has expired, and nothing waits for an operator"
         log.warning(text, message.uid, route, reason, extra=extra)
+        planner = self._planners.current(route)
+        uid = "" if planner is None or planner.route.is_unstored else message.uid
+        return FailedRead(at=self._clock.now(), uid=uid, code=code, reason=f"{code} {reason}")
 
-    async def _expire(self, uid: str, reading: ReadingRoute, reason: str) -> None:
-        """Ends the work in the store and in the lanes."""
+    async def _expire(self, uid: str, reading: ReadingRoute, reason: str) -> Iterable[str]:
+        """Ends the work in the store and in the lanes. Returns the targets of that work."""
         expire = partial(unfinished_work.expire_unfinished, uid=uid, routes=reading.routes, reason=reason)
         try:
             ended, promoted = await self._store.write(expire)
         except StoreError as error:
             log.warning("request %s cannot be ended now, and expires with its timeout: %s", uid, error)
-            return
+            return ()
         self._withdraw(ended, promoted)
+        return ended.values()
 
     def _withdraw(self, ended: Mapping[int, str], promoted: Sequence[StoredDelivery]) -> None:
         """Takes ended deliveries out of their lanes, and gives these the deliveries that were blocked."""

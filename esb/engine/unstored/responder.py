@@ -15,7 +15,7 @@ from esb.config.model import ReplySpec
 from esb.engine.delivery.lane import Lane
 from esb.engine.ingress.reading_requests import CHECK_INTERVAL_S, GONE, STOPPED, ReadingRequests
 from esb.engine.routing import reply_correlation as replies
-from esb.engine.staged.resume import Resumed, step_index
+from esb.engine.staged.resume import Resumed, decisions_of, step_index
 from esb.engine.staged.staged_work import StagedWork
 from esb.engine.store.outbox.accounting import WAITING_STATES, hour_of
 from esb.engine.store.outbox.rows import HELD_STATES, due_delivery
@@ -90,7 +90,7 @@ class Responder:
                 for item in request.deliveries if plan.stage != row.stage else ():
                     item.end("superseded")
                 if not plan.stage:
-                    request.message = replace(request.message, state=plan.state, reason=plan.reason)
+                    request.message = replace(request.message, state=plan.state, reason=plan.reason, trace=plan.trace)
                     return plan
                 for new, (name, about) in zip(plan.deliveries, turn.requests.items(), strict=True):
                     self._add(request, new, name, about)
@@ -163,8 +163,10 @@ class Responder:
         if reply is None or failure is not None:
             return self._fail(request, *failure or (504, "no response will come"))
         if message.state in HELD_STATES:
-            self._reading.report(message, "D460", message.reason[:300] or "its target has refused it", is_stored=False)
+            sent = {item.row.row: item.row.target for item in request.deliveries}
+            self._reading.report_held(message, message.reason, decisions_of(as_stored(message, None)).errors, sent)
             return replies.as_expired(reply) if request.only_reads else reply
+        self._reading.problems.add_result(message.route, reply.status)
         return reply
 
     def _fail(self, request: UnstoredRequest, status: int, reason: str) -> Reply:
@@ -172,7 +174,9 @@ class Responder:
         request.message = replace(request.message, state="expired")
         is_unsent = not any(item.row.maybe_sent or item.is_under_way for item in request.deliveries if not item.name)
         if request.only_reads or is_unsent:
-            self._reading.report(request.message, "D461" if status == 503 else "D462", reason, is_stored=False)
+            code = "D461" if status == 503 else "D462"
+            targets = [item.target for item in request.undelivered() if item.state != "superseded"]
+            self._reading.report(request.message, request.planner.route.reading, code, reason, targets=targets)
         if request.only_reads:
             return replies.unanswered_reply(request.message.uid, status)
         return replace(replies.gateway_timeout_reply(request.message.uid, is_unsent=is_unsent), headers={})

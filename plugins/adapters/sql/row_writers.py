@@ -339,7 +339,7 @@ class StatementWriter:
             note_empty_key(given[name], remedy=_GIVE_KEY.format(name), overwrites=len(self._key) == 1)
         for name in self._compared:
             if isinstance(given[name], dict | list):  # as a text of JSON it would be equal to nothing
-                raise Rejected(f"the field {name} is a list or a map, and the query compares it with one value")
+                raise bad_value(f"the field {name} is a list or a map, and the query compares it with one value")
         values = [_fit(name, [given[name]], kind)[0] for name, kind in zip(self._names, self._types, strict=True)]
         for number, column in self._columns.items():
             (fitted,) = _fit(self._names[number], [given[self._names[number]]], column, takes_any_form=True)

@@ -91,11 +91,12 @@ async def test_a_target_that_is_down_gives_503_at_once_and_the_result_when_it_is
             reply, seconds = await request(harness, once="same key")
             assert (reply.status, json.loads(reply.body)["code"]) == (503, "D461") and seconds < 0.3
         assert await count_left(harness) == 0
+        assert harness.bus.reading_requests.problems.list_open()["price"].count == 3
         reply, _ = await request(harness, once="same key")
         assert (reply.status, reply.body) == (200, FOUND.body)
         await harness.advance(10)
         assert len(harness.targets["price"].received) == 4
-        assert harness.bus.reading_requests.failures["price"].count == 3
+        assert not harness.bus.reading_requests.problems.list_open()
         assert "got no result: price is not available" in caplog.text
 
 
@@ -134,7 +135,6 @@ async def test_a_refused_request_gives_502_and_leaves_nothing_to_release(tmp_pat
         harness.targets["price"].answer("422")
         reply, _ = await request(harness)
         assert (reply.status, json.loads(reply.body)["state"], await count_left(harness)) == (502, "expired", 0)
-        assert "price" in harness.bus.reading_requests.failures
         assert caplog.messages[-1].endswith("it has expired, and nothing waits for an operator")
 
 

@@ -266,7 +266,7 @@ async def test_wrong_values_do_not_stop_a_lookup_from_postgresql(tmp_path, postg
 
 
 @pytest.mark.slow
-async def test_a_write_waits_for_the_concurrency_and_ends_when_its_caller_leaves(tmp_path):
+async def test_a_write_waits_for_the_concurrency_and_ends_when_its_caller_leaves(tmp_path, caplog):
     is_free = asyncio.Event()
 
     async def answer_late(reader, writer):
@@ -279,7 +279,7 @@ async def test_a_write_waits_for_the_concurrency_and_ends_when_its_caller_leaves
         leaving = asyncio.ensure_future(call(port, "POST", "second"))
         await until(lambda: not bus.outbound.lanes["old"].queue.idle)
         leaving.cancel()
-        await until(lambda: bus.reading_requests.failures)
+        await until(lambda: "caller has gone" in caplog.text)
         is_free.set()
         assert (await first)[0] == (await call(port, "POST", "third"))[0] == 200
     assert [seen.body for seen in backend.seen] == [b"first", b"third"]
@@ -389,7 +389,7 @@ async def test_a_node_answers_and_counts(tmp_path, broker):
     await check_processes(tmp_path, bus=f'name = "g{uuid4().hex[:8]}"\nbroker = "amqp://127.0.0.1:{broker.port}/"')
 
 
-async def test_one_node_keeps_the_limit_of_a_target(tmp_path, broker):
+async def test_one_node_keeps_the_limit_of_a_target(tmp_path, broker, caplog):
     bus = f'name = "g{uuid4().hex[:8]}"\nbroker = "amqp://127.0.0.1:{broker.port}/"'
     parts = {"bus": bus, "keep": f'{KEEP}, placement = "one node"', "target": 'limit = "1/h"'}
     async with peer() as backend, gateway(tmp_path, backend, **parts) as (node, port):
@@ -397,5 +397,5 @@ async def test_one_node_keeps_the_limit_of_a_target(tmp_path, broker):
         leaving = asyncio.ensure_future(call(port, "POST"))
         await until(lambda: any(request.deliveries for request in node.responder._waiting))
         leaving.cancel()
-        await until(lambda: node.reading_requests.failures)
+        await until(lambda: "caller has gone" in caplog.text)
     assert len(backend.seen) == 1

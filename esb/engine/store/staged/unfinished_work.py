@@ -28,6 +28,7 @@ _UNDELIVERED: Final = f"""{_FAMILY} SELECT {_DELIVERY} FROM family CROSS JOIN me
 CROSS JOIN delivery d ON d.message = m.id
 LEFT JOIN attempt a ON a.delivery = d.id AND a.n = (SELECT max(n) FROM attempt WHERE delivery = d.id)
 WHERE d.state <> 'delivered'"""
+_TARGETS: Final = f"{_FAMILY} SELECT d.id, d.target FROM family CROSS JOIN delivery d ON d.message = family.id"
 _IS_STAGED: Final = f"""SELECT 1 FROM message m WHERE id = {ROW_OF_UID} AND state = 'open' AND stage <> ''"""
 _LAST: Final = f"""SELECT id FROM message m INDEXED BY message_time WHERE route = ? AND made = 'source'
 AND accepted_at >= (SELECT accepted_at FROM message ORDER BY id DESC LIMIT 1) - ?
@@ -47,6 +48,11 @@ def read_unfinished(db: sqlite3.Connection, uid: str, routes: Sequence[str]) -> 
 def read_undelivered(db: sqlite3.Connection, uid: str, routes: Sequence[str]) -> list[Any]:
     """The deliveries that have not succeeded, each with the `kind` and `code` of its last failure, or None."""
     return list(map(_DELIVERY.read, db.execute(_UNDELIVERED, (uid, msgspec.json.encode(routes)))))
+
+
+def read_targets(db: sqlite3.Connection, uid: str, routes: Sequence[str]) -> dict[int, str]:
+    """The targets of all deliveries by row."""
+    return dict(db.execute(_TARGETS, (uid, msgspec.json.encode(routes))))
 
 
 def expire_unfinished(

@@ -179,7 +179,7 @@ async def test_an_unsent_request_ends_at_its_home_when_its_caller_leaves(group: 
     caller = asyncio.ensure_future(group.call("b", "old/orders", {}))
     await until(home.accepted)
     caller.cancel()
-    await until(lambda: "caller has gone" in home.bus.reading_requests.failures["prices"].reason)
+    await until(lambda: "caller has gone" in home.bus.reading_requests.problems.list_open()["prices"].reason)
 
 
 async def test_a_request_waits_for_a_home_that_is_up_again_and_does_not_read_yet(group, monkeypatch):

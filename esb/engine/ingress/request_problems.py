@@ -1,0 +1,124 @@
+"""Decides which requests without a result are a problem for an operator, and for how long."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Sequence
+from typing import Final
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from esb.clock import Clock
+from esb.engine.delivery.lane import Lane
+from esb.engine.outbound import Outbound
+from esb.errors import Problem, StepTimeout
+
+FAILURE_SHOWN_S: Final = 900.0
+"""The longest time for which the status shows the last failure of a route."""
+_FAULTS_OF_CODE: Final = ("M290", StepTimeout.code)
+
+
+class Backend(Struct, frozen=True):
+    """A target when a request ended: the number of its `answers` so far, and the `rows` that it was working on."""
+
+    lane: Lane
+    answers: int
+    rows: frozenset[int]
+
+    @property
+    def is_still_busy(self) -> bool:
+        return not self.rows.isdisjoint(self.lane.outcomes.under_way)
+
+
+class FailedRead(Struct, frozen=True, kw_only=True):
+    """The last request of a route that got no result, and the number of such requests in this series. `uid` is
+    "" if it was not stored. It has waited for `backends`; with `is_outage` they were known to fail."""
+
+    at: float
+    uid: str
+    code: str
+    reason: str
+    count: int = 1
+    backends: Sequence[Backend] = ()
+    is_outage: bool = False
+
+
+class RequestProblems:
+    """The problems by route. An outage ends when its targets work again, and any other failure with a result."""
+
+    def __init__(self, outbound: Outbound, clock: Clock, is_down: Callable[[str], bool]) -> None:
+        self._outbound = outbound
+        self._clock = clock
+        self._is_down = is_down
+        self._failures: dict[str, FailedRead] = {}
+        self._abandoned: dict[str, FailedRead] = {}
+
+    def list_open(self) -> dict[str, FailedRead]:
+        """The routes that need an operator now."""
+        hanging = {route: left for route, left in self._abandoned.items() if self._has_failed_since(left)}
+        return hanging | {route: failure for route, failure in self._failures.items() if self._lasts(failure)}
+
+    def add_failure(self, route: str, failure: FailedRead, targets: Iterable[str]) -> None:
+        """Records a failure that its caller has not caused."""
+        backends = self._observe(targets)
+        failing = list(filter(self._is_failing, backends))
+        before = self._failures.get(route)
+        count = before.count + 1 if before is not None and self._lasts(before) else 1
+        self._failures[route] = replace(failure, count=count, backends=failing or backends, is_outage=bool(failing))
+
+    def add_abandoned(self, route: str, failure: FailedRead, targets: Sequence[str], deadline: float) -> None:
+        """Records a request whose caller has left. It is a problem only if a target fails, or is still silent at the
+        `deadline`. The oldest such request is kept, or impatient callers would hide a target that hangs."""
+        backends = self._observe(targets)
+        failure = replace(failure, reason=f"{failure.reason}, and {', '.join(targets)} has not responded")
+        before = self._abandoned.get(route)
+        if any(map(self._is_failing, backends)):
+            self.add_failure(route, failure, targets)
+        elif before is None or not any(map(self._is_silent, before.backends)):
+            self._abandoned[route] = replace(failure, at=deadline, backends=backends)
+
+    def add_result(self, route: str, status: int) -> None:
+        """Ends the failure of a route, unless this result did not need its targets, as one from the cache."""
+        failure = self._failures.get(route)
+        if failure is None or status >= (400 if failure.code == "D460" else 500):
+            return
+        if all(self._has_answered(item) or self.uses_broker(item.lane) for item in failure.backends):
+            del self._failures[route]
+
+    def is_wrong_value(self, errors: Sequence[Problem], last: tuple[int, str] | None) -> bool:
+        """Whether a caller's value has stopped its request: before any target was asked, or at the `last` one. That is
+        the row of a delivery and its target."""
+        if any(error.code in _FAULTS_OF_CODE for error in errors):
+            return False
+        if last is None:
+            return True
+        row, target = last
+        return row in self._outbound.lanes[target].outcomes.wrong_values
+
+    def uses_broker(self, lane: Lane) -> bool:
+        """Whether another node may send the requests for a target."""
+        return bool(lane.spec.partitions) and lane.queue is not self._outbound.relay.windows.get(lane.name)
+
+    def _observe(self, targets: Iterable[str]) -> list[Backend]:
+        lanes = [self._outbound.lanes[name] for name in targets]
+        return [Backend(lane, lane.outcomes.outage.answers, frozenset(lane.outcomes.under_way)) for lane in lanes]
+
+    def _lasts(self, failure: FailedRead) -> bool:
+        is_recent = self._clock.now() < failure.at + FAILURE_SHOWN_S
+        return is_recent and (not failure.is_outage or any(map(self._is_failing, failure.backends)))
+
+    def _has_failed_since(self, left: FailedRead) -> bool:
+        hangs = self._clock.now() >= left.at and any(map(self._is_silent, left.backends))
+        return self._lasts(left) and (hangs or any(map(self._is_failing, left.backends)))
+
+    def _has_answered(self, backend: Backend) -> bool:
+        """A target that a reload has changed begins anew."""
+        lane = backend.lane
+        return self._outbound.lanes.get(lane.name) is not lane or lane.outcomes.outage.answers != backend.answers
+
+    def _is_failing(self, backend: Backend) -> bool:
+        lane = backend.lane
+        return not self._has_answered(backend) and (lane.outcomes.outage.has_failed or self._is_down(lane.name))
+
+    def _is_silent(self, backend: Backend) -> bool:
+        return backend.is_still_busy and not self._has_answered(backend)
