@@ -150,6 +150,8 @@ BusOption = Literal[
     "allow",
     "require_tls",
     "pass_headers",
+    "pass_blocks",
+    "file",
     "timeout",
     "answer_timeout",
 ]
@@ -168,6 +170,8 @@ BUS_OPTIONS: Final[Mapping[BusOption, str]] = {
     "require_tls": "sources that listen: when it is false, `esb doctor` does not count their `tls`",
     "pass_headers": "targets: the patterns of a `HeaderFilter`. When a target has any, messages keep the capitals and "
     "the types of their headers",
+    "pass_blocks": "targets: cached responses depend on the envelope's header",
+    "file": "steps: a template that may read any header",
     "timeout": "steps that undo: `esb check` compares it with the wait of `ask_first`",
     "answer_timeout": "sources that poll: a shorter wait is no problem",
 }
