@@ -199,6 +199,7 @@ __all__ = [
     "access_token",
     "as_declared",
     "blocking",
+    "call_before_sending",
     "cell_number",
     "cell_value",
     "check_egress",

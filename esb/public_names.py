@@ -48,6 +48,7 @@ from esb.message.config_format import ConfigFormat
 from esb.message.content_type import ContentType
 from esb.message.csv_reader import CsvDialect, CsvReader, CsvRecord
 from esb.message.database_zones import DatabaseZones
+from esb.message.delivery_guesses import call_before_sending
 from esb.message.element_text import element_text, key_text
 from esb.message.encoding import LineEncoding, as_declared, refuse_other_format
 from esb.message.guesses import GuessedRows, note_guess

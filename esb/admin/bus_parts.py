@@ -12,6 +12,7 @@ from esb.admin.changes.approvals import ChangeState
 from esb.admin.changes.file_watcher import watch_files
 from esb.admin.changes.outdated_warning import watch_outdated
 from esb.admin.control_bus import create_control_bus
+from esb.admin.held.older_files import OlderFileDoubts
 from esb.admin.held.outdated_watch import watch_held
 from esb.admin.monitoring.backlog_trend import BacklogTrend
 from esb.admin.monitoring.lag_meter import SourceLags
@@ -31,6 +32,7 @@ async def open_parts(bus: Bus) -> AsyncIterator[None]:
     trend = bus.parts.add(BacklogTrend(store, clock, lambda: bus.outbound.lanes))
     bus.maintenance.add("the trend of the backlog", trend.sample)
     bus.maintenance.add("the lag of sources", lags.ask_due)
+    bus.delivery_doubts.find_stored = OlderFileDoubts(bus).find
     if not bus.is_test:
         bus.on_start.append(partial(begin, bus))
         bus.background["probes"] = partial(run_probes, bus)

@@ -26,6 +26,7 @@ from esb.config.sections.callable_routes import reads_status
 from esb.config.sections.topics import retention_by_name
 from esb.config.store_key import store_cipher
 from esb.engine.cluster import ClusterContext, Workers
+from esb.engine.delivery.delivery_doubts import DeliveryDoubts
 from esb.engine.delivery.hidden_values import HiddenValues
 from esb.engine.delivery.lane import Lane
 from esb.engine.delivery.lane_context import LaneContext, LocalOutcomes, keeps_sent, policies_of, replies_of
@@ -95,6 +96,7 @@ class Bus:
         self.change_lock = asyncio.Lock()
         self.notices = Notices(running, store)
         services.format.on_note = self.notices.add
+        self.delivery_doubts = DeliveryDoubts(running, clock)
         self.counters = slots.counters
         self._documents = StoredDocuments(running, store)
 
@@ -203,9 +205,10 @@ class Bus:
             login_owner=lambda route, target: find_login_owner(self.config, route, target),
             policies=self.policies,
             unrepeated=self.unrepeated,
+            doubts=self.delivery_doubts,
             keep_answer=self.slots.keep_answer,
             keeps_sent=lambda route: keeps_sent(self.config, route),
-            is_strict=lambda route: self.config.routes.get(route, self.config.defaults).strict,
+            is_strict=self.delivery_doubts.is_strict,
             reads_status=lambda route: reads_status(self.config, route),
             enqueue=relay.enqueue,
             on_reply=self.staged.request_reply.on_outcome,

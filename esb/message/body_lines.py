@@ -11,6 +11,7 @@ import msgspec
 from msgspec import Struct
 
 from esb.message.content_type import ContentType
+from esb.message.delivery_guesses import call_before_sending
 from esb.message.guesses import note_guess
 from esb.message.message import Delivery
 
@@ -48,6 +49,7 @@ class BodyLines(Struct, frozen=True):
     head: int = 0
     header: int = 0
     is_certain: bool = False
+    delivery: Delivery | None = None
 
     @classmethod
     def of(cls, delivery: Delivery, body: bytes) -> BodyLines:
@@ -60,7 +62,8 @@ class BodyLines(Struct, frozen=True):
         data, is_certain = _with_line_end(body, ("\n",)), delivery.joining == "header"
         names = (delivery.values.get("name", ""), delivery.headers.get("x-file-name", ""))
         may_be_csv = not delivery.joining and (media.format == "csv" or any(".csv" in it.lower() for it in names))
-        return cls(delivery.id, data, mark, _find_header(data)[0] if is_certain or may_be_csv else 0, is_certain)
+        header = _find_header(data)[0] if is_certain or may_be_csv else 0
+        return cls(delivery.id, data, head=mark, header=header, is_certain=is_certain, delivery=delivery)
 
     @property
     def count(self) -> int:
@@ -73,18 +76,24 @@ class BodyLines(Struct, frozen=True):
 
     def behind(self, begin: bytes, *, is_mixed: bool = False) -> bytes:
         """The bytes to add to the file with this beginning. A file that `is_mixed` may have several headers, so that
-        rows without their own could stand under the wrong one."""
+        rows without their own could stand under the wrong one. Raises Rejected if `strict` holds a repeated header."""
         if not begin:
             return self.data
-        if self.header and self.is_certain:
-            if not is_mixed and self.fits(begin):
-                return self.data[self.header :]
+        if self.header and not is_mixed and self.fits(begin):
+            return self.data[self.header :]
+        if self.header and self.delivery is not None:
+            call_before_sending([self.delivery], self._note_repeated_header, begin)
+        elif self.header:
+            self._note_repeated_header(begin)
+        return self.data[self.head :]
+
+    def _note_repeated_header(self, begin: bytes) -> None:
+        if self.is_certain:
             remedy = f"give the write its columns and move the file away, or {_EACH}"
             note_guess("messages repeat their header in a file that may have different columns", remedy, is_notice=True)
-        elif 0 < self.header < len(self.data) and _find_header(begin)[1] == _find_header(self.data)[1]:
+        elif self.header < len(self.data) and _find_header(begin)[1] == _find_header(self.data)[1]:
             remedy = f"read the body as CSV, and leave header = true out of its write; {_EACH}"
             note_guess("the first line of a CSV file is repeated with each message", remedy, is_notice=True)
-        return self.data[self.head :]
 
 
 def _mark_and_encoding(body: bytes) -> tuple[int, str]:

@@ -13,6 +13,7 @@ from typing import Final, Literal, NamedTuple, get_args
 MessageCause = Literal["conflict", "corrected", "duplicate", "discarded", "erased", "no-case", "poison"]
 DeliveryCause = Literal[
     "circuit-open",
+    "doubted",
     "no-target",
     "poison",
     "replayed",

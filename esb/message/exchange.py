@@ -7,6 +7,7 @@ from contextlib import contextmanager
 
 from msgspec import Struct
 
+from esb.message.guesses import Listener
 from esb.message.sent_secrets import SentSecrets
 
 
@@ -32,6 +33,8 @@ class Exchange(Struct):
     """Whether a trace will show the attempt."""
     unexpected: str = ""
     """Why the response is not the expected document."""
+    hold: Listener | None = None
+    """Set by the bus for a route with `strict`; see `call_before_sending`."""
 
     def __repr__(self) -> str:
         """Leaves out the logins and secrets, because the driver of the store logs its arguments for debugging."""

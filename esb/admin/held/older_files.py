@@ -1,14 +1,14 @@
 """Gives a notice while a target has the values of a file that is clearly older than a file before it.
 
 It works beside the deliveries, and reads them only when the times of a route's files are out of order. All its
-knowledge comes from the store, so the notice is back after a restart."""
+knowledge comes from the store, so the notice is back after a restart. With `strict` such values are not sent."""
 
 from __future__ import annotations
 
 import json
 import sqlite3
 from collections import deque
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from datetime import datetime
 from itertools import islice
 from typing import Final, NamedTuple
@@ -17,10 +17,13 @@ from msgspec.structs import replace
 
 from esb.admin.held.overwritten_places import MAX_WRITES, OverwrittenPlaces
 from esb.config.model import RouteSpec
+from esb.config.route_graph import DIRECT_EDGES, RouteGraph
 from esb.engine.bus import Bus
+from esb.engine.routing.doubts import Doubt
 from esb.engine.store.outbox.facts import IS_TO_RECIPIENT
 from esb.engine.store.outbox.rows import unpack_values
 from esb.engine.store.outbox.transaction import read_deliveries
+from esb.engine.store.records import StoredDelivery
 from esb.engine.store.sqlite.selects import Columns, select_value
 from esb.engine.store.staged import inherited
 from esb.message.guesses import WORK, Guess, call_with
@@ -35,12 +38,18 @@ MAX_WAITING_FILES: Final = 1000
 
 _CELLS: Final = Columns(f"m.id, m.uid, m.accepted_at, m.trace, {inherited.SOURCE} AS source")
 _FILES: Final = f"""SELECT {_CELLS} FROM file_name f CROSS JOIN message m ON m.id = f.message
-WHERE f.message > ? AND f.message <= ? AND m.route = ? ORDER BY f.message DESC LIMIT {MAX_WAITING_FILES}"""
+WHERE f.message > ? AND f.message <= ? AND m.route = ? ORDER BY f.message DESC LIMIT ?"""
 _MADE: Final = """WITH RECURSIVE made (id) AS (SELECT value FROM json_each(?)
 UNION ALL SELECT m.id FROM made CROSS JOIN message m ON m.parent = made.id)"""
 _IS_OPEN: Final = f"{_MADE} SELECT 1 FROM made CROSS JOIN message m ON m.id = made.id WHERE m.state = 'open' LIMIT 1"
 _DELIVERED: Final = f"""{_MADE} SELECT d.id, d.order_key FROM made CROSS JOIN delivery d ON d.message = made.id
 WHERE +d.state = 'delivered' AND d.{IS_TO_RECIPIENT}"""
+_NOT_FAILED: Final = f"""{_MADE} SELECT d.id FROM made CROSS JOIN delivery d ON d.message = made.id
+WHERE +d.state IN ('due', 'forwarded', 'delivered') AND d.{IS_TO_RECIPIENT}"""
+_ORIGIN: Final = """WITH RECURSIVE above (id, parent, route) AS (SELECT id, parent, route FROM message WHERE uid = ?
+UNION ALL SELECT m.id, m.parent, m.route FROM above CROSS JOIN message m ON m.id = above.parent)
+SELECT id, route FROM above WHERE parent IS NULL"""
+_KEPT_FILES: Final = 8
 
 Place = tuple[str, str, tuple[str, ...]]
 """The target, the key and the detail of a `Write`."""
@@ -87,9 +96,7 @@ class OlderFiles:
     def _follow_files(self, db: sqlite3.Connection) -> None:
         last = select_value(db, "SELECT coalesce(max(message), 0) FROM file_name")
         for file in _read_files(db, self._last_row, last, self._route):
-            newer = [it for it in self._before if it.mtime > file.mtime + CLEARLY_OLDER_S]
-            if list_orders(self._planner.spec) <= {"name", "filename"}:  # the route says that the names tell the age
-                newer = [it for it in newer if it.name >= file.name]
+            newer = _list_newer(file, self._before, self._planner.spec)
             if (newer or self._overwritten) and db.execute(_IS_OPEN, (json.dumps([file.row]),)).fetchone():
                 last = file.row - 1
                 break
@@ -118,13 +125,88 @@ class OlderFiles:
         with these order keys are read."""
         rows = (row for row, key in _list_delivered(db, files) if not keys or key in keys)
         deliveries = (delivery for row in rows for delivery in read_deliveries(db, [row]))
-        writes = (write for delivery in deliveries for write in self._places.of_delivery(db, delivery, ()))
-        return (((it.target, it.key, it.detail), (it.target, it.scope, ())) for it in writes if it.key != ANY_KEY)
+        return _list_places(db, self._places, deliveries)
 
 
-def _read_files(db: sqlite3.Connection, after: int, last: int, route: str) -> Iterator[_File]:
+class OlderFileDoubts:
+    """Finds the deliveries that would overwrite the values of a newer file. It asks the store once for each file."""
+
+    def __init__(self, bus: Bus) -> None:
+        self._bus = bus
+        self._places: OverwrittenPlaces | None = None
+        self._file_routes: Collection[str] = ()
+        self._newer: dict[tuple[str, float], tuple[str, set[Place]]] = {}
+
+    async def find(self, rows: Sequence[StoredDelivery]) -> list[tuple[StoredDelivery, Doubt]]:
+        places = self._follow_config()
+        found = []
+        for row in rows:
+            if row.route in self._file_routes and row.target in places.keys and not row.round:
+                route, newer = await self._find_newer(places, row)
+                if newer and await self._bus.store.read(_overwrites, places, row, newer):
+                    found.append((row, _doubt_of(route)))
+        return found
+
+    def _follow_config(self) -> OverwrittenPlaces:
+        config = self._bus.config
+        if self._places is None or self._places.config is not config:
+            self._places = OverwrittenPlaces(self._bus)
+            readers = [name for name, route in config.routes.items() if list_orders(route)]
+            self._file_routes = {route.name for route in RouteGraph(config.routes, DIRECT_EDGES).reached(readers)}
+            self._newer.clear()
+        return self._places
+
+    async def _find_newer(self, places: OverwrittenPlaces, row: StoredDelivery) -> tuple[str, set[Place]]:
+        file = row.uid.rpartition("-")[0], row.accepted_at  # the ids of rows differ only at the end
+        newer = self._newer.get(file) or await self._bus.store.read(_read_newer, places, row.uid)
+        self._newer[file] = newer
+        if len(self._newer) > _KEPT_FILES:
+            del self._newer[next(iter(self._newer))]
+        return newer
+
+
+def _doubt_of(route: str) -> Doubt:
+    meaning = "its file would overwrite the values of a newer file, because it was read later"
+    remedy = 'discard it; with order = "mtime" waiting files are read oldest first'
+    return Doubt(meaning, remedy, place="", text="", within=("route", route, "from"))
+
+
+def _read_newer(db: sqlite3.Connection, places: OverwrittenPlaces, uid: str) -> tuple[str, set[Place]]:
+    """The route of the file that a message was made of, and the places that newer files before it write."""
+    origin, route = db.execute(_ORIGIN, (uid,)).fetchone() or (0, "")
+    files = list(_read_files(db, 0, origin, route, most=MAX_COMPARED_FILES + 1))
+    if not files or files[-1].row != origin or route not in places.config.routes:
+        return route, set()
+    newer = _list_newer(files[-1], files[:-1], places.config.routes[route])
+    rows = db.execute(_NOT_FAILED, (json.dumps([file.row for file in newer]),))
+    deliveries = (delivery for (row,) in rows for delivery in read_deliveries(db, [row]))
+    return route, {place for place, _ in islice(_list_places(db, places, deliveries), MAX_WRITES)}
+
+
+def _overwrites(db: sqlite3.Connection, places: OverwrittenPlaces, row: StoredDelivery, newer: set[Place]) -> bool:
+    return any(place in newer or whole in newer for place, whole in _list_places(db, places, [row]))
+
+
+def _list_places(
+    db: sqlite3.Connection, places: OverwrittenPlaces, deliveries: Iterable[StoredDelivery]
+) -> Iterator[tuple[Place, Place]]:
+    """The places that these deliveries write, each with that of its whole list."""
+    writes = (write for delivery in deliveries for write in places.of_delivery(db, delivery, ()))
+    return (((it.target, it.key, it.detail), (it.target, it.scope, ())) for it in writes if it.key != ANY_KEY)
+
+
+def _list_newer(file: _File, before: Iterable[_File], route: RouteSpec) -> list[_File]:
+    newer = [it for it in before if it.mtime > file.mtime + CLEARLY_OLDER_S]
+    if list_orders(route) <= {"name", "filename"}:  # the route says that the names tell the age
+        return [it for it in newer if it.name >= file.name]
+    return newer
+
+
+def _read_files(
+    db: sqlite3.Connection, after: int, last: int, route: str, most: int = MAX_WAITING_FILES
+) -> Iterator[_File]:
     """The files in the order of their arrival. Returned rows are left out: their time is that of their correction."""
-    for found in map(_CELLS.read, reversed(db.execute(_FILES, (after, last, route)).fetchall())):
+    for found in map(_CELLS.read, reversed(db.execute(_FILES, (after, last, route, most)).fetchall())):
         source = unpack_values(found.source)
         if isinstance(mtime := source.get("mtime"), datetime) and ORIGINALS_KEY not in unpack_values(found.trace):
             yield _File(found.id, found.uid, source["name"], min(mtime.timestamp(), found.accepted_at))

@@ -78,6 +78,8 @@ def delivery_next_step(name: str, state: str, target: str, kind: str, cause: Cau
     match kind:
         case _ if cause == "unconfirmed":
             return f"to keep the rows of the table, {discard}; to delete those that the list lacks, {release}"
+        case _ if cause == "doubted":
+            return f"to send it as it is, {release}; else {discard}"
         case _ if cause == "unstored":
             return f"check whether {target} has received it, then {discard}"
         case _ if cause == "undeleted":

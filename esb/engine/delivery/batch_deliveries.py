@@ -16,6 +16,7 @@ from esb.engine.delivery.batch_collector import BatchCollector
 from esb.engine.delivery.batch_results import BatchResults, is_of_one_route
 from esb.engine.delivery.connection import TargetConnection
 from esb.engine.delivery.delivery_builder import DeliveryBuilder
+from esb.engine.delivery.delivery_doubts import is_doubted
 from esb.engine.delivery.flow_control import FlowControl
 from esb.engine.delivery.grouping import Batch
 from esb.engine.delivery.lane_context import DeliveryQueue
@@ -119,6 +120,7 @@ class BatchDeliveries:
             return await self._deliver_many(target, batch, task, deliveries)
         joined = await join_deliveries(batch.id, deliveries, self._joiner)
         joined.exchange.address, joined.exchange.batch = deliveries[0].exchange.address, batch.id
+        joined.exchange.hold = deliveries[0].exchange.hold
         joined.exchange.secrets = deliveries[0].exchange.secrets
         for row in batch.rows:
             row.exchange = joined.exchange
@@ -152,7 +154,9 @@ class BatchDeliveries:
     def failed(self, batch: Batch, error: BaseException, started: float, outcomes: OutcomeWriter) -> None:
         """Records one failure for all: it counts once against the target, and all are tried again at the same time."""
         failure = classify(error)
-        if len(batch.rows) > 1 and failure.kind in ("permanent", "fault") and not failure.is_about_caller:
+        is_held_whole = is_doubted(error) and is_of_one_route(batch)  # its halves would hide the doubt
+        has_bad_member = failure.kind in ("permanent", "fault") and not (failure.is_about_caller or is_held_whole)
+        if len(batch.rows) > 1 and has_bad_member:
             self._halve(batch, failure, started, outcomes)
             return
         mask, keeps_evidence = outcomes.mask_for(*batch.rows), is_of_one_route(batch)

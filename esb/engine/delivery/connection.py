@@ -12,6 +12,7 @@ from msgspec import Struct
 
 from esb.config.model import TargetSpec
 from esb.errors import MaybeSent, Unavailable
+from esb.message.delivery_guesses import work_before_sending
 from esb.message.guesses import WORK, Listener, Work
 from esb.message.message import Delivery
 from esb.plugin.members import AdapterMembers
@@ -182,6 +183,7 @@ class TargetConnection:
         """Awaits a call that may ignore its cancellation. One that is given up may still send its deliveries."""
 
         async def guarded() -> T:
+            WORK.set(work_before_sending(deliveries))
             return await self._watchdog.guard_coroutine(self._owner, calling)
 
         def mark_sent() -> None:

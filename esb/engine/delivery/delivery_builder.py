@@ -9,6 +9,7 @@ from functools import partial
 from msgspec.structs import replace
 
 from esb.config.model import ReplySpec, TargetSpec
+from esb.engine.delivery.delivery_doubts import DeliveryDoubts
 from esb.engine.routing.compiled_route import fill_template, iter_templates
 from esb.engine.routing.reply_correlation import reply_spec_for
 from esb.engine.store.records import StoredDelivery
@@ -58,9 +59,11 @@ class DeliveryBuilder:
         spec: TargetSpec,
         programs: Mapping[str, tuple[TemplateProgram, str | None]],
         store: Store,
+        doubts: DeliveryDoubts,
         replies: Mapping[str, ReplySpec] = {},
         secrets: SecretWriter | None = None,
     ) -> None:
+        self._doubts = doubts
         self._secrets = secrets
         self._with_secrets = {
             path: item
@@ -91,6 +94,7 @@ class DeliveryBuilder:
         else:
             values = self._constants
             row.exchange = exchange = Exchange(self._constant_address, _NO_HEADERS)
+        exchange.hold = self._doubts.hold_of(row)
         if self._with_secrets:
             values = {**values, **self._values_with_secrets(row, exchange.sent_secrets())}
         if self._takes_lists and row.made in ("source", "route", "call") and row.nr == 1:

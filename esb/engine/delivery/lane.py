@@ -27,7 +27,7 @@ from esb.engine.delivery.target_limits import UnlimitedSlots
 from esb.engine.store.records import StoredDelivery
 from esb.engine.store.sqlite.inflight_journal import MAX_CRASHES
 from esb.errors import DeliveryError, MaybeSent, StoreError, Unavailable, describe
-from esb.message.delivery_marks import UNREADABLE_KEY
+from esb.message.delivery_marks import STALE_KEY, UNREADABLE_KEY
 from esb.message.guesses import WORK
 from esb.plugin.targets import Receipt
 from esb.plugin.thread_shares import threads_of
@@ -141,6 +141,10 @@ class Lane:
             if self._draining or flow.pause is not None:
                 await self._wait_until_open()
             batch = await self._grouping.next()
+            if self.settings.spec.overwrites is not None:
+                batch = await self._without_doubted(batch)
+                if not batch.rows:
+                    continue
             if self._draining or not flow.admit():
                 self._requeue(batch)
                 continue
@@ -157,6 +161,20 @@ class Lane:
             if count >= YIELD_AFTER:
                 count = 0
                 await asyncio.sleep(0)
+
+    async def _without_doubted(self, batch: Batch) -> Batch:
+        """Parks the deliveries that `strict` keeps from overwriting a value. Returns the others."""
+        try:
+            held = await self._context.doubts.find_held(batch.rows)
+        except BaseException:
+            self._release(batch)
+            raise
+        if not held or self._draining:
+            return batch
+        for row, error in held:
+            self.outcomes.failed(row, error, self._context.clock.now())
+        parked = {row.id for row, _ in held}
+        return self._grouping.regroup([row for row in batch.rows if row.id not in parked])
 
     async def _wait_until_open(self) -> None:
         """Blocks while the target is paused. One worker is let through to probe it. Blocks permanently
@@ -223,7 +241,8 @@ class Lane:
         erased, send = self._context.store.erased_deliveries, self._grouping.send
         for row in batch.rows:
             is_lost = UNREADABLE_KEY in row.values or UNREADABLE_KEY in row.headers or (erased and row.row in erased)
-            if is_lost or row.is_withdrawn or row.expires is not None or row.crashes or row.maybe_received:
+            can_expire = row.expires is not None or STALE_KEY in row.values
+            if is_lost or row.is_withdrawn or can_expire or row.crashes or row.maybe_received:
                 batch = self._without_ended(batch, started)
                 if not batch.rows:
                     return

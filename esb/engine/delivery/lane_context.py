@@ -12,6 +12,7 @@ from msgspec import Struct
 from esb.clock import Clock
 from esb.config.model import Config, ReplySpec
 from esb.config.policies.retry import RetryPolicy
+from esb.engine.delivery.delivery_doubts import DeliveryDoubts
 from esb.engine.delivery.flow_control import PauseStore
 from esb.engine.delivery.hidden_values import HiddenValues
 from esb.engine.delivery.target_limits import TargetLimits
@@ -131,6 +132,7 @@ class LaneContext(Struct, frozen=True, kw_only=True):
     """Reports the state of a component."""
     watchdog: Watchdog
     limits: TargetLimits
+    doubts: DeliveryDoubts
     keep_answer: KeepAnswer
     keeps_sent: Callable[[str], bool]
     """Returns whether a route stores the records of its requests."""

@@ -51,7 +51,9 @@ def make_lane(
     connection = TargetConnection(spec, open_target, context.watchdog, services.stragglers, services.format.report)
     templates = compile_templates(spec, services.environment.compile_template)
     secrets = SecretWriter(services.secrets, services.format)
-    builder = DeliveryBuilder(spec, templates, context.store, context.replies, secrets)
+    builder = DeliveryBuilder(
+        spec, templates, context.store, doubts=context.doubts, replies=context.replies, secrets=secrets
+    )
     wrapper = slots.wrap_sender(spec, services)
     sender: Sender = key_owner or DirectSender(connection, builder, wrapper)
     if "rows" in spec.traits:

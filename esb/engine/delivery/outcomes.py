@@ -17,6 +17,7 @@ from msgspec.structs import replace
 
 from esb.config.policies.retry import Dead, Disposition, Failure, History, Park, PauseTarget, RetryAt, classify
 from esb.engine.delivery.delivery_builder import NeedsAttention, ValueMissing
+from esb.engine.delivery.delivery_doubts import is_doubted
 from esb.engine.delivery.failure_policy import FailurePolicy, LaneSettings
 from esb.engine.delivery.flow_control import FlowControl
 from esb.engine.delivery.hidden_values import (
@@ -35,7 +36,6 @@ from esb.engine.metrics import NullCounters
 from esb.engine.routing.log_extras import about_delivery
 from esb.engine.routing.masked_text import masked_error
 from esb.engine.routing.probe_mark import is_marked
-from esb.engine.routing.relay_notices import note_if_stale
 from esb.engine.routing.reply_correlation import delivered_reply, encode_reply, failed_reply, reply_spec_for
 from esb.engine.store.outbox.early_retries import CIRCUIT_OPEN, RETRY_AFTER
 from esb.engine.store.records import AttemptRecord, Settlement, SettlementResult, StoredDelivery
@@ -176,7 +176,10 @@ class OutcomeWriter:
         if (row.crashes or row.maybe_received) and self.policy.parks_unknown(row):
             self._park(row, ENDED_DURING_ATTEMPT)
             return False
-        return True
+        stale = self._context.doubts.find_stale(row, now) if may_expire and STALE_KEY in row.values else None
+        if stale is not None:
+            self.failed(row, stale, now)
+        return stale is None
 
     def defer(self, rows: Sequence[StoredDelivery], now: float) -> bool:
         """Lets deliveries of an unreachable target wait in the store without an attempt. False: they must be tried."""
@@ -269,7 +272,7 @@ class OutcomeWriter:
         self._flow.record_success()
         self.outage.record_answer(ended, is_retry=row.attempts > 0)
         if STALE_KEY in row.values:
-            note_if_stale(row, started)
+            context.doubts.note_sent(row, started)
         if not is_marked(row.headers):
             context.counters.delivered(row.route, row.target, ended - started, ended - row.accepted_at)
         is_request, row.deletion = row.is_request, None if result is None else result.deletion
@@ -306,7 +309,7 @@ class OutcomeWriter:
         self._flow.record_success()
         self.outage.record_answer(ended, is_retry=first.attempts > 0)
         if STALE_KEY in first.values:
-            note_if_stale(first, started)
+            context.doubts.note_sent(first, started)
         if waited := [ended - row.accepted_at for row in rows if not is_marked(row.headers)]:
             context.counters.delivered_all(first.route, first.target, ended - started, waited)
         exchange, recorder = self._take_exchange(first)
@@ -343,7 +346,8 @@ class OutcomeWriter:
             self._park(row, str(error), maybe_sent=not isinstance(error, (ValueMissing, BodyDamaged)))
             return
         if isinstance(error, Rejected) and error.needs_consent:
-            self._park(row, self.mask_for(row).text(str(error)), maybe_sent=False, cause="unconfirmed")
+            cause: Cause = "doubted" if is_doubted(error) else "unconfirmed"
+            self._park(row, self.mask_for(row).text(str(error)), maybe_sent=False, cause=cause)
             return
         tries_next_member = isinstance(error, Unmounted) and self._settings.spec.members
         if isinstance(error, NotAttempted) and not tries_next_member:

@@ -34,13 +34,13 @@ class Doubt(Struct, frozen=True, omit_defaults=True):
 
     @classmethod
     def of(cls, guess: Guess) -> Doubt:
-        """Call it while the guess is made."""
+        """Call it while the guess is made. The store takes only plain strings."""
         made = add_origin(guess)
         return cls(
-            meaning=guess.meaning,
-            remedy=made.guess.remedy,
-            place=made.guess.place,
-            text=made.text,
+            meaning=str(guess.meaning),
+            remedy=str(made.guess.remedy),
+            place=str(made.guess.place),
+            text=str(made.text),
             within=made.within,
             rows=guess.rows,
         )

@@ -18,6 +18,7 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
+from esb.config.sections.waivers import GUESS_WARNING
 from esb.engine.routing.compiled_route import CompiledRoute, CompiledTarget
 from esb.engine.routing.planner import Planner
 from esb.engine.routing.step_runner import DecisionLog
@@ -30,7 +31,7 @@ from esb.engine.store.outbox.rows import HELD_STATES
 from esb.engine.store.records import NewDelivery, NewMessage
 from esb.engine.store.sqlite.body_files import ORPHAN_AGE_S
 from esb.engine.store.staged.stages import OpenMessage
-from esb.errors import MessageError
+from esb.errors import MessageError, Problem
 from esb.message.delivery_marks import LISTED_KEY
 from esb.message.joined_rows import ANY_KEY, DeliveryRows, RowPlace, to_steps
 
@@ -92,6 +93,7 @@ class _ListWriter:
         self._row = row
         self._target = target
         self._held: list[str] = []
+        self._doubts: dict[str, Problem] = {}  # by which an operator can insist on the whole list
         self._held_count = self._last_listed = self.rows = 0
         self.first: NewDelivery | None = None
         self.steps: list[int] = []
@@ -111,7 +113,8 @@ class _ListWriter:
             planning.cancel()
         if self._held and not self._target.merges_rows:
             counts = f"{self._held_count} of {self.rows} rows are invalid"
-            raise TooManyBadParts(f"nothing is replaced, because {counts}: {'; '.join(self._held)}")
+            reason = f"nothing is replaced, because {counts}: {'; '.join(self._held)}"
+            raise TooManyBadParts(reason, errors=list(self._doubts.values()))
         if await thread.run(self.reader.may_be_cut):
             yield _line("unended", ())
 
@@ -147,6 +150,7 @@ class _ListWriter:
         if own or not is_held:
             return [(item.body or new.body).data or b"" for item in own]
         self._held_count += 1
+        self._doubts |= {it.place: it for it in _decode(new.trace).errors if it.code == GUESS_WARNING}
         if len(self._held) < NAMED_ROWS:  # only the first has its reason, in which a reader has named the line
             has_place = re.search(rf"\b{row.name}\b", new.reason)
             self._held.append(row.name if self._held else new.reason if has_place else f"{row.name}: {new.reason}")

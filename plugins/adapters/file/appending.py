@@ -113,6 +113,9 @@ class AppendingTarget:
                     reason = f"{error.file} begins with another header than this message"
                     self._fail(name, [left.popleft()], Rejected(reason, code="D473"))
                     continue
+                except Rejected as refusal:
+                    self._fail(name, [left.popleft()], refusal)
+                    continue
                 self._require_share(name)  # if the lines have reached the share, its journal prevents a repeat
                 for entry in entries:
                     written.add(entry.delivery_id)

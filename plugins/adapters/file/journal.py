@@ -19,7 +19,7 @@ from esb_plugins.adapters.file import durable_files
 from esb_plugins.adapters.file.rolling import RolledNames
 from msgspec import Struct
 
-from esb import BodyLines
+from esb import BodyLines, Rejected
 
 MEMORY_S = 90 * 86400
 """Seconds for which an id is remembered."""
@@ -256,6 +256,7 @@ class Journal:
         inode, start = _inode_and_size(path)
         before = JournalEntry(file, inode, start, start, self._count_lines(file, inode), "")
         begin = _read_begin(path)
+        first.behind(begin)  # lines that `strict` holds must not mark the file as mixed
         following = takewhile(lambda item: item.delivery_id not in skip, waiting)
         entries, data = _lay_out(before, first, following, self._names, begin, self._is_mixed(first, begin))
         journal_size = _inode_and_size(self._journal)[1]
@@ -349,7 +350,13 @@ def _lay_out(
         is_other = item.data[: item.head] not in heads or (not is_mixed and not item.fits(begin))
         if entries and (is_full or item.delivery_id in entries or is_other):
             break
-        pieces.append(piece := item.behind(begin, is_mixed=is_mixed))
+        try:
+            piece = item.behind(begin, is_mixed=is_mixed)
+        except Rejected:
+            if entries:
+                break
+            raise
+        pieces.append(piece)
         begin = begin or piece
         last = JournalEntry(
             last.file, last.inode, last.end, last.end + len(piece), last.lines + count, item.delivery_id

@@ -40,7 +40,18 @@ from esb_plugins.adapters.sql.transaction_size import TransactionSize
 from esb_plugins.adapters.sql.zones import zones_of
 from msgspec import Struct
 
-from esb import Context, DatabaseZones, Delivery, DeliveryError, MaybeSent, Receipt, Rejected, Reply, Unavailable
+from esb import (
+    Context,
+    DatabaseZones,
+    Delivery,
+    DeliveryError,
+    MaybeSent,
+    Receipt,
+    Rejected,
+    Reply,
+    Unavailable,
+    call_before_sending,
+)
 
 DEFAULT_MAX_ROWS: Final = 1000
 MAX_RESPONSE_BYTES: Final = 8_000_000
@@ -492,7 +503,8 @@ def _bind(writer: Writer, items: Sequence[Item]) -> None:
             ids.append(item.delivery.id)
         if len(item.rows) > 1 and item.count == 1:  # a whole part is written only without ids
             ids += [f"{item.delivery.id}/{number}" for number in range(2, len(item.rows) + 1)]
-    bound, end = writer.bind(rows, ids), 0
+    bound = call_before_sending([item.delivery for item in items], writer.bind, rows, ids)
+    end = 0
     for item in items:
         item.bound, item.result = bound[end : (end := end + len(item.rows))], None
 

@@ -43,7 +43,7 @@ from esb.engine.store.staged.edited_bodies import add_edit, correct_message, del
 from esb.engine.store.staged.final_answers import Choice
 from esb.engine.store.staged.open_messages import stored_messages
 from esb.errors import StoreError
-from esb.message.delivery_marks import AGREED_KEY, RELEASED_KEY
+from esb.message.delivery_marks import AGREED_KEY, INSISTED_KEY, RELEASED_KEY
 from esb.message.joined_rows import has_joined_rows, with_rows
 
 IMMEDIATE_DELIVERIES = 500
@@ -63,7 +63,8 @@ _MESSAGE: Final = Columns(
 _HAS_IT: Final = "SELECT 1 FROM delivery WHERE message = ? AND target = ? AND nr = ? AND state = 'delivered'"
 _KNOWN: Final = """SELECT target, nr, CASE WHEN state = 'superseded' AND cause = 'replayed' THEN id END
 FROM delivery WHERE message = ? AND round = 0"""
-_AGREE: Final = "UPDATE delivery SET params = ? WHERE id = ? AND cause = 'unconfirmed'"
+_AGREE: Final = "UPDATE delivery SET params = ? WHERE id = ? AND cause = ?"
+_CONSENT_MARKS: Final = {"unconfirmed": AGREED_KEY, "doubted": INSISTED_KEY}
 _FREE: Final = f"SELECT 1 FROM delivery WHERE id = ? AND state IN ('due', 'parked') AND {UNSENT} AND round = 0"
 
 
@@ -220,7 +221,9 @@ def _apply(
 
 def _release(transaction: Transaction, found: FoundDelivery, due: float, act: OperatorAction) -> str:
     params = read_params(found.params)
-    transaction.db.execute(_AGREE, (pack(replace(params, values={**params.values, AGREED_KEY: ""})), found.row))
+    for cause, mark in _CONSENT_MARKS.items():
+        marked = replace(params, values={**params.values, mark: ""})
+        transaction.db.execute(_AGREE, (pack(marked), found.row, cause))
     transitions.make_due(transaction, found.row, due)
     log_action(transaction, act, f"delivery {found.id}")
     return found.id

@@ -1,0 +1,83 @@
+"""Parks a delivery of a route with `strict` for a doubt that only its lane or its target can see."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
+
+from msgspec.structs import replace
+
+from esb.clock import Clock
+from esb.config.sections.waivers import GUESS_WARNING
+from esb.engine.routing.doubts import Doubt, DoubtWarnings
+from esb.engine.routing.relay_notices import note_if_stale
+from esb.engine.running_config import RunningConfig
+from esb.engine.store.records import StoredDelivery
+from esb.errors import Rejected
+from esb.message.delivery_marks import INSISTED_KEY
+from esb.message.guesses import WORK, Guess, Listener, call_with, ignore_guess
+
+FindStoredDoubts = Callable[[Sequence[StoredDelivery]], Awaitable[Sequence[tuple[StoredDelivery, Doubt]]]]
+
+
+class DeliveryDoubts:
+    """Follows the running configuration. `find_stored` gives the doubts that come from earlier deliveries."""
+
+    def __init__(self, running: RunningConfig, clock: Clock) -> None:
+        self._running = running
+        self._clock = clock
+        self._warnings = DoubtWarnings(running.config, running.services.zone)
+        self.find_stored: FindStoredDoubts | None = None
+
+    def hold_of(self, row: StoredDelivery) -> Listener | None:
+        """The `Exchange.hold` of a delivery."""
+        if not self.is_strict(row.route):
+            return None
+        return ignore_guess if INSISTED_KEY in row.values else partial(self._hold, row.route)
+
+    def find_stale(self, row: StoredDelivery, now: float) -> Rejected | None:
+        """The error that parks a delivery whose sender's expiration has passed."""
+        work = replace(WORK.get(), report=ignore_guess, keep_doubt=self.hold_of(row), is_strict=True)
+        try:
+            call_with(WORK, work, note_if_stale, row, now)
+        except Rejected as error:
+            return error
+        return None
+
+    def note_sent(self, row: StoredDelivery, sent_at: float) -> None:
+        """Notes a marked delivery that was sent too late, unless an operator has insisted."""
+        if INSISTED_KEY not in row.values:
+            note_if_stale(row, sent_at)
+
+    async def find_held(self, rows: Sequence[StoredDelivery]) -> list[tuple[StoredDelivery, Rejected]]:
+        """The deliveries that `find_stored` holds, with their errors. A batch that was tried keeps its members."""
+        untried = (row for row in rows if not row.batch and INSISTED_KEY not in row.values)
+        asked = [row for row in untried if self.is_strict(row.route)]
+        if not asked or self.find_stored is None:
+            return []
+        errors = [(row, self._find_error(doubt, row.route)) for row, doubt in await self.find_stored(asked)]
+        return [(row, error) for row, error in errors if error is not None]
+
+    def is_strict(self, route: str) -> bool:
+        config = self._running.config
+        return config.routes.get(route, config.defaults).strict
+
+    def _hold(self, route: str, guess: Guess) -> None:
+        error = self._find_error(Doubt.of(guess), route)
+        if error is not None:
+            raise error
+
+    def _find_error(self, doubt: Doubt, route: str) -> Rejected | None:
+        if self._warnings.config is not self._running.config:
+            self._warnings = DoubtWarnings(self._running.config, self._running.services.zone)
+        warning = self._warnings.find(doubt, route, self._clock.now())
+        if warning is None:
+            return None
+        error = Rejected(f"{self._warnings.describe(warning)}. A release sends it as it is", code=GUESS_WARNING)
+        error.needs_consent = error.is_about_values = True
+        return error
+
+
+def is_doubted(error: BaseException) -> bool:
+    """Whether `strict` has kept a delivery from being sent."""
+    return isinstance(error, Rejected) and error.code == GUESS_WARNING

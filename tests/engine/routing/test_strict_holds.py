@@ -1,0 +1,277 @@
+"""With `strict` a message is held where W481 would call its result probably wrong."""
+
+import sqlite3
+from contextlib import asynccontextmanager, closing, nullcontext
+from datetime import UTC, datetime
+
+import pytest
+from esb_plugins.formats.json import JsonCodec
+from msgspec import defstruct
+from msgspec.structs import replace
+from support.doubtful_messages import EXAMPLES, FILES, JSON, SPLIT, TOTALS, UPSERT, WRITE, Example, list_problems
+
+from esb import Component, Reply, hook, note_guess
+from esb.admin.control_bus import create_control_bus
+from esb.admin.held.dead_letter_commands import release_held, waive_rule
+from esb.dry_run.explain import example_message
+from esb.dry_run.replan import Replanner
+from esb.engine.store.outbox.rows import unpack_values
+from esb.testing.harness import open_harness
+
+pytestmark = pytest.mark.slow
+
+CSV, SIZED = '{ read = "csv" }', '{ split = "rows", size = 50 }'
+WAIVERS = "".join(
+    f'[[waive]]\ncode = "W481"\nat = "{at}"\nreason = "meant"\nuntil = 2999-01-01\n'
+    for at in ("route.r", "map.m", "target.out")
+)
+HELD = """SELECT reason FROM message WHERE state = 'quarantined'
+UNION ALL SELECT error FROM delivery WHERE state = 'parked'"""
+
+
+class Site:
+    def __init__(self, harness, example, folder):
+        self.harness = harness
+        self.example = example
+        self.folder = folder
+        self.control = create_control_bus(harness.bus)
+
+    async def send(self, body="", age_s=600):
+        about = self.example.about
+        if self.example.source.startswith("file"):
+            about = {"name": "a.csv", "mtime": datetime.fromtimestamp(self.harness.clock.now() - age_s, UTC)}
+        await self.harness.send("r", body or self.example.body, about=about)
+        await self.harness.advance(3)
+
+    async def select(self, query):
+        await self.harness.advance(3)
+        return await self.harness.bus.store.query(lambda db: [value for (value,) in db.execute(query)])
+
+    async def held(self):
+        return [reason for reason in await self.select(HELD) if "W481" in reason]
+
+    async def count_sent(self):
+        return len(await self.select("SELECT id FROM delivery WHERE state = 'delivered' AND target = 'out'"))
+
+    async def release(self):
+        kind = "parked" if self.example.is_parked else "quarantine"
+        await release_held(self.control, {"kind": kind, "all": True, "reason": "test", "overwrite": True})
+
+    async def insist(self):
+        if self.example.is_parked:
+            return await self.release()
+        traces = await self.select("SELECT trace FROM message WHERE state = 'quarantined' ORDER BY id")
+        rule = unpack_values(traces[0])["errors"][0]["place"]
+        assert f"--rule {rule}" in (await self.held())[0]
+        return await waive_rule(self.control, {"all": True, "rule": rule, "reason": "test"})
+
+    def problems(self):
+        return [made for made, _ in self.harness.bus.notices.list_open() if not made.guess.is_information]
+
+    def skus(self):
+        with closing(sqlite3.connect(self.folder / "shop.db")) as db:
+            return sorted(sku for (sku,) in db.execute("SELECT sku FROM prices"))
+
+    def dry_states(self):
+        bus = self.harness.bus
+        row = replace(example_message("r", self.example.body.encode(), {}, 0.0), source=self.example.about)
+        result = Replanner(bus.config, bus.planners.all(), bus.services.codec, bus.watchdog).plan(row)
+        return [item.state for item in result.with_inner() if item.code == "W481"]
+
+
+@asynccontextmanager
+async def open_site(example, folder, *, strict=True, plugins=()):
+    with closing(sqlite3.connect(folder / "shop.db")) as db:
+        db.execute("CREATE TABLE prices (sku TEXT PRIMARY KEY, n TEXT)")
+    real = [] if example.target.startswith(("memory", "amqp")) else ["out"]
+    config = example.config(strict=strict)
+    async with open_harness(config, files=FILES, folder=folder, real=real, plugins=plugins) as harness:
+        site = Site(harness, example, folder)
+        if example.before:
+            await site.send(example.before, age_s=0)
+        yield site
+
+
+@pytest.mark.parametrize("problem", list_problems())
+async def test_each_problem_holds_each_message_until_an_operator_insists_or_it_is_waived(problem, tmp_path):
+    example = EXAMPLES[problem]
+    async with open_site(example, tmp_path) as site:
+        await site.send()
+        await site.send()
+        assert len(await site.held()) == 2
+        assert await site.count_sent() == 2 * example.good + bool(example.before)
+        if not example.is_parked:
+            assert site.dry_states() == ["quarantined"]
+            await site.release()
+            assert len(await site.held()) == 2
+        await site.insist()
+        assert await site.held() == []
+        assert site.problems() == []
+        await site.harness.apply_config(example.config() + WAIVERS)
+        await site.send()
+        assert await site.held() == []
+
+
+KEEP = "{ keep = 'body.sku != \"WORD\"', reason = 'no row' }"
+LOOK_UP = '{ enrich = "stock", with = "all", into = "body.stock" }'
+MORE = """[target.stock]\nhttp = "GET http://127.0.0.1:1/stock"
+[map.m]\nrows = { each = 'body.rows.filter(r, r.sku != "WORD")', map = 'row' }\n[map.row]\nsku = 'item.sku'"""
+WAYS = {
+    "split": ([SPLIT, KEEP], 3),
+    "gather": ([SPLIT, KEEP, '{ gather = "split" }'], 1),
+    "each": (['{ map = "m" }'], 0),
+    "map and split": (['{ map = "m" }', SPLIT], 3),
+    "row behind enrich": ([SPLIT, LOOK_UP, KEEP], 3),
+    "table behind enrich": ([LOOK_UP, '{ map = "m" }'], 0),
+}
+
+
+@pytest.mark.parametrize(("strict", "dropped"), [(True, "Total"), (True, "Z"), (False, "Z")])
+@pytest.mark.parametrize("way", WAYS)
+async def test_totals_count_only_if_they_reach_a_target(way, strict, dropped, tmp_path):
+    steps, good = WAYS[way]
+    steps = [step.replace("WORD", dropped) for step in (CSV, *steps, WRITE)]
+    async with open_site(Example(steps, TOTALS, more=MORE.replace("WORD", dropped)), tmp_path, strict=strict) as site:
+        site.harness.targets["stock"].answer(*[Reply(body=b"{}", media_type="application/json")] * 4)
+        await site.send()
+        is_held = strict and dropped != "Total"
+        assert bool(await site.held()) == is_held
+        assert (b"Total" in b"".join(site.harness.targets["out"].bodies)) == (not strict)
+        assert len(site.problems()) == (not strict)
+        if strict:
+            assert await site.count_sent() == (good if is_held else good or 1)
+
+
+@pytest.mark.parametrize("steps", [[], ['{ write = "xlsx" }']])
+async def test_a_copy_of_a_table_is_sent_with_its_totals(steps, tmp_path):
+    async with open_site(Example([CSV, *steps], TOTALS), tmp_path) as site:
+        await site.send()
+        assert (await site.count_sent(), site.problems()) == (1, [])
+
+
+@pytest.mark.parametrize("job", ['upsert = "sku"', 'replace = "all"'])
+@pytest.mark.parametrize(("cure", "added"), [(", foot = 0", ["Total"]), (", foot = 1", []), ("", ["Total"])])
+async def test_a_release_follows_the_cure(job, cure, added, tmp_path):
+    example = Example([CSV, SIZED, WRITE], TOTALS, target=UPSERT.replace('upsert = "sku"', job))
+    async with open_site(example, tmp_path) as site:
+        await site.send()
+        assert "foot = 1" in (await site.held())[0]
+        assert site.skus() == (["A", "B", "C"] if "upsert" in job else [])
+        await site.harness.apply_config(example.config().replace('"csv"', f'"csv"{cure}'))
+        await (site.release() if cure else site.insist())
+        assert await site.select(HELD) == []
+        assert (site.skus(), site.problems()) == (["A", "B", "C", *added], [])
+
+
+@pytest.mark.parametrize("row", ["X;1.250", "X;1;", ";1"])
+async def test_only_the_doubtful_rows_leave_a_part_of_many(row, tmp_path):
+    rows = [row if number in (0, 70, 130) else f"A{number};1" for number in range(200)]
+    steps = ['{ read = "csv", delimiter = ";" }', SIZED, WRITE]
+    async with open_site(Example(steps, "\n".join(["sku;n", *rows, ""]), target=UPSERT), tmp_path) as site:
+        await site.send()
+        assert (len(await site.held()), len(site.skus()), site.problems()) == (3, 197, [])
+
+
+TIME = "string(timestamp(body.a))"
+SET_TIME = f'{{ set = {{ "body.t" = "{TIME}" }} }}'
+STOCK = '[target.stock]\nhttp = "GET http://127.0.0.1:1/stock'
+PLACES = {
+    "target": {"target": f'memory = "out"\ndo = [{SET_TIME}]'},
+    "case": {"to": f'[[route.r.cases]]\nwhen = \'{TIME} != ""\'\nto = ["out"]'},
+    "key": {"more": f'keys = {{ t = "{{{TIME}}}" }}'},
+    "before enrich": {"steps": [JSON, SET_TIME, LOOK_UP], "more": f'{STOCK}"'},
+    "request": {
+        "steps": [JSON, LOOK_UP.replace("all", "{body.a}")],
+        "more": STOCK + '/{string(timestamp(int(body)))}"',
+    },
+    "behind enrich": {"steps": [JSON, LOOK_UP, SET_TIME], "more": f'{STOCK}"'},
+    "carry": {"steps": [JSON, f'{{ split = "body.items", carry = {{ t = "{TIME}" }} }}']},
+    "group": {"steps": [JSON, f'{{ gather = "{{{TIME}}}", until = {{ idle = "1s" }} }}']},
+    "end of group": {"steps": [JSON, f'{{ gather = "all", until = {{ when = \'{TIME} != ""\', idle = "1s" }} }}']},
+    "tap": {"steps": [JSON, '{ tap = "copy" }'], "more": f'[target.copy]\nmemory = "copy"\ndo = [{SET_TIME}]'},
+}
+
+
+@pytest.mark.parametrize("place", PLACES)
+async def test_an_expression_holds_at_any_place_until_it_is_cured(place, tmp_path):
+    example = replace(Example([JSON], '{"a": 2026011510, "items": [{}]}'), **PLACES[place])
+    async with open_site(example, tmp_path) as site:
+        if "stock" in site.harness.targets:
+            site.harness.targets["stock"].answer(*[Reply(body=b"{}", media_type="application/json")] * 2)
+        await site.send()
+        assert (len(await site.held()), await site.count_sent()) == (1, 0)
+        await site.harness.apply_config(example.config().replace("timestamp(", "fromMillis("))
+        await site.release()
+        assert (await site.held(), await site.count_sent(), site.problems()) == ([], 1, [])
+
+
+async def test_a_held_header_leaves_the_file_to_the_right_messages(tmp_path):
+    async with open_site(EXAMPLES["CSV with other columns"], tmp_path) as site:
+        await site.send()
+        await site.send('{"a": 2}')
+        assert (tmp_path / "out/all.csv").read_text().split() == ["a", "1", "2"]
+
+
+async def test_a_batch_that_would_repeat_its_header_is_held(tmp_path):
+    target = 'memory = "out"\nbatch = { count = 2, wait = "5s", as = "lines" }'
+    example = Example([JSON, '{ write = "csv", header = true }'], '{"a": 1}', target=target, is_parked=True)
+    async with open_site(example, tmp_path) as site:
+        await site.send()
+        await site.send()
+        assert len(await site.held()) == 2
+        await site.insist()
+        assert (await site.count_sent(), site.problems()) == (2, [])
+
+
+async def test_a_name_that_has_gone_holds_the_messages_behind_the_evidence(tmp_path):
+    steps = [JSON, '{ keep = "body.a == 1", reason = "other" }']
+    async with open_site(Example(steps, "{}"), tmp_path) as site:
+        for body in ['{"a": 1}'] * 20 + ["{}"] * 6:
+            await site.harness.send("r", body)
+        assert (len(await site.held()), len(site.problems())) == (2, 1)
+
+
+async def test_the_guess_of_a_codec_holds_the_part_that_it_was_reading(tmp_path, monkeypatch):
+    read_parts = JsonCodec.parts
+
+    def parts(self, chunks, path):
+        for part in read_parts(self, chunks, path):
+            if "odd" in part.tree:
+                note_guess("it is odd", "make it even", is_notice=True)
+            yield part
+
+    monkeypatch.setattr(JsonCodec, "parts", parts)
+    async with open_site(Example([JSON, SPLIT], '{"rows": [{}, {"odd": 1}, {}]}'), tmp_path) as site:
+        await site.send()
+        assert (len(await site.held()), site.harness.targets["out"].bodies) == (1, [b"{}", b"{}"])
+
+
+class Guessing:
+    """A plugin, and its target."""
+
+    @hook
+    def esb_targets(self):
+        options = defstruct("Options", [("name", str)], frozen=True)
+        return [
+            Component(
+                kind="target",
+                name="guessing",
+                about="Guesses",
+                options=options,
+                main="name",
+                open=lambda options, context: nullcontext(self),
+                example='guessing = "x"',
+            )
+        ]
+
+    async def deliver(self, delivery):
+        note_guess("it is odd", "make it even", is_notice=True)
+
+
+async def test_the_guess_of_a_target_parks_its_delivery(tmp_path):
+    example = Example([], "x", target='guessing = "x"', is_parked=True)
+    async with open_site(example, tmp_path, plugins=[Guessing()]) as site:
+        await site.send()
+        assert "make it even" in (await site.held())[0]
+        await site.insist()
+        assert (await site.count_sent(), site.problems()) == (1, [])
