@@ -19,13 +19,14 @@ POSTGRESQL: Final = Dialect(
     merges=True,
     self_reference="SELECT 1 FROM pg_constraint WHERE conrelid = confrelid AND conrelid = to_regclass("
     f"concat_ws('.', quote_ident(nullif({PARAMETER}::text, '')), quote_ident({PARAMETER}::text)))",
-    cascades=f"""SELECT relname::text, (
-  SELECT string_agg('gone.' || quote_ident(gone.attname) || ' = other.' || quote_ident(other.attname), ' AND ')
-  FROM unnest(confkey, conkey) AS pair (referenced, own), pg_attribute gone, pg_attribute other
-  WHERE conrelid = confrelid AND gone.attrelid = conrelid AND gone.attnum = referenced
-  AND other.attrelid = conrelid AND other.attnum = own
-) FROM pg_constraint JOIN pg_class c ON c.oid = conrelid
-WHERE confdeltype IN ('c', 'n', 'd') AND confrelid = {_PG_TABLE}""",
+    cascades=f"""SELECT other.attname::text, gone.attname::text, nspname::text, relname::text,
+(conrelid = confrelid)::int, row_security_active(conrelid)::int, conname::text
+FROM pg_constraint link, pg_class c, pg_namespace n, unnest(confkey, conkey) AS pair (referenced, own),
+pg_attribute gone, pg_attribute other WHERE c.oid = conrelid AND n.oid = relnamespace
+AND gone.attrelid = confrelid AND gone.attnum = referenced AND other.attrelid = conrelid AND other.attnum = own
+AND NOT EXISTS (SELECT 1 FROM pg_constraint whole WHERE whole.oid = link.conparentid AND confrelid = link.confrelid)
+AND confdeltype IN ('c', 'n', 'd') AND confrelid = {_PG_TABLE}""",
+    referred_lock=" FOR UPDATE",
     arrays=True,
     limited="SELECT * FROM ({query}\n) AS found LIMIT {count}",
     storage="SELECT relfilenode, pg_stat_get_tuples_deleted(oid) || ' ' || pg_postmaster_start_time() "
@@ -48,15 +49,13 @@ MARIADB: Final = Dialect(
     lock=" FOR UPDATE",
     self_reference=f"SELECT 1 FROM information_schema.key_column_usage {OF_TABLE} "
     "AND referenced_table_schema = table_schema AND referenced_table_name = table_name",
-    cascades=f"""SELECT table_name, (
-  SELECT group_concat('gone.`', replace(referenced_column_name, '`', '``'),
-    '` = other.`', replace(column_name, '`', '``'), '`' SEPARATOR ' AND ')
-  FROM information_schema.key_column_usage
-  WHERE constraint_schema = link.constraint_schema AND constraint_name = link.constraint_name
-  AND table_name = link.table_name AND referenced_table_schema = table_schema AND referenced_table_name = table_name
-) FROM information_schema.referential_constraints AS link
+    cascades=f"""SELECT column_name, referenced_column_name, constraint_schema, table_name,
+unique_constraint_schema = constraint_schema AND referenced_table_name = table_name, column_name IS NULL,
+constraint_name FROM information_schema.referential_constraints LEFT JOIN information_schema.key_column_usage
+USING (constraint_schema, constraint_name, table_name, referenced_table_name)
 WHERE unique_constraint_schema = coalesce(nullif({PARAMETER}, ''), database())
 AND referenced_table_name = {PARAMETER} AND delete_rule NOT IN ('NO ACTION', 'RESTRICT')""",
+    referred_lock=" FOR UPDATE",
     limited="SET STATEMENT sql_select_limit = {count} FOR {query}",
     is_null="{} <=> NULL",  # IS NULL is also true for the date 0000-00-00
     primary_key=_PRIMARY_KEY,
@@ -93,8 +92,11 @@ SQL_SERVER: Final = Dialect(
     returning="DECLARE @head TABLE (id nvarchar(850)); {into} OUTPUT INSERTED.{first} INTO @head {values}; "
     "SELECT {columns} FROM {table} WHERE {first} = (SELECT id FROM @head)",
     obstacle=f"SELECT {_NO_REAL_TABLE} WHERE {_OBJECT} IS NULL",
-    cascades="SELECT OBJECT_NAME(parent_object_id), NULL FROM sys.foreign_keys "
-    f"WHERE delete_referential_action <> 0 AND is_disabled = 0 AND referenced_object_id = {_OBJECT}",
+    cascades=f"""SELECT COL_NAME(c.parent_object_id, c.parent_column_id),
+COL_NAME(c.referenced_object_id, c.referenced_column_id), OBJECT_SCHEMA_NAME(k.parent_object_id),
+OBJECT_NAME(k.parent_object_id), CASE WHEN k.parent_object_id = k.referenced_object_id THEN 1 ELSE 0 END, 0, k.name
+FROM sys.foreign_keys k JOIN sys.foreign_key_columns c ON c.constraint_object_id = k.object_id
+WHERE k.delete_referential_action <> 0 AND k.is_disabled = 0 AND k.referenced_object_id = {_OBJECT}""",
     primary_key=f"""SELECT COL_NAME(c.object_id, c.column_id) FROM sys.indexes i
 JOIN sys.index_columns c ON c.object_id = i.object_id AND c.index_id = i.index_id
 WHERE i.is_primary_key = 1 AND c.key_ordinal > 0 AND i.object_id = {_OBJECT}""",
@@ -126,7 +128,10 @@ ORACLE: Final = Dialect(
     returning="DECLARE esb_head UROWID; esb_found SYS_REFCURSOR; BEGIN {into} {values} RETURNING ROWID INTO esb_head; "
     "OPEN esb_found FOR SELECT {columns} FROM {table} WHERE ROWID = esb_head; DBMS_SQL.RETURN_RESULT(esb_found); END;",
     obstacle=f"SELECT {_NO_REAL_TABLE} FROM dual WHERE NOT EXISTS (SELECT 1 FROM all_all_tables head WHERE {_IS_HEAD})",
-    cascades=f"""SELECT line.table_name, NULL FROM all_constraints line JOIN all_constraints head ON {_REFERS}
+    cascades=f"""SELECT own.column_name, head.column_name, line.owner, line.table_name,
+CASE WHEN line.owner = head.owner AND line.table_name = head.table_name THEN 1 ELSE 0 END, 0, line.constraint_name
+FROM all_constraints line JOIN all_cons_columns head ON {_REFERS} JOIN all_cons_columns own
+ON own.owner = line.owner AND own.constraint_name = line.constraint_name AND own.position = head.position
 WHERE line.delete_rule <> 'NO ACTION' AND line.status = 'ENABLED' AND {_IS_HEAD}""",
     primary_key=f"""SELECT own.column_name FROM all_constraints head
 JOIN all_cons_columns own ON own.owner = head.owner AND own.constraint_name = head.constraint_name

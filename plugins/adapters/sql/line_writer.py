@@ -6,10 +6,11 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any
 
+from esb_plugins.adapters.sql.cascades import Cascade, read_cascades
 from esb_plugins.adapters.sql.database import Database, Values
 from esb_plugins.adapters.sql.options import SqlTarget
 from esb_plugins.adapters.sql.row_writers import BoundRow, Fields, TableWriter, Writer, open_table_writer, open_writer
-from esb_plugins.adapters.sql.table_changes import ask_about, count_rows, delete_rows, require_known_table
+from esb_plugins.adapters.sql.table_changes import delete_rows, require_known_table
 from msgspec import Struct
 from msgspec.structs import replace
 
@@ -17,15 +18,14 @@ from esb import DatabaseZones, Rejected, Unavailable
 
 
 class LineTable(Struct, frozen=True):
-    """The table for the lines in `field`. Its `column` gets the value of the head's column `head_column`.
-    The deletion of a line changes the tables in `cascades`, which has the answer to `Dialect.cascades`."""
+    """The table for the lines in `field`. Its `column` gets the value of the head's column `head_column`."""
 
     field: str
     table: str
     column: str
     head_column: str
     writer: TableWriter
-    cascades: Sequence[Values]
+    cascades: Sequence[Cascade]
 
     def bind(self, head: Fields) -> list[BoundRow] | None:
         """The lines, still without the id of their head; None if the head lacks the field. XML gives an object for one
@@ -81,38 +81,40 @@ class LineWriter:
         columns = [table.head_column for table in self._tables]
         for _, (head, *lists) in rows:
             ids = await self._head.write_returning(head, columns, is_last_try=is_last_try)
-            for at, (table, lines, head_id) in enumerate(zip(self._tables, lists, ids, strict=True)):
-                if self._options.upsert and await self._delete_lines(table, head_id):
-                    self._require_no_loss(at, lists)
+            if self._options.upsert:
+                await self._delete_lines(lists, ids)
+            for table, lines, head_id in zip(self._tables, lists, ids, strict=True):
                 await table.write(lines or (), head_id, singly=is_last_try)
         return ""
 
-    def _require_no_loss(self, at: int, lists: Sequence[Sequence[BoundRow] | None]) -> None:
-        """Raises Rejected if the old lines of this table must stay. A cascade may reach lines that are written next."""
-        table, later = self._tables[at], zip(self._tables[at + 1 :], lists[at + 1 :], strict=True)
-        if lists[at] is None:  # XML without lines lacks the field, but so does a message that changes only the head
-            raise Rejected(f"the row has no field {table.field}, but its head has lines; [] deletes them")
-        renewed = {other.table.rpartition(".")[2].lower() for other, lines in later if lines is not None}
-        if changed := [name for name, link, *_ in table.cascades if not link and name.lower() not in renewed]:
-            text = f"ON DELETE of a foreign key would change {changed[0]}, also for the lines that stay"
-            raise Rejected(f"{text}; write {table.table} by a target of its own, with upsert and replace")
+    async def _delete_lines(self, lists: Sequence[Sequence[BoundRow] | None], ids: Values) -> None:
+        """Raises Rejected if old lines must stay. All tables are checked first, because one deletion may reach the
+        lines in another table, and through them further rows."""
+        renewed = [table for table, lines in zip(self._tables, lists, strict=True) if lines is not None]
+        for table, head_id in zip(self._tables, ids, strict=True):
+            for cascade in table.cascades:
+                await self._require_no_loss(table, head_id, cascade, renewed)
+        for table, lines, head_id in zip(self._tables, lists, ids, strict=True):
+            deleted = await delete_rows(self._database, self._lines_of_head(table), [head_id])
+            # XML without lines lacks the field, but so does a message that changes only the head.
+            if deleted and lines is None:
+                raise Rejected(f"the row has no field {table.field}, but its head has lines; [] deletes them")
 
-    async def _delete_lines(self, table: LineTable, head_id: Any) -> int:
-        """Raises Rejected if a cascade within the table would reach more than the lines of this head."""
-        dialect = self._database.dialect
-        rows = f"{dialect.path(table.table)} WHERE {table.writer.has_values([table.column])}"
-        for link in (link for _, link, *_ in table.cascades if link):
-            column = dialect.name(table.column)
-            reached = (
-                f"(SELECT * FROM {rows}) gone JOIN {dialect.path(table.table)} other ON {link} "
-                f"WHERE other.{column} <> gone.{column} OR other.{column} IS NULL"
-            )
-            if await count_rows(self._database, reached, [head_id]):
-                raise Rejected(
-                    "ON DELETE of a foreign key would change lines of another head; "
-                    f"write {table.table} by a target of its own, with upsert and replace"
-                )
-        return await delete_rows(self._database, rows, [head_id])
+    async def _require_no_loss(
+        self, table: LineTable, head_id: Any, cascade: Cascade, renewed: Sequence[LineTable]
+    ) -> None:
+        """Raises Rejected if a row refers to the lines of this head, and is not written again with them."""
+        other = table if cascade.is_own else next((it for it in renewed if cascade.is_of(it.table)), None)
+        if other is not None and other.head_column != table.head_column:
+            return  # their columns do not show whether two lines have the same head
+        same_head = [] if other is None else [(other.column, table.column)]
+        if await cascade.changes_rows(self._database, self._lines_of_head(table), [head_id], same_head):
+            changed = "lines of another head" if same_head else f"{cascade.table}, also for the lines that stay"
+            remedy = f"write {table.table} by a target of its own, with upsert and replace"
+            raise Rejected(f"ON DELETE of a foreign key would change {changed}; {remedy}")
+
+    def _lines_of_head(self, table: LineTable) -> str:
+        return f"{self._database.dialect.path(table.table)} WHERE {table.writer.has_values([table.column])}"
 
 
 async def open_line_writer(options: SqlTarget, database: Database, zones: DatabaseZones) -> Writer:
@@ -140,5 +142,5 @@ async def _open_table(options: SqlTarget, database: Database, zones: DatabaseZon
         raise Unavailable(
             f"{table}.{column} refers to no single column of {options.table}: give it a foreign key of one column"
         )
-    cascades = await ask_about(database, dialect.cascades, table)
+    cascades = await read_cascades(database, table)
     return LineTable(field, table, column, found.values[0][0], writer, cascades)

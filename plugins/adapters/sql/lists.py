@@ -8,8 +8,9 @@ from collections.abc import AsyncGenerator, AsyncIterator, Mapping, Sequence
 from contextlib import aclosing
 from typing import Final
 
+from esb_plugins.adapters.sql.cascades import Cascade, read_cascades
 from esb_plugins.adapters.sql.connecting import connected
-from esb_plugins.adapters.sql.database import Database, UnclearError, bad_value
+from esb_plugins.adapters.sql.database import Database, UnclearError, Values, bad_value
 from esb_plugins.adapters.sql.list_bodies import MISSING_LINE, Piece, read_pieces
 from esb_plugins.adapters.sql.missing_rows import MissingRows, name_values
 from esb_plugins.adapters.sql.options import SqlTarget, names_of, scope_of
@@ -138,14 +139,12 @@ class ListWrite:
         await self._database.commit()
 
     async def _replace(self, writer: TableWriter) -> int:
-        for other, *_ in await ask_about(self._database, self._database.dialect.cascades, self._name):
-            if scope_of(self._options) or other.lower() != self._name.rpartition(".")[2].lower():
-                text = f"ON DELETE of a foreign key would change {other}, also for the rows that stay in the list"
-                raise Rejected(f"{text}; add upsert, which deletes only the missing rows")
+        cascades = await read_cascades(self._database, self._name)
+        shrunk: Mapping[BoundRow, tuple[int, int]] = {}
         if scope_of(self._options):
-            deleted, shrunk = await self._delete_scopes(writer)
+            deleted, shrunk = await self._delete_scopes(writer, cascades)
         else:
-            deleted, shrunk = await delete_rows(self._database, self._table), {}
+            deleted = await self._delete_unreferred([it for it in cascades if not it.is_own], self._table)
         async with aclosing(self._pieces()) as pieces:
             await self._write_all(writer, ((piece, _bind(writer, piece)) async for piece in pieces))
         for (names, values), (replaced, listed) in shrunk.items():
@@ -170,7 +169,20 @@ class ListWrite:
                 raise following
             ready = following
 
-    async def _delete_scopes(self, writer: TableWriter) -> tuple[int, Mapping[BoundRow, tuple[int, int]]]:
+    async def _delete_unreferred(
+        self, cascades: Sequence[Cascade], rows: str, names: Sequence[str] = (), values: Values = ()
+    ) -> int:
+        """Deletes the rows of the table, or of the scope with these columns. Raises Rejected if that changes others."""
+        for cascade in cascades:
+            same_scope = [(name, name) for name in names if cascade.is_own]
+            if await cascade.changes_rows(self._database, rows, values, same_scope):
+                text = f"ON DELETE of a foreign key would change {cascade.table}, also for the rows that stay"
+                raise Rejected(f"{text} in the list; add upsert, which deletes only the missing rows")
+        return await delete_rows(self._database, rows, values)
+
+    async def _delete_scopes(
+        self, writer: TableWriter, cascades: Sequence[Cascade]
+    ) -> tuple[int, Mapping[BoundRow, tuple[int, int]]]:
         """All are deleted before the first insert, because the database may take two spellings for one value.
         Returns the number of deleted rows, and the scopes that shrink, with their numbers of old and of new rows."""
         shrunk: dict[BoundRow, tuple[int, int]] = {}
@@ -184,7 +196,8 @@ class ListWrite:
                     if not replaced and scope not in known:
                         self._renew_timeout()
                         rows = f"{self._table} WHERE {writer.has_values(names)}"
-                        deleted += (replaced := await delete_rows(self._database, rows, values))
+                        replaced = await self._delete_unreferred(cascades, rows, names, values)
+                        deleted += replaced
                         known.add(scope)
                     if listed + count < replaced:
                         shrunk[scope] = replaced, listed + count

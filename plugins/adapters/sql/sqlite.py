@@ -30,12 +30,10 @@ DIALECT: Final = Dialect(
     merges=True,
     primary_key=_PRIMARY_KEY,
     referenced=_REFERENCED,
-    cascades=f"""SELECT owner.name, CASE WHEN owner.name = `table` COLLATE NOCASE THEN
-  group_concat(printf('gone."%w" = other."%w"', coalesce(`to`, part.name), `from`), ' AND ') END, {PARAMETER}
-FROM sqlite_master AS owner, pragma_foreign_key_list(owner.name)
-LEFT JOIN pragma_table_info(owner.name) AS part ON pk = seq + 1
-WHERE owner.type = 'table' AND `table` = {PARAMETER} COLLATE NOCASE AND on_delete NOT IN ('NO ACTION', 'RESTRICT')
-GROUP BY owner.name, id""",
+    cascades=f"""SELECT `from`, coalesce(`to`, part.name), 'main', owner.name, owner.name = `table` COLLATE NOCASE, 0,
+id, {PARAMETER} FROM sqlite_master AS owner, pragma_foreign_key_list(owner.name)
+LEFT JOIN pragma_table_info(`table`) AS part ON pk = seq + 1 WHERE owner.type = 'table'
+AND `table` = {PARAMETER} COLLATE NOCASE AND on_delete NOT IN ('NO ACTION', 'RESTRICT')""",
     key_collations=f"""SELECT part.name, coll, {PARAMETER} FROM pragma_index_list({PARAMETER}) AS list,
 pragma_index_xinfo(list.name) AS part WHERE list.`unique` AND part.`key` AND upper(coll) <> 'BINARY'""",
 )

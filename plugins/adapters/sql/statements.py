@@ -93,8 +93,10 @@ class Dialect(Struct, frozen=True):
     self_reference: str = ""
     """A query that takes a schema, or "", and a table. It has a row if the table has a foreign key to itself."""
     cascades: str = ""
-    """Like `self_reference`. It gives each table whose foreign key changes rows when one of this table is deleted.
-    For a key within the table, the second value may be the condition under which the row `other` refers to `gone`."""
+    """Like `self_reference`. It gives each column of the foreign keys that change rows when one of this table is
+    deleted, with the referenced column, the `schema`, `table`, `is_own` and `is_hidden` of `Cascade`, and the key."""
+    referred_lock: str = ""
+    """Ends a subquery, so that no new row can refer to its rows until the commit."""
     key_collations: str = ""
     """Like `self_reference`. It gives each column with the collation that a unique index has for it."""
     fold: Callable[[str], str] = str

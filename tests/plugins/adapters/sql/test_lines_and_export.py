@@ -106,7 +106,28 @@ async def test_new_lines_do_not_change_the_rows_that_refer_to_the_old(db: Server
         await writer.deliver(delivery({**head, "items": [{"note": 7}]}))
         with pytest.raises(Rejected, match="ON DELETE of a foreign key would change items"):
             await writer.deliver(delivery(head))
+        await writer.deliver(delivery({**head, "items": [{"note": 7}]}))
+        db.run("UPDATE items SET head = 2")
+        with pytest.raises(Rejected, match="would change lines of another head"):
+            await writer.deliver(delivery({**head, "items": []}))
     assert db.run("SELECT note FROM items") == ["7"]
+
+
+@on_all
+@pytest.mark.parametrize("action", ["CASCADE", "SET NULL"])
+async def test_lines_are_refused_only_if_a_row_refers_to_them(db: Server, action: str) -> None:
+    db.run(f"""CREATE TABLE orders (id integer PRIMARY KEY);
+        CREATE TABLE notes (head integer, nr integer, PRIMARY KEY (nr, head));
+        CREATE TABLE items (a integer, b integer,
+          FOREIGN KEY (b, a) REFERENCES notes {"" if db.file else "(nr, head)"} ON DELETE {action})""")
+    async with opened(db, table="orders", upsert="id", lines={"notes": "notes.head"}) as writer:
+        for head in (1, 1, 2):
+            await writer.deliver(delivery({"id": head, "notes": [{"nr": 7}]}))
+        db.run("INSERT INTO items VALUES (2, 7), (1, NULL)")
+        await writer.deliver(delivery({"id": 1, "notes": [{"nr": 8}]}))
+        with pytest.raises(Rejected, match="would change items"):
+            await writer.deliver(delivery({"id": 2, "notes": [{"nr": 8}]}))
+    assert db.run("SELECT head, nr FROM notes ORDER BY head") == ["1|8", "2|7"]
 
 
 @on_all

@@ -152,8 +152,28 @@ async def test_replace_sees_a_cascading_foreign_key(site):
     table = await site.filled("A1")
     stock = site.create(f'"SKU" varchar(9), FOREIGN KEY ("SKU") REFERENCES "{table}" ("SKU") ON DELETE CASCADE')
     async with site.target(table, replace="all") as target:
+        await target.deliver(whole_list("A2"))
+        site.run(f"""INSERT INTO "{stock}" VALUES ('A')""")
         with pytest.raises(Rejected, match=f"(?i)would change {stock}"):
-            await target.deliver(whole_list("A2"))
+            await target.deliver(whole_list("A3"))
+    async with site.target(table, replace="SHOP") as target:
+        for text in ("X1", "X2"):
+            await target.deliver(whole_list(text))
+        with pytest.raises(Rejected, match=f"(?i)would change {stock}"):
+            await target.deliver(whole_list("X3 A3"))
+    assert site.prices(table) == "A2 X2"
+
+
+@with_dialect
+async def test_lines_are_refused_only_if_a_row_refers_to_them(site):
+    heads = site.create('"ID" integer PRIMARY KEY')
+    lines = site.create(f'{PRICES}, "HEAD" integer')
+    notes = site.create(f'"OF" varchar(9), FOREIGN KEY ("OF") REFERENCES "{lines}" ("SKU") ON DELETE SET NULL')
+    async with site.target(heads, lines={"lines": f"{lines}.HEAD"}, upsert="ID") as target:
+        await outcomes(target, [{"id": 1, "lines": rows("A1")}, {"id": 2, "lines": rows("B1")}])
+        site.run(f"""INSERT INTO "{notes}" VALUES ('A')""")
+        results = await outcomes(target, [{"id": 1, "lines": rows("A2")}, {"id": 2, "lines": rows("B2")}])
+    assert (results, site.prices(lines)) == (["Rejected", "Receipt"], "A1 B2")
 
 
 @with_dialect

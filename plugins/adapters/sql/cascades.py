@@ -1,0 +1,65 @@
+"""Finds the rows that ON DELETE of a foreign key would change, when `replace` or `lines` deletes what they refer to."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from esb_plugins.adapters.sql.database import Database, Values
+from esb_plugins.adapters.sql.table_changes import ask_about, count_rows
+from msgspec import Struct
+
+from esb import Rejected, Unauthorized
+
+
+class Cascade(Struct, frozen=True):
+    """A foreign key of `table` that acts on a deletion. `pairs` has each of its columns with the referenced one.
+    With `is_own` the table refers to itself, and with `is_hidden` the user may not see all of its rows."""
+
+    schema: str
+    table: str
+    pairs: Sequence[tuple[str, str]]
+    is_own: bool
+    is_hidden: bool
+
+    def is_of(self, table: str) -> bool:
+        schema, _, name = table.lower().rpartition(".")
+        return name == self.table.lower() and schema in ("", self.schema.lower())
+
+    async def changes_rows(
+        self, database: Database, gone: str, values: Values, renewed: Sequence[tuple[str, str]] = ()
+    ) -> bool:
+        """Whether a row refers to one of `gone`, the text after FROM. A row does not count if it equals that one in
+        the pairs of columns `renewed`, because it is replaced too. Raises Rejected if the user may not find out."""
+        dialect = database.dialect
+        other = f"{dialect.name(self.schema)}.{dialect.name(self.table)} other{dialect.table_lock}"
+        joined = f"(SELECT * FROM {gone}) gone JOIN {other} ON {_are_equal(database, self.pairs)}"
+        if renewed:
+            staying = f"{joined} WHERE CASE WHEN {_are_equal(database, renewed)} THEN 0 ELSE 1 END = 1"
+            return await count_rows(database, staying, values) > 0
+        if not await count_rows(database, gone, values):
+            return False
+        doubt = f"ON DELETE of a foreign key may change {self.table}, and esb cannot check its rows"
+        if self.is_hidden:
+            raise Rejected(f"{doubt}: they are hidden from its user")
+        try:
+            if dialect.referred_lock:
+                await count_rows(database, f"(SELECT 1 AS one FROM {gone}{dialect.referred_lock}) gone", values)
+            return await count_rows(database, joined, values) > 0
+        except Unauthorized as error:
+            raise Rejected(f"{doubt}; grant SELECT on it, and UPDATE on the table it refers to: {error}") from error
+
+
+def _are_equal(database: Database, pairs: Sequence[tuple[str, str]]) -> str:
+    name = database.dialect.name
+    return " AND ".join(f"gone.{name(referenced)} = other.{name(own)}" for own, referenced in pairs)
+
+
+async def read_cascades(database: Database, table: str) -> list[Cascade]:
+    """The foreign keys that act when a row of this table is deleted."""
+    keys: dict[Values, list[tuple[str, str]]] = {}
+    for own, referenced, *key in await ask_about(database, database.dialect.cascades, table):
+        keys.setdefault(tuple(key), []).append((own or "", referenced or ""))
+    return [
+        Cascade(schema, name, pairs, is_own=bool(int(is_own)), is_hidden=bool(int(is_hidden)))
+        for (schema, name, is_own, is_hidden, *_), pairs in keys.items()
+    ]
