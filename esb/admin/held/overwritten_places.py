@@ -28,7 +28,7 @@ from esb.engine.bus import Bus
 from esb.engine.routing.compiled_route import Placeholder, iter_placeholders
 from esb.engine.routing.overwrite_key import names_of_values
 from esb.engine.staged.resume import stored_message
-from esb.engine.store.outbox.newer_values import Age, split_rows
+from esb.engine.store.outbox.newer_values import Age, read_left_out, split_rows
 from esb.engine.store.records import StoredDelivery
 from esb.engine.store.sqlite.body_table import file_of
 from esb.engine.store.staged.stages import OpenMessage
@@ -122,9 +122,11 @@ class OverwrittenPlaces:
         with suppress(EsbError, OSError):
             file = delivery.body_file
             pieces = [delivery.content or b""] if file is None else file_of(db, file).pieces()
-            return self._list_writes(
+            writes = self._list_writes(
                 delivery.target, delivery.values, pieces, age, is_list=LISTED_KEY in delivery.values
             )
+            left_out = read_left_out(db, delivery, self.keys.get(delivery.target))
+            return [write for write in writes if write.key not in left_out]
         return []
 
     def _list_writes(

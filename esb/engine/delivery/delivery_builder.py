@@ -19,6 +19,7 @@ from esb.expressions.secret_references import SecretWriter
 from esb.message.delivery_marks import (
     AGREED_KEY,
     JOINING_KEY,
+    LISTED_KEY,
     REQUEST_ID_KEY,
     RESPONSE_ROUTE_KEY,
     ROWS_KEY,
@@ -97,10 +98,12 @@ class DeliveryBuilder:
         exchange.hold = self._doubts.hold_of(row)
         if self._with_secrets:
             values = {**values, **self._values_with_secrets(row, exchange.sent_secrets())}
-        if self._takes_lists and row.made in ("source", "route", "call") and row.nr == 1:
-            values = {**values, "list": "agreed" if AGREED_KEY in row.values else "whole"}
-        elif self._takes_lists and UNDELETED_KEY in row.values:
+        if self._takes_lists and UNDELETED_KEY in row.values:
             values = {**values, "list": "missing"}
+        elif (
+            self._takes_lists and row.made in ("source", "route", "call") and (row.nr == 1 or LISTED_KEY in row.values)
+        ):
+            values = {**values, "list": "agreed" if AGREED_KEY in row.values else "whole"}
         # Python builds a dict for a call with more than 15 keywords, which is slower.
         delivery = Delivery(
             id=row.id,

@@ -6,9 +6,10 @@ from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequenc
 from typing import Any, Final, Literal
 
 from esb_plugins.adapters.outcomes import result_or_raise
-from esb_plugins.adapters.sql.row_writers import Fields, rows_in
+from esb_plugins.adapters.sql.row_writers import BoundRow, Fields, TableWriter, rows_in
 from esb_plugins.adapters.sql.target import MAX_BODY_BYTES
 from msgspec import Struct
+from msgspec.structs import replace
 
 from esb import Codec, DecodeError, Delivery, Rejected
 
@@ -21,11 +22,18 @@ class Piece(Struct, frozen=True):
     """Rows with their lines; a row without a line has the negative of its number. `sent` rows are written by
     deliveries of their own. `held` rows have only their keys, and `unknown` ones only their lines. An `unended` piece
     has no rows: it says that the last row of the file may be cut off. A `missing` row is one that its list could not
-    delete."""
+    delete. A `group` piece begins a list that was taken out of another one by the columns `scope`. `positions` count
+    the rows of the body from 0."""
 
-    kind: Literal["new", "sent", "held", "unknown", "unended", "missing"]
+    kind: Literal["new", "sent", "held", "unknown", "unended", "missing", "group"]
     lines: Sequence[int]
     rows: Sequence[Fields]
+    positions: Sequence[int] = ()
+    scope: Sequence[str] = ()
+
+    def with_only(self, places: Sequence[int]) -> Piece:
+        lines = [self.lines[at] for at in places]
+        return Piece(self.kind, lines, [self.rows[at] for at in places], [self.positions[at] for at in places])
 
     def place(self, at: int) -> str:
         return f"line {line}" if (line := self.lines[at]) > 0 else f"row {-line}"
@@ -38,6 +46,7 @@ class ListReader:
         self._decode_json = decode
         self._takes_row = takes_row
         self._rest = bytearray()
+        self._count = 0
 
     def read(self, chunks: Iterable[bytes]) -> Iterator[Piece]:
         for chunk in chunks:
@@ -51,10 +60,14 @@ class ListReader:
         while self._rest.startswith(LINES_BEGIN) and (end := self._rest.find(b"\n")) > 0:
             tree = self._decode(bytes(self._rest[:end]))
             del self._rest[: end + 1]
+            if tree["esb list"] == "group":
+                yield Piece("group", (), (), scope=tree.get("of", ()))
+                continue
             lines, rows = tree.get("lines"), tree.get("rows")
             if not (isinstance(lines, list) and isinstance(rows, list) and len(lines) >= len(rows)):
                 raise Rejected("a line of the list lacks its rows, or a number in lines for each")
-            yield _flat(Piece(tree["esb list"], lines, rows))
+            yield _flat(Piece(tree["esb list"], lines, rows, range(self._count, self._count + len(rows))))
+            self._count += len(rows)
 
     def end(self) -> Iterator[Piece]:
         if self._rest.startswith(LINES_BEGIN):  # an editor may drop the last line break
@@ -64,7 +77,8 @@ class ListReader:
         if rows and rows[0] is tree and not self._takes_row:
             raise Rejected('the body is one row, but replace needs a whole list: [...] or {"rows": [...]}')
         for at in range(0, len(rows), PIECE_ROWS):
-            yield Piece("new", range(-at - 1, -at - 1 - PIECE_ROWS, -1), rows[at : at + PIECE_ROWS])
+            numbers = range(-at - 1, -at - 1 - PIECE_ROWS, -1)
+            yield Piece("new", numbers, rows[at : at + PIECE_ROWS], range(at, at + PIECE_ROWS))
 
     def _decode(self, text: bytes) -> Any:
         try:
@@ -77,14 +91,14 @@ def _flat(piece: Piece) -> Piece:
     """A step may have made several rows of one line."""
     if all(type(row) is dict and "rows" not in row for row in piece.rows):
         return piece
-    lines: list[int] = []
+    places: list[int] = []
     rows: list[Fields] = []
     for at, tree in enumerate(piece.rows):
         if isinstance(found := rows_in(tree), Rejected):
             raise Rejected(f"{piece.place(at)}: {found}")
-        lines += [piece.lines[at]] * len(found)
+        places += [at] * len(found)
         rows += found
-    return Piece(piece.kind, lines, rows)
+    return replace(piece.with_only(places), rows=rows)
 
 
 async def read_pieces(delivery: Delivery, json: Codec) -> AsyncIterator[Piece]:
@@ -94,3 +108,16 @@ async def read_pieces(delivery: Delivery, json: Codec) -> AsyncIterator[Piece]:
             yield piece
     for piece in reader.end():
         yield piece
+
+
+def bind_piece(writer: TableWriter, piece: Piece) -> list[BoundRow]:
+    """Raises Rejected with the line of the first row that does not fit."""
+    try:
+        return writer.bind(piece.rows, ())
+    except Rejected:
+        for at, row in enumerate(piece.rows):
+            try:
+                writer.bind([row], ())
+            except Rejected as refusal:
+                raise refusal.with_message(f"{piece.place(at)}: {refusal}") from None
+        raise

@@ -11,11 +11,12 @@ from typing import Final
 from esb_plugins.adapters.sql.cascades import Cascade, read_cascades
 from esb_plugins.adapters.sql.connecting import connected
 from esb_plugins.adapters.sql.database import Database, UnclearError, Values, bad_value
-from esb_plugins.adapters.sql.list_bodies import MISSING_LINE, Piece, read_pieces
+from esb_plugins.adapters.sql.list_bodies import MISSING_LINE, Piece, bind_piece, read_pieces
 from esb_plugins.adapters.sql.missing_rows import MissingRows, name_values
 from esb_plugins.adapters.sql.options import SqlTarget, names_of, scope_of
 from esb_plugins.adapters.sql.row_bodies import row_bodies
 from esb_plugins.adapters.sql.row_writers import BoundRow, TableWriter, open_table_writer
+from esb_plugins.adapters.sql.short_groups import Shrinkage, Spellings, WaitingGroups, are_others_usual
 from esb_plugins.adapters.sql.table_changes import (
     TransactionUndone,
     ask_about,
@@ -29,6 +30,7 @@ from esb_plugins.adapters.sql.table_changes import (
 )
 from esb_plugins.adapters.sql.target import Result, TableTarget, counted_rows
 from esb_plugins.adapters.sql.zones import zones_of
+from msgspec.structs import replace
 
 from esb import Context, Delivery, DeliveryError, Receipt, Rejected, Unavailable
 
@@ -45,6 +47,14 @@ _MAY_BE_CUT: Final = (
 
 class ShortList(Rejected):
     needs_consent = True
+
+
+class ShortGroups(Exception):
+    """The list can be written without some groups, in a new transaction. `refusal` holds if that fails."""
+
+    def __init__(self, waiting: WaitingGroups, refusal: ShortList) -> None:
+        self.waiting = waiting
+        self.refusal = refusal
 
 
 class DeletionRefused(Exception):
@@ -76,16 +86,23 @@ class ListTarget(TableTarget):
             except DeliveryError as error:
                 results[at] = error
 
-    async def _deliver_list(self, delivery: Delivery, *, singly: bool = False) -> Receipt:
+    async def _deliver_list(
+        self, delivery: Delivery, waiting: WaitingGroups | None = None, *, singly: bool = False
+    ) -> Receipt:
         """The end of the connection undoes a transaction that has failed. A repeat after the commit does no harm."""
         options, context = self.options, self.context
         delivery.exchange.address, delivery.exchange.is_unsent = self.address, True
         try:
             async with asyncio.timeout(context.timeout) as timer, connected(options, context) as database:
                 await database.begin()
-                return await ListWrite(options, context, database, delivery, timer).run(singly=singly)
+                return await ListWrite(options, context, database, delivery, timer, waiting).run(singly=singly)
         except DeletionRefused:
-            return await self._deliver_list(delivery, singly=True)
+            return await self._deliver_list(delivery, waiting, singly=True)
+        except ShortGroups as short:
+            try:
+                return await self._deliver_list(delivery, short.waiting, singly=singly)
+            except Rejected as error:  # another group may need a unique value that a short one still has
+                raise short.refusal from error
         except TimeoutError:
             text = f"the database was not done with a step of the list within {context.timeout:g}s"
             raise Unavailable(f"{text}; raise timeout if the table is large", code="D414") from None
@@ -100,13 +117,20 @@ class ListWrite:
     """The statements for one list in an open transaction. Each step has the whole timeout of the target."""
 
     def __init__(
-        self, options: SqlTarget, context: Context, database: Database, delivery: Delivery, timer: asyncio.Timeout
+        self,
+        options: SqlTarget,
+        context: Context,
+        database: Database,
+        delivery: Delivery,
+        timer: asyncio.Timeout,
+        waiting: WaitingGroups | None,
     ) -> None:
         self._options = options
         self._context = context
         self._database = database
         self._delivery = delivery
         self._timer = timer
+        self._waiting = waiting
         self._table = database.dialect.path(str(options.table))
         self._name = str(options.table)
         self._count = 0
@@ -115,7 +139,7 @@ class ListWrite:
 
     async def run(self, *, singly: bool) -> Receipt:
         """Writes and commits. Raises Rejected, and ShortList unless an operator has agreed. Raises DeletionRefused
-        unless the missing rows are deleted `singly`."""
+        unless the missing rows are deleted `singly`, and ShortGroups unless some groups are `waiting` already."""
         database, table = self._database, self._name
         await lock_table(database, table)  # an attempt that was given up may still be about to commit
         writer = await open_table_writer(self._options, database, self._zones)
@@ -129,7 +153,11 @@ class ListWrite:
     def _receipt(self, deleted: int, refused: Sequence[bytes] = ()) -> Receipt:
         rest = f", {len(refused)} cannot be deleted" if refused else ""
         note = f"the list has {counted_rows(self._count)}; {counted_rows(deleted)} deleted{rest}"
-        return Receipt(note=note, deletion=(deleted, [MISSING_LINE % row for row in sorted(refused)[:MAX_HELD_ROWS]]))
+        bodies = [MISSING_LINE % row for row in sorted(refused)[:MAX_HELD_ROWS]]
+        if self._waiting is not None:
+            note += "; its short groups follow as lists of their own"
+            bodies = self._waiting.bodies(scope_of(self._options)) + bodies
+        return Receipt(note=note, deletion=(deleted, bodies))
 
     async def _commit(self, *temporary: str) -> None:
         self._renew_timeout()
@@ -146,12 +174,14 @@ class ListWrite:
         else:
             deleted = await self._delete_unreferred([it for it in cascades if not it.is_own], self._table)
         async with aclosing(self._pieces()) as pieces:
-            await self._write_all(writer, ((piece, _bind(writer, piece)) async for piece in pieces))
+            await self._write_all(writer, ((piece, bind_piece(writer, piece)) async for piece in pieces))
+        groups = []
         for (names, values), (replaced, listed) in shrunk.items():
             if self._is_short(replaced, listed):  # the list may have further rows in another spelling
                 self._renew_timeout()
                 left = await count_rows(self._database, f"{self._table} WHERE {writer.has_values(names)}", values)
-                self._require_enough(replaced, left, (names, values))
+                groups.append(Shrinkage(replaced, left, (names, values)))
+        await self._require_enough_in_each(writer, Shrinkage(deleted, self._count), groups)
         self._require_enough(deleted, self._count)
         await self._commit()
         return deleted
@@ -191,7 +221,7 @@ class ListWrite:
             raise Rejected(f"{name} is a FLOAT, which cannot choose the rows that are replaced; make it a DECIMAL")
         async with aclosing(self._pieces()) as pieces:
             async for piece in pieces:
-                for scope, count in Counter(_bind(finder, piece)).items():
+                for scope, count in Counter(bind_piece(finder, piece)).items():
                     (names, values), (replaced, listed) = scope, shrunk.pop(scope, (0, 0))
                     if not replaced and scope not in known:
                         self._renew_timeout()
@@ -219,7 +249,7 @@ class ListWrite:
             async for piece in pieces:
                 if piece.kind == "new":
                     await self._write(writer, piece)
-                await self._write(holder if piece.kind == "held" else lister, piece)
+                await self._write_keys(piece, lister, holder)
         scopes = f"SELECT DISTINCT {dialect.names(scope)} FROM {listed}"
         rows = f"{table} WHERE {dialect.is_in(scope, scopes) if scope else '1 = 1'}"
         self._renew_timeout()
@@ -228,7 +258,7 @@ class ListWrite:
         known = "".join(f" {dialect.minus} SELECT {dialect.names(key)} FROM {name}" for name in (listed, held))
         missing = f"{rows} AND " + dialect.is_in(key, f"SELECT {await self._as_indexed(key)} FROM {rows}{known}")
         if scope:
-            await self._require_enough_in_each(scope, rows, missing)
+            await self._judge_deletions(writer, before, rows, missing)
         if singly:
             bodies = await self._read_rows(needed, missing)
             self._require_enough(before, before - len(bodies))
@@ -247,16 +277,62 @@ class ListWrite:
             raise DeletionRefused from error
         return self._receipt(deleted)
 
-    async def _require_enough_in_each(self, scope: Sequence[str], rows: str, missing: str) -> None:
-        """Tests the scope that would lose the largest share of its rows. The texts are those after FROM."""
+    async def _write_keys(self, piece: Piece, lister: TableWriter, holder: TableWriter) -> None:
+        if piece.kind == "held":
+            await self._write(holder, piece)
+        elif self._waiting is None:
+            await self._write(lister, piece)
+        else:
+            others, waiting = self._waiting.divide(piece)
+            await self._write(lister, others)
+            await self._write(holder, waiting)
+
+    async def _judge_deletions(self, writer: TableWriter, before: int, rows: str, missing: str) -> None:
+        """Tests the scopes that would lose the largest shares of their rows. The texts are those after FROM."""
+        scope = tuple(map(writer.column_name, scope_of(self._options)))
         names = self._database.dialect.names(scope)
         both = f"SELECT {names}, 1 esb_old, 0 esb_gone FROM {rows} UNION ALL SELECT {names}, 0, 1 FROM {missing}"
-        ranked = f"""SELECT SUM(esb_old) esb_before, SUM(esb_gone) esb_deleted, {names},
-ROW_NUMBER() OVER (ORDER BY SUM(esb_gone) * 1e0 / SUM(esb_old) DESC) esb_rank FROM ({both}) esb_both GROUP BY {names}"""
-        worst = await self._database.fetch(f"SELECT * FROM ({ranked}) esb_ranked WHERE esb_rank = 1", (), 1)
-        for before, deleted, *values, _ in worst.values:
-            self._require_enough(int(before), int(before) - int(deleted), (tuple(scope), values))
+        query = f"""SELECT SUM(esb_old) esb_before, SUM(esb_gone) esb_deleted, {names} FROM ({both}) esb_both
+GROUP BY {names} HAVING SUM(esb_gone) > 0 ORDER BY SUM(esb_gone) * 1e0 / SUM(esb_old) DESC"""
+        found = (await self._database.fetch(query, (), MAX_KNOWN_SCOPES)).values
+        groups = [Shrinkage(int(old), int(old) - int(gone), (scope, values)) for old, gone, *values in found]
+        left = before - sum(group.replaced - group.left for group in groups)
+        await self._require_enough_in_each(writer, Shrinkage(before, left), groups)
         self._renew_timeout()
+
+    async def _require_enough_in_each(self, writer: TableWriter, whole: Shrinkage, groups: Sequence[Shrinkage]) -> None:
+        """Raises ShortGroups if the list can do without its short groups, and else ShortList."""
+        short = [group for group in groups if self._is_short(group.replaced, group.left)]
+        if not short:
+            return
+        refusal = self._refusal(short[0])
+        if self._waiting or self._is_short(whole.replaced, whole.left) or not are_others_usual(whole, short):
+            raise refusal
+        try:
+            waiting = await self._take_out(writer.of_columns(scope_of(self._options)), short)
+        except Rejected as error:
+            raise refusal from error
+        raise refusal if waiting.is_too_large else ShortGroups(waiting, refusal)
+
+    async def _take_out(self, finder: TableWriter, short: Sequence[Shrinkage]) -> WaitingGroups:
+        counts = Counter[BoundRow]()
+        async with aclosing(self._pieces()) as pieces:
+            async for piece in pieces:
+                counts.update(() if piece.kind == "held" else bind_piece(finder, piece))
+        if self._options.upsert:
+            short = [replace(group, scope=self._as_listed(finder, group.scope)) for group in short]
+        spellings = Spellings(self._database, self._table, finder, counts, self._renew_timeout)
+        groups = [await spellings.find(group) for group in short]
+        waiting = WaitingGroups(groups, finder, self._context.codec("json"), are_written=bool(self._options.upsert))
+        async for piece in self._pieces():
+            waiting.collect(piece)
+        return waiting
+
+    def _as_listed(self, finder: TableWriter, stored: BoundRow) -> BoundRow:
+        """Binds a scope that was read from the table as one of a list."""
+        names, values = stored
+        (body,) = row_bodies(names, self._zones.read([values]))
+        return finder.bind([self._context.codec("json").decode(body).tree], ())[0]
 
     async def _read_rows(self, columns: Sequence[str], rows: str) -> list[bytes]:
         """These columns of each row as JSON, which takes much less memory than the rows of a driver."""
@@ -294,13 +370,21 @@ ROW_NUMBER() OVER (ORDER BY SUM(esb_gone) * 1e0 / SUM(esb_old) DESC) esb_rank FR
         async for piece in read_pieces(self._delivery, self._context.codec("json")):
             if piece.kind == "unknown" or (piece.kind == "held" and not self._options.upsert):
                 raise Rejected(f"{piece.place(0)} is held, and its key is not known; send the corrected list")
+            if piece.kind == "group":
+                self._require_same_groups(piece)
+                continue
             self._count += len(piece.rows)
             self._may_be_cut |= piece.kind == "unended"
             self._renew_timeout()
-            yield piece
+            yield piece if self._waiting is None or self._options.upsert else self._waiting.divide(piece)[0]
+
+    def _require_same_groups(self, head: Piece) -> None:
+        """An older node takes a group for a missing row."""
+        if list(head.scope) != list(scope_of(self._options)) or self._delivery.values["list"] == "missing":
+            raise Rejected("this group was taken out of a list under other settings; send the whole list again")
 
     async def _write(self, writer: TableWriter, piece: Piece) -> None:
-        bound = _bind(writer, piece)
+        bound = bind_piece(writer, piece)
         await self._database.execute(self._database.dialect.savepoint, ())
         await self._write_bound(writer, piece, bound, is_first=self._count == len(bound))
 
@@ -324,28 +408,18 @@ ROW_NUMBER() OVER (ORDER BY SUM(esb_gone) * 1e0 / SUM(esb_old) DESC) esb_rank FR
         is_short = (self._may_be_cut and left < replaced) or not self._count or 2 * min(left, self._count) < replaced
         return is_short and self._delivery.values["list"] != "agreed"
 
-    def _require_enough(self, replaced: int, left: int, scope: BoundRow | None = None) -> None:
-        """Tests the whole list, or one scope of it. Fewer rows are `left` than the list has if its keys repeat, or the
-        table lacks them."""
+    def _require_enough(self, replaced: int, left: int) -> None:
+        """Fewer rows are `left` than the list has if its keys repeat, or the table lacks them."""
         if self._is_short(replaced, left):
-            which = f" with {name_values(dict(zip(*scope, strict=True)))}" if scope else ""
-            counts = f"the list has {counted_rows(self._count)}, and would replace {counted_rows(replaced)}"
-            rest = f", leaving {left}" if left < self._count else ""
-            cut = _MAY_BE_CUT if self._may_be_cut and left < replaced else ""
-            raise ShortList(f"{counts} of {self._name}{which}{rest}; nothing is deleted until you release it{cut}")
+            raise self._refusal(Shrinkage(replaced, left))
+
+    def _refusal(self, short: Shrinkage) -> ShortList:
+        scope = dict(zip(*short.scope, strict=True))
+        which = f" with {name_values(scope)}" if scope else ""
+        counts = f"the list has {counted_rows(self._count)}, and would replace {counted_rows(short.replaced)}"
+        rest = f", leaving {short.left}" if short.left < self._count else ""
+        cut = _MAY_BE_CUT if self._may_be_cut and short.left < short.replaced else ""
+        return ShortList(f"{counts} of {self._name}{which}{rest}; nothing is deleted until you release it{cut}")
 
     def _renew_timeout(self) -> None:
         self._timer.reschedule(asyncio.get_running_loop().time() + self._context.timeout)
-
-
-def _bind(writer: TableWriter, piece: Piece) -> list[BoundRow]:
-    """Raises Rejected with the line of the first row that does not fit."""
-    try:
-        return writer.bind(piece.rows, ())
-    except Rejected:
-        for at, row in enumerate(piece.rows):
-            try:
-                writer.bind([row], ())
-            except Rejected as refusal:
-                raise refusal.with_message(f"{piece.place(at)}: {refusal}") from None
-        raise

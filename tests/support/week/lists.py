@@ -102,9 +102,12 @@ async def send_day(world: ListWorld) -> None:
 
 
 async def send_late_row(world: ListWorld) -> None:
-    """One sale of an earlier day would replace that whole day. The file waits, and the operator discards it."""
+    """One sale of an earlier day would replace that whole day. That day waits, and the operator discards it."""
     if world.sales:
-        await _send_sales(world, [*_next_day(world), (world.random.choice(world.sales)[0], "=late")])
+        rows = _next_day(world)
+        await _send_sales(world, [*rows, (world.random.choice(world.sales)[0], "=late")])
+        world.sales += rows
+        world.exports.append(world.export_text())
         await world.check()
         (parked,) = (await world.get("/held/{kind}/show", kind="parked", route="sales"))["letters"]
         await world.post("/held/{kind}/discard", kind="parked", ids=[parked["id"]])

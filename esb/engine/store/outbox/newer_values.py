@@ -13,7 +13,7 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from copy import copy
 from functools import cache, partial
-from itertools import accumulate
+from itertools import accumulate, takewhile
 from typing import Any, Final, NamedTuple
 
 import msgspec
@@ -35,6 +35,7 @@ from esb.engine.store.records import StoredDelivery
 from esb.engine.store.sqlite.body_table import file_of
 from esb.engine.store.sqlite.selects import Columns, select_value
 from esb.errors import StoreError
+from esb.message.delivery_marks import DELETED_KEY
 from esb.message.ids import derived_uid
 from esb.message.joined_rows import ANY_KEY, ORIGINALS_KEY, DeliveryRows
 from esb.plugin.component import ListKey
@@ -259,7 +260,16 @@ class NewerValues:
                 break
             if item.id not in self._seen:
                 self._seen.add(item.id)
-                self._note(item.id, self._read_values(db, item, age_of))
+                self._note(item.id, self._read_written(db, item, age_of))
+
+    def _read_written(self, db: sqlite3.Connection, item: Any, age_of: Callable[[int], Age]) -> list[Value]:
+        values = self._read_values(db, item, age_of)
+        key = self._list_keys.get(item.target)
+        if key is None or key.fields:
+            return values
+        (stored,) = read_deliveries(db, (item.id,))
+        left_out = read_left_out(db, stored, key)
+        return [value for value in values if value.key not in left_out]
 
     def _note(self, row: int, values: Sequence[Value]) -> None:
         for target, key, age in values:
@@ -308,6 +318,17 @@ class NewerValues:
         if (key_of := self._row_keys.get(target)) is None:
             return [ANY_KEY]
         return [_NO_KEY if (key := key_of(row)) is None else f"={key}" for row in split_rows(body)]
+
+
+def read_left_out(db: sqlite3.Connection, whole: StoredDelivery, key: object) -> set[str]:
+    """The keys of the short groups that a delivered list has not written: each has a delivery of its own. A list whose
+    rows have keys writes them all."""
+    if DELETED_KEY not in whole.values or not isinstance(key, ListKey) or key.fields:
+        return set()
+    query = "SELECT id, round FROM delivery WHERE message = ? AND +target = ? AND +id > ? ORDER BY +id"
+    rounds = dict(db.execute(query, (whole.message, whole.target, whole.row)).fetchall())
+    groups = read_deliveries(db, list(takewhile(lambda row: not rounds[row], rounds)))
+    return {f"={scope}" for group in groups for scope in key.read_scopes([group.content or b""])}
 
 
 def split_rows(body: bytes) -> list[bytes]:

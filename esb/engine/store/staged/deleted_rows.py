@@ -1,12 +1,14 @@
 """Saves how many rows a whole list has deleted, and gives its message a delivery for each row that it could not
-delete, in the transaction of the list's outcome."""
+delete and each group that it has left out, in the transaction of the list's outcome."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 from functools import partial
+from itertools import accumulate
 from typing import Final
 
+import msgspec
 from msgspec.structs import replace
 
 from esb.engine.store.outbox.facts import IS_TO_RECIPIENT, REQUESTS_PER_STEP
@@ -17,8 +19,9 @@ from esb.engine.store.sqlite.body_table import file_of
 from esb.engine.store.sqlite.selects import select_value
 from esb.engine.store.staged.open_messages import stored_messages
 from esb.message.delivery_marks import DELETED_KEY, LISTED_KEY, UNDELETED_KEY
-from esb.message.joined_rows import DeliveryRows
+from esb.message.joined_rows import DeliveryRows, to_steps
 
+_GROUP_BEGIN: Final = b'{"esb list":"group"'
 _LAST_NUMBER: Final = f"SELECT max(nr) FROM delivery WHERE message = ? AND target = ? AND {IS_TO_RECIPIENT}"
 _PLACE: Final = """UPDATE delivery SET (due, seq, line) =
 (SELECT iif(line IS NULL, ?, NULL), seq, line FROM delivery WHERE id = ?) WHERE id = ?"""
@@ -35,16 +38,28 @@ def save(
     db.execute("UPDATE delivery SET params = ? WHERE id = ?", (pack(params), whole.row))
     if not undeleted:
         return []
-    values = DeliveryRows(whole.uid, []).added_to({UNDELETED_KEY: ""}, LISTED_KEY)
-    pattern = NewDelivery(target=whole.target, order_key=whole.order_key, values=values)
+    listed = DeliveryRows.of(params.values, LISTED_KEY)
+    indexes = [] if listed is None else list(accumulate(listed.index_steps))
     numbers = range(select_value(db, _LAST_NUMBER, (whole.message, whole.target)) + 1, REQUESTS_PER_STEP)
-    made = [
-        replace(pattern, nr=nr, body=NewBody(data=body, size=len(body), media="application/json"))
-        for nr, body in zip(numbers, undeleted, strict=False)
-    ]
+    made = [_follow_up(whole, nr, body, indexes) for nr, body in zip(numbers, undeleted, strict=False)]
     (message,) = stored_messages(db, [whole.message], partial(file_of, db))
     add_deliveries(draft, message, made, whole.message, 0, NewBody(), transaction.numbers, now)
     transaction.insert([draft], {whole.message: message.accepted_at})
     db.executemany(_PLACE, [(now, whole.row, row.row) for row in draft.rows])
     db.execute("UPDATE message SET open = open + ? WHERE id = ?", (len(made), whole.message))
     return transaction.read_deliveries([row.row for row in draft.rows])
+
+
+def _follow_up(whole: StoredDelivery, nr: int, body: bytes, indexes: Sequence[int]) -> NewDelivery:
+    """`indexes` are the numbers that the rows of the list have in their file. A group names its own in that file's
+    account."""
+    is_group = body.startswith(_GROUP_BEGIN)
+    positions = msgspec.json.decode(body.partition(b"\n")[0])["positions"] if is_group else ()
+    rows = DeliveryRows(whole.uid, to_steps([indexes[at] for at in positions if at < len(indexes)]))
+    return NewDelivery(
+        target=whole.target,
+        nr=nr,
+        order_key=whole.order_key,
+        values=rows.added_to({} if is_group else {UNDELETED_KEY: ""}, LISTED_KEY),
+        body=NewBody(data=body, size=len(body), media="application/jsonl" if is_group else "application/json"),
+    )

@@ -7,12 +7,14 @@ from datetime import UTC, datetime
 import pytest
 from esb_plugins.file_kit.rejected_files import rejected_files
 from support import held_items
+from support.encryption import encrypting
 from support.servers.databases import PASSWORD, mariadb_server, pgbouncer_server, postgresql_server
 from support.small_configs import found
 from support.sql_drivers import MARKS, chosen_database
 
 from esb.admin.control_bus import create_control_bus
 from esb.admin.endpoints import find_endpoint
+from esb.admin.held.outdated_watch import OutdatedWatch
 from esb.admin.request_parsing import BadRequest
 from esb.engine.store.journal_chain import OperatorAction
 from esb.errors import ConfigError
@@ -275,10 +277,94 @@ async def test_each_day_of_a_list_is_tested_as_if_it_had_come_alone(tmp_path, db
         assert (shop.rows(), await shop.reasons("held")) == ("A1 B1 C1 G1 H1", [])
         uid = await shop.send("tue:G1 A1 tue:H1")
         (reason,) = await shop.reasons("parked")
-        assert 'would replace 3 rows of prices with day = "mon", leaving 1' in reason
-        assert (shop.rows(), await shop.deleted(uid)) == ("A1 B1 C1 G1 H1", None)
+        assert 'would replace 3 rows of prices with day = "mon"' in reason
+        assert (shop.rows(), await shop.deleted(uid)) == ("A1 B1 C1 G1 H1", 2 if keys == BY_DAY else 0)
         await shop.release("parked")
         assert (shop.rows(), await shop.deleted(uid)) == ("A1 G1 H1", 5 if keys == BY_DAY else 2)
+
+
+@EVERYWHERE
+@SCOPED
+async def test_only_a_short_day_waits_and_its_release_restores_nothing_of_the_others(tmp_path, db, keys):
+    async with open_shop(tmp_path, db, keys) as shop:
+        await shop.send("A1 B1 C1 tue:G1 tue:H1 tue:I1 tue:J1")
+        await shop.send("tue:G2 tue:H2 A1 tue:I2 tue:K2")
+        assert shop.rows() == "A1 B1 C1 G2 H2 I2 K2"
+        uid = await shop.send("tue:G3 tue:H3 B1 tue:I3 tue:L3")
+        assert shop.rows() == "A1 B1 C1 G3 H3 I3 L3"
+        fates = {"delivered": 4, "held": 1} if keys == BY_DAY else {"delivered": 5}
+        assert await shop.account(uid) == {"read": 5, **fates}
+        await shop.send("tue:G4 tue:H4 tue:M4")
+        await OutdatedWatch(shop.harness.bus).check()
+        released = (await shop.release("parked"))["released"]  # only upsert has written a newer row of that day
+        assert (released, shop.rows()) == (2 if keys == BY_DAY else 1, "B1 G4 H4 M4")
+
+
+async def test_a_short_day_keeps_its_exact_values_in_an_encrypted_store(tmp_path, db):
+    db.run("INSERT INTO prices (day, sku) VALUES ('mon', 'A'), ('mon', 'B'), ('mon', 'C')")
+    text = CONFIG.replace("LOGIN", f'sql = "{db.url}"').replace("KEYS", BY_DAY).replace("ROUTE", 'to = ["db"]')
+    body = '[{"day": "mon", "sku": "ä", "note": 1234567890123456789.10}, {"day": "tue", "sku": "D"}]'
+    async with open_harness(encrypting(text, tmp_path), folder=tmp_path, real=("db",)) as harness:
+        shop = Shop(harness, db)
+        await shop.send_body(body)
+        assert db.run("SELECT count(*) FROM prices") == ["4"]
+        await shop.release("parked")
+    assert db.run("SELECT sku, note FROM prices WHERE day = 'mon'") == ["ä|1234567890123456789.10"]
+
+
+@SCOPED
+@pytest.mark.parametrize("is_split", [True, False])
+async def test_each_short_day_waits_alone_in_all_its_spellings(tmp_path, db, keys, is_split):
+    async def send(**days):
+        rows = [{"Day": day, "Sku": sku, "N": 1} for day, skus in days.items() for sku in skus]
+        await shop.send_body(json.dumps(rows))
+        return shop.rows().replace("1", "").replace(" ", "")
+
+    db.run(f"DROP TABLE prices; {TABLE.replace('day varchar(9)', 'day text COLLATE NOCASE')}")
+    route = ROUTE.replace("csv", "json").replace("rows", "body") if is_split else 'to = ["db"]'
+    async with open_shop(tmp_path, db, keys, route) as shop:
+        await send(mon="ABCDE", tue="FGH", wed="PQRS")
+        assert await send(Mon="A", MON="B", tue="F", wed="PQRT") == "ABCDEFGHPQRT"
+        await send(tue="GH")
+        assert ((await shop.release("parked"))["released"], await send(wed="PQRT")) == (1, "ABGHPQRT")
+
+
+@SCOPED
+async def test_a_list_waits_as_a_whole_if_its_other_days_shrink_too(tmp_path, db, keys):
+    async with open_shop(tmp_path, db, keys) as shop:
+        await shop.send("A1 B1 C1 D1 E1 tue:G1 tue:H1 tue:I1")
+        await shop.send("A1 tue:G1 B1 C1")
+        assert (len(shop.rows().split()), len(await shop.reasons("parked"))) == (8, 1)
+
+
+async def test_a_list_waits_as_a_whole_if_a_key_leaves_its_short_day(tmp_path, db):
+    async with open_shop(tmp_path, db, BY_DAY) as shop:
+        await shop.send("A1 B1 C1")
+        await shop.send("A2 tue:B2 tue:C2")
+        assert (shop.rows(), (await shop.release("parked"))["released"], shop.rows()) == ("A1 B1 C1", 1, "A2 B2 C2")
+
+
+async def test_a_short_day_keeps_its_held_row_and_never_replaces_the_whole_table(tmp_path, db):
+    async with open_shop(tmp_path, db, EQUAL_BY_DAY) as shop:
+        await shop.send("A1 B1 C1 D1 E1")
+        await shop.send("A2 Bx tue:G2 tue:H2")
+        text = (tmp_path / "routes.toml").read_text()
+        await shop.harness.apply_config(text.replace(EQUAL_BY_DAY, EQUAL))
+        await shop.release("parked")
+        assert shop.rows() == "A2 B1 C1 D1 E1 G2 H2"
+        await shop.harness.apply_config(text)
+        await shop.release("dead")
+        assert shop.rows() == "A2 B1 G2 H2"
+
+
+async def test_many_short_days_share_the_last_delivery(tmp_path, db, monkeypatch):
+    monkeypatch.setattr("esb_plugins.adapters.sql.short_groups.MAX_WAITING_LISTS", 2)
+    async with open_shop(tmp_path, db, BY_DAY) as shop:
+        for sizes in ((3, 3, 4500, 2000), (1, 1, 2200, 2001)):
+            rows = [f"{day},{day}-{n},1\n" for day, size in enumerate(sizes) for n in range(size)]
+            uid = await shop.send_body("Day,Sku,N\n" + "".join(rows))
+        assert await shop.account(uid) == {"read": 4203, "delivered": 2001, "held": 2202}
+        assert ((await shop.release("parked"))["released"], len(shop.rows().split())) == (2, 4203)
 
 
 @SCOPED
@@ -358,7 +444,7 @@ async def test_a_reason_hides_a_masked_key_and_day(tmp_path, db):
         await shop.send_body("Day,Sku,N\nprivate,a,1\nprivate,b,1\nprivate,hidden,1\n")
         order(db, ["HIDDEN"])
         await shop.send("private:A2 private:B2")
-        await shop.send("private:A3")
+        await shop.send("private:A3 X3 Y3")
         assert ["HIDDEN" in it or "private" in it for it in await shop.reasons("held")] == [False, False]
 
 
