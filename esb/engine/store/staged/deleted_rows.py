@@ -23,8 +23,7 @@ from esb.message.joined_rows import DeliveryRows, to_steps
 
 _GROUP_BEGIN: Final = b'{"esb list":"group"'
 _LAST_NUMBER: Final = f"SELECT max(nr) FROM delivery WHERE message = ? AND target = ? AND {IS_TO_RECIPIENT}"
-_PLACE: Final = """UPDATE delivery SET (due, seq, line) =
-(SELECT iif(line IS NULL, ?, NULL), seq, line FROM delivery WHERE id = ?) WHERE id = ?"""
+_PLACE: Final = "UPDATE delivery SET due = ?, seq = ?, line = ? WHERE id = ?"
 
 
 def save(
@@ -45,7 +44,9 @@ def save(
     (message,) = stored_messages(db, [whole.message], partial(file_of, db))
     add_deliveries(draft, message, made, whole.message, 0, NewBody(), transaction.numbers, now)
     transaction.insert([draft], {whole.message: message.accepted_at})
-    db.executemany(_PLACE, [(now, whole.row, row.row) for row in draft.rows])
+    seq, line = db.execute("SELECT seq, line FROM delivery WHERE id = ?", (whole.row,)).fetchone()
+    due = now if line is None else None
+    db.executemany(_PLACE, [(due, seq, line, row.row) for row in draft.rows])
     db.execute("UPDATE message SET open = open + ? WHERE id = ?", (len(made), whole.message))
     return transaction.read_deliveries([row.row for row in draft.rows])
 
