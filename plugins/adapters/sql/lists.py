@@ -135,6 +135,8 @@ class ListWrite:
         self._name = str(options.table)
         self._count = 0
         self._may_be_cut = False
+        self._is_group = False
+        """A short group always needs consent: on another node a later list may have overtaken it."""
         self._zones = zones_of(options, context.time_zone)
 
     async def run(self, *, singly: bool) -> Receipt:
@@ -372,6 +374,7 @@ GROUP BY {names} HAVING SUM(esb_gone) > 0 ORDER BY SUM(esb_gone) * 1e0 / SUM(esb
                 raise Rejected(f"{piece.place(0)} is held, and its key is not known; send the corrected list")
             if piece.kind == "group":
                 self._require_same_groups(piece)
+                self._is_group = True
                 continue
             self._count += len(piece.rows)
             self._may_be_cut |= piece.kind == "unended"
@@ -406,7 +409,7 @@ GROUP BY {names} HAVING SUM(esb_gone) > 0 ORDER BY SUM(esb_gone) * 1e0 / SUM(esb
 
     def _is_short(self, replaced: int, left: int) -> bool:
         is_short = (self._may_be_cut and left < replaced) or not self._count or 2 * min(left, self._count) < replaced
-        return is_short and self._delivery.values["list"] != "agreed"
+        return (is_short or self._is_group) and self._delivery.values["list"] != "agreed"
 
     def _require_enough(self, replaced: int, left: int) -> None:
         """Fewer rows are `left` than the list has if its keys repeat, or the table lacks them."""

@@ -148,6 +148,19 @@ async def test_a_short_list_and_a_bad_row_change_nothing(site, upsert):
 
 
 @with_dialect
+@both_ways
+@pytest.mark.sampled(4)
+async def test_a_short_shop_needs_consent_also_after_a_later_list(site, upsert):
+    table = await site.filled("A1 X1 Y1 Z1")
+    async with site.target(table, replace="SHOP", upsert=upsert) as target:
+        _, (group,) = (await target.deliver(whole_list("A2 X1"))).deletion
+        await target.deliver(whole_list("X3 Y3"))
+        with pytest.raises(Rejected, match="until you release it"):
+            await target.deliver(replace(delivery(group.decode()), values={"list": "whole"}))
+    assert site.prices(table) == "A2 X3 Y3"
+
+
+@with_dialect
 async def test_replace_sees_a_cascading_foreign_key(site):
     table = await site.filled("A1")
     stock = site.create(f'"SKU" varchar(9), FOREIGN KEY ("SKU") REFERENCES "{table}" ("SKU") ON DELETE CASCADE')
