@@ -359,5 +359,6 @@ class ResumeRequest(Action, total=False):
     name: str
 
 
-class BackupRequest(Action):
-    place: str
+class BackupRequest(Action, total=False):
+    place: Required[str]
+    dated: bool

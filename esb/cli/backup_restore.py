@@ -2,45 +2,39 @@
 
 from __future__ import annotations
 
-import re
 import shutil
 import time
-from datetime import UTC, datetime
-from itertools import count
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 import click
 import msgspec
 
+from esb.cli.bus_config import find_bus
 from esb.cli.cli_part import require_workers
 from esb.cli.client import call_api
 from esb.cli.options import config_option, json_option
 from esb.cli.output import CommandError, as_command_errors, print_next, print_response, print_with_next
 from esb.cli.terminal import print_line
+from esb.config.dated_backups import dated_place, delete_oldest
 
 if TYPE_CHECKING:
     from esb.admin.operation.backup import BackedUp
     from esb.admin.store.backup import Restored
 
 
-_NAME: Final = re.compile(r"esb-\d{4}-\d\d-\d\dT\d{6}Z")
+def _request_backup(file: Path | None, place: Path, *, is_dated: bool) -> BackedUp:
+    """Also records a failure that no bus has seen, such as a missing secret or a store that cannot be opened."""
+    config, _ = find_bus(file)
+    try:
+        response: BackedUp = call_api(config, "POST", "/backup", {"place": str(place.absolute()), "dated": is_dated})
+    except CommandError as error:
+        from esb.admin.store.backup_failure import record_failure
 
-
-def dated_place(folder: Path, now: float) -> Path:
-    """The place of a new backup in this folder. When the name is in use it gets the next second."""
-    places = (folder / f"esb-{datetime.fromtimestamp(at, UTC):%Y-%m-%dT%H%M%S}Z" for at in count(int(now)))
-    return next(place for place in places if not place.exists())
-
-
-def delete_oldest(newest: Path, keep: int) -> list[Path]:
-    """Deletes dated backups beside `newest` until `keep` are left, and returns them. Raises OSError."""
-    others = sorted(path for path in newest.parent.iterdir() if _NAME.fullmatch(path.name) and path != newest)
-    oldest = others[: max(0, len(others) - (keep - 1))]
-    for path in oldest:
-        # Renamed first, so that a half-deleted backup does not look complete.
-        shutil.rmtree(path.rename(path.with_name(f"{path.name}.part")))
-    return oldest
+        if error.code != 1:  # with 1 the bus has answered
+            record_failure(config.data_folder, error.message)
+        raise
+    return response
 
 
 @click.command(epilog="Example: esb backup nightly --keep 14")
@@ -54,7 +48,9 @@ def backup(place: Path, keep: int | None, file: Path | None, as_json: bool) -> N
     be copied too.
     """
     place = place if keep is None else dated_place(place, time.time())
-    response: BackedUp = call_api(file, "POST", "/backup", {"place": str(place.absolute())})
+    response = _request_backup(file, place, is_dated=keep is not None)
+    for early in response.get("deleted", ()):  # an older bus has no such field
+        print_line(f"! deleted {early} to leave room for the bus; another disk could keep more", err=True)
     print_response(response, as_json, lambda result: print_line(f"{result['backup']}: {result['bytes']} bytes"))
     try:
         for deleted in () if keep is None else delete_oldest(place, keep):

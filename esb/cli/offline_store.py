@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Mapping, Sequence
 from functools import partial
 from pathlib import Path
@@ -14,7 +15,7 @@ from esb.admin.access.refusal_journal import REQUEST_REFUSED
 from esb.admin.api.merge_responses import merge_stores
 from esb.admin.control_bus import ControlBus
 from esb.admin.endpoints import Endpoint, find_endpoint
-from esb.admin.operation.backup import BackedUp, describe_backup, parse_folder
+from esb.admin.operation.backup import BackedUp, make_backup
 from esb.admin.operation.source_seek import RELEASE_PATH, SEEK_PATH
 from esb.admin.request_parsing import NotFound, SourceNotClosed
 from esb.admin.serializers import to_plain
@@ -24,6 +25,7 @@ from esb.admin.store_access import open_older_access, open_read_access, open_vie
 from esb.cli.cli_part import require_workers
 from esb.cli.terminal import current_user, print_line
 from esb.clock import SystemClock
+from esb.config.locations import bus_data_folder
 from esb.config.model import Config
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.opening import open_store
@@ -111,7 +113,7 @@ async def _call_store(config: Config, method: str, path: str, request: Mapping[s
             return await endpoint.handler(ControlBus(config, access, None), request)
     try:
         if path == "/backup" and _is_older(config.data_folder):
-            return _back_up_unchanged(config.data_folder, parse_folder(request))
+            return await _back_up_unchanged(config.data_folder, request)
         if _only_reads(endpoint, request) and not _is_older(config.data_folder):
             with open_view_access(config.data_folder, SystemClock().now()) as access:
                 return await endpoint.handler(ControlBus(config, access, None), request)
@@ -148,8 +150,8 @@ def _is_older(data: Path) -> bool:
     return query_store(data, migrations.needs_migration)
 
 
-def _back_up_unchanged(data: Path, place: Path) -> BackedUp:
+async def _back_up_unchanged(data: Path, request: Mapping[str, Any]) -> BackedUp:
     """Opening the store would migrate it, and the esb that wrote it could then restore neither it nor the copy."""
     with lock_folder(data):
-        back_up(data, place, SystemClock().now())
-    return describe_backup(place)
+        copy = partial(asyncio.to_thread, back_up, data, at=SystemClock().now())
+        return await make_backup(bus_data_folder(data), request, copy)

@@ -11,6 +11,7 @@ from esb.admin.control_bus import ControlBus
 from esb.admin.monitoring.notice_entries import notice_information, notice_problems
 from esb.admin.monitoring.source_problems import list_hanging_polls, list_source_information, list_source_problems
 from esb.admin.monitoring.subscription_lag import overdue_problems
+from esb.admin.operation.backup import backup_problems
 from esb.admin.request_types import NoParameters
 from esb.admin.serializers import InformationJson, ProblemJson
 from esb.config.locations import rejection_reason
@@ -69,6 +70,7 @@ async def list_problems(control: ControlBus) -> list[ProblemJson]:
         *(() if control.bus is None else [*_component_problems(control), *_peer_problems(control)]),
         *_login_problems(control),
         *_maintenance_problems(control),
+        *backup_problems(control),
         *await overdue_problems(control.config, control.query, control.current_time),
         *await _disk_config_problems(control),
         *await notice_problems(control),

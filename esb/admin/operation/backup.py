@@ -2,38 +2,64 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+import asyncio
+from collections.abc import Awaitable, Callable, Mapping
 from pathlib import Path
 from typing import Any
 
 from esb.admin.control_bus import ControlBus
 from esb.admin.request_parsing import BadRequest, parse_action
 from esb.admin.request_types import BackupRequest
-from esb.admin.serializers import WithNext
+from esb.admin.serializers import ProblemJson, WithNext
+from esb.admin.store.backup_failure import is_backup_running, read_failure, recording_failure
+from esb.admin.store.backup_room import make_room, measure_backup, require_sound
+from esb.config.dated_backups import delete_incomplete
+from esb.config.locations import bus_data_folder
+from esb.engine.store.sqlite.open_checks import disk_errors
 
 
 class BackedUp(WithNext):
+    """`deleted` are the older backups that had to make room."""
+
     backup: str
     bytes: int
+    deleted: list[str]
 
 
-def parse_folder(request: Mapping[str, Any]) -> Path:
-    """The folder for the backup. Raises BadRequest."""
-    folder = Path(request["place"])
-    if not folder.is_absolute():
+async def make_backup(data: Path, request: Mapping[str, Any], copy: Callable[[Path], Awaitable[None]]) -> BackedUp:
+    """Lets `copy` write the stores under `data` into the requested folder. Raises BadRequest and StoreError; the latter
+    stays a problem of the status."""
+    place = Path(request["place"])
+    if not place.is_absolute():
         raise BadRequest("the path of a backup must be absolute")
-    return folder
-
-
-def describe_backup(folder: Path) -> BackedUp:
-    """The response to a finished backup."""
-    size = sum(item.stat().st_size for item in folder.rglob("*") if item.is_file())
-    return {"backup": str(folder), "bytes": size, "next": "esb status"}
+    is_dated = bool(request.get("dated"))
+    is_alone = not is_backup_running(data)
+    with recording_failure(data), disk_errors(place):
+        if is_dated and is_alone:
+            await asyncio.to_thread(delete_incomplete, place.parent)
+        deleted = await asyncio.to_thread(make_room, data, place, is_dated=is_dated)
+        await copy(place)
+        if is_dated:
+            await asyncio.to_thread(require_sound, place)
+        size = await asyncio.to_thread(measure_backup, place)
+    return {"backup": str(place), "bytes": size, "deleted": list(map(str, deleted)), "next": "esb status"}
 
 
 async def back_up_store(control: ControlBus, request: BackupRequest) -> BackedUp:
     """Copies the store, as of one moment and with all bodies, into a new folder."""
-    folder = parse_folder(request)
-    await control.access.copy_to(folder)
-    await control.record_action(parse_action(request, "backup"), str(folder))
-    return describe_backup(folder)
+    backed_up = await make_backup(bus_data_folder(control.config.data_folder), request, control.access.copy_to)
+    await control.record_action(parse_action(request, "backup"), backed_up["backup"])
+    return backed_up
+
+
+def backup_problems(control: ControlBus) -> list[ProblemJson]:
+    """The failure of the last backup. The bus stays ready."""
+    reason = read_failure(bus_data_folder(control.config.data_folder))
+    problem: ProblemJson = {
+        "component": "backup",
+        "state": "degraded",
+        "title": "The last backup failed",
+        "reason": f"{reason}; the next successful esb backup ends this",
+        "command": "esb docs backup-and-restore",
+    }
+    return [problem] if reason else []

@@ -8,10 +8,11 @@ import shutil
 import sqlite3
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import ExitStack, closing, contextmanager
+from functools import partial
 from pathlib import Path
 from typing import Any
 
-from esb.admin.operation.backup import BackedUp, describe_backup, parse_folder
+from esb.admin.operation.backup import BackedUp, make_backup
 from esb.admin.store.backup import (
     STAGING_FOLDER,
     Restored,
@@ -127,7 +128,8 @@ def _move_stores(staging: Path, data: Path) -> None:
 
 async def back_up_workers(data: Path, request: Mapping[str, Any]) -> BackedUp:
     """Copies the stores of all workers under `data` as of one moment. Raises BadRequest, StoreError."""
-    folder = parse_folder(request)
-    await asyncio.to_thread(back_up_all, data, folder, SystemClock().now())
+    copy = partial(asyncio.to_thread, back_up_all, data, at=SystemClock().now())
+    backed_up = await make_backup(data, request, copy)
+    folder = backed_up["backup"]
     log.info("%s has backed up the stores of all workers to %s", request.get("actor") or "somebody", folder)
-    return describe_backup(folder)
+    return backed_up

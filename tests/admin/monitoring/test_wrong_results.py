@@ -8,6 +8,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from support.bus_process import ESB, BusProcess, typed
+from support.encryption import encrypting
+from support.waiting import until
 
 from esb.admin.control_bus import ControlBus, create_control_bus
 from esb.admin.monitoring.notice_entries import notice_information, notice_problems
@@ -150,3 +153,33 @@ async def test_the_named_messages_are_bounded(tmp_path: Path, monkeypatch: pytes
     async with running(tmp_path) as bus:
         uids = await send(bus, WRONG, WRONG, WRONG)
         assert [item["messages"] for item in await problems_of(bus)] == [uids[:2]]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("size", ["", pytest.param(", size = 50", marks=pytest.mark.soak)])
+async def test_killed_encrypted_workers_show_commands_that_repair_the_wrong_rows(tmp_path: Path, size: str) -> None:
+    text = CONFIG.replace('memory = "erp"', 'file = "out/rows.jsonl"\nmode = "append"')
+    text = text.replace('memory = "orders"', 'file = "in", settled = "100ms", every = "100ms"')
+    text = encrypting(text.replace("{ map =", f'{{ split = "body.rows"{size} }}, {{ map ='), tmp_path)
+    write_config(tmp_path, text, {"in/a.json": f'{{"rows": [{RIGHT}, {WRONG}, {WRONG}]}}'})
+    bus = BusProcess(tmp_path, [*ESB, "run", "--workers", "2"])
+
+    def read_sent() -> list[str]:
+        return [line for file in tmp_path.glob("out/*.jsonl") for line in file.read_text().splitlines()]
+
+    async with BusProcess(tmp_path).running():
+        await until(lambda: len(read_sent()) == 3)
+    _, shown = await typed(tmp_path, "status")
+    assert "; 2 messages: " in shown
+    replay, acknowledge = re.findall(r"to (?:send again|acknowledge): esb ([^;]+)", shown)
+    write_config(tmp_path, text.replace("timestamp(body.at)", "string(body.at)"), {})
+    async with bus.running():
+        code, shown = await typed(tmp_path, "status", "--all", "--fail-if-any")
+        assert code == 0 and replay in shown, shown
+        code, shown = await typed(tmp_path, *replay.split())
+        assert sum("2026011510" in sent for sent in read_sent()) == 2, shown
+        code, shown = await typed(tmp_path, *acknowledge.split())
+        assert code == 0 and "!" not in shown, shown
+        assert (await bus.ask("/status"))[1]["information"] == []
+        assert "acknowledge" in (await typed(tmp_path, "actions"))[1]
+        assert bus.stop() == 0
