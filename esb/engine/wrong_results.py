@@ -6,6 +6,7 @@ still names its messages for a replay, until the store has none of them. An ackn
 from __future__ import annotations
 
 from contextlib import suppress
+from contextvars import ContextVar
 from datetime import date, datetime
 from functools import partial
 from hashlib import sha256
@@ -27,6 +28,8 @@ from esb.message.guesses import Guess
 
 MAX_UNSAVED: Final = 100_000
 """Occurrences that wait for a commit, as while the disk is full."""
+SPLIT_MESSAGE: Final[ContextVar[str]] = ContextVar("split_message", default="")
+"""The uid of the message that this task splits."""
 
 
 class WrongResults:
@@ -58,7 +61,7 @@ class WrongResults:
         row = rows.get(key)
         if row is not None and len(self._unsaved) < MAX_UNSAVED:
             self._open_names.add(row.name)
-            self._unsaved.append(Occurrence(row, made.uid))
+            self._unsaved.append(Occurrence(row, made.uid, SPLIT_MESSAGE.get()))
 
     def end(self, made: MadeGuess) -> None:
         """Ends the problem of a field that is back. Any thread may call it."""

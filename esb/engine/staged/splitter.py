@@ -43,6 +43,7 @@ from esb.engine.store.outbox.rows import pack, unpack_values
 from esb.engine.store.records import NewBody, NewMessage, file_name
 from esb.engine.store.staged import faulty_files, unreturned_rows
 from esb.engine.store.staged.stages import KeyClaim, OpenMessage, Progress, SplitFile, stages_of
+from esb.engine.wrong_results import SPLIT_MESSAGE
 from esb.errors import BodyDamaged, MessageError, NotReady, StoreError, counted, describe
 from esb.message.causes import Cause
 from esb.message.guesses import WORK
@@ -229,6 +230,7 @@ class Splitter:
 
     async def _continue_at_stage(self, planner: Planner, row: OpenMessage) -> None:
         WORK.set(planner.work_on(row.uid))
+        SPLIT_MESSAGE.set(row.uid)
         match Stage.parse(row.stage):
             case Stage("release" | "plan"):
                 with self._context.track(row):

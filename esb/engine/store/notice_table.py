@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import sqlite3
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from itertools import groupby
 from operator import attrgetter
 from typing import Final
@@ -25,16 +25,18 @@ MAX_NAMED_MESSAGES: Final = 10_000
 
 _SAVE: Final = """INSERT INTO notice (name, route, section, text, place, meaning, remedy, lacks, settings)
 VALUES (:name, :route, :section, :text, :place, :meaning, :remedy, :lacks, :settings)"""
+_ADD_MESSAGE: Final = "INSERT OR IGNORE INTO notice_message (notice, uid, whole) VALUES (?, ?, ?)"
 _REOPEN: Final = "UPDATE notice SET settings = ?, is_over = 0 WHERE name = ?"
 _CELLS: Final = Columns("name, route, section, text, place, meaning, remedy, lacks, settings, is_over, named")
-_WITH_MESSAGE: Final = f"notice_message n LEFT JOIN message m ON m.id = {row_of('n.uid')}"
+_ROW: Final = f"coalesce({row_of('n.uid')}, {row_of('n.whole')})"
+_WITH_MESSAGE: Final = f"notice_message n LEFT JOIN message m ON m.id = {_ROW}"
 _HAS_PASSED: Final = f"""SELECT 1 FROM {_WITH_MESSAGE} WHERE n.notice = ?
 AND (m.id IS NULL OR NOT (m.state = 'quarantined' OR {MESSAGE_CAUSE} = 'discarded')
 OR EXISTS (SELECT 1 FROM delivery WHERE message = m.id AND +state = 'delivered')
 OR EXISTS (SELECT 1 FROM message WHERE parent = m.id)) LIMIT 1"""
 _IS_STORED: Final = f"SELECT 1 FROM {_WITH_MESSAGE} WHERE n.notice = ? AND m.id IS NOT NULL ORDER BY n.uid DESC LIMIT 1"
 MESSAGES_OF_NOTICE: Final = f"""(WITH RECURSIVE named (id) AS (
-SELECT {row_of("n.uid")} FROM notice_message n WHERE n.notice = :notice
+SELECT {_ROW} FROM notice_message n WHERE n.notice = :notice
 UNION SELECT part.id FROM named CROSS JOIN message part ON part.parent = named.id) SELECT id FROM named)"""
 """SQL for the right side of `IN`: the rows of the messages of `:notice`, and of all that were made of them."""
 
@@ -56,10 +58,11 @@ class NoticeRow(Struct, frozen=True, kw_only=True):
 
 
 class Occurrence(Struct, frozen=True):
-    """A notice with one of its messages; `uid` is "" where that is not known."""
+    """A notice with one of its messages; `uid` is "" where that is not known. A part has the uid of its `whole`."""
 
     notice: NoticeRow
     uid: str
+    whole: str = ""
 
 
 def save_occurrences(db: sqlite3.Connection, occurrences: Sequence[Occurrence]) -> None:
@@ -69,19 +72,19 @@ def save_occurrences(db: sqlite3.Connection, occurrences: Sequence[Occurrence]) 
             if notice.is_over:
                 db.execute("UPDATE notice SET is_over = 1 WHERE name = ?", (notice.name,))
             else:
-                _save(db, notice, [item.uid for item in alike if item.uid])
+                _save(db, notice, {item.uid: item.whole for item in alike if item.uid})
 
 
-def _save(db: sqlite3.Connection, notice: NoticeRow, uids: Sequence[str]) -> None:
+def _save(db: sqlite3.Connection, notice: NoticeRow, wholes: Mapping[str, str]) -> None:
     reopened = db.execute(_REOPEN, (notice.settings, notice.name)).rowcount
     if not reopened:
         if select_value(db, "SELECT count(*) FROM notice") >= MAX_NOTES:
             return
         db.execute(_SAVE, asdict(notice) | {"section": json.dumps(notice.section)})
     room = MAX_NAMED_MESSAGES - select_value(db, "SELECT named FROM notice WHERE name = ?", (notice.name,))
-    rows = [(notice.name, uid) for uid in dict.fromkeys(uids)][:room]
+    rows = [(notice.name, uid, whole) for uid, whole in wholes.items()][:room]
     if rows:
-        added = db.executemany("INSERT OR IGNORE INTO notice_message (notice, uid) VALUES (?, ?)", rows).rowcount
+        added = db.executemany(_ADD_MESSAGE, rows).rowcount
         db.execute("UPDATE notice SET named = named + ? WHERE name = ?", (added, notice.name))
 
 

@@ -29,7 +29,7 @@ _STORE_FILES = (
 _COUNT_SQL = """SELECT
 (SELECT count(*) FROM delivery WHERE state IN ('due', 'forwarded')) + (SELECT count(*) FROM message WHERE stage <> ''),
 (SELECT count(*) FROM delivery WHERE state IN ('dead', 'parked'))
-    + (SELECT count(*) FROM message WHERE state IN ('quarantined', 'unmatched')),
+    + (SELECT count(*) FROM message WHERE state IN ('quarantined', 'unmatched')) + (SELECT count(*) FROM notice),
 (SELECT count(*) FROM ledger WHERE expires > :now) + (SELECT count(*) FROM keyring WHERE expires > :now),
 (SELECT count(*) FROM message),
 (SELECT count(*) FROM pause) + (SELECT count(*) FROM receipt WHERE sent = 0)

@@ -156,9 +156,9 @@ async def test_the_named_messages_are_bounded(tmp_path: Path, monkeypatch: pytes
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("size", ["", pytest.param(", size = 50", marks=pytest.mark.soak)])
-async def test_killed_encrypted_workers_show_commands_that_repair_the_wrong_rows(tmp_path: Path, size: str) -> None:
-    text = CONFIG.replace('memory = "erp"', 'file = "out/rows.jsonl"\nmode = "append"')
+@pytest.mark.parametrize("size", [pytest.param("", marks=pytest.mark.soak), ", size = 50"])
+async def test_after_a_kill_the_shown_commands_repair_the_rows_in_encrypted_workers(tmp_path: Path, size: str) -> None:
+    text = CONFIG.replace('memory = "erp"', 'file = "out"\nname = "rows.jsonl"\nappend = true')
     text = text.replace('memory = "orders"', 'file = "in", settled = "100ms", every = "100ms"')
     text = encrypting(text.replace("{ map =", f'{{ split = "body.rows"{size} }}, {{ map ='), tmp_path)
     write_config(tmp_path, text, {"in/a.json": f'{{"rows": [{RIGHT}, {WRONG}, {WRONG}]}}'})

@@ -53,7 +53,7 @@ READABLE = {
     "held": "target state route",
     "held_group": "state route target",
     "notice": "name route section settings",
-    "notice_message": "notice uid",
+    "notice_message": "notice uid whole",
     "retrying": "target",
     "counted": "ticket",
     "awaited": "id target messages attempt state",

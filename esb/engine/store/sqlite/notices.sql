@@ -16,5 +16,6 @@ CREATE TABLE notice (
 CREATE TABLE notice_message (
     notice TEXT NOT NULL,
     uid TEXT NOT NULL,
+    whole TEXT NOT NULL,  -- the uid of the split message, or ''. It stands for a row that has no message of its own
     PRIMARY KEY (notice, uid)
 ) STRICT, WITHOUT ROWID;
