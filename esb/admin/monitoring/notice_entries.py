@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sqlite3
+from collections.abc import Sequence
 from datetime import datetime
 from typing import Final
 from zoneinfo import ZoneInfo
@@ -47,7 +48,7 @@ async def notice_problems(control: ControlBus) -> list[ProblemJson]:
             problem["messages"] = item.uids
             problem["message_count"] = item.row.named
             problems.append(problem)
-    problems += map(_as_problem, _list_unstored(control, stored, is_information=False))
+    problems += map(_as_problem, list_notices(control, is_information=False, without=stored))
     return problems[:MAX_SHOWN_NOTICES]
 
 
@@ -61,7 +62,7 @@ async def notice_information(control: ControlBus) -> list[InformationJson]:
             why = "the field is back" if item.row.is_over else "the configuration has changed since"
             entry["reason"] = f"{item.warning.message}; {why}; {_describe_repair(item)}"
             entries.append(entry)
-    entries += _list_unstored(control, ended, is_information=True)
+    entries += list_notices(control, is_information=True, without=ended)
     return entries[:MAX_SHOWN_NOTICES]
 
 
@@ -84,8 +85,11 @@ def _judge_stored(db: sqlite3.Connection, config: Config, now: float) -> list[_S
     return stored
 
 
-def _list_unstored(control: ControlBus, stored: list[_Stored], *, is_information: bool) -> list[InformationJson]:
-    names = {item.row.name for item in stored}
+def list_notices(
+    control: ControlBus, *, is_information: bool, without: Sequence[_Stored] = ()
+) -> list[InformationJson]:
+    """The notices of one kind that the running bus has made."""
+    names = {item.row.name for item in without}
     notices = [] if control.bus is None else control.bus.notices.list_open()
     return [
         _describe(control.config, made, warning)

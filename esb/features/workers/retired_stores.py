@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from esb.admin.store.data_folder import RETIRED_FOLDER
 from esb.engine.store.counter_guards import is_owner
 from esb.engine.store.reader import open_database
-from esb.engine.store.sqlite import cursor_table
+from esb.engine.store.sqlite import cursor_table, migrations
 from esb.engine.store.sqlite.locations import find_stores
 from esb.engine.store.sqlite.open_checks import DATABASE_NAME
 
@@ -60,6 +60,7 @@ class StoreContents(Struct, frozen=True):
 def count_contents(folder: Path, now: float) -> StoreContents:
     """Counts the content of a store, even while a worker uses it. Raises StoreError."""
     with open_database(folder) as db:
+        migrations.add_stand_ins(db)
         counts = db.execute(_COUNT_SQL, {"now": now}).fetchone()
         return replace(StoreContents(*counts), has_counters=is_owner(db))
 

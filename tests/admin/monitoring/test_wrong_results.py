@@ -20,6 +20,7 @@ from esb.admin.store.dead_letter_queries import Selection
 from esb.admin.store.replay import read_delivered
 from esb.admin.store_access import open_read_access
 from esb.config.loader import load
+from esb.engine.routing.gone_names import LONG_RUN, SEVERAL
 from esb.engine.store import notice_table
 from esb.plugin.registry import load_plugins
 from esb.testing.harness import Harness, open_config_harness, write_config
@@ -146,6 +147,19 @@ async def test_a_quarantined_or_waived_message_leaves_no_lasting_problem(tmp_pat
         await send(bus, '{"at": 2026011510, "no": "x"}')
     async with running(tmp_path, failing) as bus:
         assert await problems_of(bus) == []
+
+
+async def test_all_messages_without_a_name_are_known_when_it_is_back_after_a_restart(tmp_path: Path) -> None:
+    text = CONFIG.replace('{ map = "m" }', '{ keep = "body.no != 0", reason = "none" }')
+    async with running(tmp_path, text) as bus:
+        await send(bus, *[RIGHT] * LONG_RUN)
+        uids = await send(bus, *["{}"] * (SEVERAL + 1))
+    async with running(tmp_path, text) as bus:
+        assert [item["messages"] for item in await problems_of(bus)] == [uids]
+        await send(bus, RIGHT)
+        assert await problems_of(bus) == []
+        [note] = await notice_information(create_control_bus(bus.bus))
+        assert "the field is back; to send again" in note["reason"]
 
 
 async def test_the_named_messages_are_bounded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
