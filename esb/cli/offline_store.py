@@ -153,5 +153,5 @@ def _is_older(data: Path) -> bool:
 async def _back_up_unchanged(data: Path, request: Mapping[str, Any]) -> BackedUp:
     """Opening the store would migrate it, and the esb that wrote it could then restore neither it nor the copy."""
     with lock_folder(data):
-        copy = partial(asyncio.to_thread, back_up, data, at=SystemClock().now())
-        return await make_backup(bus_data_folder(data), request, copy)
+        copy = partial(back_up, data, at=SystemClock().now())
+        return await make_backup(bus_data_folder(data), request, lambda place: asyncio.to_thread(copy, place))

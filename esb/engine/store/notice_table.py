@@ -111,7 +111,7 @@ def read_notices(db: sqlite3.Connection) -> list[NoticeRow]:
 
 def read_uids(db: sqlite3.Connection, name: str, limit: int) -> list[str]:
     """The first messages of a notice."""
-    query = "SELECT uid FROM notice_message WHERE notice = ? ORDER BY uid LIMIT ?"
+    query = "SELECT uid FROM notice_message WHERE notice = ? ORDER BY id LIMIT ?"
     return [uid for (uid,) in db.execute(query, (name, limit))]
 
 

@@ -128,8 +128,8 @@ def _move_stores(staging: Path, data: Path) -> None:
 
 async def back_up_workers(data: Path, request: Mapping[str, Any]) -> BackedUp:
     """Copies the stores of all workers under `data` as of one moment. Raises BadRequest, StoreError."""
-    copy = partial(asyncio.to_thread, back_up_all, data, at=SystemClock().now())
-    backed_up = await make_backup(data, request, copy)
+    copy = partial(back_up_all, data, at=SystemClock().now())
+    backed_up = await make_backup(data, request, lambda place: asyncio.to_thread(copy, place))
     folder = backed_up["backup"]
     log.info("%s has backed up the stores of all workers to %s", request.get("actor") or "somebody", folder)
     return backed_up

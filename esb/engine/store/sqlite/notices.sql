@@ -14,8 +14,9 @@ CREATE TABLE notice (
 ) STRICT;
 
 CREATE TABLE notice_message (
+    id INTEGER PRIMARY KEY,
     notice TEXT NOT NULL,
     uid TEXT NOT NULL,
     whole TEXT NOT NULL,  -- the uid of the split message, or ''. It stands for a row that has no message of its own
-    PRIMARY KEY (notice, uid)
-) STRICT, WITHOUT ROWID;
+    UNIQUE (notice, uid)
+) STRICT;
