@@ -24,6 +24,7 @@ from botocore.credentials import ReadOnlyCredentials
 from botocore.exceptions import BotoCoreError, ClientError, ParamValidationError
 from botocore.loaders import Loader
 from botocore.parsers import ResponseParserError
+from esb_plugins.adapters.aws.foreign_answers import is_foreign_page, lacks_messages
 from esb_plugins.adapters.aws.options import AwsOptions, Place
 from esb_plugins.adapters.aws.service import Response, Service, answered_error
 from yarl import URL
@@ -87,8 +88,13 @@ class Transport:
             response.close()
             raise Unavailable(f"{self._place} answered with a redirect ({response.status}); check endpoint and region")
         answer = AioAWSResponse(request.url, response.status, headers, response)
-        if not request.stream_output:
-            await answer.content
+        content = None if request.stream_output else await answer.content
+        if response.status == 200 and is_foreign_page(headers, None if request.method == "HEAD" else content):
+            response.close()
+            raise MaybeSent(f"{self._place} answered with a web page; check endpoint and proxy")
+        is_receiving = sent.get("X-Amz-Target", "").endswith(".ReceiveMessage")
+        if response.status == 200 and is_receiving and lacks_messages(content or b""):
+            raise Unavailable(f"the answer of {self._place} is no list of messages; check endpoint and proxy")
         return answer
 
 

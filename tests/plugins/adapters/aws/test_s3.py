@@ -484,3 +484,36 @@ async def test_the_encoding_of_an_object_is_undone_or_named() -> None:
     assert (cut.incoming.problem.code, too_large.incoming.problem.code) == ("M591", "M591")
     one = {"a.json": objects["a.json"]}
     assert [(await read_objects(one, 1, reads))[0].body for reads in ("", "application/json")] == [packed, b"[1]"]
+
+
+WEB_PAGE = Answer(200, b"<html><body>Back soon</body></html>", {"content-type": "text/html"})
+
+
+@pytest.mark.parametrize("method", ["GET", "PUT"])
+async def test_an_object_stays_when_a_web_page_comes_in_place_of_its_content_or_its_copy(method: str) -> None:
+    content = b"1" * len(WEB_PAGE.body)
+    accept = FakeAccept()
+    services = new_services()
+    async with bucket_with(
+        lambda sent: WEB_PAGE if sent.method == method and "?" not in sent.target else None
+    ) as bucket:
+        bucket.put("a", content)
+        async with reading(bucket, accept, services):
+            await two_polls(services)
+    assert list(bucket.objects) == ["/shop/in/a"]
+    assert method == "PUT" or not accept.taken
+    assert services.healths[-1][1] != "up"
+
+
+async def test_a_web_page_is_no_sign_that_an_object_exists() -> None:
+    async with bucket_with(lambda sent: WEB_PAGE) as bucket, opened(S3_TARGET, bucket.endpoint, url=URL) as target:
+        with pytest.raises(Unavailable, match="web page"):
+            await target.deliver(named(b"1"))
+
+
+async def test_an_object_may_be_a_web_page() -> None:
+    accept = FakeAccept()
+    async with bucket_with() as bucket:
+        bucket.objects["/shop/in/a"] = StoredObject(WEB_PAGE.body, WEB_PAGE.headers, modified=NOW)
+        async with reading(bucket, accept, new_services()):
+            await until(lambda: accept.taken and "/shop/in/a" not in bucket.objects)

@@ -406,3 +406,17 @@ async def test_a_pointer_of_the_extended_client_is_not_taken_for_its_content(tak
     ):
         await until(lambda: len(accept.taken) == 3)
     assert [getattr(taken.incoming.problem, "code", None) for taken in accept.taken] == codes
+
+
+@pytest.mark.parametrize("body", [b"<html>Back soon</html>", b"Back soon", b'{"error": "maintenance"}'])
+async def test_another_document_is_not_taken_for_an_empty_queue(body: bytes) -> None:
+    services = new_services()
+    async with (
+        scripted(ReceiveMessage=lambda request: Answer(200, body)) as peer,
+        opened(SQS_SOURCE, peer.endpoint, services, queue="orders") as source,
+        running(source, FakeAccept()),
+    ):
+        await until(
+            lambda: any(state == "down" for _, state, _ in services.healths) or peer.calls("ReceiveMessage")[3:]
+        )
+    assert any("no list of messages" in reason for _, _, reason in services.healths)
