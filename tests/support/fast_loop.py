@@ -12,18 +12,17 @@ from typing import Any
 
 from esb.plugin.thread_shares import SharedThreads
 
-QUIET_S = 0.001
 STEP_S = 0.5
 
 
 class _Selector(selectors.DefaultSelector):
-    is_fast = False
+    quiet_s = 0.0
     skipped_s = 0.0
 
     def select(self, timeout: float | None = None) -> Any:
-        if not self.is_fast or timeout == 0:
+        if not self.quiet_s or timeout == 0:
             return super().select(timeout)
-        ready = super().select(QUIET_S)
+        ready = super().select(self.quiet_s)
         if not ready:
             self.skipped_s += STEP_S
         return ready
@@ -49,13 +48,13 @@ class FastLoop(asyncio.SelectorEventLoop):
         await due.wait()
 
     @contextmanager
-    def fast(self) -> Iterator[None]:
-        """In the block, half a second passes whenever all tasks have waited for a millisecond."""
-        self._skipper.is_fast = True
+    def fast(self, quiet_s: float = 0.001) -> Iterator[None]:
+        """In the block, half a second passes whenever all tasks have waited for so long."""
+        self._skipper.quiet_s = quiet_s
         try:
             yield
         finally:
-            self._skipper.is_fast = False
+            self._skipper.quiet_s = 0.0
 
 
 def fast_loop() -> FastLoop:
