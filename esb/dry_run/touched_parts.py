@@ -46,6 +46,7 @@ _COMPARED: Final = frozenset(
         "bad",
         "unmatched",
         "missing",
+        "strict",
         "from_route",
         "accepts",
     )

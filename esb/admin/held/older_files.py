@@ -143,7 +143,8 @@ class OlderFileDoubts:
         for row in rows:
             if row.route in self._file_routes and row.target in places.keys and not row.round:
                 route, newer = await self._find_newer(places, row)
-                if newer and await self._bus.store.read(_overwrites, places, row, newer):
+                overwrites = await self._bus.store.read(_overwrites, places, row, newer) if newer else False
+                if overwrites:
                     found.append((row, _doubt_of(route)))
         return found
 
@@ -158,7 +159,9 @@ class OlderFileDoubts:
 
     async def _find_newer(self, places: OverwrittenPlaces, row: StoredDelivery) -> tuple[str, set[Place]]:
         file = row.uid.rpartition("-")[0], row.accepted_at  # the ids of rows differ only at the end
-        newer = self._newer.get(file) or await self._bus.store.read(_read_newer, places, row.uid)
+        if file in self._newer:
+            return self._newer[file]
+        newer = await self._bus.store.read(_read_newer, places, row.uid)
         self._newer[file] = newer
         if len(self._newer) > _KEPT_FILES:
             del self._newer[next(iter(self._newer))]

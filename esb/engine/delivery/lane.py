@@ -26,9 +26,10 @@ from esb.engine.delivery.sender import NotAttempted, Result, SendWrapper
 from esb.engine.delivery.target_limits import UnlimitedSlots
 from esb.engine.store.records import StoredDelivery
 from esb.engine.store.sqlite.inflight_journal import MAX_CRASHES
-from esb.errors import DeliveryError, MaybeSent, StoreError, Unavailable, describe
+from esb.errors import DeliveryError, MaybeSent, Rejected, StoreError, Unavailable, describe
 from esb.message.delivery_marks import STALE_KEY, UNREADABLE_KEY
 from esb.message.guesses import WORK
+from esb.message.joined_rows import DeliveryRows
 from esb.plugin.targets import Receipt
 from esb.plugin.thread_shares import threads_of
 
@@ -172,9 +173,19 @@ class Lane:
         if not held or self._draining:
             return batch
         for row, error in held:
-            self.outcomes.failed(row, error, self._context.clock.now())
+            self._hold(row, error)
         parked = {row.id for row, _ in held}
         return self._grouping.regroup([row for row in batch.rows if row.id not in parked])
+
+    def _hold(self, row: StoredDelivery, error: Rejected) -> None:
+        """The rows of a part of many go on alone, so that only the doubtful ones are parked."""
+        rows = DeliveryRows.of(row.values)
+        now = self._context.clock.now()
+        if rows is None or rows.layout is None:
+            self.outcomes.failed(row, error, now)
+            return
+        row.left_rows = dict.fromkeys(rows.sent_places(), row.maybe_sent)
+        self.outcomes.answered([row], [Receipt(note="nothing was sent; its rows went on alone")], now)
 
     async def _wait_until_open(self) -> None:
         """Blocks while the target is paused. One worker is let through to probe it. Blocks permanently

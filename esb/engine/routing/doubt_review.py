@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from typing import Any, TypeVar
+from typing import Any, Final, TypeVar
 
 from msgspec.structs import replace
 
@@ -19,6 +19,7 @@ from esb.message.guesses import WORK, Work, call_with, is_noting_guesses
 from esb.message.message import Message
 
 T = TypeVar("T")
+_WITH_CELLS: Final = frozenset(("delimited", "null cells"))
 
 
 class DoubtReview:
@@ -105,7 +106,9 @@ class DoubtReview:
         if doubt.rows is None or doubt.rows.is_misread:
             return False
         steps = (step for step in all_steps(self._route) if step.effect.body != "same")
-        return all(step.effect.body in ("read", "written") and step.step.format in ("csv", "xlsx") for step in steps)
+        return all(
+            step.effect.body in ("read", "written") and _WITH_CELLS.intersection(step.codec_traits) for step in steps
+        )
 
 
 def call_without_rows(doubt: Doubt, plan: Callable[[], T]) -> T | None:

@@ -96,7 +96,7 @@ class DoubtWarnings:
     def describe(self, warning: Problem) -> str:
         """The reason of a hold: the guess, its line and its cure."""
         line = format_line(self.config, warning)
-        return f"{warning.code} held by strict: {line}{warning.message}; {warning.hint}"
+        return f"held by strict: {line}{warning.code} {warning.message}; {warning.hint}"
 
 
 def _rule_of(warning: Problem) -> str:

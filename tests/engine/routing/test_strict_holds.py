@@ -13,10 +13,13 @@ from support.doubtful_messages import EXAMPLES, FILES, JSON, SPLIT, TOTALS, UPSE
 from esb import Component, Reply, hook, note_guess
 from esb.admin.control_bus import create_control_bus
 from esb.admin.held.dead_letter_commands import release_held, waive_rule
+from esb.config.loader import load
 from esb.dry_run.explain import example_message
 from esb.dry_run.replan import Replanner
 from esb.engine.store.outbox.rows import unpack_values
-from esb.testing.harness import open_harness
+from esb.plugin.registry import load_plugins
+from esb.testing.config_tests import run_tests
+from esb.testing.harness import open_harness, write_config
 
 pytestmark = pytest.mark.slow
 
@@ -170,6 +173,26 @@ async def test_only_the_doubtful_rows_leave_a_part_of_many(row, tmp_path):
     async with open_site(Example(steps, "\n".join(["sku;n", *rows, ""]), target=UPSERT), tmp_path) as site:
         await site.send()
         assert (len(await site.held()), len(site.skus()), site.problems()) == (3, 197, [])
+
+
+@pytest.mark.parametrize(("job", "skus"), [('upsert = "sku"', ["A", "B"]), ('replace = "all"', ["A"])])
+async def test_an_older_file_with_size_is_held_only_where_a_value_is_newer(job, skus, tmp_path):
+    target = UPSERT.replace('upsert = "sku"', job)
+    example = replace(EXAMPLES["a file overwrites"], steps=[CSV, SIZED, WRITE], target=target)
+    async with open_site(example, tmp_path) as site:
+        await site.send()
+        assert (len(await site.held()), site.skus()) == (1, skus)
+        await site.send("sku,n\nA,3\nB,3\nC,3\n", age_s=0)
+        assert site.skus() == ["A", "B", "C"]
+
+
+async def test_a_test_of_the_configuration_sees_the_hold(tmp_path):
+    example = EXAMPLES["`timestamp()`"]
+    given = f"given = {{ text = '{example.body}' }}"
+    test = f'[[test]]\nname = "t"\nroute = "r"\n{given}\nexpect = {{ state = "quarantined" }}'
+    registry = load_plugins()
+    [result] = await run_tests(load(write_config(tmp_path, example.config() + test, {}), registry), registry)
+    assert result.passed
 
 
 TIME = "string(timestamp(body.a))"
