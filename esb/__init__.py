@@ -241,6 +241,7 @@ __all__ = [
     "read_moment",
     "refuse_misread_numbers",
     "refuse_other_format",
+    "replacing_guesses",
     "rows_of",
     "serve_connections",
     "serve_frames",

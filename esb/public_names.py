@@ -51,7 +51,7 @@ from esb.message.database_zones import DatabaseZones
 from esb.message.delivery_guesses import call_before_sending
 from esb.message.element_text import element_text, key_text
 from esb.message.encoding import LineEncoding, as_declared, refuse_other_format
-from esb.message.guesses import GuessedRows, note_guess
+from esb.message.guesses import GuessedRows, note_guess, replacing_guesses
 from esb.message.message import (
     BadPart,
     CaselessHeaders,

@@ -19,7 +19,7 @@ from esb.engine.store.store import Store
 from esb.engine.wrong_results import WrongResults, name_notice
 from esb.errors import Problem
 from esb.message.config_format import MAX_NOTES
-from esb.message.guesses import Guess
+from esb.message.guesses import CLEAN_RUN, Guess
 
 log = logging.getLogger("esb.config")
 
@@ -39,6 +39,10 @@ class Notices:
     def add(self, guess: Guess) -> None:
         """Takes a guess while it is made. Any thread may call it."""
         made = add_origin(guess)
+        if guess is CLEAN_RUN:
+            for earlier in self.wrong_results.list_open(made.within):
+                self.add(replace(earlier, is_over=True))
+            return
         route = self._running.config.routes.get(made.route)
         if route is not None and route.once is not None and made.text and made.text in route.once:
             made = replace(made, uid="")  # the message gets its id from this key

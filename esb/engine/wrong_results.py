@@ -14,7 +14,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from esb.config.model import Config
+from esb.config.model import Config, Place
 from esb.config.sections.waivers import first_not_waived
 from esb.engine.routing.guess_places import MadeGuess, list_lines, locate_guess
 from esb.engine.routing.guess_settings import hash_settings
@@ -42,11 +42,11 @@ class WrongResults:
         self._rows: dict[object, NoticeRow | None] = {}
         """The row for each guess by the running configuration; None for a waived one."""
         self._day = self.today()
-        self._open_names: set[str] = set()
+        self._open: dict[str, NoticeRow] = {}
 
     async def load(self) -> None:
         """Reads the notices of earlier runs, which a field that is back can end."""
-        self._open_names.update(row.name for row in await self._store.read(notice_table.read_notices))
+        self._open.update((row.name, row) for row in await self._store.read(notice_table.read_notices))
 
     def today(self) -> date:
         """The day by which waivers are judged."""
@@ -60,16 +60,20 @@ class WrongResults:
             rows[key] = None if self._is_waived(made) else _build_row(made, self._running.config)
         row = rows.get(key)
         if row is not None and len(self._unsaved) < MAX_UNSAVED:
-            self._open_names.add(row.name)
+            self._open[row.name] = row
             self._unsaved.append(Occurrence(row, made.uid, SPLIT_MESSAGE.get()))
 
     def end(self, made: MadeGuess) -> None:
         """Ends the problem of a field that is back. Any thread may call it."""
         name = name_notice(made)
-        if name in self._open_names:
-            self._open_names.discard(name)
+        if name in self._open:
+            self._open.pop(name, None)
             row = replace(_build_row(made, self._running.config), is_over=True)
             self._unsaved.append(Occurrence(row, ""))
+
+    def list_open(self, section: Place) -> list[Guess]:
+        """The guesses of one source, step or target that `end` has not ended."""
+        return [restore_guess(row).guess for row in list(self._open.values()) if row.section == section]
 
     def _is_waived(self, made: MadeGuess) -> bool:
         config = self._running.config

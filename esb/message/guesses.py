@@ -47,6 +47,9 @@ class Guess(Struct, frozen=True):
     rows: GuessedRows | None = None
 
 
+CLEAN_RUN: Final = Guess("", "", is_over=True)
+"""Ends all problems of the running source."""
+
 Listener = Callable[[Guess], None]
 
 
@@ -123,6 +126,26 @@ def report_guess(guess: Guess) -> None:
         (listener or work.report)(guess)
     elif listener is not None and guess.rows is None:
         listener(guess)
+
+
+@contextmanager
+def replacing_guesses() -> Iterator[None]:
+    """Surrounds a source's run that replaces its earlier results. A clean run ends their notices."""
+    work = WORK.get()
+    is_clean = True
+
+    def report(guess: Guess) -> None:
+        nonlocal is_clean
+        is_clean = is_clean and bool(guess.is_information)
+        work.report(guess)
+
+    token = WORK.set(replace(work, report=report))
+    try:
+        yield
+    finally:
+        WORK.reset(token)
+    if is_clean:
+        work.report(CLEAN_RUN)
 
 
 def is_noting_guesses() -> bool:

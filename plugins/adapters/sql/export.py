@@ -34,6 +34,7 @@ from esb import (
     TimeText,
     Unauthorized,
     Unavailable,
+    replacing_guesses,
     typed_value,
 )
 
@@ -98,7 +99,8 @@ class Export:
         about = {"scheduled": tick.about["scheduled"]}
         try:
             async with aclosing(self._pieces()) as body:
-                await accept(replace(tick, body=body, about=about, media_type=self._csv.media_type))
+                with replacing_guesses():
+                    await accept(replace(tick, body=body, about=about, media_type=self._csv.media_type))
         except (MessageError, StoreError) as error:
             raise Unavailable(f"nothing was exported: {error}", code=error.code) from error
         with suppress(StoreError):  # the timer would repeat the run

@@ -350,6 +350,30 @@ async def test_a_failed_export_leaves_no_file_and_is_made_after_a_restart(
 
 
 @on("sqlite")
+@pytest.mark.parametrize("restarts", [False, True])
+async def test_a_formula_in_an_export_is_a_problem_until_a_clean_run(
+    db: Server, tmp_path: Path, restarts: bool
+) -> None:
+    async def is_red_after(note: str) -> bool:
+        db.run(f"UPDATE t SET note = '{note}'")
+        await until(lambda: any(due > bus.clock.now() + 7200 for due in bus.clock.due_times()))
+        bus.clock.advance(DAY_S)
+        await until(lambda: any(note.encode() in file for file in files(tmp_path / "out")))
+        return any("W481" in item["reason"] for item in await list_problems(create_control_bus(bus.bus)))
+
+    fill(db, 1, "'a'")
+    text = config(db, nightly(query="SELECT id, note FROM t"))
+    async with after_a_night(text, tmp_path) as bus:
+        await until(lambda: files(tmp_path / "out"))
+        assert await is_red_after("=SUM(A1)")
+        assert await is_red_after("=SUM(A2)")
+        assert restarts or not await is_red_after("bolt")
+    async with started(text, tmp_path, bus.clock) as bus:
+        assert not await is_red_after("nut")
+        assert await is_red_after("=SUM(A3)")
+
+
+@on("sqlite")
 async def test_a_failed_export_is_a_problem_after_a_restart_until_it_is_made(
     db: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
