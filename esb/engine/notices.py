@@ -130,6 +130,7 @@ class Notices:
         self._seen.clear()
         self._counts.clear()
         self._running.services.format.forget()
+        self._running.services.documents.clear()
 
 
 def _is_same_notice(made: MadeGuess, found: GuessLines, other: MadeGuess, known: GuessLines) -> bool:

@@ -104,14 +104,14 @@ def find_list(tree: Any, path: Sequence[str]) -> ListPlace:
 
 def judge_names(evidence: Evidence, place: ListPlace, read_names: Collection[str], *, is_record: bool) -> str:
     """Says why a document without its list is unexpected; "" if it only omits an empty list. The configuration expects
-    the `read_names`. A record, such as an order, may have an optional value among its usual fields."""
+    the `read_names`. A record, such as an order, may have optional fields among its usual ones."""
     if evidence.names is None or len(evidence.names) >= MAX_NAMES:
         return ""
     fields = place.other_fields()
     unknown = [field for digest, field in fields.items() if digest not in evidence.names]
-    new = {name: value for name, value in unknown if _has_content(value) and name not in read_names}
+    new = [name for name, value in unknown if _has_content(value) and name not in read_names]
     is_mostly_known = len(fields) - len(unknown) > len(new)
-    if not new or (is_record and is_mostly_known and list not in map(type, new.values())):
+    if not new or (is_record and is_mostly_known):
         return ""
     return "it lacks the list, and has names that the good documents never had"
 

@@ -60,6 +60,8 @@ class NameWatch(Protocol):
 
     def note_missing(self, scope: Any, name: str, compared: str) -> None: ...
 
+    def note_list(self, scope: Any, path: tuple[str, ...], *, has_items: bool) -> None: ...
+
 
 class Work(Struct, frozen=True):
     """The code that runs for a bus: the `place` of its step, target or source, and its message, as far as there is one.

@@ -43,6 +43,11 @@ class Partner:
         self._data_run = 0
         self._last_names: list[list[str]] | None = None
 
+    @property
+    def has_list(self) -> bool:
+        """Whether a good document with the list is known."""
+        return self._evidence.names is not None
+
     def check_response(self, body: bytes, media_type: str, *, is_unread: bool = False) -> str:
         """Checks for a web page, and for a report of an error if nothing reads the response."""
         kind: Kind = "data"
@@ -75,7 +80,7 @@ class Partner:
 
     def check_empty(self, place: ListPlace, read_names: Collection[str] = (), *, is_record: bool = False) -> str:
         """Checks a document without items. An error may have an empty list too, so it adds to no evidence."""
-        if self._evidence.names is None and not is_record and place.is_plainly_empty():
+        if not self.has_list and place.is_plainly_empty():
             self.learn(place)
         if place.value is not None:
             return ""
@@ -116,6 +121,11 @@ class KnownDocuments:
     def partner(self, place: str, *settings: str) -> Partner:
         """The partner at a place such as `target.erp`. Other `settings`, such as a new URL, make it another one."""
         return self._partner(place, settings)
+
+    def clear(self) -> None:
+        """Forgets the evidence in memory, so that one test does not depend on another."""
+        self.evidence.clear()
+        self._partner.cache_clear()
 
     def _make_partner(self, place: str, settings: Sequence[str]) -> Partner:
         key = hashlib.sha256(ascii((place, settings)).encode()).hexdigest()[:32]

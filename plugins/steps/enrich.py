@@ -145,7 +145,9 @@ class RequestEnrich:
         return (message.with_fields([(self._into, found)], "enrich"),)
 
     def reuse_seconds(self, answer: Answer) -> float:
-        """Returns the cache time of an answer in seconds. A failed request is not cached."""
+        """Returns the cache time of an answer in seconds. A failed request or an unexpected document is not cached."""
+        if answer.found and answer.reason:
+            return 0.0
         seconds = self._options.cache if answer.found else self._options.negative if answer.status else None
         return 0.0 if seconds is None else float(seconds)
 

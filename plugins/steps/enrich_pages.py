@@ -89,6 +89,7 @@ class PagedEnrich:
         self._numbers = page_numbers(paging.page or "", paging.first, paging.step) if is_counted else None
         self._field, self._end = page_field(paging), end_statuses(paging)
         self._codec, self._json = cache(context.codec), context.codec("json")
+        self._documents = context.documents
         self._courses: dict[tuple[Any, ...], _Course] = {}  # each request would decode all pages before it again
 
     def following(self, message: Message, answers: Mapping[str, Answer]) -> Question | None:
@@ -225,12 +226,22 @@ class PagedEnrich:
             value = [] if body is None else evaluate_items(self._items, scope)
         except MissingField as error:
             if is_first and not answer.further:
+                self._check_document(body, has_items=False)
                 raise _NoList(f"the response has no items: {error}") from error
             value = []
         items = list_of_items(value, body, is_xml=ContentType.parse(answer.media_type).format == "xml")
         if items is None:
             raise self._cut(f"{self._items.text:.60} is no list in the response")
+        self._check_document(body, has_items=bool(items))
         return scope, items
+
+    def _check_document(self, tree: Any, *, has_items: bool) -> None:
+        """An unexpected page would end the list early."""
+        items = self._paging.items or ""
+        pointer = self._paging.next or self._paging.cursor or ""
+        partner = self._documents.partner(f"target.{self._target}", items)
+        if reason := partner.check_items(tree, items, pointer, has_items=has_items):
+            partner.note_empty(reason)
 
     def _digests(self, items: Sequence[Any]) -> Sequence[str]:
         return digests_of([self._json.encode(item) for item in items])

@@ -9,7 +9,16 @@ from typing import Any, Final
 
 from msgspec import Struct
 
-from esb.config.maps.scopes import NamedScope, check_empty_list, each_use, item_scopes, program_in, value_origin
+from esb.config.maps.scopes import (
+    NamedScope,
+    check_empty_list,
+    each_use,
+    item_scopes,
+    note_list,
+    program_in,
+    value_origin,
+    watched_path,
+)
 from esb.errors import ExpressionError, MissingField, StepTimeout
 from esb.expressions import Program
 from esb.expressions.codegen import ExpressionCompiler
@@ -340,6 +349,8 @@ def _write_each(program: Program, inner: InnerMap, writer: ExpressionCompiler, e
         inner().write_lines(writer, one)
         writer.add_line(f"{result}.append({one})")
     writer.add_line(f"if not {result}: {writer.constant(partial(check_empty_list, program))}({writer.scope})")
+    if path := watched_path(program):
+        writer.add_line(f"{writer.constant(partial(note_list, path))}({writer.scope}, {result})")
     return result
 
 

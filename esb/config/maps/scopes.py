@@ -18,6 +18,7 @@ from esb.expressions.spellings import mark_of_scope
 from esb.expressions.syntax_tree import Constant, Index, Name, Select
 from esb.expressions.tree_access import unwrap_optional
 from esb.message.absent_list import find_similar_name
+from esb.message.guesses import WORK
 from esb.message.item_scope import ONE_ITEM, InnerScope, ItemScope, body_scope, full_names
 from esb.message.missing_names import refuse_other_case
 from esb.message.tree_rules import TREE_RULES
@@ -115,6 +116,8 @@ def _items(program: Program, scope: Scope, users: Sequence[Program | None]) -> l
         check_empty_list(program, scope)
     elif type(value) is not list:
         value = as_list(scope, value, each_use(program, users, {}))
+    if path_of_list := watched_path(program):
+        note_list(path_of_list, scope, value)
     if value is None:
         return []
     if not isinstance(value, list):
@@ -122,6 +125,21 @@ def _items(program: Program, scope: Scope, users: Sequence[Program | None]) -> l
         paths = "..." if path == program.text or "(" in path else f'"{path}"'
         raise ExpressionError(f"each needs a list; declare it with arrays = [{paths}] at the read", text=program.text)
     return value
+
+
+def watched_path(program: Program) -> Names:
+    """The names below `body` that lead to the list of an `each`; none if the expression allows for its absence."""
+    names = item_origin(program.tree, {})
+    if names[:1] != ("body",) or any(word in program.text for word in ("default(", "?")):
+        return ()
+    return names[1 : names.index(ONE_ITEM)] if ONE_ITEM in names else ()
+
+
+def note_list(path: Names, scope: Scope, items: Any) -> None:
+    """Shows the document of an `each` to the watch of the running route."""
+    watch = WORK.get().watch
+    if watch is not None:
+        watch.note_list(body_scope(scope), path, has_items=bool(items))
 
 
 def each_use(program: Program, users: Sequence[Program | None], known: Mapping[str, Names]) -> ListUse:

@@ -290,7 +290,7 @@ class OutcomeWriter:
             note=note,
             reply=None if reply is None else encode_reply(reply),
             decides=spec is None or spec.target is not None,
-            answer=_answer_of(result, note) if is_request else None,
+            answer=_answer_of(result, note, exchange) if is_request else None,
             shadow_answer=context.keep_answer(row, "delivered", result, "") if row.values else None,
             sent=recorder.record(row, exchange, started, result.reply if result else None) if keeps_sent else None,
         )
@@ -644,14 +644,19 @@ def _may_have_acted(failure: Failure, exchange: Exchange | None) -> bool:
     return failure.kind == "transient" and status >= 500 and status != 503
 
 
-def _answer_of(receipt: Receipt | None, note: str = "") -> Answer:
+def _answer_of(receipt: Receipt | None, note: str = "", exchange: Exchange | None = None) -> Answer:
     """The target's response, as the reply to the message that sent the request. The masked `note` of the receipt
     says why there is none."""
     reply = None if receipt is None else receipt.reply
     if reply is None:
         return Answer(reason=f"no usable response: {note or 'it only accepts messages'}", taken=True)
     return Answer(
-        status=reply.status, body=reply.body, media_type=reply.media_type, headers=reply.headers, further=reply.further
+        status=reply.status,
+        body=reply.body,
+        media_type=reply.media_type,
+        headers=reply.headers,
+        further=reply.further,
+        reason="" if exchange is None else exchange.unexpected,
     )
 
 

@@ -9,9 +9,11 @@ from typing import Final
 from esb.config.contracts.contract import field_path
 from esb.engine.routing.compiled_route import CompiledRoute, all_steps
 from esb.engine.routing.gone_names import note_compared, runs_of
+from esb.engine.routing.list_watch import ListWatch
 from esb.engine.routing.purpose import PURPOSE
 from esb.engine.routing.route_reads import CASES, Point, PointKey, RouteReads
 from esb.expressions.absent_fields import Absence, absent_types, is_present
+from esb.expressions.body_reads import Keys
 from esb.groups import group_pairs
 from esb.message.guesses import WORK
 from esb.message.item_scope import BodyScope
@@ -69,7 +71,8 @@ class AbsenceWatch:
             self._keys[route.steps[(route.split_index or 0) - 1].spec.place].append(CASES)
         edits = (text for step in all_steps(route) for text in step.effect.edits)
         self._edited = {name for text in edits for name in _SEPARATORS.split(text)}
-        paths = (path for point in points.values() for read in point.reads for path in read.paths)
+        paths = [path for point in points.values() for read in point.reads for path in read.paths]
+        self.lists = ListWatch(route.spec.name, paths)
         # A short read leaves other spellings out, and an explanation with the whole tree must have the same result.
         self._named = self._edited.union(*paths) if route.short_read is None else set()
 
@@ -90,6 +93,17 @@ class AbsenceWatch:
                     run.miss(scope.get("body"), TREE_RULES[scope.format], work.uid, counts=PURPOSE.get().counts)
                 if run.is_awake:
                     self.points[key] = self._watches[key]
+
+    def note_list(self, scope: BodyScope, path: Keys, *, has_items: bool) -> None:
+        """Takes the document of an `each`. A list that has gone or has another name has a more exact notice."""
+        tree = scope.get("body")
+        if has_items:
+            self.lists.learn(tree, path)
+            return
+        rules = TREE_RULES[scope.format]
+        runs = (run for key in self._keys.get(WORK.get().place, ()) for run in self._watches[key].runs)
+        if not any(run.name == path[-1] and run.is_gone(tree, rules) for run in runs):
+            self.lists.check_empty(tree, path, rules, is_record=True)
 
     def notes_at(self, key: PointKey, message: Message) -> Sequence[str]:
         """Counts a message that has reached a point, and returns its notes."""

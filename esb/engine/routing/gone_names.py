@@ -82,6 +82,10 @@ class NameRun:
         if guess is not None and is_new:
             self._report_gap(guess)
 
+    def is_gone(self, tree: Any, rules: TreeRules) -> bool:
+        """Whether `miss` reports this message."""
+        return self._short_runs < _SHORT_RUNS_OF_OPTIONAL and self._find_evidence(tree, rules) is not None
+
     def _find_evidence(self, tree: Any, rules: TreeRules) -> Guess | None:
         remedy = f"{_REMEDY} {'default(x, [])' if self._is_list else 'has(x) or default(x, ...)'}"
         other = self._find_other_list(tree, rules) if self._is_list else ""

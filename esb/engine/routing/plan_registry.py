@@ -122,6 +122,7 @@ class PlanRegistry:
         )
         planners = await compile_planners(config, compiler, services.zone)
         for planner in planners.values():
+            planner.steps.watch.lists.use_evidence(services.documents)
             warn_of_blocked_loop(planner)
         return planners
 

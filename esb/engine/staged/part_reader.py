@@ -47,7 +47,7 @@ from esb.engine.store.staged.stages import OpenMessage
 from esb.errors import DecodeError, MessageError, Problem
 from esb.message.absent_list import check_absent_list
 from esb.message.content_type import ContentType
-from esb.message.guesses import WORK, Work, call_with, ignore_guess
+from esb.message.guesses import WORK, Work, call_with, ignore_guess, without_guesses
 from esb.message.ids import NumberedUids
 from esb.message.joined_rows import name_part
 from esb.message.message import PROBE_HEADER, BadPart, Message, Part
@@ -61,6 +61,8 @@ T = TypeVar("T")
 
 MAX_BAD: Final = "max_bad"
 """The name under which an operator waives the limit for one message."""
+_MAX_TREE_BYTES = 16_384
+_MAX_FIRST_TREE_BYTES = 1_000_000
 _NAMED_PARTS: Final = 10
 _NAMED_FINDINGS: Final = 3
 _RETURNED_NAME: Final = re.compile(r"\.bad\.\w+$", re.IGNORECASE)
@@ -364,6 +366,7 @@ class PartReader:
                 raise
             return  # a stream can accept more, such as a body over max_size
         check_absent_list(tree, keys, is_file=bool(file_name(self._row.source)))
+        self._planner.steps.watch.lists.check_empty(tree, tuple(keys), self._message.tree_rules, is_record=False)
         if not is_required:
             return
         for value in branches(tree, tuple(keys[:-1])) if keys else [tree]:
@@ -373,6 +376,25 @@ class PartReader:
                 place = f"body.{self._split.path}".rstrip(".")
                 text = f"{place} is null or missing, and would be gathered as an empty message"
                 raise MessageError(text, code="M283", place=place)
+
+    def _learn_names(self) -> None:
+        """Shows a document with parts to the watch. A stream has no tree, so a small one is read again. Of larger ones
+        only the first is."""
+        path = self._split.path
+        rules = self._message.tree_rules
+        find_outers = CodecMembers.of(self._message.codec).outers
+        is_table = path == "rows" and find_outers is None
+        if not path or is_table or rules.numbered:
+            return
+        lists = self._planner.steps.watch.lists
+        keys = tuple(path.split("."))
+        is_first = not lists.partner(keys).has_list
+        is_small = self._row.size <= (_MAX_FIRST_TREE_BYTES if is_first else _MAX_TREE_BYTES) and not self._unwrapping
+        if is_small or type(self._message.body) is not bytes:
+            lists.learn(self._whole_message().body, keys)
+        elif is_first and find_outers is not None and not rules.xml:  # XML gives only the fields that are asked for
+            for outer in islice(find_outers(self._read_again, path, ()) or (), 1):
+                lists.learn(outer, keys)
 
     def _has_elements(self) -> bool:
         """Whether the body was read in a format with elements, which cannot tell an empty list from a missing one."""
@@ -576,6 +598,10 @@ class PartReader:
         if not self._index:
             self._require_list()
             self._doubts.require_none()
+        elif last and parts:
+            call.renew(self._row.size)
+            with suppress(MessageError):  # a stream can accept more than a read
+                without_guesses(self._learn_names)
         return last, room
 
     def _to_row(self, part: Part | BadPart, last: bool) -> Row | Unplanned:

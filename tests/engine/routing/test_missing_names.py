@@ -235,7 +235,7 @@ async def test_the_outcome_of_a_route_wins_and_its_own_targets_get_the_message()
 async def test_a_name_that_has_gone_is_a_problem_until_it_returns(name: str) -> None:
     field = "body.o.line" if name in LISTS else "body.o.total"
     async with running(CONSTRUCTS[name], "xml") as route:
-        await route.send(USUAL, LONG_RUN + 1)
+        await route.send({**USUAL, "amount": 50}, LONG_RUN + 1)  # a new name would be evidence at once
         first = await route.send({"amount": 50}, SEVERAL - 1)
         assert route.notices() == []
         await route.send({"amount": 50})

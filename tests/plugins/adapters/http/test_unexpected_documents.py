@@ -126,3 +126,22 @@ async def test_an_unexpected_page_moves_no_position(tmp_path, items, good, other
     async with peer(good, other, other, good) as there, run(tmp_path, POLLS + items + "\n", there) as bus:
         assert [await poll(bus, there, count) for count in (1, 2, 3, 4)] == ["up", health, health, "up"]
         assert (there.seen[1].line == there.seen[3].line) == (health == "down")
+
+
+async def test_enrich_does_not_cache_an_unexpected_response(tmp_path):
+    text = ASKS.replace('with = "1"', 'with = "{body.id}", cache = "1h"')
+    async with peer(GOOD, PAGE, GOOD) as there, run(tmp_path, text, there) as bus:
+        await bus.send("r", b'{"id": 2}')
+        assert await bus.run_until_done(600)
+        await send(bus, 2)
+        assert [b"soon" in body for body in bus.targets["out"].bodies] == [False, True, False]
+
+
+@pytest.mark.parametrize(
+    ("last", "state"), [(ERROR, "quarantined"), (document('{"status": "ok"}'), "done")], ids=["error", "end"]
+)
+async def test_strict_holds_a_list_of_enrich_that_ends_with_an_unexpected_page(tmp_path, last, state):
+    text = STRICT + ASKS.replace('with = "1"', 'with = "1", items = "body.data", page = "page", first = 1')
+    async with peer(GOOD, last) as there, run(tmp_path, text, there) as bus:
+        await send(bus)
+        assert await states(bus, "message") == [state]
