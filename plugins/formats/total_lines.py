@@ -1,8 +1,9 @@
-"""Notices a last row of a table that looks like a line of totals. The row stays a row, because it may be one."""
+"""Notices the rows of a table that look like totals or like a header. Each stays a row, because it may be one."""
 
 from __future__ import annotations
 
 import re
+from collections import deque
 from collections.abc import Sequence
 from decimal import Decimal
 from typing import Final
@@ -11,23 +12,114 @@ from esb import GuessedRows, Mark, cell_number, note_guess
 
 KEPT_ROWS: Final = 100
 """The last rows that a reader keeps for this check, so that it need not add up each row."""
+_SUM_ENDINGS: Final = ("tota+(l(e|es|s|t|i)?|ux)", "sum(me|men|a|ma)?", "gesamt(betrag|ergebnis)?", "razem", "celkem")
+_SUM_WORDS: Final = rf"((grand|sub)\W?|end|gesamt|zwischen|ins)?({'|'.join(_SUM_ENDINGS)})"
 _WORD: Final = re.compile(
-    r"\W*((grand|sub)\W?)?(tota+l(e|es|s|t|i)?|totaux|(end|gesamt|zwischen)?sum(me|men|a|ma)?|(ins)?gesamt(betrag|ergebnis)?"
-    r"|razem|celkem|anzahl|count|ende?|eof|trailer|footer)(\W+(\d[\d.,]*|[a-z]{3}|rows|records|general))*\W*",
+    rf"\W*({_SUM_WORDS}|anzahl|count|ende?|eof|trailer|footer)"
+    r"(\W+(\d[\d.,]*|[a-z]{3}|rows|records|general))*\W*",
     re.IGNORECASE,
 )
 _LETTERS: Final = re.compile(r"[^\W\d]{4}")
 """More letters than a currency has."""
 _NUMBERED: Final = re.compile(r"[0-8]")
 """A label has no digit, is a record type of nines, or has a word for totals."""
+_ENDINGS: Final = [re.compile(rf"{ending}\b") for ending in _SUM_ENDINGS]
+"""Patterns that begin with a fixed text search a block of rows much faster than `_LABEL`."""
+_LABEL: Final = re.compile(rf"\b({_SUM_WORDS})\b", re.IGNORECASE)
 
 
-def note_totals(rows: Sequence[Sequence[str]], count: int) -> None:
-    """Checks the last of these last rows of a table that has `count` rows."""
-    if len(rows) > 1 and _is_totals(rows[-1], rows[:-1], count - 1):
-        remedy = "write foot = 1 in the read to leave it out, or foot = 0 if it is a row"
-        meaning = "the last line of a table looks like totals, and is read as a row"
-        note_guess(meaning, remedy, is_notice=True, rows=GuessedRows((count,), cure=("foot", 0), foot=1))
+class LineWatch:
+    """Gets the rows of one table in their order, each before the reader yields it.
+
+    `columns` are the declared names of a table without a header. With a `foot` of 0 no line is taken for totals."""
+
+    def __init__(self, columns: Sequence[str], foot: int | None) -> None:
+        self._names = [name.strip().lower() for name in columns]
+        self._foot = foot
+        self._count = 0
+        self._tail: deque[Sequence[str]] = deque(maxlen=KEPT_ROWS)
+        self._subtotals: deque[Sequence[str]] = deque(maxlen=KEPT_ROWS)
+        self._subtotal_at = 0
+        self._ends_with_totals = False
+
+    def is_plain(self, text: str) -> bool:
+        """Whether the rows of this text certainly need no check."""
+        lower = text.lower()
+        if self._names and all(name in lower for name in self._names):
+            return False
+        return self._foot == 0 or not any(ending.search(lower) for ending in _ENDINGS)
+
+    def add_plain(self, rows: Sequence[Sequence[str]]) -> None:
+        """Takes rows whose text `is_plain`."""
+        if rows:
+            self._note_inner_totals()
+        self._count += len(rows)
+        self._tail.extend(rows)
+
+    def add(self, cells: Sequence[str]) -> None:
+        """Checks one row. Totals are noted with the next row, because the last line has another cure."""
+        self._note_inner_totals()
+        self._count += 1
+        if not self.is_plain(" ".join(cells)):
+            self._note_header(cells)
+            self._ends_with_totals = self._foot != 0 and self._adds_up(cells)
+        if self._ends_with_totals:
+            self._subtotals.append(cells)
+            self._subtotal_at = self._count
+        self._tail.append(cells)
+
+    def finish(self) -> None:
+        """Checks the last row, for which weaker signs are enough."""
+        if self._foot is not None or self._count < 2:
+            self._note_inner_totals()
+            return
+        *above, last = self._tail
+        if self._ends_with_totals or _is_totals(last, above, self._count - 1):
+            remedy = "write foot = 1 in the read to leave it out, or foot = 0 if it is a row"
+            meaning = "the last line of a table looks like totals, and is read as a row"
+            note_guess(meaning, remedy, is_notice=True, rows=GuessedRows((self._count,), cure=("foot", 0), foot=1))
+
+    def _note_inner_totals(self) -> None:
+        if self._ends_with_totals:
+            self._ends_with_totals = False
+            remedy = "leave it out by a keep or by the foot of the read, or write foot = 0 if it is a row"
+            meaning = "a line within a table looks like totals, and is read as a row"
+            note_guess(meaning, remedy, is_notice=True, rows=GuessedRows((self._count,), cure=("foot", 0)))
+
+    def _note_header(self, cells: Sequence[str]) -> None:
+        if [cell.strip().lower() for cell in cells] == self._names:
+            remedy = "write header = true in the read, or leave the line out by a keep"
+            meaning = "a line has the names of the declared columns, and is read as a row"
+            note_guess(meaning, remedy, is_notice=True, rows=GuessedRows((self._count,)))
+
+    def _adds_up(self, cells: Sequence[str]) -> bool:
+        """Whether the row has a label of totals, and the sums of its group or of the subtotals above."""
+        labels = [cell.strip() for cell in cells if _LABEL.search(cell)]
+        if not labels:
+            return False
+        size = self._count - 1 - self._subtotal_at
+        group = list(self._tail)[-size:] if size else list(self._subtotals)
+        is_subtotal = bool(self._subtotals) or labels[0].lower().startswith(("sub", "zwischen"))
+        if len(group) < (1 if is_subtotal else 2):
+            return False
+        is_longer = size > KEPT_ROWS and _WORD.fullmatch(labels[0]) is not None
+        return _has_only_sums(cells, group, is_longer=is_longer)
+
+
+def _has_only_sums(cells: Sequence[str], group: Sequence[Sequence[str]], *, is_longer: bool) -> bool:
+    """Whether the row has a sum, and each other cell is empty, a label, or as in the row above. A firm can be called
+    Total too. With `is_longer` the first rows of the group are unknown."""
+    has_sum = False
+    for at, cell in enumerate(cells):
+        if not cell.strip() or _LABEL.search(cell):
+            continue
+        total = _number(cell)
+        known = sum(_number(row[at]) for row in group if at < len(row)) if total else 0
+        if known and (total == known or (is_longer and total > known > 0)):
+            has_sum = True
+        elif cell not in group[-1][at : at + 1]:
+            return False
+    return has_sum
 
 
 def _is_totals(last: Sequence[str], above: Sequence[Sequence[str]], count: int) -> bool:

@@ -22,7 +22,9 @@ CAUSES = {
     "`==` meets the strings": ["two strings of a schema"],
     "such a string is written": ["a string of a schema that looks"],
     "the number 100": ["such as 0100 for 100"],
-    "the last line of CSV": ["looks like totals"],
+    "the last line of CSV": ["the last line of a table"],
+    "another line has": ["a line within a table"],
+    "with `header = false`": ["the declared columns"],
     "`timestamp()`": ["timestamp() takes digits"],
     "`1.250`": ["such as 1.250"],
     "CSV with other columns": ["repeat their header", "the first line of a CSV file"],
@@ -72,7 +74,12 @@ CAUSES = {
     "`enrich` or `ask`": ["a list only when it repeats"],
     "a batch of HL7": ["without BTS"],
     'with `short = "pad"`': ["a short last line"],
-    "a line of totals": ["looks like totals", "a row that is too long", "the wrong decimal mark"],
+    "a line of totals": [
+        "looks like totals",
+        "the declared columns",
+        "a row that is too long",
+        "the wrong decimal mark",
+    ],
 }
 """The beginning of each row of the page, with words from the meanings of its notices."""
 

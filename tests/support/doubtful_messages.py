@@ -79,6 +79,10 @@ EXAMPLES = {
     "such a string": Example([SHAPED, '{ map = "m" }', '{ write = "xlsx" }'], AMOUNTS, more="[map.m]\nx = 'body.R.a'"),
     "the number 100": _mapped(JSON, 'body.a in {"0100": 1}', '{"a": 100}'),
     "the last line of CSV": Example(['{ read = "csv" }', SPLIT, WRITE], TOTALS, good=3),
+    "another line has": Example(['{ read = "csv" }', SPLIT, WRITE], TOTALS + "D,9\n", good=4),
+    "with `header = false`": Example(
+        ['{ read = "csv", header = false, columns = ["sku", "n"] }', SPLIT, WRITE], "sku,n\nA,1\n", good=1
+    ),
     "`timestamp()`": _mapped(JSON, "timestamp(body.a)", '{"a": 2026011510}'),
     "`1.250`": Example(['{ read = "csv", delimiter = ";" }', SPLIT, WRITE], "a;b\nx;1.250\ny;2\n", good=1),
     "CSV with other columns": Example(

@@ -11,7 +11,7 @@ from typing import Any
 
 from esb_plugins.formats.csv import header, returned_rows
 from esb_plugins.formats.csv.read_options import SAMPLE_ROWS, ReadOptions
-from esb_plugins.formats.total_lines import KEPT_ROWS, note_totals
+from esb_plugins.formats.total_lines import LineWatch
 from msgspec import Struct
 
 from esb import (
@@ -106,20 +106,18 @@ class RowReader:
         waiting: deque[CsvRecord] = deque()
         foot_size = 0 if self._is_part else options.foot or 0
         last: CsvRecord | None = None
-        tail: deque[list[str]] = deque(maxlen=KEPT_ROWS)
+        watch = self._start_watch()
         for record in records:
             if record.is_open:
                 raise _record_error(record)
             waiting.append(record)
-            tail.append(record.cells)
             while len(waiting) > foot_size or (waiting and record.line <= self._last_returned_line):
-                yield self._noted(self._make_row(last := waiting.popleft()))
+                last = waiting.popleft()
+                yield self._watched_row(last, watch)
             if not foot_size and not self._added_at and record.line == self._reader.line:  # no record is read ahead
                 while block := self._reader.read_block():
-                    tail.extend(filter(any, block[0][-KEPT_ROWS:]))
-                    yield from self._rows_of_block(*block)
-        if options.foot is None and not self._added_at:
-            note_totals(list(tail), self.row_count)
+                    yield from self._rows_of_block(*block, watch)
+        watch.finish()
         self._note_long_rows()
         self.foot = [_checked_cells(record) for record in waiting]
         if waiting and not options.has_totals:
@@ -127,6 +125,17 @@ class RowReader:
                 header.check_foot_is_no_row(waiting[0], len(self.columns))
             else:
                 header.check_foot_is_unlike_row(waiting[0], last)
+
+    def _start_watch(self) -> LineWatch:
+        """A part and returned rows were checked with their file."""
+        options = self._options
+        if self._is_part or self._added_at:
+            return LineWatch((), foot=0)
+        return LineWatch(() if options.header else options.columns, options.foot)
+
+    def _watched_row(self, record: CsvRecord, watch: LineWatch) -> Row | BadRow:
+        watch.add(record.cells)
+        return self._noted(self._make_row(record))
 
     def _noted(self, row: Row | BadRow) -> Row | BadRow:
         if isinstance(row, BadRow):
@@ -157,11 +166,18 @@ class RowReader:
         self._last_long_lines[len(record.cells)] = record.line
         self._split_count += record.may_have_split_number()
 
-    def _rows_of_block(self, cells: list[list[str]], texts: list[str]) -> Iterator[Row | BadRow]:
+    def _rows_of_block(self, cells: list[list[str]], texts: list[str], watch: LineWatch) -> Iterator[Row | BadRow]:
         """The rows of the lines that the reader has just read."""
         lines = count(self._reader.line - len(texts) + 1)
-        if not self._are_simple_rows(cells, "".join(texts)):
-            return map(self._noted, map(self._make_row, self._without_blanks(map(CsvRecord, cells, texts, lines))))
+        text = "".join(texts)
+        records = self._without_blanks(map(CsvRecord, cells, texts, lines))
+        if not watch.is_plain(text):
+            return map(self._watched_row, records, repeat(watch))
+        if not self._are_simple_rows(cells, text):
+            filled = list(records)
+            watch.add_plain([record.cells for record in filled])
+            return map(self._noted, map(self._make_row, filled))
+        watch.add_plain(cells)
         self.row_count += len(texts)
         rows = zip(*map(self._marked, zip(*cells, strict=True)), strict=True) if self._mark else cells
         return map(Row, map(dict, map(zip, repeat(self.columns), rows)), texts, lines)

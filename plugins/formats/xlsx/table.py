@@ -13,7 +13,7 @@ from itertools import chain, islice
 from tempfile import SpooledTemporaryFile
 from typing import IO, Any, Final
 
-from esb_plugins.formats.total_lines import KEPT_ROWS, note_totals
+from esb_plugins.formats.total_lines import LineWatch
 from esb_plugins.formats.xlsx.archive import refusing_damage
 from esb_plugins.formats.xlsx.cells import Fault, cell_text, convert
 from esb_plugins.formats.xlsx.options import REJECTED_SHEET, Area, Options, Rules, cell_name, parse_range
@@ -206,20 +206,23 @@ class Table:
         else:
             self.names = dict(enumerate(self._options.columns, parse_range(self._options.range).first_column))
         waiting: deque[Line] = deque()
-        tail: deque[Cells] = deque(maxlen=KEPT_ROWS)
-        foot, count = self._options.foot, 0
+        last: Cells = {}
+        foot = self._options.foot
+        watch = LineWatch(() if self._options.header else self._options.columns, foot)
         for line in chain(first, lines):
             if line[1] != repeated and not (self._added and self._added.issuperset(line[1])):
                 waiting.append(line)
             if len(waiting) > (foot or 0):
-                tail.append(waiting[0][1])
-                count += 1
-                yield self._make_row(*waiting.popleft())
+                number, last = waiting.popleft()
+                watch.add(self._texts_of(last))
+                yield self._make_row(number, last)
         if waiting:
-            check_foot_is_no_row(waiting[0], tail[-1] if tail else {})
-        elif foot is None:
-            note_totals([[cell_text(cells.get(column)) for column in self.names] for cells in tail], count)
-        self.foot = [[cell_text(cells.get(column)) for column in self.names] for _, cells in waiting]
+            check_foot_is_no_row(waiting[0], last)
+        watch.finish()
+        self.foot = [self._texts_of(cells) for _, cells in waiting]
+
+    def _texts_of(self, cells: Cells) -> list[str]:
+        return [cell_text(cells.get(column)) for column in self.names]
 
     def _read_header(self, first: list[Line]) -> None:
         if not first:

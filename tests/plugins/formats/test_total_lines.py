@@ -1,9 +1,16 @@
-"""A last line of totals stays a row, and causes a notice that `foot` ends."""
+"""A line of totals or of column names stays a row, and causes a notice."""
+
+import json
+from functools import partial
+from itertools import count
 
 import pytest
+from esb_plugins.formats.csv.read_options import ReadOptions
+from esb_plugins.formats.csv.row_reader import RowReader
 from esb_plugins.formats.xlsx.codec import XlsxCodec
 from esb_plugins.formats.xlsx.options import Options
 
+from esb import CsvDialect
 from esb.message.guesses import noting_guesses
 from esb.testing.harness import open_harness
 
@@ -72,3 +79,54 @@ def test_a_workbook_has_the_same_notice(foot, count):
     with noting_guesses(found.append):
         XlsxCodec(Options(foot=foot)).decode(body)
     assert len(found) == count
+
+
+def doubted_rows(text, form, **options):
+    """The numbers of the rows with a notice, when this table is read as CSV or as a workbook."""
+    found = []
+    if form == "csv":
+        read = partial(list, RowReader(ReadOptions(dialect=CsvDialect(";"), **options), [text.encode()]).rows())
+    else:
+        names, *lines = (line.split(";") for line in text.splitlines())
+        body = XlsxCodec(Options()).encode({"rows": [dict(zip(names, line, strict=True)) for line in lines]})
+        read = partial(XlsxCodec(Options(**options)).decode, body)
+    with noting_guesses(found.append):
+        read()
+    return [number for guess in found for number in guess.rows.numbers]
+
+
+@pytest.mark.parametrize("form", ["csv", "xlsx"])
+@pytest.mark.parametrize(
+    ("text", "options", "numbers"),
+    [
+        (ROWS + "Total;;34,50\nPrinted by Ann;;\n", {}, [4]),
+        (ROWS + "Total;;34,50\nPrinted by Ann;;\n", {"foot": 1}, [4]),
+        (ROWS + "Subtotal;;34,50\nB1;Nut;2\nSubtotal;;2\nTotal;;36,50\n", {}, [4, 6, 7]),
+        (ROWS + "North total;;34,50\nB1;Nut;2\nB2;Pin;9\n", {}, [4]),
+        (ROWS + "Zwischensumme;Pin;34,50\nB1;Nut;2\n", {}, [4]),
+        (LONG + "Total;;44850\nB1;Nut;2\n", {}, [301]),
+        (ROWS + "Subtotal;;34,50\nB1;Nut;2\n", {"foot": 0}, []),
+        (ROWS + "Total;Fuel;34,50\nB1;Nut;2\n", {}, []),
+        (ROWS + "A4;Total;34,50\nB1;Nut;2\n", {}, []),
+        ("name;n\nAral;5\nShell;7\nTotal;9\nEsso;2\n", {}, []),
+        ("name;n\nAral;5\nTotal;5\nEsso;2\n", {}, []),
+        ("name;n\nAral;1\nShell;1\nTotal care;1\nEsso;2\n", {}, []),
+        (ROWS, {"header": False, "columns": ("SKU", "name", "n")}, [1]),
+        (LONG + ROWS, {"header": False, "columns": ("sku", "name", "n"), "foot": 0}, [1, 302]),
+        (ROWS, {"header": False, "columns": ("sku", "text", "n")}, []),
+        (ROWS + ROWS, {"columns": ("sku", "name", "n")}, []),
+    ],
+    ids=count(),
+)
+def test_which_lines_within_a_table_are_no_records(text, options, numbers, form):
+    assert doubted_rows(text, form, **options) == numbers
+
+
+@pytest.mark.parametrize("size", ["", ", size = 50"])
+async def test_strict_holds_each_such_line_and_no_other(size):
+    config = CONFIG.replace("SPLIT", f'{{ split = "rows"{size} }}, ').replace("[defaults]", "[defaults]\nstrict = true")
+    async with open_harness(config.replace("FOOT", ', header = false, columns = ["sku", "name", "n"]')) as harness:
+        await harness.send("stock", LONG + "Subtotal;;44850\nB1;Nut;2\nB2;Nut;3\nSubtotal;;5\nC1;Pin;1\n")
+        await harness.settled()
+        sent = [json.loads(body)["sku"] for body in harness.targets["db"].bodies]
+    assert sorted(sent) == sorted([*(f"A{n}" for n in range(300)), "B1", "B2", "C1"])
