@@ -26,11 +26,14 @@ if TYPE_CHECKING:
 def _request_backup(file: Path | None, place: Path, *, is_dated: bool) -> BackedUp:
     """Also records a failure that no bus has seen, such as a missing secret or a store that cannot be opened."""
     config, _ = find_bus(file)
+    request = {"place": str(place.absolute())}
     try:
-        response: BackedUp = call_api(config, "POST", "/backup", {"place": str(place.absolute()), "dated": is_dated})
+        response: BackedUp = call_api(config, "POST", "/backup", {**request, "dated": True} if is_dated else request)
     except CommandError as error:
         from esb.admin.store.backup_failure import record_failure
 
+        if is_dated and "unknown: 'dated'" in error.message:  # a bus before 0.8 still runs
+            return _request_backup(file, place, is_dated=False)
         if error.code != 1:  # with 1 the bus has answered
             record_failure(config.data_folder, error.message)
         raise
