@@ -31,8 +31,7 @@ class Cascade(Struct, frozen=True):
         """Whether a row refers to one of `gone`, the text after FROM. A row does not count if it equals that one in
         the pairs of columns `renewed`, because it is replaced too. Raises Rejected if the user may not find out."""
         dialect = database.dialect
-        other = f"{dialect.name(self.schema)}.{dialect.name(self.table)} other{dialect.table_lock}"
-        joined = f"(SELECT * FROM {gone}) gone JOIN {other} ON {_are_equal(database, self.pairs)}"
+        joined = self._join(database, gone)
         if renewed:
             staying = f"{joined} WHERE CASE WHEN {_are_equal(database, renewed)} THEN 0 ELSE 1 END = 1"
             return await count_rows(database, staying, values) > 0
@@ -47,6 +46,19 @@ class Cascade(Struct, frozen=True):
             return await count_rows(database, joined, values) > 0
         except Unauthorized as error:
             raise Rejected(f"{doubt}; grant SELECT on it, and UPDATE on the table it refers to: {error}") from error
+
+    async def is_readable(self, database: Database, referred: str) -> bool:
+        """Whether the user may compare the rows with those of this table. Call it outside of a transaction."""
+        try:
+            await count_rows(database, self._join(database, f"{database.dialect.path(referred)} WHERE 1 = 0"))
+        except Unauthorized:
+            return False
+        return True
+
+    def _join(self, database: Database, gone: str) -> str:
+        dialect = database.dialect
+        other = f"{dialect.name(self.schema)}.{dialect.name(self.table)} other{dialect.table_lock}"
+        return f"(SELECT * FROM {gone}) gone JOIN {other} ON {_are_equal(database, self.pairs)}"
 
 
 def _are_equal(database: Database, pairs: Sequence[tuple[str, str]]) -> str:

@@ -18,7 +18,8 @@ from esb import DatabaseZones, Rejected, Unavailable
 
 
 class LineTable(Struct, frozen=True):
-    """The table for the lines in `field`. Its `column` gets the value of the head's column `head_column`."""
+    """The table for the lines in `field`. Its `column` gets the value of the head's column `head_column`.
+    `unreadable` are the cascades into other tables of lines whose rows the user may not compare."""
 
     field: str
     table: str
@@ -26,6 +27,7 @@ class LineTable(Struct, frozen=True):
     head_column: str
     writer: TableWriter
     cascades: Sequence[Cascade]
+    unreadable: Sequence[Cascade]
 
     def bind(self, head: Fields) -> list[BoundRow] | None:
         """The lines, still without the id of their head; None if the head lacks the field. XML gives an object for one
@@ -105,7 +107,7 @@ class LineWriter:
     ) -> None:
         """Raises Rejected if a row refers to the lines of this head, and is not written again with them."""
         other = table if cascade.is_own else next((it for it in renewed if cascade.is_of(it.table)), None)
-        if other is not None and other.head_column != table.head_column:
+        if other is not None and (other.head_column != table.head_column or cascade in table.unreadable):
             return  # their columns do not show whether two lines have the same head
         same_head = [] if other is None else [(other.column, table.column)]
         if await cascade.changes_rows(self._database, self._lines_of_head(table), [head_id], same_head):
@@ -143,4 +145,7 @@ async def _open_table(options: SqlTarget, database: Database, zones: DatabaseZon
             f"{table}.{column} refers to no single column of {options.table}: give it a foreign key of one column"
         )
     cascades = await read_cascades(database, table)
-    return LineTable(field, table, column, found.values[0][0], writer, cascades)
+    replaced = [place.rpartition(".")[0] for place in options.lines.values() if options.upsert]
+    of_lines = [it for it in cascades if not it.is_own and any(map(it.is_of, replaced))]
+    unreadable = [it for it in of_lines if not await it.is_readable(database, table)]
+    return LineTable(field, table, column, found.values[0][0], writer, cascades=cascades, unreadable=unreadable)

@@ -113,6 +113,21 @@ async def test_new_lines_do_not_change_the_rows_that_refer_to_the_old(db: Server
     assert db.run("SELECT note FROM items") == ["7"]
 
 
+@on("postgresql")
+async def test_two_tables_of_lines_need_only_the_right_to_read_their_keys(db: Server) -> None:
+    db.run(f"""CREATE TABLE orders (id integer PRIMARY KEY);
+        CREATE TABLE notes (head integer, nr integer PRIMARY KEY, hidden text);
+        CREATE TABLE items (head integer, note integer REFERENCES notes ON DELETE CASCADE);
+        DROP ROLE IF EXISTS typist; CREATE ROLE typist LOGIN PASSWORD '{PASSWORD}'; GRANT ALL ON orders TO typist;
+        GRANT INSERT, DELETE, SELECT (head) ON notes, items TO typist; GRANT USAGE ON SCHEMA public TO typist""")
+    lines = {"notes": "notes.head", "items": "items.head"}
+    typist = Server(db.kind, db.url.replace("//esb@", "//typist@"), db.port)
+    async with opened(typist, table="orders", upsert="id", lines=lines) as writer:
+        for number in (7, 8):
+            await writer.deliver(delivery({"id": 1, "notes": [{"nr": number}], "items": [{"note": number}]}))
+    assert db.run("SELECT note FROM items") == ["8"]
+
+
 @on_all
 @pytest.mark.parametrize("action", ["CASCADE", "SET NULL"])
 async def test_lines_are_refused_only_if_a_row_refers_to_them(db: Server, action: str) -> None:
