@@ -16,6 +16,7 @@ from esb_plugins.adapters.remote_files.session import Refused, Session
 from esb_plugins.file_kit.file_names import display_name
 from esb_plugins.file_kit.unpacking import remove_stale
 from msgspec import Struct
+from msgspec.structs import replace
 
 from esb import Context, Incoming
 
@@ -36,6 +37,11 @@ class Fetched(Struct, frozen=True):
     name: str
     size: int
     sha256: str
+
+    def claimed_as(self, file: RemoteFile) -> Fetched:
+        """The same message as a download of the renamed file gives."""
+        message = replace(self.message, source_id=f"{file.claim}/{self.name}/{self.sha256}", can_reject=True)
+        return replace(self, file=file, message=message)
 
 
 class Download:

@@ -59,6 +59,11 @@ class SourceOptions(ServerOptions, frozen=True, kw_only=True):
         """Whether files can move to `done` and `bad`."""
         return self.renames
 
+    @property
+    def rename_overwrites(self) -> bool:
+        """Whether the protocol lets a rename replace a file."""
+        return False
+
 
 class ObjectSourceOptions(SourceOptions, frozen=True, kw_only=True):
     """For an object store. It cannot rename, but its session reads, moves and deletes only the listed version."""
@@ -109,6 +114,10 @@ class FtpSourceOptions(SourceOptions, frozen=True, kw_only=True):
     legacy: bool = False
     ascii: bool = False
     site: str | tuple[str, ...] = ()
+
+    @property
+    def rename_overwrites(self) -> bool:
+        return True
 
 
 class FtpTargetOptions(TargetOptions, frozen=True, kw_only=True):

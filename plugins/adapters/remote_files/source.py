@@ -314,17 +314,49 @@ class RemoteSource:
             listed = files.popleft()
             if listed.mtime > latest_readable((file.mtime for file in self._open_ended), self._options.order):
                 continue
-            with self._problems.reporting(listed.path, "cannot be renamed"):
+            is_claimed_next = self._options.renames and not listed.claim
+            if is_claimed_next and self._options.rename_overwrites and self._is_recent(listed):
+                size = await self._fetch_after_look(session, listed, spools, batch)
+            else:
+                size = await self._fetch(session, listed, spools, batch)
+            if size > MAX_INLINE_BYTES:
+                return
+
+    async def _fetch(self, session: Session, listed: RemoteFile, spools: ExitStack, batch: list[Fetched]) -> int:
+        """Claims a file and adds it, unless it must wait. Returns the number of downloaded bytes."""
+        with self._problems.reporting(listed.path, "cannot be renamed"):
+            file = await self._claim(session, listed, new_claim())
+            with self._problems.reporting(file.path, "cannot be read"):
+                item = await self._download(session, file, spools)
+                is_new = not self._is_stored(item.file, item.sha256)
+                if is_new and await self._must_settle_longer(session, item):
+                    await self._put_back(session, file, listed)
+                elif is_new:
+                    batch.append(item)
+                return item.size
+        return 0
+
+    async def _fetch_after_look(
+        self, session: Session, listed: RemoteFile, spools: ExitStack, batch: list[Fetched]
+    ) -> int:
+        """Like `_fetch`, but reads the file before its claim too: a rename back could replace a new upload."""
+        with self._problems.reporting(listed.path, "cannot be read"):
+            item = await self._download(session, listed, spools)
+            if await self._must_settle_longer(session, item):
+                self._open_ended.add(listed)
+                return item.size
+            try:
                 file = await self._claim(session, listed, new_claim())
-                with self._problems.reporting(file.path, "cannot be read"):
-                    item = await self._download(session, file, spools)
-                    is_new = not self._is_stored(item.file, item.sha256)
-                    if is_new and await self._must_settle_longer(session, item):
-                        await self._put_back(session, file, listed)
-                    elif is_new:
-                        batch.append(item)
-                    if item.size > MAX_INLINE_BYTES:
-                        return
+            except Refused:
+                if await session.size(listed.path) is not None:
+                    return await self._fetch(session, listed, spools, batch) or item.size  # reports the refusal
+                batch.append(item)  # some servers let a file be read only once, and the content must not be lost
+                return item.size
+            size = await self._fetch(session, file, spools, batch)
+            if item.size and not size:
+                batch.append(item.claimed_as(file))
+            return max(size, item.size)
+        return 0
 
     async def _must_settle_longer(self, session: Session, item: Fetched) -> bool:
         """Whether a downloaded file ends within a line, and can be read again later."""

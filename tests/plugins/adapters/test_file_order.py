@@ -13,6 +13,7 @@ import pytest
 from esb_plugins.adapters.aws.peers import Answer, serve_requests
 from esb_plugins.adapters.aws.s3_peer import MemoryBucket, StoredObject
 from esb_plugins.adapters.remote_files.components import SECRET, _server
+from esb_plugins.adapters.remote_files.ftp import FtpSession
 from esb_plugins.file_kit.open_lines import OpenLineWait
 from support.plugin_context import FakeAccept, FakeServices, make_context, options_of, running
 from support.remote_folders import COMPONENTS
@@ -214,3 +215,37 @@ async def test_with_strict_a_file_that_ends_within_a_line_settles_longer_and_kee
             clock.seconds += 600
             assert await arrived(accept) == "d\nb,1250\na\nc,7"
             await until(lambda: not shown.text)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_read_once", [False, True])
+async def test_ftp_loses_no_upload_for_the_look_at_its_end(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_read_once: bool
+) -> None:
+    """A rename to the sender's name would replace an upload that has just begun."""
+    real_rename = FtpSession.rename
+    real_download = FtpSession.download
+    new_paths = []
+
+    async def rename(session: FtpSession, path: str, new_path: str) -> None:
+        new_paths.append(new_path)
+        await real_rename(session, path, new_path)
+
+    async def download(session: FtpSession, path: str, write: Any) -> None:
+        await real_download(session, path, write)
+        if is_read_once:
+            await session.remove(path)
+
+    monkeypatch.setattr(FtpSession, "rename", rename)
+    monkeypatch.setattr(FtpSession, "download", download)
+    clock = SteppedClock()
+    context = {"accepted_format": lambda: AcceptedFormat(is_strict=True)}
+    async with folder_of("ftp", tmp_path) as (place, put):
+        for name, end in zip(BY_AGE, (b"\n", b",12", b"\n", b"\n"), strict=True):
+            put(name, end)
+        async with reading("ftp", clock, context, settled="20s", order="mtime", **place) as (accept, _):
+            for seconds in (21, 600):
+                await until_called(OpenLineWait, "report", 2)
+                clock.seconds += seconds
+            assert await arrived(accept) == "d\nb,12a\nc\n"
+    assert "/in/north/b" not in new_paths
