@@ -49,4 +49,9 @@ async def probe_target(control: ControlBus, request: TargetRequest) -> Probed:
     _, last = (await control.query(waiting_queries.retrying)).get(name, (0, None))
     last_error = ("", "") if last is None else (last.code, last_error_text(last))
     reachable, text = await diagnose_target(spec, bus.services, *last_error)
+    if reachable is None and "folder" in spec.traits:
+        halt = (await control.backlog.read_halts()).get(name)
+        if halt is not None and halt.kind == "down":  # the target checks its share each second
+            reachable = False
+            text = halt.reason
     return {"target": name, "ok": reachable, "said": text, "environment": config.environment}

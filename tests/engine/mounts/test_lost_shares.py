@@ -9,6 +9,8 @@ import pytest
 from support.file_bus import file_bus
 from support.waiting import until
 
+from esb.admin.control_bus import create_control_bus
+from esb.admin.operation.targets import probe_target
 from esb.clock import SystemClock
 from esb.engine.bus import Bus
 from esb.engine.mounts import guard, mount_table
@@ -136,6 +138,8 @@ async def test_deliveries_wait_for_their_share_over_a_restart(tmp_path: Path, sh
     async with file_bus(tmp_path, config(target)) as bus:
         put(tmp_path / "drop", "c")
         await until_one_waits(bus)
+        probed = await probe_target(create_control_bus(bus), {"target": "out"})
+        assert probed["ok"] is False and "the share is not mounted" in probed["said"]
         share.mount()
         await until(lambda: share.content() == ["a", "b", "c"] and not reason(bus, "target.out"))
 
