@@ -129,6 +129,8 @@ class ProblemJson(TypedDict):
     messages: NotRequired[list[str]]
     """The IDs of the first messages with a wrong result, of `message_count`."""
     message_count: NotRequired[int]
+    awaited: NotRequired[list[str]]
+    """The targets whose next answers end the problem."""
 
 
 class InformationJson(TypedDict):

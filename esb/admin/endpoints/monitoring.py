@@ -13,6 +13,7 @@ from esb.admin.monitoring.audit import list_records, verify_chains
 from esb.admin.monitoring.health import read_health, read_readiness
 from esb.admin.monitoring.journal import list_actions
 from esb.admin.monitoring.part_activity import show_activity, show_last_answer
+from esb.admin.monitoring.past_outages import without_past_outages
 from esb.admin.monitoring.recent_log import list_log_lines
 from esb.admin.monitoring.status import check_accounting, read_status, read_summary
 from esb.admin.monitoring.system_view import show_system
@@ -64,7 +65,7 @@ MONITORING_ENDPOINTS: Final = (
         path="/status",
         about="Routes, targets, waiting deliveries and problems",
         handler=read_status,
-        merge=_name_members,
+        merge=lambda responses: _name_members(without_past_outages(responses)),
         scope=scopes.SEE_STATUS,
     ),
     Endpoint(

@@ -108,11 +108,14 @@ class TargetCounts(TypedDict):
 
 
 class TargetFailures(TypedDict):
-    """`works` is true when nothing has failed, or the newest attempt has succeeded."""
+    """`works` is true when nothing has failed, or the newest attempt has succeeded. `answered` and `failed` are the
+    times of the last attempts with and without an answer."""
 
     retrying: int
     failing: str
     works: NotRequired[bool]
+    answered: NotRequired[Latest[str]]
+    failed: NotRequired[Latest[str]]
 
 
 class TargetStatus(TargetCounts, TargetFailures, WaitingRows):
@@ -265,7 +268,12 @@ def _failure_status(control: ControlBus, name: str, stored: StoredFigures) -> Ta
     meter = None if control.bus is None else control.bus.parts[TrafficMeter]
     has_recovered = meter is not None and name in meter.succeeded and name not in meter.failing_since
     works = name not in stored.halts and (has_recovered or not error)
-    return {"retrying": count, "failing": "" if paused else error, "works": works}
+    failures: TargetFailures = {"retrying": count, "failing": "" if paused else error, "works": works}
+    if lane is not None and lane.outcomes.outage.answered_at:
+        failures["answered"] = format_time(lane.outcomes.outage.answered_at)
+    if lane is not None and lane.outcomes.outage.failed_at:
+        failures["failed"] = format_time(lane.outcomes.outage.failed_at)
+    return failures
 
 
 def _polling_nodes(bus: Bus | None, sources: Sequence[SourceState]) -> list[str]:

@@ -72,6 +72,7 @@ class OutageMonitor:
     def __init__(self, settings: LaneSettings, queue: DeliveryQueue, context: LaneContext, *, may_defer: bool) -> None:
         self.is_open = False
         self.answers = 0
+        self.failed_at = 0.0
         self._settings = settings
         self._target = settings.spec.name
         self._queue = queue
@@ -80,7 +81,7 @@ class OutageMonitor:
         self._may_defer = may_defer and settings.spec.open_after is None
         self._failed: set[str] = set()
         self._failures = 0
-        self._began_at = self._answered_at = 0.0
+        self._began_at = self.answered_at = 0.0
         self._recovered_at: float | None = None
         self._changed = asyncio.Event()
         self._has_one_server = has_one_server(settings.spec)
@@ -101,7 +102,7 @@ class OutageMonitor:
     def record_answer(self, now: float, *, is_retry: bool = False) -> None:
         """The target has accepted or rejected a delivery. This ends an outage. Retries that were paced while other
         tenants worked are released only by a retry."""
-        self._answered_at = now
+        self.answered_at = now
         self.answers += 1
         if not (self._failures or self._unavailable_failures or is_retry):
             return
@@ -121,13 +122,14 @@ class OutageMonitor:
         if failure.kind == "permanent":
             self.record_answer(now, is_retry=row.attempts > 0)
             return
+        self.failed_at = now
         is_unavailable = failure.code in UNAVAILABLE and failure.after is None
         self._unavailable_failures = self._unavailable_failures + 1 if is_unavailable else 0
         if is_unavailable and self._has_one_server and failure.code in UNREACHABLE:
             self._unreachable_failures, self._tried_at = self._unreachable_failures + 1, now
         else:
             self._end_unreachable()
-        if row.attempts and row.accepted_at <= self._answered_at and failure.code not in NOT_CONNECTED:
+        if row.attempts and row.accepted_at <= self.answered_at and failure.code not in NOT_CONNECTED:
             return
         self._began_at = self._began_at if self._failures else now
         self._failures += 1
@@ -172,7 +174,7 @@ class OutageMonitor:
     def defer_retry(self, row: StoredDelivery, failure: Failure, age: float, now: float) -> float | None:
         """The time to which the open circuit or the pace puts off a retry. None near the end of a delivery's life."""
         is_paced = self._unavailable_failures >= UNREACHABLE_AFTER_FAILURES and not self.is_unreachable
-        is_backlog = row.attempts > 0 and row.accepted_at <= self._answered_at
+        is_backlog = row.attempts > 0 and row.accepted_at <= self.answered_at
         if not (self.is_open or (is_paced and is_backlog)) or not self._applies_to(row, failure):
             return None
         policy = self._settings.policy_of(row)
@@ -215,7 +217,7 @@ class OutageMonitor:
         if self.is_open:
             await sleep_or_event(self._clock, self._probe_interval(), self._changed)
             if not self._store.backlog.has_waiting(self._target):
-                self.record_answer(self._answered_at)  # an operator has removed the deliveries, or they have ended
+                self.record_answer(self.answered_at)  # an operator has removed the deliveries, or they have ended
             elif not self._changed.is_set():
                 await self._store.write(partial(early_retries.release_probe, target=self._target, turn=self._probes))
                 self._probes += 1

@@ -102,7 +102,7 @@ class ReadingRequests:
         while not future.done() and not is_abandoned() and self._clock.now() < ends:
             await self._pending_replies.wait(future, uid, CHECK_INTERVAL_S)
         if future.done():
-            self.problems.add_result(message.route, future.result().status)
+            self.problems.add_result(message, future.result().status)
             return future.result()
         future.cancel()
         why = ("D461", GONE) if is_abandoned() else ("D462", f"no result within {reading.timeout_s:g} s")
@@ -225,7 +225,7 @@ class ReadingRequests:
                 return as_expired(reply)
             if left:
                 await self._expire(uid, reading, ANSWERED)
-        self.problems.add_result(message.route, reply.status)
+        self.problems.add_result(message, reply.status)
         return reply
 
     async def _end_held(self, message: NewMessage, reading: ReadingRoute, held: Sequence[Any]) -> None:
@@ -265,7 +265,8 @@ class ReadingRequests:
         failure = self._count(message, "D460", reason[:300] or "its target has refused it")
         last = max(((row, target) for row, target in sent.items() if target in self._outbound.lanes), default=None)
         is_unplannable = last is None and message.state == "dead"
-        if is_unplannable or not self.problems.is_wrong_value(errors, last):
+        self.problems.count_errors(message, errors)
+        if is_unplannable or not self.problems.is_wrong_value(message, errors, last):
             self.problems.add_failure(message.route, failure, () if last is None else last[1:])
 
     def _count(self, message: NewMessage | OpenMessage, code: str, reason: str) -> FailedRead:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from typing import Final
 
@@ -11,11 +12,16 @@ from msgspec.structs import replace
 from esb.clock import Clock
 from esb.engine.delivery.lane import Lane
 from esb.engine.outbound import Outbound
+from esb.engine.store.records import NewMessage
 from esb.errors import Problem, StepTimeout
 
 FAILURE_SHOWN_S: Final = 900.0
 """The longest time for which the status shows the last failure of a route."""
 _FAULTS_OF_CODE: Final = ("M290", StepTimeout.code)
+_FAULTS_OF_EXPRESSIONS: Final = ("M25", "M261")
+"""The beginnings of the codes that a wrong value and a wrong expression have in common."""
+FAILURES_OF_EVERY_CALLER: Final = 10
+"""So many failed expressions, before a configuration has given its first result, are taken for a fault of the route."""
 
 
 class Backend(Struct, frozen=True):
@@ -52,6 +58,8 @@ class RequestProblems:
         self._is_down = is_down
         self._failures: dict[str, FailedRead] = {}
         self._abandoned: dict[str, FailedRead] = {}
+        self._working_configs: dict[str, str] = {}
+        self._failed_expressions = Counter[tuple[str, str]]()
 
     def list_open(self) -> dict[str, FailedRead]:
         """The routes that need an operator now."""
@@ -77,21 +85,34 @@ class RequestProblems:
         elif before is None or not any(map(self._is_silent, before.backends)):
             self._abandoned[route] = replace(failure, at=deadline, backends=backends)
 
-    def add_result(self, route: str, status: int) -> None:
+    def add_result(self, message: NewMessage, status: int) -> None:
         """Ends the failure of a route, unless this result did not need its targets, as one from the cache."""
+        route = message.route
+        if status < 400:
+            self._working_configs[route] = message.config_hash
         failure = self._failures.get(route)
         if failure is None or status >= (400 if failure.code == "D460" else 500):
             return
         if all(self._has_answered(item) or self.uses_broker(item.lane) for item in failure.backends):
             del self._failures[route]
 
-    def is_wrong_value(self, errors: Sequence[Problem], last: tuple[int, str] | None) -> bool:
+    def count_errors(self, message: NewMessage, errors: Sequence[Problem]) -> None:
+        """Counts a request for which an expression has failed."""
+        if _is_of_expression(errors):
+            self._failed_expressions[message.route, message.config_hash] += 1
+
+    def _fails_for_everybody(self, message: NewMessage) -> bool:
+        if self._working_configs.get(message.route) == message.config_hash:
+            return False
+        return self._failed_expressions[message.route, message.config_hash] >= FAILURES_OF_EVERY_CALLER
+
+    def is_wrong_value(self, message: NewMessage, errors: Sequence[Problem], last: tuple[int, str] | None) -> bool:
         """Whether a caller's value has stopped its request: before any target was asked, or at the `last` one. That is
         the row of a delivery and its target."""
         if any(error.code in _FAULTS_OF_CODE for error in errors):
             return False
         if last is None:
-            return True
+            return not (_is_of_expression(errors) and self._fails_for_everybody(message))
         row, target = last
         return row in self._outbound.lanes[target].outcomes.wrong_values
 
@@ -122,3 +143,7 @@ class RequestProblems:
 
     def _is_silent(self, backend: Backend) -> bool:
         return backend.is_still_busy and not self._has_answered(backend)
+
+
+def _is_of_expression(errors: Sequence[Problem]) -> bool:
+    return any(error.code.startswith(_FAULTS_OF_EXPRESSIONS) for error in errors)

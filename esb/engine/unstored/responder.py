@@ -166,7 +166,7 @@ class Responder:
             sent = {item.row.row: item.row.target for item in request.deliveries}
             self._reading.report_held(message, message.reason, decisions_of(as_stored(message, None)).errors, sent)
             return replies.as_expired(reply) if request.only_reads else reply
-        self._reading.problems.add_result(message.route, reply.status)
+        self._reading.problems.add_result(message, reply.status)
         return reply
 
     def _fail(self, request: UnstoredRequest, status: int, reason: str) -> Reply:

@@ -12,6 +12,12 @@ from support.http_peer import Close, answer, peer
 from support.ports import free_port
 from support.waiting import connect_when_open, until
 
+from esb.admin.api.merge_responses import merge_responses
+from esb.admin.api.merge_rules import MemberResponse
+from esb.admin.control_bus import create_control_bus
+from esb.admin.endpoints import find_endpoint
+from esb.admin.monitoring.incidents import find_problems
+from esb.admin.serializers import to_plain
 from esb.config.loader import load
 from esb.engine.bus import open_bus
 from esb.engine.delivery.flow_control import Pause
@@ -148,3 +154,33 @@ async def test_a_route_is_green_as_soon_as_its_target_is_resumed(tmp_path, keep)
         assert shop.red() == ["old"]
         flow.resume()
         assert shop.red() == []
+
+
+async def test_an_expression_that_has_failed_for_every_caller_is_red_until_it_works_once(tmp_path, keep):
+    async with open_shop(tmp_path, keep, ITEM) as shop:
+        for red in (["item"], []):
+            for number in range(10):
+                await shop.call(f"/item/A{number}")
+            assert shop.red() == red
+            assert await shop.call("/item/1") == 200
+            assert shop.red() == []
+
+
+@pytest.mark.parametrize(("member", "is_red"), [("worker", False), ("node", True)])
+async def test_an_answer_to_one_worker_ends_the_outage_for_the_others(tmp_path, tmp_path_factory, keep, member, is_red):
+    async def has_problems():
+        endpoint = find_endpoint("GET", "/status")
+        responses = []
+        for number, shop in enumerate((idle, busy)):
+            status = await endpoint.handler(create_control_bus(shop.bus), {})
+            responses.append(MemberResponse(f"{member} {number}", 200, to_plain(status)))
+        return bool(find_problems(merge_responses(endpoint, responses)[1]))
+
+    outage = [Close()] * 50
+    async with open_shop(tmp_path, keep, *outage) as idle, open_shop(tmp_path_factory.mktemp("busy"), keep) as busy:
+        assert await busy.call("/old/a") == 200
+        for _ in range(5):
+            assert await idle.call("/old/a") >= 500
+        assert await has_problems()
+        assert await busy.call("/old/a") == 200
+        assert await has_problems() == is_red
