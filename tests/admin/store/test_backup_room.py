@@ -114,6 +114,6 @@ def test_a_running_bus_of_the_last_release_is_backed_up(
         return {"backup": request["place"], "bytes": 0, "next": "esb status"}
 
     monkeypatch.setattr(backup_restore, "call_api", call_older_bus)
-    arguments = [str(tmp_path / "copy"), *flags, "-c", str(write_config(tmp_path, CONFIG, {}))]
+    arguments = [str(tmp_path / "copy"), *flags, "--file", str(write_config(tmp_path, CONFIG, {}))]
     result = CliRunner().invoke(backup_restore.backup, arguments)
     assert result.exit_code == 0, result.output
