@@ -324,6 +324,7 @@ class RemoteSource:
 
     async def _fetch(self, session: Session, listed: RemoteFile, spools: ExitStack, batch: list[Fetched]) -> int:
         """Claims a file and adds it, unless it must wait. Returns the number of downloaded bytes."""
+        size = 0
         with self._problems.reporting(listed.path, "cannot be renamed"):
             file = await self._claim(session, listed, new_claim())
             with self._problems.reporting(file.path, "cannot be read"):
@@ -333,13 +334,14 @@ class RemoteSource:
                     await self._put_back(session, file, listed)
                 elif is_new:
                     batch.append(item)
-                return item.size
-        return 0
+                size = item.size
+        return size
 
     async def _fetch_after_look(
         self, session: Session, listed: RemoteFile, spools: ExitStack, batch: list[Fetched]
     ) -> int:
         """Like `_fetch`, but reads the file before its claim too: a rename back could replace a new upload."""
+        size = 0
         with self._problems.reporting(listed.path, "cannot be read"):
             item = await self._download(session, listed, spools)
             if await self._must_settle_longer(session, item):
@@ -355,8 +357,8 @@ class RemoteSource:
             size = await self._fetch(session, file, spools, batch)
             if item.size and not size:
                 batch.append(item.claimed_as(file))
-            return max(size, item.size)
-        return 0
+                size = item.size
+        return size
 
     async def _must_settle_longer(self, session: Session, item: Fetched) -> bool:
         """Whether a downloaded file ends within a line, and can be read again later."""

@@ -146,6 +146,6 @@ async def _open_table(options: SqlTarget, database: Database, zones: DatabaseZon
         )
     cascades = await read_cascades(database, table)
     replaced = [place.rpartition(".")[0] for place in options.lines.values() if options.upsert]
-    of_lines = [it for it in cascades if not it.is_own and any(map(it.is_of, replaced))]
-    unreadable = [it for it in of_lines if not await it.is_readable(database, table)]
+    into_lines = [it for it in cascades if not it.is_own and any(map(it.is_of, replaced))]
+    unreadable = [it for it in into_lines if not await it.is_readable(database, table)]
     return LineTable(field, table, column, found.values[0][0], writer, cascades=cascades, unreadable=unreadable)
