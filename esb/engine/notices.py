@@ -52,10 +52,6 @@ class Notices:
             self.wrong_results.add(made)
         self._collect(made)
 
-    def add_unstored(self, guess: Guess) -> None:
-        """Like `add`, for a guess that its maker finds again after each start."""
-        self._collect(add_origin(guess))
-
     def _collect(self, made: MadeGuess) -> None:
         guess = made.guess
         with suppress(RuntimeError):  # the bus has stopped

@@ -8,16 +8,25 @@ from typing import Any, TypeVar
 
 from msgspec.structs import replace
 
+from esb.errors import Rejected
 from esb.message.guesses import WORK, Guess, Work, call_with
 from esb.message.message import Delivery
 
 T = TypeVar("T")
 
 
-def call_before_sending(deliveries: Collection[Delivery], call: Callable[..., T], *arguments: Any) -> T:
+def call_before_sending(
+    deliveries: Collection[Delivery], call: Callable[..., T], *arguments: Any, can_divide: bool = False
+) -> T:
     """Calls a function that prepares these deliveries. If one has a route with `strict`, a `note_guess` of a problem
-    raises `Rejected` there, which parks a delivery. The `deliver` of a plugin is called in this way."""
-    return call_with(WORK, work_before_sending(deliveries), call, *arguments)
+    raises `Rejected` there, which parks a delivery. The `deliver` of a plugin is called in this way.
+
+    A problem names all the deliveries. With `can_divide` it raises `Rejected` if there are several, so that the caller
+    prepares each alone."""
+    work = work_before_sending(deliveries)
+    if can_divide and len(deliveries) > 1:
+        work = replace(work, keep_doubt=_refuse_together)
+    return call_with(WORK, work, call, *arguments)
 
 
 def work_before_sending(deliveries: Collection[Delivery]) -> Work:
@@ -31,9 +40,13 @@ def _hold_or_report(deliveries: Collection[Delivery], guess: Guess) -> None:
     for delivery in deliveries:
         if delivery.exchange.hold is not None:
             delivery.exchange.hold(guess)
-    sent = next((delivery for delivery in deliveries if delivery.exchange.hold is None), None)
-    if sent is not None:
-        work = WORK.get()
-        if len(deliveries) == 1 and not sent.exchange.batch:
-            work = replace(work, route=sent.route, uid=sent.message_id)
-        call_with(WORK, work, work.report, guess)
+    work = WORK.get()
+    for delivery in deliveries:
+        if delivery.exchange.hold is None:
+            named = work if delivery.exchange.batch else replace(work, route=delivery.route, uid=delivery.message_id)
+            call_with(WORK, named, work.report, guess)
+
+
+def _refuse_together(guess: Guess) -> None:
+    if guess.is_notice:
+        raise Rejected(guess.meaning)

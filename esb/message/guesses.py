@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from contextvars import ContextVar
 from typing import Any, Final, Literal, Protocol, TypeVar
@@ -19,7 +19,7 @@ class GuessedRows(Struct, frozen=True, omit_defaults=True):
     A reader that streams must note it before it yields the second part behind the row. If only later rows can tell, it
     first notes the guess without `is_notice`: the bus then reads ahead."""
 
-    numbers: tuple[int, ...] = ()
+    numbers: Sequence[int] = ()
     """They count from 1, with the bad rows. Without any it is the row that was read last."""
     cure: tuple[str, str | int] | None = None
     """The option of the read, with its value, by which a row that is held already is right as it is."""

@@ -42,6 +42,7 @@ CAUSES = {
     "a file overwrites": ["the values of a newer file"],
     "CSV without `formula`": ["run as a formula"],
     "bad rows come back": ["returned rows count as older"],
+    "the key of `by`": ["only in the first row"],
     "the only key": ["a key without a value"],
     "`==` or `in`": ["two different strings are equal"],
     "a lookup has no row": ["a string finds the row"],

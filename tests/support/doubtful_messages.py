@@ -122,6 +122,11 @@ EXAMPLES = {
         is_parked=True,
     ),
     "CSV without `formula`": Example([JSON, '{ write = "csv" }'], '{"a": "=A1"}'),
+    "the key of `by`": Example(
+        ['{ read = "csv" }', '{ map = "m", each = "body.rows", by = "item.no" }', WRITE],
+        "no,sku\n7,A\n,B\n8,Y\n,Z\n",
+        more="[map.m]\nskus = 'group[*].sku'",
+    ),
     "the only key": Example(
         ['{ read = "csv" }', SPLIT, WRITE], "sku,n\nA,1\n,2\nB,5\n", target=UPSERT, good=2, is_parked=True
     ),

@@ -1,17 +1,17 @@
 """Gives a notice while a target has the values of a file that is clearly older than a file before it.
 
 It works beside the deliveries, and reads them only when the times of a route's files are out of order. All its
-knowledge comes from the store, so the notice is back after a restart. With `strict` such values are not sent."""
+knowledge comes from the store, so it goes on after a restart. With `strict` such values are not sent."""
 
 from __future__ import annotations
 
 import json
 import sqlite3
 from collections import deque
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from datetime import datetime
 from itertools import islice
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, TypeVar
 
 from msgspec.structs import replace
 
@@ -20,15 +20,19 @@ from esb.config.model import RouteSpec
 from esb.config.route_graph import DIRECT_EDGES, RouteGraph
 from esb.engine.bus import Bus
 from esb.engine.routing.doubts import Doubt
+from esb.engine.routing.guess_places import add_origin
+from esb.engine.store.notice_table import is_acknowledged
 from esb.engine.store.outbox.facts import IS_TO_RECIPIENT
 from esb.engine.store.outbox.rows import unpack_values
 from esb.engine.store.outbox.transaction import read_deliveries
 from esb.engine.store.records import StoredDelivery
 from esb.engine.store.sqlite.selects import Columns, select_value
 from esb.engine.store.staged import inherited
+from esb.engine.wrong_results import name_notice
 from esb.message.guesses import WORK, Guess, call_with
 from esb.message.joined_rows import ANY_KEY, ORIGINALS_KEY
 
+T = TypeVar("T")
 CLEARLY_OLDER_S: Final = 60.0
 """Files that are copied together get their times in any order, and some servers list only minutes."""
 MAX_COMPARED_FILES: Final = 100
@@ -60,6 +64,7 @@ class _File(NamedTuple):
     uid: str
     name: str
     mtime: float
+    accepted_at: float
 
 
 def list_orders(route: RouteSpec) -> set[str]:
@@ -72,7 +77,7 @@ class OlderFiles:
 
     def __init__(self, bus: Bus, places: OverwrittenPlaces, route: str) -> None:
         self._store = bus.store
-        self._report = bus.notices.add_unstored
+        self._report = bus.notices.add
         self._planner = bus.planners.all()[route]
         self._places = places
         self._route = route
@@ -84,16 +89,27 @@ class OlderFiles:
     async def check(self) -> None:
         """Gives and ends the notices."""
         before = set(self._overwritten)
-        await self._store.query(self._follow_files)
-        for file in before ^ self._overwritten.keys():
-            meaning = f"the file {file.name} has overwritten the values of a newer file, because it was read later"
-            remedy = "put the newer file back"
-            if list_orders(self._planner.spec) != {"mtime"}:
-                remedy += '; with order = "mtime" waiting files are read oldest first'
-            work = replace(self._planner.work_on(file.uid), place=("route", self._route, "from"))
-            call_with(WORK, work, self._report, Guess(meaning, remedy, is_notice=True, is_over=file in before))
+        found = await self._store.query(self._follow_files)
+        open_names = {file.name for file in self._overwritten}
+        for file in before | found:
+            if file.name not in open_names:
+                self._call_with_guess(self._report, file, is_over=True)
+        for file in sorted(self._overwritten.keys() - before):
+            name = name_notice(self._call_with_guess(add_origin, file))
+            if not await self._store.query(is_acknowledged, name, file.accepted_at):
+                self._call_with_guess(self._report, file)
 
-    def _follow_files(self, db: sqlite3.Connection) -> None:
+    def _call_with_guess(self, call: Callable[[Guess], T], file: _File, *, is_over: bool = False) -> T:
+        meaning = f"the file {file.name} has overwritten the values of a newer file, because it was read later"
+        remedy = "put the newer file back"
+        if list_orders(self._planner.spec) != {"mtime"}:
+            remedy += '; with order = "mtime" waiting files are read oldest first'
+        work = replace(self._planner.work_on(file.uid), place=("route", self._route, "from"))
+        return call_with(WORK, work, call, Guess(meaning, remedy, is_notice=True, is_over=is_over))
+
+    def _follow_files(self, db: sqlite3.Connection) -> set[_File]:
+        """Returns the files that have overwritten newer values, also if those are back."""
+        found: set[_File] = set()
         last = select_value(db, "SELECT coalesce(max(message), 0) FROM file_name")
         for file in _read_files(db, self._last_row, last, self._route):
             newer = _list_newer(file, self._before, self._planner.spec)
@@ -101,7 +117,9 @@ class OlderFiles:
                 last = file.row - 1
                 break
             self._compare(db, file, newer)
+            found.update(self._overwritten)
         self._last_row = last
+        return found
 
     def _compare(self, db: sqlite3.Connection, file: _File, newer: Sequence[_File]) -> None:
         """Forgets the places that this file has written again, and finds those that a newer file had written."""
@@ -212,7 +230,9 @@ def _read_files(
     for found in map(_CELLS.read, reversed(db.execute(_FILES, (after, last, route, most)).fetchall())):
         source = unpack_values(found.source)
         if isinstance(mtime := source.get("mtime"), datetime) and ORIGINALS_KEY not in unpack_values(found.trace):
-            yield _File(found.id, found.uid, source["name"], min(mtime.timestamp(), found.accepted_at))
+            yield _File(
+                found.id, found.uid, source["name"], min(mtime.timestamp(), found.accepted_at), found.accepted_at
+            )
 
 
 def _list_delivered(db: sqlite3.Connection, files: Sequence[_File]) -> Iterator[tuple[int, str | None]]:

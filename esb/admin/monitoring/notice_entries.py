@@ -36,6 +36,11 @@ class _Stored(Struct, frozen=True):
     warning: Problem | None
     is_problem: bool
 
+    @property
+    def can_replay(self) -> bool:
+        """A replay does not change what a source has done, such as the order of its files."""
+        return bool(self.uids) and self.made.within != ("route", self.made.route, "from")
+
 
 async def notice_problems(control: ControlBus) -> list[ProblemJson]:
     """The first notices of results that are probably wrong. The bus stays ready."""
@@ -54,7 +59,7 @@ async def notice_problems(control: ControlBus) -> list[ProblemJson]:
 
 async def notice_information(control: ControlBus) -> list[InformationJson]:
     """The first notices that need nobody, beginning with the ended problems whose messages can be sent again."""
-    ended = [item for item in await _read_stored(control) if not item.is_problem and item.uids]
+    ended = [item for item in await _read_stored(control) if not item.is_problem and item.can_replay]
     entries: list[InformationJson] = []
     for item in ended:
         if item.warning is not None:
@@ -112,7 +117,7 @@ def _describe_repair(item: _Stored) -> str:
     """The commands that send the messages again, and that end the notice."""
     row = item.row
     acknowledge = f"to acknowledge: esb resume notice {row.name}"
-    if not row.named:
+    if not item.can_replay:
         return acknowledge
     is_of_delivery = item.made.within == ("target", item.made.target)
     which = f"--target {item.made.target}" if is_of_delivery else "--changed"

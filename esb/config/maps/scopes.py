@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
+from itertools import compress, pairwise
 from typing import Any
 
 from esb.errors import ExpressionError, MissingField
@@ -18,11 +19,11 @@ from esb.expressions.spellings import mark_of_scope
 from esb.expressions.syntax_tree import Constant, Index, Name, Select
 from esb.expressions.tree_access import unwrap_optional
 from esb.message.absent_list import find_similar_name
-from esb.message.guesses import WORK
+from esb.message.guesses import WORK, note_guess
 from esb.message.item_scope import ONE_ITEM, InnerScope, ItemScope, body_scope, full_names
 from esb.message.missing_names import refuse_other_case
 from esb.message.tree_rules import TREE_RULES
-from esb.message.value_rules import guessed_key
+from esb.message.value_rules import guessed_key, has_no_value
 
 Scope = Mapping[str, Any]
 
@@ -84,7 +85,8 @@ def item_scopes(
 def _grouped(scopes: Sequence[ItemScope], by: Sequence[Program], origins: Mapping[str, Names]) -> list[ItemScope]:
     """The scope of the first item of each group."""
     groups: dict[tuple[str, ...], list[ItemScope]] = {}
-    for scope, *keys in zip(scopes, *(_keys(program.for_items(), scopes) for program in by), strict=True):
+    columns = [_keys(program.for_items(), scopes, is_only=len(by) == 1) for program in by]
+    for scope, *keys in zip(scopes, *columns, strict=True):
         groups.setdefault(tuple(keys), []).append(scope)
     for index, members in enumerate(groups.values()):
         first = members[0]
@@ -92,7 +94,7 @@ def _grouped(scopes: Sequence[ItemScope], by: Sequence[Program], origins: Mappin
     return [members[0] for members in groups.values()]
 
 
-def _keys(program: Program, scopes: Sequence[ItemScope]) -> list[str]:
+def _keys(program: Program, scopes: Sequence[ItemScope], *, is_only: bool) -> list[str]:
     """The key of each item. An absent field has the key of an empty one. A field that all items lack is probably
     misspelt, and would make one group of them."""
     keys, values, missing = list[str](), list[Any](), 0
@@ -106,8 +108,24 @@ def _keys(program: Program, scopes: Sequence[ItemScope]) -> list[str]:
             value = None
         values.append(value)
         keys.append(guessed_key(value, mark_of_scope(scope)))
-    note_empty_keys(values, defaults_in(program.tree), program.text)
+    defaults = defaults_in(program.tree)
+    if is_only and not defaults and _are_only_in_first_rows(values, keys):
+        meaning = "the key seems to be only in the first row of each group, and the other rows become one more group"
+        remedy = 'give each row its key, or write default(x, "") if the rows without one belong together'
+        note_guess(meaning, remedy, program.text, is_notice=True)
+    else:
+        note_empty_keys(values, defaults, program.text)
     return keys
+
+
+def _are_only_in_first_rows(values: Sequence[Any], keys: Sequence[str]) -> bool:
+    """Whether no key repeats, and several are followed by rows without one. An optional category repeats."""
+    if all(values):
+        return False
+    has_key = [not has_no_value(value) for value in values]
+    filled = list(compress(keys, has_key))
+    gaps = sum(above and not below for above, below in pairwise(has_key))
+    return has_key[0] and gaps > 1 and len(set(filled)) == len(filled)
 
 
 def _items(program: Program, scope: Scope, users: Sequence[Program | None]) -> list[Any]:

@@ -30,9 +30,9 @@ def to_error(row: StoredDelivery, exchange: Exchange) -> DeliveryError:
 def note_unexpected(row: StoredDelivery, exchange: Exchange) -> None:
     """Reports the message of a delivery that counts as delivered."""
     work = replace(WORK.get(), place=("target", row.target), route=row.route, uid=row.uid)
-    call_with(WORK, work, _note, exchange.unexpected)
+    call_with(WORK, work, _note, row.target, exchange.unexpected)
 
 
-def _note(reason: str) -> None:
+def _note(target: str, reason: str) -> None:
     meaning = f"a response counts as a success, but is not the expected document: {reason}"
-    note_guess(meaning, f"replay the messages that the partner lacks; {_IF_RIGHT}", is_notice=True)
+    note_guess(meaning, f"replay the messages that the partner lacks; {_IF_RIGHT}", f"target.{target}", is_notice=True)

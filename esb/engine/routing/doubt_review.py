@@ -34,11 +34,13 @@ class DoubtReview:
         decisions = item.context.decisions
         if any(map(self._is_foot, decisions.doubts)):
             return PlanEnded("dropped", "this line is the foot of its table")
-        if PURPOSE.get().left_out is not None or (new.state in HELD_STATES and not list(_list_sent(new))):
+        if PURPOSE.get().tried_doubt is not None or (new.state in HELD_STATES and not list(_list_sent(new))):
             return None
         of_rows = [doubt for doubt in decisions.doubts if doubt.rows is not None and self.is_open(doubt, item.message)]
         if new.stage and self._sends_nothing_at(item.stop):
             of_rows = []  # they are reviewed behind that step
+        elif new.stage and self._defers_to_group(item.stop):
+            of_rows = [doubt for doubt in of_rows if not doubt.is_of_part]
         used = [doubt for doubt in of_rows if self._reaches_target(doubt, new, plan_again)]
         uid = (new.parent or new.uid) if self._route.list_targets else new.uid  # a list has no message for each row
         for doubt in of_rows:
@@ -69,6 +71,21 @@ class DoubtReview:
         for doubt in item.context.decisions.doubts:
             self.report(doubt, item.message.uid, is_harmless=doubt.rows is not None)
 
+    def list_deferred(self, doubts: Iterable[Doubt], message: Message) -> list[Doubt]:
+        """The doubts that a row brings to its group."""
+        return [doubt for doubt in doubts if doubt.is_of_part and self.is_open(doubt, message)]
+
+    def review_group(self, doubt: Doubt, new: NewMessage, plan_without: Callable[[], NewMessage] | None) -> None:
+        """Reports the doubt about some rows of a gathered message. Without other rows there is no `plan_without`."""
+        sent = list(_list_sent(new))
+        other = None if plan_without is None else call_with_rows(doubt, plan_without, times=0)
+        is_unused = not sent or (other is not None and list(_list_sent(other)) == sent)
+        self.report(doubt, new.uid, is_harmless=is_unused and new.state not in HELD_STATES)
+
+    def _defers_to_group(self, stop: int | None) -> bool:
+        """With `strict` a row is held before its group, which would have to be held as a whole."""
+        return self._route.steps[stop or 0].kind == "fold" and not self._route.spec.strict
+
     def _find_hold(self, doubts: Iterable[Doubt], message: Message) -> PlanEnded | None:
         error = self.warnings.find_error(doubts, message) if self._route.spec.strict else None
         return None if error is None else PlanEnded("quarantined", str(error), error.errors)
@@ -90,7 +107,8 @@ class DoubtReview:
         return only_reads or stop == self._route.split_index
 
     def _reaches_target(self, doubt: Doubt, new: NewMessage, plan_again: Callable[[], NewMessage]) -> bool:
-        """The rows of a whole table reach a target if it would get something else without them."""
+        """The rows of a whole table reach a target if it would get something else without them. A route that
+        fails without them, and ignores a second one, uses them as totals."""
         sent = list(_list_sent(new))
         if doubt.is_of_part or new.stage or not sent:
             return bool(sent)
@@ -98,7 +116,10 @@ class DoubtReview:
             return False
         if not any(step.kind == "read" and step.spec.place == doubt.within for step in all_steps(self._route)):
             return True
-        other = call_without_rows(doubt, plan_again)
+        other = call_with_rows(doubt, plan_again, times=0)
+        is_needed = other is None or other.state in HELD_STATES
+        if is_needed and doubt.rows is not None and not doubt.rows.is_misread:
+            other = call_with_rows(doubt, plan_again, times=2)
         return other is None or list(_list_sent(other)) != sent
 
     def _is_copy(self, doubt: Doubt) -> bool:
@@ -111,10 +132,13 @@ class DoubtReview:
         )
 
 
-def call_without_rows(doubt: Doubt, plan: Callable[[], T]) -> T | None:
-    """The result of some planning in which the read leaves out the doubtful rows. None if it fails then."""
+def call_with_rows(doubt: Doubt, plan: Callable[[], T], *, times: int) -> T | None:
+    """The result of some planning in which the read gives the doubtful rows so many times. None if it fails then."""
     try:
-        with previewing(), planning_with(left_out=doubt, logs_faults=False, missed_rows=None, passed_steps=None):
+        with (
+            previewing(),
+            planning_with(tried_doubt=doubt, row_times=times, logs_faults=False, missed_rows=None, passed_steps=None),
+        ):
             return plan()
     except (PlanEnded, MessageError):
         return None

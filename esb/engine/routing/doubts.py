@@ -9,6 +9,7 @@ from shlex import quote
 from typing import Any
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from esb.config.contracts.waivers import rule_name, waivers_of
 from esb.config.model import Config, Place
@@ -48,13 +49,30 @@ class Doubt(Struct, frozen=True, omit_defaults=True):
     def to_guess(self) -> Guess:
         return Guess(self.meaning, self.remedy, self.place, True)
 
-    def leave_out(self, message: Message) -> Message:
-        """The result of the read as it would be without these rows. Raises an error if it is no table."""
+    def with_numbers(self, numbers: Sequence[int]) -> Doubt:
+        """The same doubt about other rows."""
+        assert self.rows is not None
+        return replace(self, rows=replace(self.rows, numbers=numbers))
+
+    def repeat_rows(self, message: Message, times: int) -> Message:
+        """The result of the read if it had each of these rows so many times. Raises an error if it is no table."""
         assert self.rows is not None
         rows = message.body["rows"]
         numbers = set(self.rows.numbers or [len(rows)])
-        others = [row for number, row in enumerate(rows, 1) if number not in numbers]
+        others = [row for number, row in enumerate(rows, 1) for _ in range(times if number in numbers else 1)]
         return message.with_body({**message.body, "rows": others})
+
+
+def add_doubt(doubts: tuple[Doubt, ...], new: Doubt) -> tuple[Doubt, ...]:
+    """Equal doubts about rows become one, since each costs a plan of the whole table. Its numbers grow in place."""
+    if new.rows is None or not new.rows.numbers:
+        return doubts if new in doubts else (*doubts, new)
+    for known in doubts:
+        numbers = known.rows and known.rows.numbers
+        if isinstance(numbers, list) and known.with_numbers(new.rows.numbers) == new:
+            numbers.extend(new.rows.numbers)
+            return doubts
+    return (*doubts, new.with_numbers(list(new.rows.numbers)))
 
 
 class DoubtWarnings:

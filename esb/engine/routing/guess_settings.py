@@ -44,7 +44,7 @@ def _list_sections(made: MadeGuess, config: Config) -> Iterator[Place]:
     """The section of the guess, and those of the routes that its messages have passed."""
     if made.within:
         yield made.within[:2]
-    if made.route and made.within == ("target", made.target):  # about a response, which no route can correct
+    if made.text == f"target.{made.target}":  # about a response, which no route can correct
         return
     if made.route:
         names = RouteGraph(config.routes, DIRECT_EDGES).feeding([made.route])

@@ -46,8 +46,9 @@ class Purpose(Struct, frozen=True, kw_only=True):
     """Collects the rows that a dry run misses."""
     passed_steps: list[tuple[Place, Message]] | None = None
     """Collects the place and the input of each step that runs in any route, while two configurations are compared."""
-    left_out: Doubt | None = None
-    """Its read leaves its rows out, to find out whether they change the result."""
+    tried_doubt: Doubt | None = None
+    row_times: int = 0
+    """The read of that doubt gives its rows so many times, to find out whether they change the result."""
 
 
 PURPOSE: Final[ContextVar[Purpose]] = ContextVar("purpose", default=Purpose())  # noqa: B039

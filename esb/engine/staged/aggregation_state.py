@@ -6,17 +6,20 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Any, NamedTuple
 
 import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb.engine.routing.decimal_marks import NO_MARKS, Marks, join_marks, marks_of, with_marks
+from esb.engine.routing.decimal_marks import join_marks, marks_of, with_marks
 from esb.engine.routing.planner import Planner
+from esb.engine.routing.purpose import PURPOSE
 from esb.engine.routing.step_runner import DecisionLog, PlanListener, with_known_to
 from esb.engine.routing.stored_types import TYPES_MARK, ItemArray, encode_types, restore_types
 from esb.engine.routing.stored_variables import source_with_variables, stored_variables
+from esb.engine.staged.group_origin import GroupOrigin
 from esb.engine.staged.resume import (
     UNJOINED,
     NextPlan,
@@ -43,20 +46,6 @@ LAST_PLACE = 2**63 - 1
 """A place after all others."""
 _PROBE_MARK = " of probe "
 _FATE_STATES: Mapping[str, MessageState] = {"dropped": "dropped", "parked": "unmatched"}
-
-
-class GroupOrigin(Struct, frozen=True, array_like=True):
-    """The values that an aggregated message takes from the last message of its group. `last` is the row of that
-    message. `incomplete`: the group waits for the missing parts of a split message that ended early. `marks`: the
-    decimal marks of all its messages."""
-
-    uid: str
-    last: int
-    headers: dict[str, str] = {}
-    source: dict[str, Any] = {}
-    caller: str = ""
-    incomplete: bool = False
-    marks: Marks = NO_MARKS
 
 
 _decode_origin = msgspec.msgpack.Decoder(GroupOrigin).decode
@@ -224,7 +213,10 @@ class AggregationBatch:
             dict(source),
             message.caller,
             marks=join_marks(None if known is None else known.marks, message),
+            doubts=known.doubts if known and before and before.held else (),
         )
+        if folding.decisions.doubts and folded.fate == "taken":
+            origin = origin.with_doubts_of(folding, folded.place)
         # A message that is not aggregated continues by the configuration that accepted it.
         self.progress.append(self._progress_of(received, folded, origin.uid))
         group = AggregationGroup(name=name, number=row.row) if before is None else before
@@ -369,19 +361,18 @@ class AggregationBatch:
     def make_message(self, finished: FinishedGroup, stored_items: Sequence[GroupItem]) -> None:
         """Makes the message of a complete group from its stored and its new items."""
         self._emptied_groups.append(finished.group)
-        values = [
-            item.value
-            for item in sorted([*stored_items, *finished.new_items], key=_item_order)
-            if item.value is not None
-        ]
-        if values or finished.details:
+        items = sorted([*stored_items, *finished.new_items], key=_item_order)
+        if any(item.value is not None for item in items) or finished.details:
             origin = _decode_origin(finished.group.about)
-            self._made_messages.append((origin.last, self._build_message(finished, origin, values)))
+            plan = partial(self._build_message, finished, origin)
+            self._made_messages.append((origin.last, origin.plan_reviewed(finished.planner.doubts, items, plan)))
 
     def set_aside(self, finished: FinishedGroup, items: NewBody, types: bytes, error: MessageError) -> None:
         """Ends a complete group as a quarantined message, whose body is the JSON array of its items."""
         self._emptied_groups.append(finished.group)
         origin = _decode_origin(finished.group.about)
+        for doubt in origin.doubts:
+            finished.planner.doubts.report(doubt, origin.uid)
         self._made_messages.append((origin.last, self._build_unjoined(finished, origin, items, types, error)))
 
     def _build_unjoined(
@@ -420,7 +411,8 @@ class AggregationBatch:
             local=stored_variables(origin.source, "gathered"),
         )
 
-    def _build_message(self, finished: FinishedGroup, origin: GroupOrigin, values: Sequence[bytes]) -> NewMessage:
+    def _build_message(self, finished: FinishedGroup, origin: GroupOrigin, members: Sequence[GroupItem]) -> NewMessage:
+        values = [item.value for item in members if item.value is not None]
         planner, stop = finished.planner, finished.stop
         step: Fold = planner.route.steps[stop].step
         message = with_marks(self._empty_message(finished, origin), origin.marks)
@@ -436,7 +428,8 @@ class AggregationBatch:
         decisions = DecisionLog(after=planner.route.step_name(stop), marks=origin.marks, types=(types, b""))
         body = NewBody(data=data, size=len(data), media=message.media_type)
         message = message.with_(body=tree, raw=data, origin=Decoded(tree))
-        return planner.plan_after(message, body, "gathered", stop, decisions, self._listener)
+        listener = self._listener if PURPOSE.get().tried_doubt is None else None
+        return planner.plan_after(message, body, "gathered", stop, decisions, listener)
 
     def changes(self) -> AggregationCommit:
         """All changes, to be written in one transaction."""

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, TypeVar
 
 from msgspec.structs import replace
 
-from esb.engine.routing.doubt_review import DoubtReview
+from esb.engine.routing.doubt_review import DoubtReview, call_with_rows
 from esb.engine.routing.doubts import Doubt
 from esb.message.guesses import Guess
 from esb.message.message import Message
@@ -51,11 +52,13 @@ class PartDoubts:
         """Raises MessageError for the guesses since the last part."""
         self._assign(0, is_end=True)
 
-    def add_differing(self, doubt: Doubt, items: Sequence[Any], others: Sequence[Any]) -> None:
-        """Gives a doubt about rows to the items that are not among the `others`, which are made without those rows."""
+    def add_differing(self, doubt: Doubt, list_items: Callable[[], Sequence[Any]]) -> None:
+        """Gives a doubt about rows to the items that depend on those rows."""
         assert doubt.rows is not None
-        unchanged = set(map(repr, others))
-        numbers = [number for number, item in enumerate(items, 1) if repr(item) not in unchanged]
+        items = list(map(repr, list_items()))
+        others = _list_others(doubt, items, list_items)
+        unchanged = set(others)
+        numbers = [number for number, item in enumerate(items, 1) if item not in unchanged]
         if not numbers:
             self._review.report(doubt, self._whole.uid, is_harmless=True)
         if not others or len(numbers) != len(items) - len(others):  # they also have values of other rows
@@ -94,9 +97,21 @@ class PartDoubts:
         assert doubt.rows is not None
         if self._review.is_open(doubt, self._whole):
             for number in numbers:
-                self._add(replace(doubt, rows=replace(doubt.rows, numbers=(number,)), is_of_part=True), number)
+                self._add(replace(doubt.with_numbers((number,)), is_of_part=True), number)
 
     def _add(self, doubt: Doubt, number: int) -> None:
         known = self.of_parts.get(number, ())
         if doubt not in known:
             self.of_parts[number] = (*known, doubt)
+
+
+def _list_others(doubt: Doubt, items: Sequence[str], list_items: Callable[[], Sequence[Any]]) -> list[str]:
+    """The items that are made without the doubtful rows. If a step needs them as totals: those that do not change
+    when the rows come twice."""
+    assert doubt.rows is not None
+    others = call_with_rows(doubt, list_items, times=0)
+    if others is not None or doubt.rows.is_misread:
+        return list(map(repr, others or ()))
+    before = Counter(items)
+    after = Counter(map(repr, call_with_rows(doubt, list_items, times=2) or ()))
+    return [item for item in items if before[item] == after[item]]

@@ -18,7 +18,6 @@ from esb.config.contracts.waivers import RULE_PREFIX, broken_rules, waivers_of
 from esb.config.sections.part_keys import part_size
 from esb.engine.routing.compiled_route import all_steps
 from esb.engine.routing.decimal_marks import marks_of
-from esb.engine.routing.doubt_review import call_without_rows
 from esb.engine.routing.message_keys import content_digest
 from esb.engine.routing.plan_record import Unplanned
 from esb.engine.routing.planner import Planner
@@ -301,8 +300,7 @@ class PartReader:
         """Finds the parts that the steps before the split have made of doubtful rows."""
         for doubt in decisions_of(self._row).doubts:
             if doubt.rows is not None and not self._planner.route.streaming:
-                others = call_without_rows(doubt, self._list_items)
-                self._doubts.add_differing(doubt, self._list_items(), others or ())
+                self._doubts.add_differing(doubt, self._list_items)
 
     def _list_items(self) -> list[Any]:
         before = self._message_at_split()

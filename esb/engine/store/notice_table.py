@@ -143,3 +143,9 @@ def acknowledge_notice(transaction: Transaction, name: str, action: OperatorActi
     if was_stored:
         log_action(transaction, action, f"notice {name}")
     return was_stored
+
+
+def is_acknowledged(db: sqlite3.Connection, name: str, since: float) -> bool:
+    """Whether the journal has an acknowledgement of this notice from that time on."""
+    things = db.execute("SELECT object FROM action WHERE at >= ?", (since,)).fetchall()
+    return any(thing == f"notice {name}" for (thing,) in things)

@@ -490,7 +490,7 @@ def _bind_all(writer: Writer, items: Sequence[Item]) -> bool:
                 _bind(writer, [item])
             except Rejected as refusal:
                 item.result = refusal
-        return False
+        return all(item.result is None for item in items)
     return True
 
 
@@ -503,7 +503,7 @@ def _bind(writer: Writer, items: Sequence[Item]) -> None:
             ids.append(item.delivery.id)
         if len(item.rows) > 1 and item.count == 1:  # a whole part is written only without ids
             ids += [f"{item.delivery.id}/{number}" for number in range(2, len(item.rows) + 1)]
-    bound = call_before_sending([item.delivery for item in items], writer.bind, rows, ids)
+    bound = call_before_sending([item.delivery for item in items], writer.bind, rows, ids, can_divide=True)
     end = 0
     for item in items:
         item.bound, item.result = bound[end : (end := end + len(item.rows))], None

@@ -16,6 +16,8 @@ from support.waiting import until
 from esb.admin.control_bus import create_control_bus
 from esb.admin.endpoints import find_endpoint
 from esb.admin.held.outdated_watch import OutdatedWatch
+from esb.admin.monitoring.notice_entries import notice_problems
+from esb.admin.operation.pauses import resume
 from esb.engine.store.outbox.newer_values import NewerValues
 from esb.testing.harness import open_harness, write_config
 
@@ -240,6 +242,27 @@ async def test_other_keys_a_few_seconds_and_a_stated_order_of_names_are_no_probl
         await shop.send("A,2", "a")
         await shop.send(rows, "b", age_s)
         assert (await shop.problems(), shop.prices()[rows[0]]) == ([], 1)
+
+
+@pytest.mark.parametrize("event", ["pruned", "acknowledged", "replaced"])
+async def test_the_problem_of_an_older_file_outlasts_its_messages_but_not_its_repair(tmp_path, event):
+    async with open_shop(tmp_path) as shop:
+        control = create_control_bus(shop.harness.bus)
+        await shop.send("A,2", "april", 3600)
+        await shop.send("A,1", "march", 90000)
+        await shop.problems()
+        [problem] = await notice_problems(control)
+        assert "replay" not in problem["reason"]
+        if event == "pruned":
+            await shop.prune()
+        elif event == "acknowledged":
+            await resume(control, {"scope": "notice", "name": problem["reason"].split()[-1]})
+        else:
+            await shop.send("A,2", "april", 3600)
+        shop.harness.bus.notices.clear()
+        shop.watch = OutdatedWatch(shop.harness.bus)
+        await shop.problems()
+        assert await notice_problems(control) == ([problem] if event == "pruned" else [])
 
 
 async def test_a_parked_list_does_not_hide_a_later_older_file(tmp_path):

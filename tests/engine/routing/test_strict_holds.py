@@ -13,9 +13,12 @@ from support.doubtful_messages import EXAMPLES, FILES, JSON, SPLIT, TOTALS, UPSE
 from esb import Component, Reply, hook, note_guess
 from esb.admin.control_bus import create_control_bus
 from esb.admin.held.dead_letter_commands import release_held, waive_rule
+from esb.admin.held.outdated_watch import OutdatedWatch
+from esb.admin.monitoring.notice_entries import notice_problems
 from esb.config.loader import load
 from esb.dry_run.explain import example_message
 from esb.dry_run.replan import Replanner
+from esb.engine.routing.doubts import Doubt
 from esb.engine.store.outbox.rows import unpack_values
 from esb.plugin.registry import load_plugins
 from esb.testing.config_tests import run_tests
@@ -143,6 +146,63 @@ async def test_totals_count_only_if_they_reach_a_target(way, strict, dropped, tm
         assert len(site.problems()) == (not strict)
         if strict:
             assert await site.count_sent() == (good if is_held else good or 1)
+
+
+@pytest.mark.parametrize("way", ["each", "map and split"])
+async def test_a_table_is_planned_once_more_for_all_its_subtotals(way, tmp_path, monkeypatch):
+    trials = []
+    repeat_rows = Doubt.repeat_rows
+    monkeypatch.setattr(Doubt, "repeat_rows", lambda *arguments: trials.append(1) or repeat_rows(*arguments))
+    table = "sku,n\n" + "A,1\nB,2\nSubtotal,3\n" * 20 + "C,9\n"
+    async with open_site(Example([CSV, *WAYS[way][0], WRITE], table, more=MORE), tmp_path) as site:
+        await site.send()
+        assert len(await site.held()) == (1 if way == "each" else 20)
+        assert len(trials) == 1
+
+
+@pytest.mark.parametrize("dropped", ["Total", "Z"])
+@pytest.mark.parametrize("gather", ['{ gather = "split" }', '{ gather = "all", until = { idle = "1s" } }'])
+async def test_totals_that_are_left_out_behind_a_gather_are_no_problem(gather, dropped, tmp_path):
+    more = MORE.replace("WORD", dropped).replace("body.rows", "body")
+    example = Example([CSV, SPLIT, gather, '{ map = "m" }', WRITE], TOTALS, more=more)
+    async with open_site(example, tmp_path, strict=False) as site:
+        await site.send()
+        assert await site.count_sent() == 1
+        assert len(await notice_problems(site.control)) == (dropped == "Z")
+
+
+@pytest.mark.parametrize("dropped", ["Total", "Z"])
+@pytest.mark.parametrize("way", ["each", "map and split"])
+async def test_totals_that_a_route_needs_as_totals_are_no_record(way, dropped, tmp_path):
+    total = """[map.m]\ntotal = 'body.rows.filter(r, r.sku == "Total")[0].n'"""
+    more = MORE.replace("WORD", dropped).replace("[map.m]", total)
+    async with open_site(Example([CSV, *WAYS[way][0], WRITE], TOTALS, more=more), tmp_path) as site:
+        await site.send()
+        assert len(await site.held()) == (dropped == "Z")
+
+
+@pytest.mark.parametrize("problem", list_problems())
+async def test_without_strict_each_problem_names_its_message(problem, tmp_path):
+    async with open_site(EXAMPLES[problem], tmp_path, strict=False) as site:
+        await site.send()
+        await OutdatedWatch(site.harness.bus).check()
+        assert [len(item["messages"]) for item in await notice_problems(site.control)] == [1]
+
+
+async def test_the_problem_of_a_target_ends_with_its_cure_in_the_route(tmp_path):
+    example = replace(EXAMPLES["the only key"], body="sku,n\n,2\n")
+    async with open_site(example, tmp_path, strict=False) as site:
+        await site.send()
+        cured = replace(example, steps=[CSV, SPLIT, KEEP.replace("WORD", ""), WRITE])
+        await site.harness.apply_config(cured.config(strict=False))
+        assert await notice_problems(site.control) == []
+
+
+@pytest.mark.parametrize("keys", ["7,,8", "7,,8,,7", ",7,,8,"])
+async def test_an_optional_key_of_groups_holds_nothing(keys, tmp_path):
+    async with open_site(EXAMPLES["the key of `by`"], tmp_path) as site:
+        await site.send("no,sku\n" + "".join(f"{key},A\n" for key in keys.split(",")))
+        assert await site.count_sent() == 1
 
 
 @pytest.mark.parametrize("steps", [[], ['{ write = "xlsx" }']])
