@@ -74,15 +74,13 @@ class PollWatch:
             self.problem = ""
 
     async def _check(self, run: Run) -> None:
-        slow_poll = 0
-        slow_s = 0.0
+        longest_by_poll: dict[int, float] = {}
         while True:
             poll = self.clock.pauses
-            limit_s = standstill_limit(self._spec, slow_s if poll <= slow_poll + 1 else 0.0)
+            longest_by_poll = {number: longest_by_poll.get(number, 0.0) for number in (poll - 1, poll)}
+            limit_s = standstill_limit(self._spec, max(longest_by_poll.values()))
             still_s = await self._wait_for_progress(run, limit_s)
-            if 2 * still_s > MIN_LIMIT_S:
-                slow_poll = poll
-                slow_s = still_s
+            longest_by_poll[poll] = max(longest_by_poll[poll], still_s)
             if self.problem:
                 log.info("%s: its poll goes on", self._name, extra={"component": self._name})
                 self.problem = ""
