@@ -7,7 +7,7 @@ from __future__ import annotations
 import re
 from codecs import BOM_UTF8
 from collections.abc import Collection, Mapping, Sequence
-from itertools import islice
+from itertools import islice, starmap
 from typing import Any, Final, Literal
 from zlib import crc32
 
@@ -25,6 +25,10 @@ _PAGE_PART: Final = re.compile(
     _PROLOG + rb"<(?:head|body|title|meta|script|style|center|div|h[1-3]|p)[\s>]", re.IGNORECASE | re.DOTALL
 )
 _ERROR_FIELD: Final = re.compile(rb'"(?:errors?"|(?:success|ok)"\s*:\s*false)')
+_NO_ITEMS: Final = re.compile(
+    r"no (?:more |new )?(?:results?|records?|items?|entries|rows)(?: found)?\.?", re.IGNORECASE
+)
+_HARMLESS_IF_FALSE: Final = re.compile(r"(?:has_?)?(?:more|next(?:_?page)?|errors?)", re.IGNORECASE)
 
 Kind = Literal["data", "web page", "report of an error"]
 
@@ -109,7 +113,7 @@ def judge_names(evidence: Evidence, place: ListPlace, read_names: Collection[str
         return ""
     fields = place.other_fields()
     unknown = [field for digest, field in fields.items() if digest not in evidence.names]
-    new = [name for name, value in unknown if _has_content(value) and name not in read_names]
+    new = [name for name, value in unknown if _is_suspect(name, value) and name not in read_names]
     is_mostly_known = len(fields) - len(unknown) > len(new)
     if not new or (is_record and is_mostly_known):
         return ""
@@ -121,6 +125,17 @@ def with_names(evidence: Evidence, place: ListPlace) -> Evidence:
     known = evidence.names or frozenset()
     new = place.other_fields().keys() - known
     return replace(evidence, names=known.union(islice(new, MAX_NAMES - len(known))))
+
+
+def _is_suspect(name: str, value: Any) -> bool:
+    """Whether a field has content, other than the statement that there are no further items."""
+    if isinstance(value, dict):
+        return any(starmap(_is_suspect, value.items()))
+    if isinstance(value, str) and _NO_ITEMS.fullmatch(value.strip()):
+        return False
+    if value is False and _HARMLESS_IF_FALSE.fullmatch(str(name)):
+        return False
+    return _has_content(value)
 
 
 def _has_content(value: Any) -> bool:

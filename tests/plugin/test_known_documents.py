@@ -60,3 +60,31 @@ def test_names_and_partners_are_bounded(monkeypatch):
     for name in "bcd":
         documents.partner(name).check_response(b"", "")
     assert len(documents.evidence) == 2
+
+
+@pytest.mark.parametrize(
+    ("page", "is_expected"),
+    [
+        ({"message": "no results"}, True),
+        ({"meta": {"info": "No more records found."}}, True),
+        ({"hasMore": False}, True),
+        ({"paging": {"has_next_page": False}}, True),
+        ({"error": False}, True),
+        ({"hasMore": True}, False),
+        ({"message": "no access"}, False),
+        ({"message": "no results, because the database is down"}, False),
+        ({"message": "no results", "success": False}, False),
+    ],
+)
+def test_a_page_may_say_that_its_list_is_empty(page, is_expected):
+    documents = KnownDocuments()
+    check(documents, data=[1])
+    assert (not check(documents, **page)) == is_expected
+    assert check(documents, message="closed")
+
+
+def test_a_first_page_that_says_it_is_empty_does_not_hide_later_errors():
+    documents = KnownDocuments()
+    check(documents, message="no results")
+    check(documents, data=[1])
+    assert check(documents, message="closed")

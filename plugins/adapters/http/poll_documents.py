@@ -27,6 +27,6 @@ class PollDocuments:
             reason = self._partner.check_response(response.body, response.headers.get("content-type", ""))
         reason = reason or self._partner.check_items(tree, self._items, self._others, has_items=has_items)
         if reason:
-            advice = f'if it is right, write a [[waive]] with code = "W481" and at = "{self._place}"'
+            advice = f'if it is right, write a [[waive]] with code = "W481", at = "{self._place}", reason and until'
             text = f"answered {response.status}, but not with the expected document: {reason}; {advice}"
             raise Rejected(text, evidence=response.body[:MAX_EVIDENCE_BYTES], code="D543")

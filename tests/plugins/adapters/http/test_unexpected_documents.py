@@ -118,9 +118,10 @@ async def test_strict_holds_each_unexpected_response_also_after_a_restart(tmp_pa
         ("", GOOD, PAGE, "down"),
         ("", PAGE, PAGE, "up"),
         ('items = "body.data"', GOOD, document('{"status": "ok", "count": 0}'), "up"),
+        ('items = "body.data"', GOOD, document('{"message": "no results"}'), "up"),
         ('items = "body.data"' + WAIVER.format("route.r.from"), GOOD, ERROR, "up"),
     ],
-    ids=["error", "null", "xml", "page", "always pages", "omitted", "waived"],
+    ids=["error", "null", "xml", "page", "always pages", "omitted", "no results", "waived"],
 )
 async def test_an_unexpected_page_moves_no_position(tmp_path, items, good, other, health):
     async with peer(good, other, other, good) as there, run(tmp_path, POLLS + items + "\n", there) as bus:
@@ -145,3 +146,10 @@ async def test_strict_holds_a_list_of_enrich_that_ends_with_an_unexpected_page(t
     async with peer(GOOD, last) as there, run(tmp_path, text, there) as bus:
         await send(bus)
         assert await states(bus, "message") == [state]
+
+
+async def test_the_advice_of_a_poll_names_all_keys_of_a_waiver(tmp_path):
+    async with peer(GOOD, PAGE) as there, run(tmp_path, POLLS, there) as bus:
+        await poll(bus, there, 1)
+        await poll(bus, there, 2)
+        assert 'code = "W481", at = "route.r.from", reason and until' in str(bus.bus.services.healths["route.r"])
