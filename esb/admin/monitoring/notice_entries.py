@@ -49,7 +49,7 @@ async def notice_problems(control: ControlBus) -> list[ProblemJson]:
     for item in stored:
         if item.is_problem and item.warning is not None:
             problem = _as_problem(_describe(control.config, item.made, item.warning))
-            problem["reason"] += f"; {_describe_repair(item)}"
+            problem["reason"] += f"; {_describe_repair(item, control.config)}"
             problem["messages"] = item.uids
             problem["message_count"] = item.row.named
             problems.append(problem)
@@ -65,7 +65,7 @@ async def notice_information(control: ControlBus) -> list[InformationJson]:
         if item.warning is not None:
             entry = _describe(control.config, item.made, item.warning)
             why = "the field is back" if item.row.is_over else "the configuration has changed since"
-            entry["reason"] = f"{item.warning.message}; {why}; {_describe_repair(item)}"
+            entry["reason"] = f"{item.warning.message}; {why}; {_describe_repair(item, control.config)}"
             entries.append(entry)
     entries += list_notices(control, is_information=True, without=ended)
     return entries[:MAX_SHOWN_NOTICES]
@@ -113,16 +113,26 @@ def _describe(config: Config, made: MadeGuess, warning: Problem) -> InformationJ
     }
 
 
-def _describe_repair(item: _Stored) -> str:
+def _describe_repair(item: _Stored, config: Config) -> str:
     """The commands that send the messages again, and that end the notice."""
     row = item.row
     acknowledge = f"to acknowledge: esb resume notice {row.name}"
     if not item.can_replay:
         return acknowledge
     is_of_delivery = item.made.within == ("target", item.made.target)
+    if is_of_delivery and _is_only_asked(item.made, config):
+        return f"a replay would use the same response, so get the messages again from their sender; {acknowledge}"
     which = f"--target {item.made.target}" if is_of_delivery else "--changed"
     bound = f"only the first {MAX_NAMED_MESSAGES} messages are known; " if row.named >= MAX_NAMED_MESSAGES else ""
     return f"{bound}to send again: esb messages replay --group {row.name} {which}; {acknowledge}"
+
+
+def _is_only_asked(made: MadeGuess, config: Config) -> bool:
+    """Whether the route sends only the requests of its steps to the target of this guess."""
+    route = config.routes.get(made.route)
+    if route is None or any(to.name == made.target for to in route.recipients):
+        return False
+    return any(made.target in step.callees for step in route.do)
 
 
 def _as_problem(entry: InformationJson) -> ProblemJson:

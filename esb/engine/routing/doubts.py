@@ -106,7 +106,7 @@ class DoubtWarnings:
         if not warnings:
             return None
         first = warnings[0]
-        insist = f"esb quarantine waive --rule {quote(_rule_of(first))}"
+        insist = f"esb quarantine waive ID --rule {quote(_rule_of(first))} --why REASON"
         errors = [Problem(item.code, item.message, item.hint, place=item.place) for item in warnings]
         reason = f"{self.describe(first)}. Then release it, or insist with {insist}"
         return MessageError(reason, code=first.code, errors=errors)

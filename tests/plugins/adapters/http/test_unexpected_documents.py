@@ -10,6 +10,8 @@ from support.http_peer import Peer, answer, peer
 from support.small_configs import registry
 from support.waiting import until
 
+from esb.admin.control_bus import create_control_bus
+from esb.admin.monitoring.notice_entries import notice_problems
 from esb.config.loader import load
 from esb.testing.harness import Harness, open_config_harness, write_config
 
@@ -153,3 +155,13 @@ async def test_the_advice_of_a_poll_names_all_keys_of_a_waiver(tmp_path):
         await poll(bus, there, 1)
         await poll(bus, there, 2)
         assert 'code = "W481", at = "route.r.from", reason and until' in str(bus.bus.services.healths["route.r"])
+
+
+@pytest.mark.parametrize(
+    ("text", "advice"), [(SENDS, "--target api"), (ASKS, "get the messages again")], ids=["to", "enrich"]
+)
+async def test_the_status_advises_a_replay_only_where_it_repeats_the_request(tmp_path, text, advice):
+    async with peer(GOOD, PAGE) as there, run(tmp_path, text, there) as bus:
+        await send(bus, 2)
+        [problem] = await notice_problems(create_control_bus(bus.bus))
+    assert advice in problem["reason"]
