@@ -16,7 +16,9 @@ from support.subject_bus import call
 from esb.admin.request_parsing import NotFound
 from esb.admin.store import config_history
 from esb.config.loader import load
-from esb.engine.store import old_records
+from esb.engine.mounts.known_mounts import KnownMounts
+from esb.engine.mounts.mount_table import Mount
+from esb.engine.store import notice_table, old_records
 from esb.engine.store.config_changes import LOOKUP_CHANGE, Plan, save_definition
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.journeys import list_deliveries
@@ -79,6 +81,10 @@ from = {{ memory = "people" }}
 do = [{{ read = "json" }}]
 keys = {{ person = "{{body.id}}", payer = "{{body.id}}" }}
 to = ["erp"]
+[route.guesses]
+from = {{ memory = "guesses" }}
+do = [{{ read = "csv" }}, {{ write = "json" }}]
+to = ["erp"]
 [route.faults]
 from = {{ memory = "faults" }}
 to = ["faulty"]
@@ -136,7 +142,11 @@ async def send_round(bus: Harness, name: str) -> None:
     await bus.send(
         "orders", order, headers={"id": name}, source_id=name, checkpoint=name.encode(), about={"name": name}
     )
-    await bus.send("lines", json.dumps({"lines": [{"order": name}, {"order": name}]}))
+    await bus.send("lines", json.dumps({"lines": [{"order": name}, {"order": name}], "day": name}))
+    await bus.send("guesses", f"sku,n\nA,1\nB,{name}\nTotal,9\n")
+    mounts = KnownMounts(store, bus.clock)
+    mounts.note("target.erp", Path("/share/out"), Mount(Path("/share"), f"nfs{name}"))
+    await mounts.save()
     await bus.send("interchanges", "UNB+UNOC:3+A+B+260301:0930+1'UNH+1+ORDERS:D:96A:UN'UNT+2+1'UNZ+1+1'")
     faulty.answer("400", "400", "down")
     for _ in range(3):
@@ -177,6 +187,7 @@ async def test_every_table_is_bounded_over_five_years(tmp_path: Path, monkeypatc
     monkeypatch.setattr(old_records, "MIN_RETAINED_ACTIONS", 10)
     monkeypatch.setattr(history, "MAX_CHANGES", 5)
     monkeypatch.setattr(history, "MAX_USED_ROWS", 5)
+    monkeypatch.setattr(notice_table, "MAX_NAMED_MESSAGES", 5)
     registry = load_plugins()
     config = load(write_config(tmp_path, CONFIG, {}), registry)
     counts: list[dict[str, int]] = []

@@ -27,6 +27,7 @@ from esb.engine.store.outbox.rows import unpack_values
 from esb.engine.store.outbox.transaction import read_deliveries
 from esb.engine.store.records import StoredDelivery
 from esb.engine.store.sqlite.selects import Columns, select_value
+from esb.engine.store.sqlite.uid_index import ROW_OF_UID
 from esb.engine.store.staged import inherited
 from esb.engine.wrong_results import name_notice
 from esb.message.guesses import WORK, Guess, call_with
@@ -50,7 +51,8 @@ _DELIVERED: Final = f"""{_MADE} SELECT d.id, d.order_key FROM made CROSS JOIN de
 WHERE +d.state = 'delivered' AND d.{IS_TO_RECIPIENT}"""
 _NOT_FAILED: Final = f"""{_MADE} SELECT d.id FROM made CROSS JOIN delivery d ON d.message = made.id
 WHERE +d.state IN ('due', 'forwarded', 'delivered') AND d.{IS_TO_RECIPIENT}"""
-_ORIGIN: Final = """WITH RECURSIVE above (id, parent, route) AS (SELECT id, parent, route FROM message WHERE uid = ?
+_ORIGIN: Final = f"""WITH RECURSIVE above (id, parent, route) AS (
+SELECT id, parent, route FROM message WHERE id = {ROW_OF_UID}
 UNION ALL SELECT m.id, m.parent, m.route FROM above CROSS JOIN message m ON m.id = above.parent)
 SELECT id, route FROM above WHERE parent IS NULL"""
 _KEPT_FILES: Final = 8
