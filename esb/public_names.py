@@ -94,7 +94,7 @@ from esb.message.xml_order import ElementOrder
 from esb.message.xml_threads import prepare_lxml
 from esb.network.addresses import split_address
 from esb.network.broker_session import BrokerSession
-from esb.network.client_pool import ClientPool
+from esb.network.client_pool import ClientPool, Loan
 from esb.network.components import pool_target, port_source
 from esb.network.connection import Connection
 from esb.network.consumer import Consumer
@@ -107,6 +107,7 @@ from esb.network.peer_servers import serve_program, serve_stand_in
 from esb.network.peers import framed_source_peer, framed_target_peer, serve_streams
 from esb.network.pool import ConnectionPool, Heartbeat
 from esb.network.registry_framing import RegistryFraming, RegistryOptions
+from esb.network.server_pool import PoolServer
 from esb.network.server_tls import ServerTls
 from esb.network.serving import dial_connections, dial_frames, serve_connections, serve_frames
 from esb.network.tls import Tls

@@ -1,30 +1,61 @@
-"""The clients of a library that a target uses: each carries one call at a time, and is reused until one fails."""
+"""The clients of a library that an adapter uses: each carries one call at a time, and is reused until one fails."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable
-from contextlib import AbstractAsyncContextManager, ExitStack, asynccontextmanager, nullcontext
-from typing import Final, Generic, TypeVar
+import math
+import time
+from collections.abc import AsyncIterator, Awaitable, Callable, Hashable, Sequence
+from contextlib import AbstractAsyncContextManager, ExitStack, asynccontextmanager
+from typing import Final, Generic, Literal, TypeVar
 
 from esb.errors import DeliveryError, MaybeSent, Rejected, Throttled, Unavailable, describe
 from esb.message.message import Delivery
+from esb.network.pooled_client import PooledClient
+from esb.network.server_pool import UNSHARED, Claim, PoolServer, ServerPools, Slot, Use
 from esb.plugin.context import Context
+from esb.plugin.deadlines import pause_deadline, pause_timer
+from esb.plugin.progress import expected_wait
 
 Client = TypeVar("Client")
 
 IDLE_TIMEOUT_S: Final = 60.0
-CLOSE_TIMEOUT_S: Final = 2.0
-"""A client that takes longer to close is cancelled."""
+PING_AFTER_S: Final = 1.0
+"""A client that was idle for longer is tried before it is used."""
+CHECK_TIMEOUT_S: Final = 5.0
+"""A client whose ping or reset takes longer is dead."""
+
+
+class Loan(Generic[Client]):
+    """A borrowed client. `is_new` is true after a login, and `is_same_use` if this use had the client last."""
+
+    def __init__(self, client: Client, *, is_new: bool, is_same_use: bool) -> None:
+        self.client = client
+        self.is_new = is_new
+        self.is_same_use = is_same_use
+        self._verdict: Literal["sound", "spent", "dead"] | None = None
+
+    def keep(self) -> None:
+        """The client is used again, even if the block raises."""
+        self._verdict = "sound"
+
+    def discard(self, *, is_dead: bool = False) -> None:
+        """The client is closed after the block. With `is_dead` the idle ones are closed too."""
+        self._verdict = "dead" if is_dead else "spent"
 
 
 class ClientPool(Generic[Client]):
-    """The connections of a target that uses a client library. When one fails, the idle ones are closed too, so a
-    restart of the peer costs one retry. Open it with `async with`.
+    """The connections of one source or target that uses a client library. When one fails, the idle ones are closed too,
+    so a restart of the peer costs one retry. Open it with `async with`.
 
     `connect` opens one connection and logs in. `faults` are the library's errors for a failed connection, besides
-    `OSError`. `is_alive` tests a client before it is used again, without a call to the peer. `size` limits the
-    clients; without it the target's `concurrency` does. A client is closed after `idle_timeout` seconds without use."""
+    `OSError`. `is_alive` tests a client before it is used again, without a call to the peer; `ping` calls the peer
+    after a second without use. `size` limits the clients; without it the target's `concurrency` does. A client is
+    closed after `idle_timeout` seconds without use.
+
+    Pools with the same `server` share their clients and one limit. `reset` cleans a client that another use had last.
+    If it or `ping` raises, the client is replaced. With `sharing = "private"` no client passes to or from another use;
+    "reserved" ones are also outside the limit. Uses with one `subject`, such as a table, cannot take all clients."""
 
     def __init__(
         self,
@@ -35,124 +66,140 @@ class ClientPool(Generic[Client]):
         is_alive: Callable[[Client], bool] = lambda client: True,
         size: int | None = None,
         idle_timeout: float = IDLE_TIMEOUT_S,
+        server: PoolServer | None = None,
+        sharing: Literal["shared", "private", "reserved"] = "shared",
+        subject: Hashable = None,
+        reset: Callable[[Client], Awaitable[object]] | None = None,
+        ping: Callable[[Client], Awaitable[object]] | None = None,
     ) -> None:
         self._context = context
         self._connect = connect
         self._faults: tuple[type[Exception], ...] = (OSError, *faults)
-        self._is_alive = is_alive
-        self._slots = nullcontext() if size is None else asyncio.Semaphore(size)
-        self._idle_timeout = idle_timeout
-        self._idle: dict[_Holder[Client], float] = {}
-        self._holders: set[_Holder[Client]] = set()
+        # Plugins derive from this class, and may have members with such names.
+        self.__server = server or UNSHARED
+        self.__reset = reset
+        self.__ping = ping
+        self.__use = Use(
+            context=context,
+            is_alive=is_alive,
+            size=math.inf if size is None else size,
+            idle_timeout=idle_timeout,
+            is_private=sharing != "shared",
+            is_reserved=sharing == "reserved" or server is None,
+            subject=subject or context.name,
+        )
 
     async def __aenter__(self) -> ClientPool[Client]:
-        self._watcher = asyncio.create_task(self._watch_idle(), name=f"clients of {self._context.name}")
+        pools = ServerPools() if self.__server is UNSHARED else await ServerPools.of(self._context.services)
+        self.__pool = pools.join(self.__server, self.__use)
         return self
 
     async def __aexit__(self, *error: object) -> None:
-        self._watcher.cancel()
-        self._idle.clear()
-        for holder in self._holders:
-            holder.close()
-        await asyncio.gather(self._watcher, *(holder.task for holder in self._holders), return_exceptions=True)
+        await self.__pool.remove(self.__use)
 
     @asynccontextmanager
     async def client(self, *deliveries: Delivery) -> AsyncIterator[Client]:
         """A client for these deliveries alone. A fault is `Unavailable` while connecting, and `MaybeSent` in the block;
         so is the target's timeout. The client is used again after a return, `Rejected` and `Throttled`."""
-        with ExitStack() as unsent:
-            for delivery in deliveries:
-                unsent.enter_context(delivery.exchange.before_sending())
-            async with self._slots:
-                holder = self._take_idle() or await self._open()
-                unsent.close()
+        loan = None
+        try:
+            async with self.borrow(*deliveries) as loan:
+                for delivery in deliveries:
+                    delivery.exchange.is_unsent = False
                 try:
-                    yield holder.opened.result()
+                    yield loan.client
                 except (Rejected, Throttled):
-                    self._release(holder)
+                    loan.keep()
                     raise
-                except BaseException as error:
-                    self._close_with_idle(holder)
-                    if isinstance(error, self._faults) and not isinstance(error, DeliveryError):
-                        raise MaybeSent(f"the peer gave no answer: {describe(error)}", code="D453") from error
+                except BaseException:
+                    loan.discard(is_dead=True)
                     raise
-                self._release(holder)
-
-    def _take_idle(self) -> _Holder[Client] | None:
-        while self._idle:
-            holder, _ = self._idle.popitem()
-            if self._is_usable(holder):
-                return holder
-            holder.close()
-        return None
-
-    def _is_usable(self, holder: _Holder[Client]) -> bool:
-        return holder.is_open and self._is_alive(holder.opened.result())
-
-    async def _open(self) -> _Holder[Client]:
-        holder = _Holder(self._connect, self._context)
-        self._holders.add(holder)
-        holder.task.add_done_callback(lambda _: self._holders.discard(holder))
-        try:
-            await holder.opened
-        except BaseException as error:
-            holder.task.cancel()
-            if isinstance(error, self._faults) and not isinstance(error, DeliveryError):
-                raise Unavailable(f"no connection: {describe(error)}") from error
+        except DeliveryError:
             raise
-        return holder
+        except self._faults as error:
+            if loan is None:
+                raise Unavailable(f"no connection: {describe(error)}") from error
+            raise MaybeSent(f"the peer gave no answer: {describe(error)}", code="D453") from error
 
-    def _release(self, holder: _Holder[Client]) -> None:
-        self._idle[holder] = asyncio.get_running_loop().time()
+    @asynccontextmanager
+    async def borrow(
+        self,
+        *deliveries: Delivery,
+        is_urgent: bool = False,
+        is_long: bool = False,
+        timer: asyncio.Timeout | None = None,
+    ) -> AsyncIterator[Loan[Client]]:
+        """Lends a client, and changes no error. Unless the loan says otherwise, the client is used again after a
+        return, dead after a fault, and closed after any other error. The deliveries are marked as unsent, and stay so.
 
-    def _close_with_idle(self, failed: _Holder[Client]) -> None:
-        for holder in (failed, *self._idle):
-            holder.close()
-        self._idle.clear()
-
-    async def _watch_idle(self) -> None:
-        while True:
-            await asyncio.sleep(min(self._idle_timeout / 2, 1.0))
-            since = asyncio.get_running_loop().time() - self._idle_timeout
-            for holder in [item for item, at in self._idle.items() if at <= since or not self._is_usable(item)]:
-                del self._idle[holder]
-                holder.close()
-
-
-class _Holder(Generic[Client]):
-    """Opens and closes one client in a task of its own. A task group in `connect` needs that, and no delivery waits
-    for a dead connection to close."""
-
-    def __init__(self, connect: Callable[[], AbstractAsyncContextManager[Client]], context: Context) -> None:
-        self.opened: asyncio.Future[Client] = asyncio.get_running_loop().create_future()
-        self.is_open = False
-        self._closing = asyncio.Event()
-        self.task = asyncio.create_task(self._hold(connect, context), name=f"client of {context.name}")
-
-    def close(self) -> None:
-        if not self._closing.is_set():
-            self._closing.set()
-            timer = asyncio.get_running_loop().call_later(CLOSE_TIMEOUT_S, self.task.cancel)
-            self.task.add_done_callback(lambda _: timer.cancel())
-
-    async def _hold(self, connect: Callable[[], AbstractAsyncContextManager[Client]], context: Context) -> None:
+        `is_urgent` means that a caller waits, as for a delivery that wants a response. `is_long` is for an export, and
+        any block that waits for the bus. The target's timeout and `timer` stand still until a client is free."""
+        for delivery in deliveries:
+            delivery.exchange.is_unsent = True
+            is_urgent = is_urgent or delivery.wants_response
+        loan = None
+        while loan is None:
+            claim = self.__pool.claim(self.__use, is_urgent=is_urgent, is_long=is_long)
+            slot = claim.granted.result() if claim.granted.done() else await self.__wait(claim, deliveries, timer)
+            loan = await self.__log_in(slot) if slot.client is None else await self.__take_over(slot, slot.client)
         try:
-            async with connect() as client:
-                if self.opened.cancelled():
-                    return
-                self.opened.set_result(client)
-                self.is_open = True
-                context.count_connections(1)
-                try:
-                    await self._closing.wait()
-                finally:
-                    self.is_open = False
-                    context.count_connections(-1)
-        except Exception as error:  # the plugin's code; after the opening no message depends on it
-            if self.opened.done():
-                context.logger("network").debug("%s: a client has ended: %s", context.name, describe(error))
-            else:
-                self.opened.set_exception(error)
-        finally:
-            if not self.opened.done():
-                self.opened.set_exception(Unavailable("the connection was closed while it was opened"))
+            yield loan
+        except BaseException as error:
+            if loan._verdict is None:
+                loan.discard(is_dead=isinstance(error, self._faults))
+            self.__give_back(slot, loan, is_success=False)
+            raise
+        self.__give_back(slot, loan, is_success=True)
+
+    async def __wait(self, claim: Claim, deliveries: Sequence[Delivery], timer: asyncio.Timeout | None) -> Slot:
+        try:
+            with ExitStack() as pauses:
+                if self.__server is not UNSHARED:
+                    for pause in (expected_wait(), pause_deadline(), pause_timer(timer)):
+                        pauses.enter_context(pause)
+                return await claim.granted
+        except BaseException:
+            self.__pool.withdraw(claim)
+            raise
+
+    async def __log_in(self, slot: Slot) -> Loan[Client]:
+        slot.client = PooledClient(self._connect, self._context)
+        try:
+            client = await slot.client.opened
+        except BaseException as error:
+            slot.client.task.cancel()
+            self.__pool.fail_login(slot, error)
+            raise
+        self.__pool.confirm_login(slot)
+        return Loan(client, is_new=True, is_same_use=False)
+
+    async def __take_over(self, slot: Slot, pooled: PooledClient) -> Loan[Client] | None:
+        """Resets and tries an idle client. Returns None if it had to be discarded."""
+        loan: Loan[Client] = Loan(pooled.opened.result(), is_new=False, is_same_use=slot.use is self.__use)
+        checks = []
+        if self.__ping is not None and time.monotonic() - slot.idle_since > PING_AFTER_S:
+            checks.append(self.__ping)
+        if not loan.is_same_use:
+            slot.use = self.__use
+            pooled.count_for(self._context)
+            if self.__reset is not None:
+                checks.append(self.__reset)
+        try:
+            for check in checks:
+                async with asyncio.timeout(min(CHECK_TIMEOUT_S, self._context.timeout / 3)):
+                    await check(loan.client)
+        except BaseException as error:
+            self.__pool.discard(slot, is_dead=isinstance(error, self._faults))
+            if not isinstance(error, Exception):
+                raise
+            self._context.logger("network").debug("%s: a client is replaced: %s", self._context.name, describe(error))
+            return None
+        return loan
+
+    def __give_back(self, slot: Slot, loan: Loan[Client], *, is_success: bool) -> None:
+        if is_success and loan._verdict != "dead":
+            self.__pool.last_success = self._context.clock.now()
+        if loan._verdict in (None, "sound"):
+            self.__pool.release(slot)
+        else:
+            self.__pool.discard(slot, is_dead=loan._verdict == "dead")

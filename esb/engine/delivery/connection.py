@@ -3,18 +3,16 @@
 from __future__ import annotations
 
 import asyncio
-from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Coroutine
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
 from typing import Any, Protocol, TypeVar, runtime_checkable
-
-from msgspec import Struct
 
 from esb.config.model import TargetSpec
 from esb.errors import MaybeSent, Unavailable
 from esb.message.delivery_guesses import work_before_sending
 from esb.message.guesses import WORK, Listener, Work
 from esb.message.message import Delivery
+from esb.plugin.deadlines import DEADLINE, Deadlines
 from esb.plugin.members import AdapterMembers
 from esb.plugin.stragglers import Stragglers
 from esb.plugin.targets import Receipt, Target
@@ -36,59 +34,6 @@ class SelfTimedTarget(Protocol):
 
     def wind_down(self, error: Unavailable, /) -> None:
         """Such a call begins no further transaction, and raises the error instead."""
-
-
-class Deadline(Struct, eq=False):
-    """The timeout of one attempt. `ended` is true after the attempt, `timed_out` when the timeout has cancelled its
-    task."""
-
-    task: asyncio.Task[Any]
-    at: float
-    ended: bool = False
-    timed_out: bool = False
-
-    def end(self) -> bool:
-        """Ends the timeout. Returns true once, when the timeout and nothing else has cancelled the task; then the
-        cancellation is taken back."""
-        first, self.ended = not self.ended, True
-        return first and self.timed_out and self.task.uncancel() <= 0
-
-
-class Deadlines:
-    """Starts the timeouts of one lane. All have the same length, so that one timer for the oldest is enough. This is
-    cheaper than a timer for each of thousands of attempts a second."""
-
-    def __init__(self, seconds: float) -> None:
-        self._seconds = seconds
-        self._running: deque[Deadline] = deque()
-        self._timer: asyncio.TimerHandle | None = None
-
-    def start(self, task: asyncio.Task[Any]) -> Deadline:
-        """Cancels the task after the timeout, unless `end` is called before."""
-        loop = task.get_loop()
-        deadline = Deadline(task, loop.time() + self._seconds)
-        running = self._running
-        while running and running[0].ended:
-            running.popleft()
-        running.append(deadline)
-        if self._timer is None:
-            self._timer = loop.call_at(deadline.at, self._cancel_late)
-        return deadline
-
-    def _cancel_late(self) -> None:
-        """Cancels the tasks whose time is over, and sets the timer for the next one."""
-        self._timer = None
-        running = self._running
-        while running:
-            oldest = running[0]
-            if not oldest.ended:
-                loop = oldest.task.get_loop()
-                if loop.time() < oldest.at:
-                    self._timer = loop.call_at(oldest.at, self._cancel_late)
-                    return
-                oldest.timed_out = True
-                oldest.task.cancel()
-            running.popleft()
 
 
 class TargetConnection:
@@ -165,6 +110,7 @@ class TargetConnection:
         if self.self_timed is not None and self.self_timed.keeps_timeout(len(deliveries)):
             return await calling
         deadline = self._deadlines.start(task)
+        DEADLINE.set(deadline)
         try:
             if not self._is_trusted:
                 return await self._call_apart(calling, deliveries)

@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from esb.engine.delivery.connection import Deadlines
+from esb.plugin.deadlines import Deadlines
 
 
 async def attempt(deadlines: Deadlines, work: asyncio.Future[None]) -> str:

@@ -1,0 +1,403 @@
+"""The clients that all uses of one server share: which use gets a client next, and when another one may log in."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import time
+from collections import Counter
+from collections.abc import Callable, Hashable
+from contextlib import nullcontext
+from typing import Any, Final
+
+from msgspec import Struct, field
+
+from esb.errors import Unauthorized, Unavailable
+from esb.network.pooled_client import PooledClient
+from esb.plugin.context import Context, Services
+
+MAX_LOGINS: Final = 3
+"""Logins at a time to one address. OpenSSH begins to refuse at ten, and several workers may start together."""
+POLL_PATIENCE_S: Final = 0.25
+"""A poll opens a further client only when none has come back for so long. Many sources poll at the same moment."""
+SLOW_S: Final = 5.0
+"""A loan that lasts longer is slow."""
+
+
+class PoolServer(Struct, frozen=True):
+    """Uses with an equal `key` share clients, so it holds the server, the login and all settings of a connection.
+    `title` is shown to operators, and has no secret. `limit` applies unless a connection has `max_connections`. Pools
+    with an equal `address`, such as host and port, take turns to log in."""
+
+    key: Hashable
+    title: str
+    limit: int
+    address: Hashable = None
+
+
+class PoolFigures(Struct, frozen=True, kw_only=True):
+    """The state of a pool in this process. `last_success` is in seconds since the epoch."""
+
+    title: str
+    limit: int
+    open: int
+    in_use: int
+    waiting: int
+    last_success: float | None
+    uses: tuple[str, ...]
+    waiting_uses: tuple[str, ...]
+
+
+class Use(Struct, eq=False, kw_only=True):
+    """A source, target or lookup; `ClientPool` explains the fields. `is_slow` describes its last loan."""
+
+    context: Context
+    is_alive: Callable[[Any], bool]
+    size: float
+    idle_timeout: float
+    is_private: bool
+    is_reserved: bool
+    subject: Hashable
+    loans: int = 0
+    is_slow: bool = False
+
+
+class Slot(Struct, eq=False):
+    """Room for one client, which is None before the login. `use` had it last, until `idle_since`."""
+
+    use: Use
+    client: PooledClient | None = None
+    idle_since: float = 0.0
+
+
+class Claim(Struct, eq=False, kw_only=True):
+    """A request for a slot. `since` is the start of the wait, and later of the loan."""
+
+    use: Use
+    is_urgent: bool
+    is_long: bool
+    granted: asyncio.Future[Slot]
+    task: asyncio.Task[Any] | None = field(default_factory=asyncio.current_task)
+    since: float = field(default_factory=time.monotonic)
+
+
+class ServerPools:
+    """The pools of one bus. They outlast a reload."""
+
+    def __init__(self) -> None:
+        self.pools: dict[Hashable, ServerPool] = {}
+        self.logins: Counter[Hashable] = Counter()
+
+    @staticmethod
+    async def of(services: Services) -> ServerPools:
+        pools: ServerPools = await services.shared(ServerPools, lambda: nullcontext(ServerPools()))
+        return pools
+
+    def join(self, server: PoolServer, use: Use) -> ServerPool:
+        if server.key not in self.pools:
+            self.pools[server.key] = ServerPool(server, self)
+        pool = self.pools[server.key]
+        pool.add(use)
+        return pool
+
+    def figures(self) -> list[PoolFigures]:
+        return [pool.figures() for pool in self.pools.values()]
+
+
+UNSHARED: Final = PoolServer(key=None, title="", limit=0)
+"""The server of a use that names none. Its logins do not take turns."""
+
+
+class ServerPool:
+    """A slot is lent, idle or closing, and counts against the limit in each state."""
+
+    def __init__(self, server: PoolServer, pools: ServerPools) -> None:
+        self._server = server
+        self._pools = pools
+        self._address = server.address or server.key
+        self._limit = server.limit
+        self._uses: list[Use] = []
+        self._claims: list[Claim] = []
+        self._lent: dict[Slot, Claim] = {}
+        self._idle: list[Slot] = []
+        self._closing: set[Slot] = set()
+        self._logins: set[Slot] = set()
+        self._is_login_proven = False
+        self.last_success: float | None = None
+        self._last_turn = 0.0
+        self._timer: asyncio.TimerHandle | None = None
+        self._timer_at = math.inf
+
+    def add(self, use: Use) -> None:
+        self._uses.append(use)
+        self._set_limit()
+
+    async def remove(self, use: Use) -> None:
+        """Closes the clients that the use had last, and waits for their end."""
+        self._uses.remove(use)
+        self._fail([claim for claim in self._claims if claim.use is use], Unavailable("it was closed in the meantime"))
+        self.close_idle(lambda slot: slot.use is use)
+        lent = [slot for slot, claim in self._lent.items() if claim.use is use]
+        closing = [slot for slot in self._closing if slot.use is use]
+        clients = [slot.client for slot in lent + closing if slot.client is not None]
+        for client in clients:
+            client.close()
+        self._set_limit()
+        if not self._uses:
+            del self._pools.pools[self._server.key]
+            self._stop_timer()
+        await asyncio.gather(*(client.task for client in clients), return_exceptions=True)
+
+    def figures(self) -> PoolFigures:
+        in_use = len(self._lent) - len(self._logins)
+        return PoolFigures(
+            title=self._server.title,
+            limit=self._limit,
+            open=in_use + len(self._idle),
+            in_use=in_use,
+            waiting=len(self._claims),
+            last_success=self.last_success,
+            uses=tuple(sorted({use.context.name for use in self._uses})),
+            waiting_uses=tuple(sorted({claim.use.context.name for claim in self._claims})),
+        )
+
+    def claim(self, use: Use, *, is_urgent: bool, is_long: bool) -> Claim:
+        """Asks for a slot. If that has no client, the caller logs in, and reports the end of the login."""
+        granted = asyncio.get_running_loop().create_future()
+        claim = Claim(use=use, is_urgent=is_urgent, is_long=is_long, granted=granted)
+        self._claims.append(claim)
+        self._serve()
+        return claim
+
+    def withdraw(self, claim: Claim) -> None:
+        """Ends a claim whose caller was cancelled, perhaps just after it has got its slot."""
+        if claim in self._claims:
+            self._claims.remove(claim)
+        elif not claim.granted.cancelled() and claim.granted.exception() is None:
+            slot = claim.granted.result()
+            self._end_loan(slot)
+            if slot.client is None:
+                self._end_login(slot)
+            else:
+                self._keep(slot)
+
+    def confirm_login(self, slot: Slot) -> None:
+        self._is_login_proven = True
+        self._last_turn = time.monotonic()
+        self._end_login(slot)
+
+    def fail_login(self, slot: Slot, error: BaseException) -> None:
+        """The claims that wait to log in get the same error, so that one wrong password is sent only once."""
+        seconds = time.monotonic() - self._lent[slot].since
+        self._is_login_proven = False
+        self._end_loan(slot)
+        self._close(slot)
+        # While other clients work, the server may only be full.
+        is_general = isinstance(error, Unauthorized) or self._lent.keys() <= self._logins
+        if is_general and self._server is not UNSHARED:
+            if isinstance(error, Exception):
+                self._fail(self._claims.copy(), error)
+            else:
+                late = [claim for claim in self._claims if seconds >= 0.9 * claim.use.context.timeout]
+                self._fail(late, Unavailable(f"not connected within {seconds:.2g}s; nothing was sent", code="D414"))
+        self._end_login(slot)
+
+    def release(self, slot: Slot) -> None:
+        """Takes a sound client back."""
+        slot.idle_since = self._last_turn = time.monotonic()
+        self._end_loan(slot)
+        self._keep(slot)
+
+    def discard(self, slot: Slot, *, is_dead: bool) -> None:
+        """Closes a lent client. After a dead one the idle ones are closed too, and the next login goes alone."""
+        self._end_loan(slot)
+        self._close(slot)
+        if is_dead:
+            self._is_login_proven = False
+            self.close_idle(lambda slot: True)
+        self._serve()
+
+    def close_idle(self, is_due: Callable[[Slot], bool]) -> None:
+        due = [slot for slot in self._idle if is_due(slot)]
+        for slot in due:
+            self._idle.remove(slot)
+            self._close(slot)
+
+    def _set_limit(self) -> None:
+        stated = [use.context.max_connections for use in self._uses if use.context.max_connections is not None]
+        self._limit = min(stated, default=self._server.limit)
+        self._serve()
+
+    def _fail(self, claims: list[Claim], error: Exception) -> None:
+        for claim in claims:
+            self._claims.remove(claim)
+            if not claim.granted.done():
+                claim.granted.set_exception(error)
+
+    def _end_loan(self, slot: Slot) -> None:
+        claim = self._lent.pop(slot)
+        claim.use.loans -= 1
+        claim.use.is_slow = time.monotonic() - claim.since > min(SLOW_S, claim.use.context.timeout / 2)
+
+    def _end_login(self, slot: Slot) -> None:
+        self._logins.remove(slot)
+        self._pools.logins[self._address] -= 1
+        for pool in self._pools.pools.values():
+            if pool is not self and pool._address == self._address:
+                pool._serve()
+        self._serve()
+
+    def _keep(self, slot: Slot) -> None:
+        is_surplus = not slot.use.is_reserved and self._count_open() >= self._limit + self._count_extra()
+        if is_surplus or slot.use not in self._uses:
+            self._close(slot)
+        else:
+            self._idle.append(slot)
+            self._wake_at(slot.idle_since + slot.use.idle_timeout)
+        self._serve()
+
+    def _close(self, slot: Slot) -> None:
+        def on_closed(task: object) -> None:
+            self._closing.remove(slot)
+            self._serve()
+
+        assert slot.client is not None
+        self._closing.add(slot)
+        slot.client.close()
+        slot.client.task.add_done_callback(on_closed)
+
+    def _serve(self) -> None:
+        """Grants what can be granted: first to callers, then to the uses with the fewest loans, then by age."""
+        now = time.monotonic()
+        for claim in sorted(self._claims, key=lambda claim: _rank(claim, now)):
+            if claim.granted.done() or claim.use.loans >= claim.use.size:
+                continue
+            slot = self._find_slot(claim)
+            if slot is not None:
+                self._claims.remove(claim)
+                self._lent[slot] = claim
+                claim.use.loans += 1
+                claim.since = now
+                claim.granted.set_result(slot)
+
+    def _find_slot(self, claim: Claim) -> Slot | None:
+        if not self._idle and not self._may_log_in():
+            return None
+        # A task that waits while it has a client might wait for itself.
+        is_exempt = claim.use.is_reserved or any(loan.task is claim.task for loan in self._lent.values())
+        if not is_exempt and not self._is_within_share(claim):
+            return None
+        slot = self._take_idle(claim.use)
+        if slot is not None or not self._may_log_in():
+            return slot
+        if not is_exempt and (self._defer_poll(claim) or not self._make_room()):
+            return None
+        slot = Slot(claim.use)
+        self._logins.add(slot)
+        self._pools.logins[self._address] += 1
+        return slot
+
+    def _is_within_share(self, claim: Claim) -> bool:
+        """Slow loans get half of the limit. The last quarter is for subjects without a loan, and the last tenth for
+        callers. So a locked table leaves room for other work."""
+        limit = self._limit
+        loans = [loan for loan in self._lent.values() if not loan.use.is_reserved]
+        free = limit + self._count_extra() - len(loans)
+        if free <= 0:
+            return False
+        if free <= min(math.ceil(limit / 4), limit - 1):
+            if any(loan.use.subject == claim.use.subject for loan in loans):
+                return False
+            if limit > 2 and free <= math.ceil(limit / 10) and not claim.is_urgent:
+                return False
+        half = max(limit // 2, 1)
+        if claim.is_long:
+            return sum(loan.is_long for loan in loans) < half
+        if claim.use.is_slow and not claim.is_urgent:
+            return sum(loan.use.is_slow and not loan.is_long for loan in loans) < half
+        return True
+
+    def _count_extra(self) -> int:
+        """A long loan may wait for a target of the same pool. At a limit of 1 it stops counting after a while."""
+        if self._limit > 1:
+            return 0
+        for loan in self._lent.values():
+            if loan.is_long and not loan.use.is_reserved:
+                if time.monotonic() >= loan.since + SLOW_S:
+                    return 1
+                self._wake_at(loan.since + SLOW_S)
+        return 0
+
+    def _count_open(self) -> int:
+        return sum(not slot.use.is_reserved for slot in (*self._lent, *self._idle))
+
+    def _take_idle(self, use: Use) -> Slot | None:
+        """The client that came back last, so that the others can expire."""
+        for slot in self._idle[::-1]:
+            if slot.use is use or not (use.is_private or slot.use.is_private):
+                self._idle.remove(slot)
+                if _is_usable(slot):
+                    return slot
+                self._close(slot)
+        return None
+
+    def _may_log_in(self) -> bool:
+        if self._server is UNSHARED:
+            return True
+        return self._pools.logins[self._address] < MAX_LOGINS and (self._is_login_proven or not self._logins)
+
+    def _defer_poll(self, claim: Claim) -> bool:
+        """Lets a poll wait for a client that is likely to come back. Returns whether it waits."""
+        every = claim.use.context.every
+        if every is None or claim.use.is_private or all(slot.use.is_private for slot in self._lent):
+            return False
+        if self._logins:
+            return True
+        until = min(max(claim.since, self._last_turn) + POLL_PATIENCE_S, claim.since + min(every, SLOW_S))
+        if time.monotonic() >= until:
+            return False
+        self._wake_at(until)
+        return True
+
+    def _make_room(self) -> bool:
+        """Returns whether the limit allows another client. If not, it begins to close the oldest idle one."""
+        closing = sum(not slot.use.is_reserved for slot in self._closing)
+        if self._count_open() + closing < self._limit + self._count_extra():
+            return True
+        if not closing:
+            oldest = next((slot for slot in self._idle if not slot.use.is_reserved), None)
+            self.close_idle(lambda slot: slot is oldest)
+        return False
+
+    def _wake_at(self, at: float) -> None:
+        if at < self._timer_at:
+            self._stop_timer()
+            self._timer_at = at
+            self._timer = asyncio.get_running_loop().call_later(max(at - time.monotonic(), 0.001), self._wake)
+
+    def _stop_timer(self) -> None:
+        self._timer_at = math.inf
+        if self._timer is not None:
+            self._timer.cancel()
+
+    def _wake(self) -> None:
+        self._stop_timer()
+        now = time.monotonic()
+        self.close_idle(lambda slot: slot.idle_since + slot.use.idle_timeout <= now)
+        for slot in self._idle:
+            self._wake_at(slot.idle_since + slot.use.idle_timeout)
+        self._serve()
+
+
+def _rank(claim: Claim, now: float) -> tuple[bool, int]:
+    """A quick use that has waited long ranks as a caller does. Otherwise steady callers would starve it."""
+    is_overdue = now - claim.since > (claim.use.context.timeout if claim.use.is_slow else SLOW_S)
+    return not (claim.is_urgent or is_overdue), claim.use.loans
+
+
+def _is_usable(slot: Slot) -> bool:
+    try:
+        return slot.client is not None and slot.client.is_open and slot.use.is_alive(slot.client.opened.result())
+    except Exception:  # the plugin's code; it may run in the delivery of another use
+        slot.use.context.logger("network").exception("%s: is_alive has failed", slot.use.context.name)
+        return False

@@ -1,0 +1,113 @@
+"""The timeouts of attempts. They stand still while an adapter waits for a client of a pool."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
+from typing import Any, Final
+
+from msgspec import Struct
+
+
+class Deadline(Struct, eq=False):
+    """The timeout of one attempt. `ended` is true after the attempt, `timed_out` when the timeout has cancelled its
+    task. After a pause it has its own timer."""
+
+    task: asyncio.Task[Any]
+    at: float
+    ended: bool = False
+    timed_out: bool = False
+    is_paused: bool = False
+    own_timer: asyncio.TimerHandle | None = None
+
+    def expire(self) -> None:
+        if not self.timed_out:
+            self.timed_out = True
+            self.task.cancel()
+
+    def end(self) -> bool:
+        """Ends the timeout. Returns true once, when the timeout and nothing else has cancelled the task; then the
+        cancellation is taken back."""
+        first, self.ended = not self.ended, True
+        if self.own_timer is not None:
+            self.own_timer.cancel()
+        return first and self.timed_out and self.task.uncancel() <= 0
+
+
+class Deadlines:
+    """Starts the timeouts of one lane. All have the same length, so that one timer for the oldest is enough. This is
+    cheaper than a timer for each of thousands of attempts a second."""
+
+    def __init__(self, seconds: float) -> None:
+        self._seconds = seconds
+        self._running: deque[Deadline] = deque()
+        self._timer: asyncio.TimerHandle | None = None
+
+    def start(self, task: asyncio.Task[Any]) -> Deadline:
+        """Cancels the task after the timeout, unless `end` is called before."""
+        loop = task.get_loop()
+        deadline = Deadline(task, loop.time() + self._seconds)
+        running = self._running
+        while running and running[0].ended:
+            running.popleft()
+        running.append(deadline)
+        if self._timer is None:
+            self._timer = loop.call_at(deadline.at, self._cancel_late)
+        return deadline
+
+    def _cancel_late(self) -> None:
+        """Cancels the tasks whose time is over, and sets the timer for the next one."""
+        self._timer = None
+        running = self._running
+        while running:
+            oldest = running[0]
+            if not (oldest.ended or oldest.is_paused or oldest.own_timer):
+                loop = oldest.task.get_loop()
+                if loop.time() < oldest.at:
+                    self._timer = loop.call_at(oldest.at, self._cancel_late)
+                    return
+                oldest.expire()
+            running.popleft()
+
+
+DEADLINE: Final[ContextVar[Deadline | None]] = ContextVar("deadline", default=None)
+
+
+@contextmanager
+def pause_deadline() -> Iterator[None]:
+    """Stops the timeout of the current attempt in the block. Without effect in other code."""
+    deadline = DEADLINE.get()
+    if deadline is None or deadline.ended or deadline.is_paused:
+        yield
+        return
+    loop = deadline.task.get_loop()
+    if deadline.own_timer is not None:
+        deadline.own_timer.cancel()
+    remaining = deadline.at - loop.time()
+    deadline.is_paused = True
+    try:
+        yield
+    finally:
+        deadline.is_paused = False
+        if not deadline.ended:
+            deadline.at = loop.time() + remaining
+            deadline.own_timer = loop.call_at(deadline.at, deadline.expire)
+
+
+@contextmanager
+def pause_timer(timer: asyncio.Timeout | None) -> Iterator[None]:
+    """Stops an adapter's own timeout in the block."""
+    ends_at = None if timer is None or timer.expired() else timer.when()
+    if timer is None or ends_at is None:
+        yield
+        return
+    loop = asyncio.get_running_loop()
+    remaining = ends_at - loop.time()
+    timer.reschedule(None)
+    try:
+        yield
+    finally:
+        timer.reschedule(loop.time() + remaining)
