@@ -224,6 +224,7 @@ __all__ = [
     "instead",
     "is_login_header",
     "is_secret",
+    "keep_alive",
     "key_of",
     "key_text",
     "lazy_peer",

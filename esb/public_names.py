@@ -96,7 +96,7 @@ from esb.network.addresses import split_address
 from esb.network.broker_session import BrokerSession
 from esb.network.client_pool import ClientPool, Loan
 from esb.network.components import pool_target, port_source
-from esb.network.connection import Connection
+from esb.network.connection import Connection, keep_alive
 from esb.network.consumer import Consumer
 from esb.network.dialing import connect, connect_socket, unreachable
 from esb.network.egress import check_egress

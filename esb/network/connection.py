@@ -289,7 +289,7 @@ class Connection(asyncio.Protocol):
         self._transport.set_write_buffer_limits(1 if transport.get_extra_info("sslcontext") else 0, 0)
         if isinstance(address := transport.get_extra_info("peername"), tuple):
             self.peer = self.peer or (f"[{address[0]}]" if ":" in address[0] else address[0]) + f":{address[1]}"
-            _keep_alive(transport.get_extra_info("socket"))
+            keep_alive(transport.get_extra_info("socket"))
         if self._on_open is not None:
             self._on_open(self)
 
@@ -325,7 +325,8 @@ def _resolve(waiter: asyncio.Future[bool], has_arrived: bool) -> None:
         waiter.set_result(has_arrived)
 
 
-def _keep_alive(wire: Any) -> None:
+def keep_alive(wire: Any) -> None:
+    """Turns on TCP keep-alives for a socket, so that a firewall does not drop it while it is idle."""
     with suppress(OSError, AttributeError):  # the peer may be gone already; not every system has the second option
         wire.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
         wire.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, KEEPALIVE_S)

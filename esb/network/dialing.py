@@ -12,7 +12,7 @@ from aiohappyeyeballs import start_connection
 
 from esb.errors import Unavailable
 from esb.network.addresses import split_address
-from esb.network.connection import Connection
+from esb.network.connection import Connection, keep_alive
 from esb.network.egress import check_egress
 from esb.network.frames import Frames
 from esb.network.tls import Tls
@@ -38,12 +38,14 @@ async def connect(
 
 
 async def connect_socket(host: str, port: int) -> socket.socket:
-    """Returns a connected socket. Several addresses are tried in parallel (RFC 8305), so that an unreachable one does
-    not use up the timeout."""
+    """Returns a connected socket with keep-alives. Several addresses are tried in parallel (RFC 8305), so that an
+    unreachable one does not use up the timeout."""
     loop = asyncio.get_running_loop()
     # uvloop resolves two names at a time for the whole process: one that hangs would hold up all other targets.
     addresses = await asyncio.to_thread(socket.getaddrinfo, host, port, type=socket.SOCK_STREAM)
-    return await start_connection(addresses, happy_eyeballs_delay=0.25, interleave=1, loop=loop)
+    connected = await start_connection(addresses, happy_eyeballs_delay=0.25, interleave=1, loop=loop)
+    keep_alive(connected)
+    return connected
 
 
 def unreachable(error: OSError, name: str, seconds: float, *, host: str = "") -> Unavailable:

@@ -25,6 +25,7 @@ from esb import (
     Unavailable,
     check_egress,
     describe,
+    keep_alive,
     one_line,
     unreachable,
 )
@@ -164,6 +165,7 @@ class Mailbox:
         check_egress(server.host, server.port)
         wire = socket.create_connection((server.host, server.port), self._options.answer_timeout)
         wire.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        keep_alive(wire)
         self._wire = wire.dup()  # the TLS socket replaces the plain one
         if self._is_interrupted:
             self.interrupt()
