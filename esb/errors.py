@@ -416,6 +416,8 @@ class StoreLocked(StoreError):
     code = "S540"
 
 
+DEFAULT_CODES = frozenset({EsbError.code, DeliveryError.code, Unavailable.code, MaybeSent.code})
+"""Codes that an error has when its author has named no cause."""
 _CONNECT_FAILED = re.compile(r"\[Errno (\d+)\] Connect call failed \('([^']+)', (\d+)[^)]*\)")
 """The text of asyncio for a connection that cannot be opened."""
 
@@ -427,6 +429,16 @@ def describe(error: BaseException) -> str:
         lambda found: f"{os.strerror(int(found[1])).lower()} ({found[2]}:{found[3]})", str(error)
     )
     return text.strip() or type(error).__name__
+
+
+def cause_code(error: BaseException) -> str:
+    """The code of an error or of its cause, for a report of health; "" when neither has one that names a cause."""
+    for item in (error, error.__cause__):
+        if isinstance(item, ConnectionRefusedError):
+            return "D411"
+        if isinstance(item, EsbError) and item.code not in DEFAULT_CODES:
+            return item.code
+    return ""
 
 
 def counted(count: int, singular: str, plural: str = "") -> str:

@@ -114,8 +114,9 @@ from esb.network.tls import Tls
 from esb.network.tokens import access_token
 from esb.plugin.callers import Caller, Credentials
 from esb.plugin.codecs import Codec, Envelope, EnvelopeCodec, HeadedCodec
+from esb.plugin.compiled import Program, Text, TextFormat, ValueWriter
 from esb.plugin.component import Component, Trait
-from esb.plugin.context import Auth, Context, Program, Text, TextFormat, ValueWriter
+from esb.plugin.context import Auth, Context
 from esb.plugin.effects import StepEffect
 from esb.plugin.expiry import expiry_of
 from esb.plugin.extras import install_hint

@@ -118,6 +118,7 @@ class ProblemJson(TypedDict):
     component: Identity[str]
     state: str
     reason: Identity[str]
+    code: NotRequired[str]
     title: NotRequired[str]
     command: NotRequired[str]
     paused: NotRequired[bool]

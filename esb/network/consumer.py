@@ -15,7 +15,7 @@ from typing import Any, Final, Generic
 from msgspec.structs import replace
 
 from esb.clock import cancel_and_wait
-from esb.errors import DeliveryError, MessageError, OverLimit, Refusal, StoreError, Unavailable, describe
+from esb.errors import DeliveryError, MessageError, OverLimit, Refusal, StoreError, Unavailable, cause_code, describe
 from esb.network.broker_session import BrokerSession, Item
 from esb.network.consumer_health import ConsumerHealth, Stalled
 from esb.plugin.context import Context
@@ -76,7 +76,9 @@ class Consumer(Generic[Item]):
                 pass
             except (DeliveryError, OSError) as error:
                 context.health(
-                    "down", f"{self._name}: {error if isinstance(error, DeliveryError) else describe(error)}"
+                    "down",
+                    f"{self._name}: {error if isinstance(error, DeliveryError) else describe(error)}",
+                    code=cause_code(error),
                 )
             if self._flow is not None and (self._flow.has_stored or context.clock.now() - begun >= STABLE_S):
                 pause = FIRST_RECONNECT_DELAY_S
@@ -460,7 +462,9 @@ class _Flow(Generic[Item]):
             if not isinstance(outcome, Refusal | StoreError):
                 return isinstance(outcome, Accepted)
             if not isinstance(outcome, OverLimit):
-                self._context.health("down", f"{self._name} is not read until there is room: {outcome}")
+                self._context.health(
+                    "down", f"{self._name} is not read until there is room: {outcome}", code=outcome.code
+                )
             await self._context.clock.sleep(RETRY_DELAY_S)
 
     async def _store_returned(self) -> None:

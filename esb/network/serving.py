@@ -11,7 +11,7 @@ from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
-from esb.errors import DeliveryError, EsbError, OptionError, OverLimit, describe
+from esb.errors import DeliveryError, EsbError, OptionError, OverLimit, cause_code, describe
 from esb.network.addresses import split_address
 from esb.network.connection import Connection
 from esb.network.dialing import connect
@@ -249,7 +249,7 @@ class DialingSource:
             try:
                 connection = await self._dial()
             except (DeliveryError, OSError) as error:
-                self._context.health("down", describe(error))
+                self._context.health("down", describe(error), code=cause_code(error))
                 delay = min(2 * delay, MAX_REDIAL_S)
             else:
                 self._context.health("up")

@@ -13,14 +13,13 @@ from msgspec import UNSET, Struct, UnsetType, field
 from msgspec.structs import force_setattr
 
 from esb.clock import Clock
-from esb.errors import MessageError, MissingField, Problem, ScopeMissing
+from esb.errors import Problem, ScopeMissing
 from esb.keys import Keys, parse_keys
 from esb.message.config_format import ConfigFormat
-from esb.message.element_text import element_text
 from esb.message.message import Message
-from esb.message.sent_secrets import SentSecrets
 from esb.plugin.callers import ANONYMOUS, Caller, Credentials
 from esb.plugin.codecs import Codec
+from esb.plugin.compiled import MappedRequest, Program, Text, TextFormat
 from esb.plugin.known_documents import KnownDocuments
 from esb.plugin.mounts import Mounts
 from esb.plugin.numbering import Acknowledgement
@@ -28,113 +27,6 @@ from esb.plugin.old_names import move_old_fields, renamed, with_new_names
 from esb.plugin.option_types import RequestMap
 from esb.plugin.progress import expected_wait
 from esb.plugin.sources import AcceptedFormat, Events, Lag, RefusedRows, Share, SourceProblems
-
-
-class Program(Protocol):
-    """A compiled expression (see esb.expressions)."""
-
-    text: str
-
-    def evaluate(self, scope: Message | Mapping[str, Any], /) -> Any:
-        """Evaluates over a message, or over plain variables where there is no message (`ok`: status, reply)."""
-        ...
-
-    def truth(self, scope: Message | Mapping[str, Any], /) -> Any:
-        """Evaluates a condition. In format 2 a field may spell true or false. Over plain variables a test that is false
-        for lack of a value raises MissingField."""
-        return element_text(self.evaluate(scope))
-
-    def matches(self, message: Message, /) -> bool:
-        """Evaluates the condition of a case. A missing field makes it false, unless the route has `missing`: then it
-        raises MessageError with that outcome."""
-        try:
-            return self.truth(message) is True
-        except MissingField:
-            return False
-
-    def reads(self, variable: str, /) -> bool:
-        """Whether the expression has this variable."""
-        ...
-
-    def evaluate_item(self, message: Message, item: Any, names: tuple[str, ...] = (), /) -> Any:
-        """Evaluates over a message with the variable `item`. `names` are the keys of the path of its list."""
-        ...
-
-
-class Text(Protocol):
-    """A compiled template, filled from a message or from plain variables. `quote` escapes each value: `"url"`,
-    `"header"`, `"html"`, `"file"`, `"topic"`, or None for none. `"log"` writes pseudonyms for the hidden values of a
-    message."""
-
-    text: str
-
-    def fill(self, given: Message | Mapping[str, Any], /, quote: str | None = None) -> Any: ...
-
-    def with_secrets(self, sent: SentSecrets, /, quote: str | None = None) -> Text:
-        """The template with the current secrets in place of their references, for one request. `sent` gets them.
-        Raises Unauthorized when one cannot be read."""
-        ...
-
-    def key(self, message: Message, /, *, required: bool = True) -> str:
-        """The template as a key, by the rules of the configuration's format. In format 2 each placeholder is written
-        by `key_of`, and one without a value raises MessageError unless `required` is false. `Fold.key` should return
-        this object unchanged: it then also finds the groups that were opened in format 1."""
-        ...
-
-    def lookup_keys(self, message: Message, /) -> Sequence[Any]:
-        """The keys to look for in a lookup, the best one first."""
-        ...
-
-
-class MappedRequest:
-    """The `Text` of a request that is a map. Its value is a tree, and no key."""
-
-    def __init__(self, request: RequestMap, mapping: Any) -> None:
-        self.text: str = request
-        self._request = request
-        self._mapping = mapping
-
-    def fill(self, given: Message | Mapping[str, Any], /, quote: str | None = None) -> Any:
-        return self._request.content(self._mapping.apply(given))
-
-    def with_secrets(self, sent: SentSecrets, /, quote: str | None = None) -> Text:
-        """Returns itself: a map cannot refer to secrets."""
-        return self
-
-    def key(self, message: Message, /, *, required: bool = True) -> str:
-        raise MessageError("a map cannot be a key")
-
-    def lookup_keys(self, message: Message, /) -> Sequence[Any]:
-        return (self.key(message),)
-
-
-ValueWriter = Callable[[Any, Callable[[], str]], str]
-"""Returns a value as it appears in a text. The second argument gives its unescaped text, and refuses null, lists and
-maps. Raises ValueError, whose text continues the placeholder: "holds a line break"."""
-
-
-class TextFormat(Protocol):
-    """The format of a text template. It gets the template's literal texts in order, and so knows the present place.
-    It may have `escapes`, a pattern as from `Component.escapes`. The findings are the template's `warnings`."""
-
-    @property
-    def place(self) -> str:
-        """The kind of the present place, such as within quotes. A block must end at the kind where it begins."""
-        ...
-
-    @property
-    def separator(self) -> str:
-        """The text between two repetitions at the present place."""
-        ...
-
-    def literal(self, text: str, /) -> str:
-        """Moves on behind a literal text, and returns it as it is written."""
-        ...
-
-    def writer(self) -> ValueWriter:
-        """The writer for a placeholder at the present place. Raises ValueError with advice where none may stand."""
-        ...
-
 
 PostForm = Callable[[str, Mapping[str, str], Mapping[str, str]], Awaitable[tuple[int, bytes]]]
 """Posts a form with headers to a URL and returns status and body. Raises DeliveryError. Used for token endpoints."""
@@ -211,7 +103,7 @@ class Services(Protocol):
 
     def namespaces(self) -> Mapping[str, str]: ...
 
-    def health(self, component: str, state: str, reason: str, /) -> None: ...
+    def health(self, component: str, state: str, reason: str, code: str = "", /) -> None: ...
 
     async def authenticate(
         self, component: str, auth: Auth, credentials: Credentials, scopes: Collection[str], is_tentative: bool, /
@@ -421,9 +313,13 @@ class Context(Struct, frozen=True, kw_only=True):
         """The logger `esb.SUBJECT`. Its lines in JSON have the route or the target of this component."""
         return ComponentLogger(logging.getLogger(f"esb.{subject}"), {"component": self.name})
 
-    def health(self, state: Literal["up", "down", "degraded"], reason: str = "") -> None:
-        """Reports the health of this component, for `esb status`, `esb doctor` and the `ready` endpoint."""
-        self.services.health(self.name, state, reason)
+    def health(self, state: Literal["up", "down", "degraded"], reason: str = "", *, code: str = "") -> None:
+        """Reports the health of this component, for `esb status`, `esb doctor` and the `ready` endpoint. `code` is
+        that of the error, such as D411. The status groups the failures of a connection by it."""
+        if code:
+            self.services.health(self.name, state, reason, code)
+        else:  # the tests of an older plugin may have services that take no code
+            self.services.health(self.name, state, reason)
 
     async def authenticate(
         self, credentials: Credentials, scopes: Collection[str] = (), *, is_tentative: bool = False

@@ -110,7 +110,7 @@ class FakeServices:
     def namespaces(self) -> Mapping[str, str]:
         return {}
 
-    def health(self, component: str, state: str, reason: str, /) -> None:
+    def health(self, component: str, state: str, reason: str, code: str = "", /) -> None:
         self.healths.append((component, state, reason))
 
     def count_connections(self, component: str, change: int, /) -> None:

@@ -51,12 +51,16 @@ def _peer_problems(control: ControlBus) -> list[ProblemJson]:
 def _component_problems(control: ControlBus) -> list[ProblemJson]:
     if control.bus is None:
         return [{"component": "bus", "state": "down", "reason": "it is not running"}]
-    healths = control.bus.services.healths.items()
+    healths = control.bus.services.healths
     problems: list[ProblemJson] = [
-        {"component": name, "state": item.state, "reason": item.reason} for name, item in healths if item.state != "up"
+        {"component": name, "state": item.state, "reason": item.reason}
+        for name, item in healths.items()
+        if item.state != "up"
     ]
     paused = {source.name for source in control.bus.inbound.sources if source.paused is not None}
     for problem in problems:
+        if code := healths[problem["component"]].code:
+            problem["code"] = code
         if problem["component"] in paused:
             problem["paused"] = True
     if control.bus.store.refusal:

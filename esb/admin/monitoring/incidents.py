@@ -4,7 +4,6 @@ the page and the alerts all read `find_incidents`. Pure functions."""
 from __future__ import annotations
 
 import re
-from collections import Counter
 from collections.abc import Collection, Iterator, Sequence
 from typing import TYPE_CHECKING, Final, Literal, cast
 
@@ -36,8 +35,12 @@ _HELD_WORDS: Final = {
 _OF_ROUTE: Final = frozenset({"route", "source", "drift", "format", "guess", "review", "subscription", "requests"})
 """Kinds of components whose name begins with a route's name."""
 _UNTIL_RESUMED: Final = "; paused until esb resume bus"
-_UNREACHABLE: Final = re.compile(r"\bD4(?:1[1235]|81)\b|connection refused|connect call failed", re.IGNORECASE)
-"""Marks a failure that holds for a whole server. Adapters report their health as text, not always with a code."""
+_UNREACHABLE_CODES: Final = frozenset({"D411", "D412", "D413", "D415", "D481"})
+"""Codes of failures that hold for a whole server."""
+_SYSTEM_CODES: Final = frozenset({"D414", "D430", "D431", "D432", "D433", "D474", "D475", "D480", "D487"})
+"""Codes that name one cause. Two parts with any other code may lack different tables or folders."""
+_UNREACHABLE_WORDS: Final = re.compile(r"\bD4(?:1[1235]|81)\b|connection refused|connect call failed", re.IGNORECASE)
+"""Replaces the code where a plugin or an older node gives none."""
 _NAMED_PARTS: Final = 3
 _NAMED_MESSAGES: Final = 5
 
@@ -60,6 +63,7 @@ class Incident(Struct, frozen=True):
     cause: str = ""
     is_repeat: bool = False
     parts: tuple[str, ...] = ()
+    code: str = ""
 
     def concerns(self, route: RouteStatus) -> bool:
         """Whether it is about this route, one of its sources, or a target that it sends to."""
@@ -164,13 +168,17 @@ def _find_shared_failures(connection: ConnectionStatus, found: Sequence[Incident
     failures = [item for item in found if _is_failure_of(parts, item) and not item.is_repeat]
     if unreachable := [item for item in failures if _is_unreachable(item)]:
         return [*unreachable, *failures]
-    causes = Counter({item.component: _root_cause(item) for item in failures}.values())
-    alike = {cause for cause, count in causes.most_common(1) if count > 1}
-    return [item for item in failures if _root_cause(item) in alike]
+    by_code = group_pairs((item.code, item) for item in failures if item.code in _SYSTEM_CODES)
+    by_reason = group_pairs((_root_cause(item), item) for item in failures)
+    groups = [*by_code.values(), *by_reason.values()]
+    alike = [group for group in groups if len({item.component for item in group}) > 1]
+    return max(alike, key=len, default=[])
 
 
 def _is_unreachable(item: Incident) -> bool:
-    return _UNREACHABLE.search(item.reason) is not None
+    if item.code:
+        return item.code in _UNREACHABLE_CODES
+    return _UNREACHABLE_WORDS.search(item.reason) is not None
 
 
 def _root_cause(item: Incident) -> str:
@@ -192,6 +200,7 @@ def _of_connection(connection: ConnectionStatus, failures: Sequence[Incident], s
         min((item.since for item in failures if item.since), default=None),
         f"{title}: {reason}; it affects {join_first(parts, _NAMED_PARTS)}",
         parts=parts,
+        code=failures[0].code,
     )
 
 
@@ -216,7 +225,7 @@ def _of_problems(status: BusStatus) -> Iterator[Incident]:
         name, what = component_name(component), f"is {state} {describe_members(problem)}".rstrip()
         title = f"{name[:1].upper()}{name[1:].replace('.', ' ', 1)} {what}"
         line = "" if component in paused or reason in restored else f"{name} {what}: {reason}"
-        yield Incident(_severity_of(state), component, title, reason, line=line)
+        yield Incident(_severity_of(state), component, title, reason, line=line, code=problem.get("code", ""))
 
 
 def _name_messages(problem: ProblemJson) -> str:
@@ -302,17 +311,20 @@ def _of_targets_and_routes(status: BusStatus) -> list[Incident]:
 def _of_target(target: TargetStatus, problems: Sequence[ProblemJson]) -> Iterator[Incident]:
     name, halt = target["name"], target.get("halt")
     component = f"target.{name}"
+    code = target.get("code", "")
     if halt is not None and halt["kind"] in _INTENDED_HALTS:
         yield Incident("paused", component, f"Target {name} is paused", halt["why"], halt["type"], halt["since"])
     elif halt is not None and halt["kind"] != "stopped":
         title, line = f"Target {name} gets nothing", _halt_line(target, halt, problems)
-        yield Incident("failing", component, title, halt["why"], halt["type"], halt["since"], line)
+        yield Incident("failing", component, title, halt["why"], halt["type"], halt["since"], line, code=code)
     if error := target.get("failing"):
         retrying = f"; deliveries that wait for a retry: {target['retrying']}" if target.get("retrying") else ""
         severity: Severity = "attention" if target.get("works") else "failing"
         what = "works, but earlier deliveries have failed" if target.get("works") else "fails"
         line = f"{component} {what}: {error}{retrying}"
-        yield Incident(severity, component, f"Target {name} {what}", error, f"esb waiting --target {name}", line=line)
+        yield Incident(
+            severity, component, f"Target {name} {what}", error, f"esb waiting --target {name}", line=line, code=code
+        )
     for kind, words in (("dead", "dead letters"), ("parked", "parked deliveries")):
         if count := count_needing_person(target, kind):
             what, command = f"has {words}: {count}", f"esb {kind} list --target {name}"

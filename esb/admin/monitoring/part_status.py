@@ -28,6 +28,7 @@ from esb.engine.bus import Bus
 from esb.engine.ingress.source_runner import SourceState
 from esb.engine.store.journeys import AttemptRow
 from esb.engine.store.pause_table import read_pauses
+from esb.errors import DEFAULT_CODES
 from esb.groups import group_by
 from esb.message.joined_rows import JOINED_DELIVERIES, JOINED_MESSAGES
 from esb.message.masking import mask
@@ -113,6 +114,8 @@ class TargetFailures(TypedDict):
 
     retrying: int
     failing: str
+    code: NotRequired[str]
+    """The code of the failure that has halted the target, or else of `failing`."""
     works: NotRequired[bool]
     answered: NotRequired[Latest[str]]
     failed: NotRequired[Latest[str]]
@@ -273,7 +276,24 @@ def _failure_status(control: ControlBus, name: str, stored: StoredFigures) -> Ta
         failures["answered"] = format_time(lane.outcomes.outage.answered_at)
     if lane is not None and lane.outcomes.outage.failed_at:
         failures["failed"] = format_time(lane.outcomes.outage.failed_at)
+    if code := _failure_code(control, name, stored):
+        spec = control.config.targets.get(name)
+        if code not in DEFAULT_CODES or (spec is not None and spec.component.trusted):
+            failures["code"] = code
     return failures
+
+
+def _failure_code(control: ControlBus, name: str, stored: StoredFigures) -> str:
+    halt = stored.halts.get(name)
+    if control.bus is not None and name in control.bus.outbound.lanes:
+        flow = control.bus.outbound.lanes[name].flow
+        health = control.bus.services.healths.get(f"target.{name}")
+        if halt is not None and halt.kind == "down" and health is not None:
+            return health.code
+        if flow.failure_summary and (flow.pause is None or flow.pause.cause == "circuit-open"):
+            return flow.failure_code
+    _, last = stored.retries.get(name, (0, None))
+    return "" if last is None else last.code
 
 
 def _polling_nodes(bus: Bus | None, sources: Sequence[SourceState]) -> list[str]:

@@ -21,7 +21,7 @@ from esb.expressions.selectors import EVERY
 from esb.expressions.tree_access import unwrap_optional
 from esb.message.message import Message
 from esb.message.written_values import refuse_misread_numbers
-from esb.plugin.context import TextFormat, ValueWriter
+from esb.plugin.compiled import TextFormat, ValueWriter
 
 MAX_TEMPLATE_CHARACTERS: Final = 1_000_000
 MAX_TEXT_CHARACTERS: Final = 64_000_000

@@ -19,7 +19,7 @@ from esb.message.diff import answer_reader
 from esb.message.guesses import note_guess
 from esb.message.message import Delivery
 from esb.message.value_rules import has_no_value, keys_of
-from esb.plugin.context import Program
+from esb.plugin.compiled import Program
 from esb.plugin.targets import Receipt, Reply
 
 _INDEXED_LIST: Final = re.compile(r"""\breply(?:\.\w+|\[(?:\d+|"[^"]*"|'[^']*')\])*(?=\[ ?i ?\])""")

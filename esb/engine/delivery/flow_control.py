@@ -93,6 +93,7 @@ class FlowControl:
         self._rejected_in_a_row = self._failed_in_a_row = 0
         self._owes_recovery_line = False
         self._last_failure = ""
+        self.failure_code = ""
         self._pauses: list[tuple[float, float | None]] = []
 
     async def wait_until_open(self) -> None:
@@ -283,6 +284,7 @@ class FlowControl:
                 self._pause_and_store(f"{reason}: {failure.text[:200]}", reason, None, "rejections")
         elif failure.kind in ("transient", "unknown"):
             self._failed_in_a_row += 1
+            self.failure_code = failure.code
             self._last_failure = f"{failure.code} {failure.text[:200]}"
             if self._failed_in_a_row == FAILURES_BEFORE_WARNING:
                 self._owes_recovery_line = True

@@ -26,7 +26,7 @@ from esb.engine.delivery.sender import NotAttempted, Result, SendWrapper
 from esb.engine.delivery.target_limits import UnlimitedSlots
 from esb.engine.store.records import StoredDelivery
 from esb.engine.store.sqlite.inflight_journal import MAX_CRASHES
-from esb.errors import DeliveryError, MaybeSent, Rejected, StoreError, Unavailable, describe
+from esb.errors import DeliveryError, MaybeSent, Rejected, StoreError, Unavailable, cause_code, describe
 from esb.message.delivery_marks import STALE_KEY, UNREADABLE_KEY
 from esb.message.guesses import WORK
 from esb.message.joined_rows import DeliveryRows
@@ -114,7 +114,7 @@ class Lane:
                     self._context.health(f"target.{self.name}", "up", "")
                     await self._run_workers()
             except FAULTS as error:
-                self._context.health(f"target.{self.name}", "down", describe(error))
+                self._context.health(f"target.{self.name}", "down", describe(error), cause_code(error))
                 if not isinstance(error, (DeliveryError, OSError)):
                     log.error("target %s: error in its code; esb connects again", self.name, exc_info=error)
                 await self._context.clock.sleep(float(self.settings.policy.transient.first))

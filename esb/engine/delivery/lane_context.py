@@ -103,6 +103,12 @@ KeepAnswer = Callable[[StoredDelivery, str, Receipt | None, str], ShadowAnswer |
 """Gets a delivery, its new state, its receipt, and the reason of a failure."""
 
 
+class HealthReport(Protocol):
+    """Sets the health of a component."""
+
+    def __call__(self, component: str, state: str, reason: str, code: str = "", /) -> None: ...
+
+
 class LaneContext(Struct, frozen=True, kw_only=True):
     """The dependencies of a lane."""
 
@@ -128,7 +134,7 @@ class LaneContext(Struct, frozen=True, kw_only=True):
     """Continues messages that wait for the outcome of a request."""
     mask: Mask
     hidden_values: HiddenValues
-    health: Callable[[str, str, str], None]
+    health: HealthReport
     """Reports the state of a component."""
     watchdog: Watchdog
     limits: TargetLimits

@@ -20,7 +20,7 @@ from esb.engine.ingress.poll_watch import PollWatch, is_polling
 from esb.engine.routing.compiled_route import CompiledRoute, all_steps, first_read_encoding
 from esb.engine.routing.component_services import BusServices
 from esb.engine.routing.planner import Planner
-from esb.errors import EsbError, describe
+from esb.errors import EsbError, cause_code, describe
 from esb.message.guesses import WORK, Work
 from esb.message.source_names import source_name
 from esb.plugin import blocking_adapter as threads
@@ -211,7 +211,7 @@ async def run_source(state: SourceState, runner: SourceRunner) -> None:
             runner.services.health(state.name, "up", "")
             continue
         except (Exception, SystemExit, KeyboardInterrupt, GeneratorExit) as error:
-            runner.services.health(state.name, "down", describe(error))
+            runner.services.health(state.name, "down", describe(error), cause_code(error))
             if not isinstance(error, (EsbError, OSError)):
                 log.error("%s: error in its code", state.name, exc_info=error, extra={"component": state.name})
         wait = MIN_RETRY_DELAY_S if runner.clock.now() - begun > MAX_RETRY_DELAY_S else min(wait * 2, MAX_RETRY_DELAY_S)

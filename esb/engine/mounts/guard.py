@@ -194,7 +194,7 @@ class MountGuard(Mounts):
         services = self._bus.services
         losses = list(self._losses.copy().values())
         if losses:
-            services.health(self._component, "down", losses[0].reason)
+            services.health(self._component, "down", losses[0].reason, "D475")
             self._reported = services.healths[self._component]
             return
         if self._is_reported():

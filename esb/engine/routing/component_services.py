@@ -65,7 +65,8 @@ from esb.network.schema_registry import SchemaRegistry
 from esb.network.tls import Tls
 from esb.plugin.callers import Caller, Credentials
 from esb.plugin.codecs import Codec
-from esb.plugin.context import Auth, Context, DecisionTable, Program, Services, TextFormat
+from esb.plugin.compiled import Program, TextFormat
+from esb.plugin.context import Auth, Context, DecisionTable, Services
 from esb.plugin.known_documents import KnownDocuments
 from esb.plugin.loop_affinity import require_loop
 from esb.plugin.members import CodecMembers
@@ -91,6 +92,7 @@ class Health(msgspec.Struct, frozen=True):
     state: str
     reason: str
     since: float
+    code: str = ""
 
 
 class ScopedProgram(Program):
@@ -573,11 +575,11 @@ class BusServices(Services):
     def namespaces(self) -> Mapping[str, str]:
         return self.config.namespaces
 
-    def health(self, component: str, state: str, reason: str, /) -> None:
+    def health(self, component: str, state: str, reason: str, code: str = "", /) -> None:
         before = self.healths.get(component)
         reason = self.mask.text(reason) if reason and self.mask is not None else reason
-        if before is None or (before.state, before.reason) != (state, reason):
-            self.healths[component] = Health(state, reason, self.clock.now())
+        if before is None or (before.state, before.reason, before.code) != (state, reason, code):
+            self.healths[component] = Health(state, reason, self.clock.now(), code)
             if state != "up":
                 log.warning(
                     "%s is %s: %s", component, state, reason, extra={"component": component, "event": f"health.{state}"}

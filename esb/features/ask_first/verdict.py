@@ -13,7 +13,7 @@ from esb.engine.routing.component_services import BusServices
 from esb.errors import EsbError, ExpressionError
 from esb.message.diff import answer_reader
 from esb.message.guesses import note_guess
-from esb.plugin.context import Program
+from esb.plugin.compiled import Program
 from esb.plugin.targets import Reply
 
 _BEGIN_OF_XML: Final = re.compile(rb"(?:\xef\xbb\xbf)?\s*<")

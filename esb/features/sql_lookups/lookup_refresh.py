@@ -27,7 +27,7 @@ from esb.config.locations import rejection_reason
 from esb.config.model import Config
 from esb.config.sections.lookups import SQLITE_PREFIX, LookupQuery, first_fault, postgres_servers, read_queries
 from esb.engine.bus import Bus
-from esb.errors import Busy, EsbError, Unavailable, describe
+from esb.errors import Busy, EsbError, Unavailable, cause_code, describe
 from esb.message.database_zones import DatabaseZones
 from esb.message.guesses import Guess, noting_guesses
 from esb.network.egress import check_egress
@@ -273,7 +273,7 @@ async def refresh(bus: Bus, query: LookupQuery, schedule: LookupSchedule) -> Non
         else:
             schedule.postpone(query, bus.clock.now(), RETRY_DELAY_S)
         old = "the previous rows stay in use" if query.name in bus.config.lookups else "routes that use it are stopped"
-        bus.services.health(name, "degraded", f"{describe(error)}; {old}")
+        bus.services.health(name, "degraded", f"{describe(error)}; {old}", cause_code(error))
         return
     for guess in guesses:
         bus.services.format.report(replace(guess, place=name))

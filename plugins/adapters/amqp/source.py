@@ -287,7 +287,7 @@ class QueueSession(BrokerSession[ReceivedMessage]):
         if self._refused < self.window.prefetch:
             self._context.health("degraded" if problem else "up", problem)
         else:
-            self._context.health("down", f"{problem}; no others come while these are here (prefetch)")
+            self._context.health("down", f"{problem}; no others come while these are here (prefetch)", code="A302")
 
     async def rescue(self, waiting: Sequence[ReceivedMessage], store: Callable[[Incoming], Awaitable[bool]], /) -> None:
         """Stores the messages that their queue may soon delete. Nothing is consumed meanwhile: the queue would count

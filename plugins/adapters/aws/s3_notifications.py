@@ -145,7 +145,10 @@ class NotifiedSource:
                             await self._read_next(leases, accept)
                     raise leases.lost
             except (DeliveryError, OSError) as error:
-                self._context.health("down", f"the notifications of {self._options.address}: {describe(error)}")
+                code = error.code if isinstance(error, DeliveryError) else "D411"
+                self._context.health(
+                    "down", f"the notifications of {self._options.address}: {describe(error)}", code=code
+                )
             await self._context.clock.sleep(RECONNECT_DELAY_S)
 
     def _report(self, wait: str) -> None:
@@ -177,7 +180,9 @@ class NotifiedSource:
             try:
                 return await self._store(leases.queue.name, message, accept, is_urgent)
             except DeliveryError as error:
-                self._context.health("down", f"a notification waits for {self._options.address}: {error}")
+                self._context.health(
+                    "down", f"a notification waits for {self._options.address}: {error}", code=error.code
+                )
                 pause_s = RECONNECT_DELAY_S
             except (Refusal, StoreError) as error:
                 self._report("" if isinstance(error, OverLimit) else f"the source waits for room: {error}")

@@ -109,9 +109,9 @@ class FileSource:
                     if may_work:
                         await self._poll(folders, accept)
             except OSError as error:
-                self._context.health("down", f"folder missing: {self._folder}: {error.strerror or error}")
+                self._context.health("down", f"folder missing: {self._folder}: {error.strerror or error}", code="D472")
             except Unavailable as error:
-                self._context.health("down", f"folder missing: {self._folder}: {error}")
+                self._context.health("down", f"folder missing: {self._folder}: {error}", code="D475")
             else:
                 self._report()
             await self._context.clock.sleep(self._interval_s)

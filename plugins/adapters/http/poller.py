@@ -178,7 +178,7 @@ class HttpPoller:
                     pause = 0.0
                 self._context.health("up")
             except (DeliveryError, MessageError, StoreError) as error:
-                self._context.health("down", f"{error.code} {error}")
+                self._context.health("down", f"{error.code} {error}", code=error.code)
                 if isinstance(error, Throttled) and error.after is not None:
                     pause = max(pause, error.after)
             await self._context.clock.sleep(pause)

@@ -340,7 +340,7 @@ async def start_listener(listener: Listener, context: Context) -> None:
                 if error.errno == errno.EADDRINUSE
                 else error.strerror or error
             )
-            context.health("down", f"cannot listen on {listener.settings.bind}: {cause}")
+            context.health("down", f"cannot listen on {listener.settings.bind}: {cause}", code="A302")
             await context.clock.sleep(BIND_RETRY_DELAY_S)
 
 

@@ -99,7 +99,10 @@ class Watch:
         context = self._context
         notices = read_checkpoint(await context.checkpoint(), Memory).current_notices(context.clock.now())
         problems = "; ".join(filter(None, [self._outage or self._commit_failure, *self._stalls(), *notices]))
-        context.health("down" if self._outage else "degraded" if problems else "up", problems)
+        if self._outage:
+            context.health("down", problems, code="D481")
+        else:
+            context.health("degraded" if problems else "up", problems)
 
     def _stalls(self) -> list[str]:
         return [f"D915 partition {number} is stalled at offset {offset}" for number, offset in self._stalled.items()]

@@ -40,7 +40,7 @@ class Topics:
         self._options = options
         self._context = context
         self._saving = asyncio.Lock()
-        self._healths: dict[str, tuple[State, str]] = {}
+        self._healths: dict[str, tuple[State, str, str]] = {}
 
     async def run(self, accept: Accept, /) -> None:
         """Follows the list of topics until it is cancelled. Raises the error of a reader."""
@@ -53,7 +53,7 @@ class Topics:
                             await self._follow(await cluster.topics_matching(self._options.topic), readers, accept)
                             await _watch(readers)
                 except (DeliveryError, StoreError) as error:
-                    self.report("", "down", f"{self._options.topic}: {error}")
+                    self.report("", "down", f"{self._options.topic}: {error}", code=error.code)
                 await _watch(readers)
         finally:
             for task in readers.values():
@@ -90,13 +90,14 @@ class Topics:
             changed = replace(known, topics={**known.topics, topic: checkpoint})
             await self._context.save_checkpoint(msgspec.json.encode(changed))
 
-    def report(self, topic: str, state: State, reason: str = "") -> None:
+    def report(self, topic: str, state: State, reason: str = "", *, code: str = "") -> None:
         """The source has the worst health of its topics. The topic "" is their list."""
-        self._healths[topic] = state, reason
-        states = {state for state, _ in self._healths.values()}
-        reasons = [reason for _, reason in self._healths.values() if reason]
+        self._healths[topic] = state, reason, code
+        states = {state for state, _, _ in self._healths.values()}
+        reasons = [reason for _, reason, _ in self._healths.values() if reason]
         worst: State = "down" if "down" in states else "degraded" if "degraded" in states else "up"
-        self._context.health(worst, "; ".join(reasons[:5]))
+        codes = [code for state, _, code in self._healths.values() if code and state == worst]
+        self._context.health(worst, "; ".join(reasons[:5]), code=min(codes, default=""))
 
     async def _names(self) -> list[str]:
         async with open_cluster(self._options, self._context) as cluster:
@@ -143,8 +144,8 @@ class TopicContext(Context, frozen=True, kw_only=True):
         found, prefix = await super().positions(), f"{self.topic}/"
         return {name.removeprefix(prefix): offset for name, offset in found.items() if name.startswith(prefix)}
 
-    def health(self, state: State, reason: str = "") -> None:
-        self.topics.report(self.topic, state, reason)
+    def health(self, state: State, reason: str = "", *, code: str = "") -> None:
+        self.topics.report(self.topic, state, reason, code=code)
 
 
 async def _watch(readers: Mapping[str, asyncio.Task[None]]) -> None:

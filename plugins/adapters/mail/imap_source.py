@@ -126,7 +126,7 @@ class FolderReader:
                     was_refused = False
                     pause = min(pause, await self._read_folder(session, accept))
             except DeliveryError as error:
-                self._context.health("down", f"{error.code} {error}")
+                self._context.health("down", f"{error.code} {error}", code=error.code)
                 if isinstance(error, Unauthorized):
                     has_new_token = self._context.auth is not None and not was_refused
                     pause, was_refused = pause if has_new_token else max(pause, LOGIN_PAUSE_S), True

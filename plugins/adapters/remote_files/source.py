@@ -103,14 +103,14 @@ class RemoteSource:
             self._context.logger("remote_files").info("the files in %s wait: %s", self._address, error)
             return min(interval, getattr(error, "retry_after", interval))
         except DeliveryError as error:
-            self._context.health("down", f"{error.code} {error}")
+            self._context.health("down", f"{error.code} {error}", code=error.code)
             is_refused = isinstance(error, Unauthorized) and error.code == Unauthorized.code
             return max(interval, LOGIN_INTERVAL_S) if is_refused else interval
         except BrokenDownload as error:
             self._context.health("degraded", str(error))
             return interval
         except (Refused, OSError) as error:
-            self._context.health("down", f"folder missing: {self._address}: {describe(error)}")
+            self._context.health("down", f"folder missing: {self._address}: {describe(error)}", code="D472")
             return interval
         problems = self._problems.found + [
             f"{display_name(path)}: {reason}. Move the file away after you have corrected it"

@@ -86,7 +86,7 @@ class Export:
                     await timer.submit_tick(submit, max(asked_at, context.clock.now()))
                 await timer.run(submit)
             except (DeliveryError, StoreError) as error:
-                context.health("down", f"{error.code} {error}")
+                context.health("down", f"{error.code} {error}", code=error.code)
                 with suppress(StoreError):  # after a restart the source is up, although no export has succeeded yet
                     await context.problems.report(
                         "export", "down", "has a failed export", f"{error.code}; it is repeated"

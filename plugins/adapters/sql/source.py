@@ -101,7 +101,7 @@ class RowSource:
                     await self._prepare(database)
                     await self._read_forever(reader, database, accept)
             except DeliveryError as error:
-                self._context.health("down", f"{error.code} {error}")
+                self._context.health("down", f"{error.code} {error}", code=error.code)
                 self._notifications.disconnected()
                 is_refused = isinstance(error, Unauthorized)
                 delay = REFUSED_LOGIN_DELAY_S if is_refused else min(self._every, MAX_RECONNECT_DELAY_S)
@@ -152,7 +152,7 @@ class RowSource:
                 problem = await reader.read(database, accept, is_poll=is_poll)
             except (Busy, StoreError) as error:
                 if not isinstance(error, OverLimit):
-                    self._context.health("degraded", f"{error.code} {error}")
+                    self._context.health("degraded", f"{error.code} {error}", code=error.code)
                 await clock.sleep(RETRY_DELAY_S)
                 continue
             self._context.health("degraded" if problem else "up", problem)

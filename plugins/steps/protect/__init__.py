@@ -181,7 +181,7 @@ class ReplaceFields:
 
     def _not_ready(self, reason: str) -> NotReady:
         self._failure = reason
-        self._context.health("down", f"E180 {reason}")
+        self._context.health("down", f"E180 {reason}", code="E180")
         return NotReady(f"{self._name}: {reason}")
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ast
 import json
 from collections.abc import AsyncIterator
 from pathlib import Path
@@ -95,6 +96,8 @@ async def probe(bus: PageBus, name: str, user: str = "ada") -> Any:
     ("errors", "expected"),
     [
         ([UNREACHABLE], ["Connection erp is down"]),
+        ([Unavailable("order D411: connection refused by the bank")], ["target.shop-erp fails"]),
+        ([Unavailable(text, code="D433") for text in ("no token", "try later")], ["Connection erp fails"]),
         ([Unavailable("busy")] * 3, ["Connection erp is down"]),
         ([Unavailable("busy")] * 2, ["Connection erp fails"]),
         ([Unavailable("no table a"), Unavailable("no table b")], ["target.shop-erp fails", "target.stock-erp fails"]),
@@ -168,3 +171,24 @@ async def test_lookups_that_were_never_read_belong_to_their_connection(tmp_path:
             bus.harness.bus.services.health(f"lookup.{name}", "degraded", "there is no file shop.db")
         [line] = list_problems(json.loads(await read(bus, "/status")))
     assert line.startswith("! Connection db is down") and line.endswith("lookup.a, lookup.b")
+
+
+@pytest.mark.parametrize(
+    ("reason", "code", "is_outage"),
+    [("keine Verbindung", "D411", True), ("folder D411 is missing", "D472", False), ("connection refused", "", True)],
+)
+async def test_the_reason_of_a_source_is_read_only_without_a_code(
+    bus: PageBus, reason: str, code: str, is_outage: bool
+) -> None:
+    bus.harness.bus.services.health("route.files.1", "down", reason, code)
+    [line] = list_problems(json.loads(await read(bus, "/status")))
+    assert line.startswith("! Connection share is down") == is_outage
+
+
+def test_each_shipped_plugin_that_is_down_gives_a_code() -> None:
+    sources = [path.read_text() for path in (Path(__file__).parents[3] / "plugins").rglob("*.py")]
+    nodes = [node for text in sources if '"down"' in text for node in ast.walk(ast.parse(text))]
+    calls = [node for node in nodes if isinstance(node, ast.Call) and getattr(node.func, "attr", "") == "health"]
+    reports = [text for text in map(ast.unparse, calls) if "'down'" in text]
+    assert reports
+    assert [text for text in reports if "code=" not in text] == []

@@ -57,7 +57,7 @@ async def test_a_message_over_the_quota_is_not_confirmed_or_set_aside_and_the_bu
             await until(lambda: delivered[str(tmp_path)])
             with pytest.MonkeyPatch.context() as patch:
                 states: list[tuple[str, str]] = []
-                patch.setattr(bus.services, "health", lambda _, state, reason: states.append((state, reason)))
+                patch.setattr(bus.services, "health", lambda _, state, reason, code="": states.append((state, reason)))
                 sending = asyncio.ensure_future(peer.send(second))
                 await until(lambda: "A631" in caplog.text)
                 if is_refused := name in ("http", "mllp", "serial", "smtp", "soap", "tcp"):

@@ -1,0 +1,118 @@
+"""Compiled expressions and templates, as components see them."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, Protocol
+
+from esb.errors import MessageError, MissingField
+from esb.message.element_text import element_text
+from esb.message.message import Message
+from esb.message.sent_secrets import SentSecrets
+from esb.plugin.option_types import RequestMap
+
+
+class Program(Protocol):
+    """A compiled expression (see esb.expressions)."""
+
+    text: str
+
+    def evaluate(self, scope: Message | Mapping[str, Any], /) -> Any:
+        """Evaluates over a message, or over plain variables where there is no message (`ok`: status, reply)."""
+        ...
+
+    def truth(self, scope: Message | Mapping[str, Any], /) -> Any:
+        """Evaluates a condition. In format 2 a field may spell true or false. Over plain variables a test that is false
+        for lack of a value raises MissingField."""
+        return element_text(self.evaluate(scope))
+
+    def matches(self, message: Message, /) -> bool:
+        """Evaluates the condition of a case. A missing field makes it false, unless the route has `missing`: then it
+        raises MessageError with that outcome."""
+        try:
+            return self.truth(message) is True
+        except MissingField:
+            return False
+
+    def reads(self, variable: str, /) -> bool:
+        """Whether the expression has this variable."""
+        ...
+
+    def evaluate_item(self, message: Message, item: Any, names: tuple[str, ...] = (), /) -> Any:
+        """Evaluates over a message with the variable `item`. `names` are the keys of the path of its list."""
+        ...
+
+
+class Text(Protocol):
+    """A compiled template, filled from a message or from plain variables. `quote` escapes each value: `"url"`,
+    `"header"`, `"html"`, `"file"`, `"topic"`, or None for none. `"log"` writes pseudonyms for the hidden values of a
+    message."""
+
+    text: str
+
+    def fill(self, given: Message | Mapping[str, Any], /, quote: str | None = None) -> Any: ...
+
+    def with_secrets(self, sent: SentSecrets, /, quote: str | None = None) -> Text:
+        """The template with the current secrets in place of their references, for one request. `sent` gets them.
+        Raises Unauthorized when one cannot be read."""
+        ...
+
+    def key(self, message: Message, /, *, required: bool = True) -> str:
+        """The template as a key, by the rules of the configuration's format. In format 2 each placeholder is written
+        by `key_of`, and one without a value raises MessageError unless `required` is false. `Fold.key` should return
+        this object unchanged: it then also finds the groups that were opened in format 1."""
+        ...
+
+    def lookup_keys(self, message: Message, /) -> Sequence[Any]:
+        """The keys to look for in a lookup, the best one first."""
+        ...
+
+
+class MappedRequest:
+    """The `Text` of a request that is a map. Its value is a tree, and no key."""
+
+    def __init__(self, request: RequestMap, mapping: Any) -> None:
+        self.text: str = request
+        self._request = request
+        self._mapping = mapping
+
+    def fill(self, given: Message | Mapping[str, Any], /, quote: str | None = None) -> Any:
+        return self._request.content(self._mapping.apply(given))
+
+    def with_secrets(self, sent: SentSecrets, /, quote: str | None = None) -> Text:
+        """Returns itself: a map cannot refer to secrets."""
+        return self
+
+    def key(self, message: Message, /, *, required: bool = True) -> str:
+        raise MessageError("a map cannot be a key")
+
+    def lookup_keys(self, message: Message, /) -> Sequence[Any]:
+        return (self.key(message),)
+
+
+ValueWriter = Callable[[Any, Callable[[], str]], str]
+"""Returns a value as it appears in a text. The second argument gives its unescaped text, and refuses null, lists and
+maps. Raises ValueError, whose text continues the placeholder: "holds a line break"."""
+
+
+class TextFormat(Protocol):
+    """The format of a text template. It gets the template's literal texts in order, and so knows the present place.
+    It may have `escapes`, a pattern as from `Component.escapes`. The findings are the template's `warnings`."""
+
+    @property
+    def place(self) -> str:
+        """The kind of the present place, such as within quotes. A block must end at the kind where it begins."""
+        ...
+
+    @property
+    def separator(self) -> str:
+        """The text between two repetitions at the present place."""
+        ...
+
+    def literal(self, text: str, /) -> str:
+        """Moves on behind a literal text, and returns it as it is written."""
+        ...
+
+    def writer(self) -> ValueWriter:
+        """The writer for a placeholder at the present place. Raises ValueError with advice where none may stand."""
+        ...
