@@ -301,9 +301,23 @@ async def _run_leased(state: SourceState, runner: SourceRunner) -> None:
         state.watch = None
 
 
-def _sibling_options(state: SourceState, config: Config) -> list[object]:
-    kind = state.spec.component.name
-    return [spec.options for name, _, spec in sources_of(config) if name != state.name and spec.component.name == kind]
+class _SiblingOptions:
+    """The options of the other sources of one kind. They are collected once for each configuration."""
+
+    def __init__(self, state: SourceState, config: Callable[[], Config]) -> None:
+        self._state = state
+        self._config = config
+        self._known_for: Config | None = None
+        self._options: tuple[object, ...] = ()
+
+    def __call__(self) -> tuple[object, ...]:
+        config = self._config()
+        if config is not self._known_for:
+            kind = self._state.spec.component.name
+            others = (spec for name, _, spec in sources_of(config) if name != self._state.name)
+            self._options = tuple(spec.options for spec in others if spec.component.name == kind)
+            self._known_for = config
+        return self._options
 
 
 async def _open_and_run(state: SourceState, runner: SourceRunner, share: Share, acceptor: ClosableAccept) -> None:
@@ -315,7 +329,7 @@ async def _open_and_run(state: SourceState, runner: SourceRunner, share: Share, 
         encoding=encoding,
         share=share,
         accepted_format=accepted_format,
-        siblings=lambda: _sibling_options(state, runner.config()),
+        siblings=_SiblingOptions(state, runner.config),
         ordered_deliveries_ended=runner.ordered_deliveries_ended,
         lack_of_room=runner.lack_of_room,
         problems=runner.problems,

@@ -73,7 +73,7 @@ class MountGuard(Mounts):
         self._component = component
         self._bus = bus
         self._known = bus.known
-        self._verified: dict[Path, tuple[int, int]] = {}
+        self._verified: dict[Path, tuple[int, ...]] = {}
         self._losses: dict[Path, Loss] = {}
         self._changed = asyncio.Event()
         self._reported: object = None
@@ -159,9 +159,10 @@ class MountGuard(Mounts):
 
     def _note_shares_below(self, folder: Path) -> None:
         """Another worker may be the only one that has written to a subfolder before its share goes."""
-        real = Path(os.path.realpath(folder))
+        real = os.path.realpath(folder)
+        prefix = real.rstrip("/") + "/"
         for point, mount in read_mounts().mounts.items():
-            if real in point.parents:
+            if str(point).startswith(prefix):
                 self._note_share(folder / point.relative_to(real), mount)
 
     def _check(self, folder: Path) -> None:
@@ -207,10 +208,16 @@ class MountGuard(Mounts):
         return self._reported is not None and self._bus.services.healths.get(self._component) is self._reported
 
 
-def _identify(folder: Path) -> tuple[int, int] | None:
-    """The device and the inode of a folder; None if it cannot be reached."""
+def _identify(folder: Path) -> tuple[int, ...] | None:
+    """The device and the inode of a folder; None if it cannot be reached. A folder that is not created yet, as `bad`
+    often is, has those of its parent and a zero."""
     try:
         state = os.stat(f"{folder}/.")  # noqa: PTH116 - only the dot makes an automounter mount the folder itself
+    except FileNotFoundError:
+        if os.path.lexists(folder):  # a link that leads nowhere, or an automounter that has failed
+            return None
+        above = _identify(folder.parent)
+        return None if above is None else (*above, 0)
     except OSError:
         return None
     return state.st_dev, state.st_ino

@@ -41,7 +41,7 @@ from esb.engine.store.outbox.facts import PLAN_AGAIN, Stage
 from esb.engine.store.outbox.idempotency import MAX_COMPARED_BYTES
 from esb.engine.store.outbox.rows import pack, unpack_values
 from esb.engine.store.records import NewBody, NewMessage, file_name
-from esb.engine.store.staged import faulty_files, unreturned_rows
+from esb.engine.store.staged import faulty_files
 from esb.engine.store.staged.stages import KeyClaim, OpenMessage, Progress, SplitFile, stages_of
 from esb.engine.wrong_results import SPLIT_MESSAGE
 from esb.errors import BodyDamaged, MessageError, NotReady, StoreError, counted, describe
@@ -274,7 +274,7 @@ class Splitter:
         store = self._context.store
         if returned is not None:
             await store.staged.save_returned(returned)
-        found = await store.read(unreturned_rows.find_file, source, self._context.clock.now())
+        found = await store.staged.find_unreturned(source, store.commit_count)
         return found and replace(
             found,
             rejected=await self._read_rejected(found.message, found.route, found.refused),

@@ -12,6 +12,7 @@ from collections import deque
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
+from functools import lru_cache
 from itertools import groupby, islice, takewhile
 from pathlib import Path
 from typing import Any
@@ -52,13 +53,16 @@ class OutcomeFolder:
         self._base = base
         self._name = name
         self._zone = zone
+        self._join = lru_cache(maxsize=1)(Path.joinpath)  # each poll asks for the same path
         path = Path(name)
         self._is_below_base = path.is_absolute() or path.parts[:1] == Path(watched).parts[:1]
 
     def path_at(self, folder: Path, now: float) -> Path:
         """Returns the target path for a file from `folder` at the time `now` (seconds since the epoch)."""
-        today = datetime.fromtimestamp(now, self._zone).date().isoformat()
-        return self._parent_of(folder) / self._name.replace(TODAY_PLACEHOLDER, today)
+        name = self._name
+        if TODAY_PLACEHOLDER in name:
+            name = name.replace(TODAY_PLACEHOLDER, datetime.fromtimestamp(now, self._zone).date().isoformat())
+        return self._join(self._parent_of(folder), name)
 
     def _parent_of(self, folder: Path) -> Path:
         return self._base if self._is_below_base else folder
@@ -103,6 +107,9 @@ class EarlyFiles:
         while self._accepted and self._accepted[0].recheck_at <= now:
             due.append(self._accepted.popleft())
         return due
+
+    def needs_refresh(self, bad: Path) -> bool:
+        return bool(self.in_bad) or bad not in self._read_folders
 
     def refresh(self, bad: Path) -> None:
         """Forgets the incomplete files that are no longer in their folder. Reads the incomplete files of earlier runs
@@ -364,8 +371,13 @@ class Handover:
         """Moves accepted files that have grown since they were read to `bad`. Their sender had paused for longer than
         `settled`, so the message contains only the beginning."""
         now = self._context.clock.now()
-        await self._context.thread(self.early_files.refresh, self._bad.path_at(folder, now))
-        for file, size in await self._context.thread(find_grown, self.early_files.take_due(now)):
+        bad = self._bad.path_at(folder, now)
+        if self.early_files.needs_refresh(bad):
+            await self._context.thread(self.early_files.refresh, bad)
+        due = self.early_files.take_due(now)
+        if not due:
+            return
+        for file, size in await self._context.thread(find_grown, due):
             reason = describe_grown(file, size)
             self._context.logger("file").warning("%s: %s", display_name(file.name), reason)
             place = await self._move_to_bad(file.path, file.name, file.folder, reason)

@@ -104,10 +104,11 @@ class FileSource:
             self._special.clear()
             self._siblings = self._context.siblings()
             try:
-                folders = await self._context.thread(self._watched_folders)
+                if self._share.is_contested or self._share.is_ending():  # the lock writes, and no poll may follow
+                    await self._context.thread(self._require_folder)
                 async with self._lock.turn() as may_work:
                     if may_work:
-                        await self._poll(folders, accept)
+                        await self._poll(accept)
             except OSError as error:
                 self._context.health("down", f"folder missing: {self._folder}: {error.strerror or error}", code="D472")
             except Unavailable as error:
@@ -129,12 +130,13 @@ class FileSource:
             problems.append(f"another node works in {self._folder} and holds its lock")
         source_rules.report_problems(self._context, problems)
 
-    async def _poll(self, folders: Sequence[Path], accept: Accept) -> None:
+    async def _poll(self, accept: Accept) -> None:
         """Submits the leftover files of earlier runs, then the settled ones, each in the order of the whole source."""
-        await self._handover.recheck_bad()
-        await self._submit_claimed(await self._context.thread(self._for_each, folders, self._list_leftover), accept)
         self._line_wait.begin_poll()
-        present, ready = await self._context.thread(self._scan, folders)
+        folders, leftover, scanned = await self._context.thread(self._survey)
+        await self._handover.recheck_bad()
+        await self._submit_claimed(leftover, accept)
+        present, ready = scanned or await self._context.thread(self._scan, folders)
         waiting = [str((folder / item.name).relative_to(self._folder)) for folder, item in self._open_ended]
         await self._line_wait.report(waiting)
         if self._trigger is not None:
@@ -150,6 +152,14 @@ class FileSource:
         if self._context.clock.now() >= self._next_search:
             self._next_search = self._context.clock.now() + SEARCH_INTERVAL_S
             self._unread = await self._context.thread(self._find_unread, folders)
+
+    def _survey(self) -> tuple[list[Path], dict[Path, list[Path]], tuple[Listing, Listing] | None]:
+        """Returns the folders, their leftover files, and without such files the scan. It is one call, because a change
+        of threads costs more than the listing of an empty folder."""
+        folders = self._watched_folders()
+        leftover = self._for_each(folders, self._list_leftover)
+        scanned = None if any(leftover.values()) else self._scan(folders)
+        return folders, leftover, scanned
 
     @contextmanager
     def _skipping(self, folder: Path) -> Iterator[None]:
@@ -178,6 +188,8 @@ class FileSource:
         return claimed
 
     async def _submit_claimed(self, claimed: Mapping[Path, Sequence[Path]], accept: Accept) -> None:
+        if not any(claimed.values()):
+            return
         for folder, paths in await self._context.thread(runs_in_order, claimed, self._options.order, _name_and_time):
             with self._skipping(folder):
                 await self._submit(paths, folder, accept)
@@ -225,9 +237,12 @@ class FileSource:
     def _list_leftover(self, folder: Path) -> list[Path]:
         """Returns the files of this source that an earlier run claimed or was about to claim. Files that no source
         matches any more, after a change of the configuration, are reported as stuck."""
-        finish_releases(folder, folder / "work", partial(self._block, folder))
+        work = folder / "work"
+        if claimed_files.is_empty(work):
+            return []
+        finish_releases(folder, work, partial(self._block, folder))
         own = []
-        for path in claimed_files.list_claimed(folder / "work"):
+        for path in claimed_files.list_claimed(work):
             claim_id, name = claimed_files.split_claimed(path)
             if not self._share.owns(claim_id) or self._belongs_to_sibling(folder, name):
                 continue
@@ -292,8 +307,7 @@ class FileSource:
     def _watched_folders(self) -> list[Path]:
         """Returns the watched folder, and with `recursive` its subfolders except `work`, `done`, `bad` and hidden ones.
         Raises OSError or Unavailable when the folder is not available."""
-        self._require_shares()
-        self._folder.stat()
+        self._require_folder()
         if not self._options.recursive:
             return [self._folder]
         folders_found = [self._folder]
@@ -312,10 +326,11 @@ class FileSource:
         if error.filename != str(self._folder):
             self._block(self._folder, os.path.relpath(error.filename, self._folder), error)
 
-    def _require_shares(self) -> None:
+    def _require_folder(self) -> None:
         now = self._context.clock.now()
         for folder in (self._folder, self._done.path_at(self._folder, now), self._bad.path_at(self._folder, now)):
             self._context.mounts.require(folder)
+        self._folder.stat()
 
     def _without_unmounted(self, folders: Sequence[Path]) -> list[Path]:
         """Reports the subfolders that have lost their share, also those that have gone with it."""

@@ -49,6 +49,7 @@ class StagedMessages:
     new_guard: Callable[[], NewerValues] | None = None
     """Makes a guard for the running configuration. The bus sets it."""
     _guards: dict[int, tuple[NewerValues, bool]] = field(default_factory=dict)
+    _all_returned_at: int | None = None
 
     async def open_messages(self, limit: int, after: int = 0) -> list[OpenMessage]:
         """Messages whose planning is not finished, in order."""
@@ -57,6 +58,16 @@ class StagedMessages:
     async def rejected_parts(self, uid: str, refused: Sequence[int] = ()) -> list[tuple[int | None, bytes, str]]:
         """The parts of a message that no target gets, in order: line, raw document, reason."""
         return await self._readers.read(rejected_parts, uid, self._files.read, refused)
+
+    async def find_unreturned(self, source: str, commit_count: int) -> RefusedRows | None:
+        """A file whose refused rows the source is to return now. Each poll of each folder asks, so a store without such
+        rows is read again only after its next commit."""
+        if commit_count == self._all_returned_at:
+            return None
+        if await self._readers.read(unreturned_rows.has_any):
+            return await self._readers.read(unreturned_rows.find_file, source, self._clock.now())
+        self._all_returned_at = commit_count
+        return None
 
     async def save_returned(self, file: RefusedRows) -> None:
         """Commits that the source of a file has returned these rows."""

@@ -27,6 +27,7 @@ min(expires) AS expires FROM ledger WHERE scope IN (SELECT value FROM json_each(
 CROSS JOIN message m ON m.id = {row_of("l.uid")} WHERE l.expires <= ? OR (m.stage = ''
 AND (SELECT 1 FROM message p WHERE p.parent = m.id AND +p.state = 'open' ORDER BY p.part DESC LIMIT 1) IS NULL)
 LIMIT 1"""
+_ANY: Final = f"SELECT 1 FROM ledger WHERE message GLOB '{_PREFIX}*' AND {IS_KEY} LIMIT 1"
 _REMOVE: Final = f"""DELETE FROM ledger WHERE message = ? AND {IS_KEY}
 AND CAST(state AS INTEGER) IN (SELECT value FROM json_each(?))"""
 
@@ -35,6 +36,11 @@ def add(transaction: Transaction, source: str, uid: str, row: int) -> None:
     """Adds a part of the file `uid`, which this source has read."""
     name = stored_name(transaction.db, (_PREFIX + source, str(row)))
     transaction.db.execute(_ADD, (*name, _PREFIX + uid, str(row), transaction.now + SOURCE_ID_LIFETIME_S))
+
+
+def has_any(db: sqlite3.Connection) -> bool:
+    """Whether any source has rows to return, now or later."""
+    return db.execute(_ANY).fetchone() is not None
 
 
 def find_file(db: sqlite3.Connection, source: str, now: float) -> RefusedRows | None:

@@ -1,0 +1,44 @@
+"""The cost of a poll that finds nothing, in calls. No time is measured."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from unittest.mock import patch
+
+from esb_plugins.adapters.file.source import FileSource
+from support.file_bus import file_bus, ten_polls
+
+from esb.engine.ingress import source_runner
+from esb.engine.mounts.mount_table import MountTable
+from esb.engine.store.staged import unreturned_rows
+from esb.plugin.context import Context
+
+CONFIG = """
+esb = 2
+[defaults]
+owner = "a@example.org"
+[target.out]
+file = "out"
+[route.files]
+from = { file = "drop", every = "5ms" }
+to = ["out"]
+"""
+
+
+def spy(owner: object, name: str):
+    return patch.object(owner, name, autospec=True, side_effect=getattr(owner, name))
+
+
+async def test_an_empty_folder_takes_one_call_in_a_thread_for_each_poll(tmp_path: Path) -> None:
+    async with file_bus(tmp_path, CONFIG):
+        await ten_polls()
+        with (
+            spy(FileSource, "_report") as polls,
+            spy(Context, "thread") as threads,
+            spy(MountTable, "find_entrance") as mount_searches,
+            spy(unreturned_rows, "find_file") as queries,
+            spy(source_runner, "sources_of") as config_walks,
+        ):
+            await ten_polls()
+    assert threads.call_count <= polls.call_count + 1
+    assert mount_searches.call_count == queries.call_count == config_walks.call_count == 0
