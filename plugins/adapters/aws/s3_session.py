@@ -96,12 +96,6 @@ class S3Session:
     async def make_folder(self, path: str, /) -> None:
         """A folder exists by the keys that begin with it."""
 
-    async def ping(self) -> None:
-        """The client replaces its dead connections."""
-
-    async def aclose(self) -> None:
-        """The client belongs to the source."""
-
     async def _pages(self, bucket: str, prefix: str) -> AsyncIterator[Response]:
         """A page may be short or empty and still not be the last one."""
         following: dict[str, str] = {}

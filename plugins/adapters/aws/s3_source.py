@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
-from contextlib import aclosing, asynccontextmanager
+from contextlib import asynccontextmanager
 from typing import Literal
 
 from esb_plugins.adapters.aws.options import AwsOptions, place_of, remotes_of
@@ -22,7 +22,7 @@ from esb_plugins.adapters.aws.sqs_queue import check_queue, probe_queue, queue_p
 from esb_plugins.adapters.remote_files import options as file_options
 from esb_plugins.adapters.remote_files import source as file_source
 from esb_plugins.adapters.remote_files.address import Address
-from esb_plugins.adapters.remote_files.session import Session, Sessions
+from esb_plugins.adapters.remote_files.session import Session
 from esb_plugins.file_kit.archives import Unpack
 from esb_plugins.file_kit.file_order import Order
 from msgspec import Struct
@@ -103,18 +103,21 @@ class S3Source(Struct, frozen=True):
 
 @asynccontextmanager
 async def open_source(options: S3SourceOptions, context: Context) -> AsyncIterator[Source]:
-    async def log_in() -> Session:
+    async def begin_poll() -> Session:
         return session
 
     rules, queue = _as_file_options(options), options.notifications
     async with (
         open_objects(options, context) as objects,
-        aclosing(Sessions(log_in, 1, context)) as sessions,
-        file_source.open_source(rules, sessions, context) as listing,
+        file_source.open_source(rules, begin_poll, context) as listing,
     ):
         session = S3Session(objects, rules.address.folder)
         if queue is None:
-            yield S3Source(listing, session, options.max_size, context)
+            context.count_connections(1)
+            try:
+                yield S3Source(listing, session, options.max_size, context)
+            finally:
+                context.count_connections(-1)
         else:
             notified = NotifiedSource(
                 rules, session, lambda: open_leases(queue, _queue_options(options), context), context

@@ -29,7 +29,8 @@ from esb_plugins.adapters.remote_files.options import (
     check_options,
     exclusive_names,
 )
-from esb_plugins.adapters.remote_files.session import Refused, Session, Sessions
+from esb_plugins.adapters.remote_files.pooling import open_sessions
+from esb_plugins.adapters.remote_files.session import Login, Refused
 from esb_plugins.file_kit.file_order import order_warnings
 from esb_plugins.file_kit.target_rules import overwritten_key, path_pattern, path_warnings
 from esb_plugins.file_kit.unpacking import file_fields
@@ -99,16 +100,16 @@ async def source_peer(protocol: str, folder: Path) -> AsyncIterator[SourcePeer]:
         yield SourcePeer({**options, "settled": "10ms", "every": "50ms"}, send)
 
 
-async def log_in(options: ServerOptions, context: Context) -> Session:
+async def log_in(options: ServerOptions, context: Context) -> Login:
     """Raises Unavailable or Unauthorized."""
     address = address_of(options)
     check_egress(address.host, address.port)
     protocol_login = await context.thread(_import_login, options, context)  # the import would block the event loop
-    session: Session = await protocol_login()
+    session: Login = await protocol_login()
     return session
 
 
-def _import_login(options: ServerOptions, context: Context) -> Callable[[], Awaitable[Session]]:
+def _import_login(options: ServerOptions, context: Context) -> Callable[[], Awaitable[Login]]:
     if isinstance(options, SftpOptions):
         from esb_plugins.adapters.remote_files import sftp
 
@@ -127,8 +128,8 @@ def _import_login(options: ServerOptions, context: Context) -> Callable[[], Awai
 async def open_source(options: SourceOptions, context: Context) -> AsyncIterator[Source]:
     check_options(options)
     async with (
-        aclosing(Sessions(partial(log_in, options, context), 1, context)) as sessions,
-        source.open_source(options, sessions, context) as opened,
+        open_sessions(partial(log_in, options, context), options, context) as sessions,
+        source.open_source(options, sessions.begin_poll, context) as opened,
     ):
         yield opened
 
@@ -136,7 +137,7 @@ async def open_source(options: SourceOptions, context: Context) -> AsyncIterator
 @asynccontextmanager
 async def open_target(options: TargetOptions, context: Context) -> AsyncIterator[Target]:
     check_options(options)
-    async with aclosing(Sessions(partial(log_in, options, context), options.connections, context)) as sessions:
+    async with open_sessions(partial(log_in, options, context), options, context) as sessions:
         yield target.RemoteTarget(options, sessions, context)
 
 

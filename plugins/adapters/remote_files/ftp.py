@@ -22,8 +22,8 @@ from esb_plugins.adapters.remote_files.session import (
     CHUNK_BYTES,
     UNKNOWN_SIZE,
     Entry,
+    Login,
     Refused,
-    Session,
     Sink,
     check_count,
     inside,
@@ -33,7 +33,7 @@ from esb_plugins.adapters.remote_files.session import (
 from esb_plugins.file_kit.file_names import as_patterns
 from msgspec.structs import replace
 
-from esb import Context, SentSecrets, Tls, Unauthorized, Unavailable, one_line, unreachable
+from esb import Context, SentSecrets, Tls, Unauthorized, Unavailable, keep_alive, one_line, unreachable
 
 T = TypeVar("T")
 MAX_REPLY_LINES: Final = 1000
@@ -102,10 +102,12 @@ class FtpSession:
         self._unknown_commands: set[str] = set()
         self._last_reply = ""
         self._here = "./"
+        self._has_left_home = False
 
     async def start(self, address: Address, password: str, explicit_tls: ssl.SSLContext | None) -> None:
         """Connects and logs in. Raises Unauthorized, Unavailable for a server without TLS, Refused and OSError."""
         await self._call(self._client.connect(address.host, address.port))
+        keep_alive(self._client.stream.writer.get_extra_info("socket"))  # it is silent during a long transfer
         if explicit_tls is not None:
             try:
                 await self._command("AUTH TLS", "234")
@@ -208,6 +210,13 @@ class FtpSession:
     async def ping(self) -> None:
         await self._command("NOOP")
 
+    async def reset(self) -> None:
+        self._unknown_commands.discard("MLSD")  # a server may refuse it for one folder only
+        if self._has_left_home:
+            with suppress(NegativeReply):  # some forbid it; each operation names or enters its own folder
+                await self._enter(self.home)
+            self._has_left_home = False
+
     async def aclose(self) -> None:
         with suppress(OSError):
             writer = self._client.stream.writer
@@ -216,6 +225,7 @@ class FtpSession:
             await _abort(writer)
 
     async def _enter(self, folder: str) -> None:
+        self._has_left_home = True
         for step in filter(None, folder.split("/")) if _is_native(folder) else (folder,):
             await self._command(f"CWD {step}")
 
@@ -422,7 +432,7 @@ def _from_wire(text: str) -> str:
     return text.encode(WIRE_ENCODING).decode(errors="replace")
 
 
-async def log_in(options: FtpOptions, context: Context) -> Session:
+async def log_in(options: FtpOptions, context: Context) -> Login:
     """Raises Unavailable or Unauthorized."""
     address, tls = address_of(options), options.tls or Tls()
     password = read_secret(options.password, context) or ""

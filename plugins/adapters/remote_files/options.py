@@ -91,7 +91,7 @@ class TargetOptions(ServerOptions, frozen=True, kw_only=True):
     receipts: str | bool | None = None
     rename: bool = True
     verify: bool = True
-    connections: Annotated[int, Meta(ge=1)] = 2
+    connections: Annotated[int, Meta(ge=1)] | None = None
 
 
 class SftpSourceOptions(SourceOptions, frozen=True, kw_only=True):

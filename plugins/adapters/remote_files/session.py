@@ -1,11 +1,9 @@
-"""The interface of a session with a server of any protocol, and the pool of such sessions."""
+"""The interface of a session with a server of any protocol."""
 
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
-from contextlib import asynccontextmanager, suppress
 from typing import Final, Protocol, TypeVar
 
 from msgspec import Struct
@@ -17,8 +15,6 @@ MAX_ENTRIES: Final = 100_000
 """Maximum number of entries of one folder."""
 CHUNK_BYTES: Final = 1 << 20
 """Maximum number of bytes of a file that are in transfer at once."""
-CHECK_AFTER_S: Final = 1.0
-"""A session that was idle for longer is tried before it is used."""
 
 UNKNOWN_SIZE: Final = -1
 """The size of a file for which the server names none."""
@@ -50,8 +46,8 @@ class Entry(Struct, frozen=True):
 
 
 class Session(Protocol):
-    """One login, for one operation at a time. Paths are absolute. Each operation raises `Refused`, or OSError when the
-    connection is lost or the server is silent."""
+    """The files of a server, for one operation at a time. Paths are absolute. Each operation raises `Refused`, or
+    OSError when the connection is lost or the server is silent."""
 
     home: str
 
@@ -86,67 +82,19 @@ class Session(Protocol):
         """Creates a folder with its parents, unless it exists."""
         ...
 
+
+class Login(Session, Protocol):
+    """A session with its own connection."""
+
     async def ping(self) -> None: ...
+
+    async def reset(self) -> None:
+        """Prepares the session for another source or target."""
+        ...
 
     async def aclose(self) -> None:
         """Ends the session without waiting for the server. Raises nothing."""
         ...
-
-
-class Sessions:
-    """At most `limit` sessions, each used by one caller at a time. `log_in` raises DeliveryError."""
-
-    def __init__(self, log_in: Callable[[], Awaitable[Session]], limit: int, context: Context) -> None:
-        self._log_in = log_in
-        self._context = context
-        self._slots = asyncio.Semaphore(limit)
-        self._idle: list[tuple[Session, float]] = []
-
-    @asynccontextmanager
-    async def session(self) -> AsyncIterator[Session]:
-        """A session that works. It is used again unless the block ends in the middle of an operation."""
-        async with self._slots:
-            session = await self._take_idle() or await self._open()
-            is_sound = False
-            try:
-                yield session
-                is_sound = True
-            except (Refused, EsbError):
-                is_sound = True
-                raise
-            finally:
-                if is_sound:
-                    self._idle.append((session, time.monotonic()))
-                else:
-                    await self._discard(session)
-
-    async def aclose(self) -> None:
-        while self._idle:
-            await self._discard(self._idle.pop()[0])
-
-    async def _open(self) -> Session:
-        session = await self._log_in()
-        self._context.count_connections(1)
-        return session
-
-    async def _take_idle(self) -> Session | None:
-        while self._idle:
-            session, since = self._idle.pop()
-            is_sound = time.monotonic() - since < CHECK_AFTER_S
-            try:
-                with suppress(OSError, Refused):
-                    if not is_sound:
-                        await session.ping()
-                    is_sound = True
-                    return session
-            finally:
-                if not is_sound:
-                    await self._discard(session)
-        return None
-
-    async def _discard(self, session: Session) -> None:
-        self._context.count_connections(-1)
-        await session.aclose()
 
 
 async def within(seconds: float, request: Awaitable[T]) -> T:

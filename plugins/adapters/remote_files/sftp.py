@@ -26,8 +26,8 @@ from esb_plugins.adapters.remote_files.session import (
     CHUNK_BYTES,
     UNKNOWN_SIZE,
     Entry,
+    Login,
     Refused,
-    Session,
     Sink,
     check_count,
     inside,
@@ -36,7 +36,7 @@ from esb_plugins.adapters.remote_files.session import (
 )
 from esb_plugins.file_kit.source_rules import IS_LINK, NOT_A_FILE
 
-from esb import Context, Unauthorized, Unavailable, describe, unreachable
+from esb import Context, Unauthorized, Unavailable, describe, keep_alive, unreachable
 
 T = TypeVar("T")
 _CONNECTION_ERRORS: Final = (asyncssh.SFTPConnectionLost, asyncssh.SFTPNoConnection, asyncssh.SFTPBadMessage)
@@ -159,6 +159,9 @@ class SftpSession:
     async def ping(self) -> None:
         await self._call(self._client.realpath(b"."))
 
+    async def reset(self) -> None:
+        """The protocol has no working folder, and each operation closes its file."""
+
     async def aclose(self) -> None:
         self._connection.abort()
         await self._connection.wait_closed()
@@ -216,7 +219,7 @@ class _HostKeyCheck(asyncssh.SSHClient):
         return key.get_fingerprint() in self._pinned
 
 
-async def log_in(options: SftpOptions, context: Context) -> Session:
+async def log_in(options: SftpOptions, context: Context) -> Login:
     """Raises Unavailable or Unauthorized."""
     address = address_of(options)
     password, key = read_secret(options.password, context), read_secret(options.key, context)
@@ -225,6 +228,7 @@ async def log_in(options: SftpOptions, context: Context) -> Session:
         async with asyncio.timeout(options.connect):
             connection = await _connect(address, pinned_fingerprints(options), password, keys, legacy=options.legacy)
             try:
+                keep_alive(connection.get_extra_info("socket"))
                 client = await connection.start_sftp_client()
                 home = os.fsdecode(await client.realpath(b"."))
             except BaseException:

@@ -16,8 +16,8 @@ from esb_plugins.adapters.remote_files.options import SmbOptions, address_of
 from esb_plugins.adapters.remote_files.session import (
     Entry,
     InUse,
+    Login,
     Refused,
-    Session,
     Sink,
     check_count,
     read_secret,
@@ -132,6 +132,9 @@ class SmbSession:
         with suppress(Refused):
             await self.size(self.home)
 
+    async def reset(self) -> None:
+        """The protocol has no working folder, and each operation closes its file."""
+
     async def aclose(self) -> None:
         self._calls.put(None)
         closed: Future[None] = Future()
@@ -194,7 +197,7 @@ def _error_of(status: int) -> Exception:
     return Refused(_REFUSED.get(status, f"the server answers with the status 0x{status:08X}"))
 
 
-async def log_in(options: SmbOptions, context: Context) -> Session:
+async def log_in(options: SmbOptions, context: Context) -> Login:
     """Raises Unavailable or Unauthorized."""
     address, password = address_of(options), read_secret(options.password, context) or ""
     session = SmbSession(address, float(options.answer_timeout))

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter, deque
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import ExitStack, asynccontextmanager, nullcontext, suppress
 from posixpath import join
 from typing import Final
@@ -23,7 +23,7 @@ from esb_plugins.adapters.remote_files.options import SourceOptions, address_of
 from esb_plugins.adapters.remote_files.problems import Problems
 from esb_plugins.adapters.remote_files.remote_file import RemoteFile, new_claim, split_claimed, split_pending_delete
 from esb_plugins.adapters.remote_files.selection import Release, Selection
-from esb_plugins.adapters.remote_files.session import Entry, InUse, Refused, Session, Sessions, check_count
+from esb_plugins.adapters.remote_files.session import Entry, InUse, Refused, Session, check_count
 from esb_plugins.file_kit import source_rules
 from esb_plugins.file_kit.file_names import display_name
 from esb_plugins.file_kit.file_order import HELD_AFTER_S, HOLDS_UP, latest_readable, runs_in_order
@@ -42,7 +42,10 @@ MAX_DEPTH: Final = 20
 MAX_BREAKS: Final = 3
 """A file whose download has ended a poll so often is read after all others."""
 MAX_PAUSE_S: Final = 30.0
-"""The longest wait between two readings of a file. The session is idle for that time."""
+"""The longest wait between two readings of a file."""
+
+BeginPoll = Callable[[], Awaitable[Session]]
+"""Gives the session for one poll. It and the session raise DeliveryError when a login fails."""
 
 
 def first_seen(files: Sequence[RemoteFile], before: Mapping[RemoteFile, float], now: float) -> dict[RemoteFile, float]:
@@ -61,10 +64,10 @@ class RemoteSource:
     `neighbours` are all such sources of this process."""
 
     def __init__(
-        self, options: SourceOptions, sessions: Sessions, context: Context, neighbours: Sequence[RemoteSource]
+        self, options: SourceOptions, begin_poll: BeginPoll, context: Context, neighbours: Sequence[RemoteSource]
     ) -> None:
         self._options = options
-        self._sessions = sessions
+        self._begin_poll = begin_poll
         self._context = context
         self._neighbours = neighbours
         self._address = address_of(options)
@@ -97,8 +100,8 @@ class RemoteSource:
         self._problems.begin_poll(self._context.clock.now())
         self._unreadable, self._listed = [], 0
         try:
-            async with self._sessions.session() as session:
-                is_settling = await self._poll(session, accept)
+            session = await self._begin_poll()
+            is_settling = await self._poll(session, accept)
         except (Refusal, StoreError) as error:
             self._context.logger("remote_files").info("the files in %s wait: %s", self._address, error)
             return min(interval, getattr(error, "retry_after", interval))
@@ -301,7 +304,7 @@ class RemoteSource:
                 fetched: list[Fetched] = []
                 try:
                     await self._fetch_batch(session, files, spools, fetched)
-                except (BrokenDownload, OSError):
+                except (BrokenDownload, DeliveryError, OSError):
                     await self._handover.rescue(fetched, accept)
                     raise
                 await self._handover.store(session, await self._without_changing(session, fetched), accept)
@@ -442,12 +445,12 @@ async def _can_list(session: Session, path: str) -> bool:
 
 
 @asynccontextmanager
-async def open_source(options: SourceOptions, sessions: Sessions, context: Context) -> AsyncIterator[RemoteSource]:
+async def open_source(options: SourceOptions, begin_poll: BeginPoll, context: Context) -> AsyncIterator[RemoteSource]:
     await context.thread(remove_stale_spools)
     if options.unpack:
         await context.thread(remove_stale_scratch)
     neighbours: list[RemoteSource] = await context.shared("remote file sources", lambda: nullcontext([]))
-    source = RemoteSource(options, sessions, context, neighbours)
+    source = RemoteSource(options, begin_poll, context, neighbours)
     neighbours.append(source)
     try:
         yield source

@@ -11,7 +11,8 @@ from weakref import WeakValueDictionary
 
 from esb_plugins.adapters.remote_files.address import resolve
 from esb_plugins.adapters.remote_files.options import TargetOptions, address_of
-from esb_plugins.adapters.remote_files.session import CHUNK_BYTES, Refused, Session, Sessions, chunks_of
+from esb_plugins.adapters.remote_files.pooling import Sessions
+from esb_plugins.adapters.remote_files.session import CHUNK_BYTES, Refused, Session, chunks_of
 from esb_plugins.adapters.remote_files.upload import Emptied, Upload, Vanished, measure_body
 from esb_plugins.file_kit.new_names import check_windows_name, numbered_names
 from esb_plugins.file_kit.target_rules import FilePaths, compressed
@@ -98,7 +99,7 @@ class RemoteTarget:
         delivery.exchange.is_unsent = True
         size, sha256 = await measure_body(delivery)
         try:
-            async with self._sessions.session() as session:
+            async with self._sessions.session(delivery, size=size) as session:
                 upload = Upload(delivery, resolve(self._address.folder, session.home), name, size, sha256)
                 name = await self._write_remembering(session, upload)
         except (Refused, OSError) as error:

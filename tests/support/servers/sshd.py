@@ -30,7 +30,7 @@ PasswordAuthentication no
 KbdInteractiveAuthentication no
 DisableForwarding yes
 PermitUserRC no
-MaxStartups 100
+MaxStartups {max_startups}
 Subsystem sftp internal-sftp
 ForceCommand internal-sftp -d {home}/files
 """
@@ -49,14 +49,14 @@ class Sshd(FileServer, frozen=True, kw_only=True):
 
 
 @contextlib.contextmanager
-def running_sshd() -> Iterator[Sshd]:
+def running_sshd(max_startups: str = "100") -> Iterator[Sshd]:
     with server_folder() as home:
         for name, kind in (("ed25519", "ed25519"), ("ecdsa", "ecdsa"), ("client", "ed25519")):
             _keygen("-q", "-t", kind, "-N", "", "-C", "test", "-f", str(home / name))
         for name in ("ed25519", "ecdsa", "client.pub"):
             hand_over(home / name)
         port = free_port()
-        (home / "sshd_config").write_text(CONFIGURATION.format(home=home, port=port))
+        (home / "sshd_config").write_text(CONFIGURATION.format(home=home, port=port, max_startups=max_startups))
         command = ["/usr/sbin/sshd", "-D", "-e", "-f", str(hand_over(home / "sshd_config"))]
         with listening(command, port, home / "log"):
             yield Sshd(

@@ -103,7 +103,7 @@ async def test_a_silent_or_lost_connection_is_replaced(sshd: Sshd) -> None:
         proxy.refuse(True)
         with pytest.raises(Unavailable):
             await target.deliver(delivery_of("b", b"b"))
-        assert services.open_connections == 0
+        await until(lambda: services.open_connections == 0)
         proxy.refuse(False)
         await target.deliver(delivery_of("b", b"b"))
         proxy.black_hole = True
