@@ -785,6 +785,7 @@ class ConnectionSpec(Struct, frozen=True):
     address: str
     about: str
     uses: tuple[Place, ...]
+    pool_size: int | None = None
 
 
 class Config(Struct, frozen=True, kw_only=True):

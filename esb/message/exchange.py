@@ -35,6 +35,8 @@ class Exchange(Struct):
     """Why the response is not the expected document."""
     hold: Listener | None = None
     """Set by the bus for a route with `strict`; see `call_before_sending`."""
+    expires: float | None = None
+    """Set by the bus: the delivery waits for a client of a pool only until this time."""
 
     def __repr__(self) -> str:
         """Leaves out the logins and secrets, because the driver of the store logs its arguments for debugging."""

@@ -11,11 +11,13 @@ from typing import Final, Generic, Literal, TypeVar
 
 from esb.errors import DeliveryError, MaybeSent, Rejected, Throttled, Unavailable, describe
 from esb.message.message import Delivery
+from esb.network.pool_shares import Claim, Slot, Use
 from esb.network.pooled_client import PooledClient
-from esb.network.server_pool import UNSHARED, Claim, PoolServer, ServerPools, Slot, Use
+from esb.network.server_pool import UNSHARED, PoolServer, ServerPools
 from esb.plugin.context import Context
-from esb.plugin.deadlines import pause_deadline, pause_timer
+from esb.plugin.deadlines import POOL_WAITS, PoolWaits, pause_deadline, pause_timer
 from esb.plugin.progress import expected_wait
+from esb.plugin.targets import NotAttempted
 
 Client = TypeVar("Client")
 
@@ -88,6 +90,7 @@ class ClientPool(Generic[Client]):
             is_reserved=sharing == "reserved" or server is None,
             subject=subject or context.name,
         )
+        self.__pool = ServerPools().join(self.__server, self.__use)  # a pool that is never opened works alone
 
     async def __aenter__(self) -> ClientPool[Client]:
         pools = ServerPools() if self.__server is UNSHARED else await ServerPools.of(self._context.services)
@@ -96,6 +99,10 @@ class ClientPool(Generic[Client]):
 
     async def __aexit__(self, *error: object) -> None:
         await self.__pool.remove(self.__use)
+
+    def server_limit(self) -> int:
+        """The limit of the shared pool in this process. A reload can change it."""
+        return self.__pool.figures().limit
 
     @asynccontextmanager
     async def client(self, *deliveries: Delivery) -> AsyncIterator[Client]:
@@ -155,12 +162,22 @@ class ClientPool(Generic[Client]):
         try:
             with ExitStack() as pauses:
                 if self.__server is not UNSHARED:
-                    for pause in (expected_wait(), pause_deadline(), pause_timer(timer)):
+                    waits = POOL_WAITS.get() or PoolWaits()
+                    for pause in (waits.watch(claim.granted), expected_wait(), pause_deadline(), pause_timer(timer)):
                         pauses.enter_context(pause)
+                    await self.__wait_until_expiry(claim, deliveries)
                 return await claim.granted
         except BaseException:
             self.__pool.withdraw(claim)
             raise
+
+    async def __wait_until_expiry(self, claim: Claim, deliveries: Sequence[Delivery]) -> None:
+        """Raises NotAttempted when a delivery expires first: it must not be sent after its caller has left."""
+        times = [item.exchange.expires for item in deliveries if item.exchange.expires is not None]
+        if times:
+            await asyncio.wait([claim.granted], timeout=min(times) - self._context.clock.now())
+            if not claim.granted.done():
+                raise NotAttempted(f"all connections to {self.__server.title} were in use; nothing was sent")
 
     async def __log_in(self, slot: Slot) -> Loan[Client]:
         slot.client = PooledClient(self._connect, self._context)

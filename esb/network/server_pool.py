@@ -6,27 +6,27 @@ import asyncio
 import math
 import time
 from collections import Counter
-from collections.abc import Callable, Hashable
+from collections.abc import Callable, Hashable, Mapping
 from contextlib import nullcontext
-from typing import Any, Final
+from typing import Final
 
-from msgspec import Struct, field
+from msgspec import Struct
 
 from esb.errors import Unauthorized, Unavailable
-from esb.network.pooled_client import PooledClient
-from esb.plugin.context import Context, Services
+from esb.network.pool_shares import SLOW_S, Claim, Shares, Slot, Use, rank
+from esb.plugin.context import Services
 
 MAX_LOGINS: Final = 3
 """Logins at a time to one address. OpenSSH begins to refuse at ten, and several workers may start together."""
 POLL_PATIENCE_S: Final = 0.25
 """A poll opens a further client only when none has come back for so long. Many sources poll at the same moment."""
-SLOW_S: Final = 5.0
-"""A loan that lasts longer is slow."""
+MIN_DEFAULT_LIMIT: Final = 4
+"""Workers do not divide a default below this: a smaller pool has no room beside a locked table."""
 
 
 class PoolServer(Struct, frozen=True):
     """Uses with an equal `key` share clients, so it holds the server, the login and all settings of a connection.
-    `title` is shown to operators, and has no secret. `limit` applies unless a connection has `max_connections`. Pools
+    `title` is shown to operators, and has no secret. `limit` applies unless a connection has `pool_size`. Pools
     with an equal `address`, such as host and port, take turns to log in."""
 
     key: Hashable
@@ -48,45 +48,27 @@ class PoolFigures(Struct, frozen=True, kw_only=True):
     waiting_uses: tuple[str, ...]
 
 
-class Use(Struct, eq=False, kw_only=True):
-    """A source, target or lookup; `ClientPool` explains the fields. `is_slow` describes its last loan."""
-
-    context: Context
-    is_alive: Callable[[Any], bool]
-    size: float
-    idle_timeout: float
-    is_private: bool
-    is_reserved: bool
-    subject: Hashable
-    loans: int = 0
-    is_slow: bool = False
-
-
-class Slot(Struct, eq=False):
-    """Room for one client, which is None before the login. `use` had it last, until `idle_since`."""
-
-    use: Use
-    client: PooledClient | None = None
-    idle_since: float = 0.0
-
-
-class Claim(Struct, eq=False, kw_only=True):
-    """A request for a slot. `since` is the start of the wait, and later of the loan."""
-
-    use: Use
-    is_urgent: bool
-    is_long: bool
-    granted: asyncio.Future[Slot]
-    task: asyncio.Task[Any] | None = field(default_factory=asyncio.current_task)
-    since: float = field(default_factory=time.monotonic)
-
-
 class ServerPools:
     """The pools of one bus. They outlast a reload."""
 
     def __init__(self) -> None:
         self.pools: dict[Hashable, ServerPool] = {}
         self.logins: Counter[Hashable] = Counter()
+        self._sizes: Mapping[str, int] = {}
+        self.workers = 1
+
+    def set_sizes(self, sizes: Mapping[str, int]) -> None:
+        """Applies `pool_size`, which is given by the name of each use, also to the pools that are open."""
+        self._sizes = sizes
+        for pool in self.pools.values():
+            pool.update_limit()
+
+    def limit_of(self, server: PoolServer, uses: list[Use]) -> int:
+        """This worker's share of the smallest stated size, or of the default."""
+        stated = [self._sizes[use.context.name] for use in uses if use.context.name in self._sizes]
+        if stated:
+            return max(min(stated) // self.workers, 1)
+        return max(server.limit // self.workers, min(server.limit, MIN_DEFAULT_LIMIT), 1)
 
     @staticmethod
     async def of(services: Services) -> ServerPools:
@@ -130,7 +112,7 @@ class ServerPool:
 
     def add(self, use: Use) -> None:
         self._uses.append(use)
-        self._set_limit()
+        self.update_limit()
 
     async def remove(self, use: Use) -> None:
         """Closes the clients that the use had last, and waits for their end."""
@@ -142,7 +124,7 @@ class ServerPool:
         clients = [slot.client for slot in lent + closing if slot.client is not None]
         for client in clients:
             client.close()
-        self._set_limit()
+        self.update_limit()
         if not self._uses:
             del self._pools.pools[self._server.key]
             self._stop_timer()
@@ -166,7 +148,7 @@ class ServerPool:
         granted = asyncio.get_running_loop().create_future()
         claim = Claim(use=use, is_urgent=is_urgent, is_long=is_long, granted=granted)
         self._claims.append(claim)
-        self._serve()
+        self._grant([claim])
         return claim
 
     def withdraw(self, claim: Claim) -> None:
@@ -223,16 +205,18 @@ class ServerPool:
             self._idle.remove(slot)
             self._close(slot)
 
-    def _set_limit(self) -> None:
-        stated = [use.context.max_connections for use in self._uses if use.context.max_connections is not None]
-        self._limit = min(stated, default=self._server.limit)
+    def update_limit(self) -> None:
+        self._limit = self._pools.limit_of(self._server, self._uses)
+        counted = [slot for slot in self._idle if not slot.use.is_reserved]
+        surplus = counted[: max(self._count_open() - self._limit, 0)]
+        self.close_idle(lambda slot: slot in surplus)
         self._serve()
 
     def _fail(self, claims: list[Claim], error: Exception) -> None:
         for claim in claims:
             self._claims.remove(claim)
             if not claim.granted.done():
-                claim.granted.set_exception(error)
+                claim.granted.set_exception(_copy_error(error))
 
     def _end_loan(self, slot: Slot) -> None:
         claim = self._lent.pop(slot)
@@ -269,23 +253,28 @@ class ServerPool:
     def _serve(self) -> None:
         """Grants what can be granted: first to callers, then to the uses with the fewest loans, then by age."""
         now = time.monotonic()
-        for claim in sorted(self._claims, key=lambda claim: _rank(claim, now)):
+        self._grant(sorted(self._claims, key=lambda claim: rank(claim, now)))
+
+    def _grant(self, claims: list[Claim]) -> None:
+        shares = None
+        for claim in claims:
             if claim.granted.done() or claim.use.loans >= claim.use.size:
                 continue
-            slot = self._find_slot(claim)
+            shares = shares or Shares(self._lent.values(), self._limit, extra=self._count_extra())
+            slot = self._find_slot(claim, shares)
             if slot is not None:
                 self._claims.remove(claim)
                 self._lent[slot] = claim
                 claim.use.loans += 1
-                claim.since = now
+                claim.since = time.monotonic()
+                shares = None
                 claim.granted.set_result(slot)
 
-    def _find_slot(self, claim: Claim) -> Slot | None:
+    def _find_slot(self, claim: Claim, shares: Shares) -> Slot | None:
         if not self._idle and not self._may_log_in():
             return None
-        # A task that waits while it has a client might wait for itself.
-        is_exempt = claim.use.is_reserved or any(loan.task is claim.task for loan in self._lent.values())
-        if not is_exempt and not self._is_within_share(claim):
+        is_exempt = shares.exempts(claim)
+        if not is_exempt and not shares.allows(claim):
             return None
         slot = self._take_idle(claim.use)
         if slot is not None or not self._may_log_in():
@@ -296,26 +285,6 @@ class ServerPool:
         self._logins.add(slot)
         self._pools.logins[self._address] += 1
         return slot
-
-    def _is_within_share(self, claim: Claim) -> bool:
-        """Slow loans get half of the limit. The last quarter is for subjects without a loan, and the last tenth for
-        callers. So a locked table leaves room for other work."""
-        limit = self._limit
-        loans = [loan for loan in self._lent.values() if not loan.use.is_reserved]
-        free = limit + self._count_extra() - len(loans)
-        if free <= 0:
-            return False
-        if free <= min(math.ceil(limit / 4), limit - 1):
-            if any(loan.use.subject == claim.use.subject for loan in loans):
-                return False
-            if limit > 2 and free <= math.ceil(limit / 10) and not claim.is_urgent:
-                return False
-        half = max(limit // 2, 1)
-        if claim.is_long:
-            return sum(loan.is_long for loan in loans) < half
-        if claim.use.is_slow and not claim.is_urgent:
-            return sum(loan.use.is_slow and not loan.is_long for loan in loans) < half
-        return True
 
     def _count_extra(self) -> int:
         """A long loan may wait for a target of the same pool. At a limit of 1 it stops counting after a while."""
@@ -389,10 +358,13 @@ class ServerPool:
         self._serve()
 
 
-def _rank(claim: Claim, now: float) -> tuple[bool, int]:
-    """A quick use that has waited long ranks as a caller does. Otherwise steady callers would starve it."""
-    is_overdue = now - claim.since > (claim.use.context.timeout if claim.use.is_slow else SLOW_S)
-    return not (claim.is_urgent or is_overdue), claim.use.loans
+def _copy_error(error: Exception) -> Exception:
+    """Tasks must not share a traceback. `copy.copy` fails for an error whose constructor has other arguments."""
+    copy = type(error).__new__(type(error), *error.args)
+    copy.args = error.args
+    copy.__cause__ = error.__cause__
+    vars(copy).update(vars(error))
+    return copy
 
 
 def _is_usable(slot: Slot) -> bool:

@@ -272,6 +272,8 @@ class _AdapterFields(_CommonFields[O], Generic[O], frozen=True, kw_only=True):
     component is opened again when a file in `contracts` has changed."""
     address_option: str = ""
     """The option that gets the address of a `[connection.NAME]`, if that is not the main one."""
+    pooled: bool = False
+    """Sources and targets: its `ClientPool` names a server, so its connections can have `pool_size`."""
     shares_connection_with: Sequence[str] = ()
     """The other components of its kind that can use a connection which names this one."""
     secret_options: Sequence[str] | None = None

@@ -184,8 +184,6 @@ class Context(Struct, frozen=True, kw_only=True):
     """The option `every` of a source, in seconds."""
     timeout: float = 30.0
     """The option `timeout` of a target, in seconds."""
-    max_connections: int | None = None
-    """This process's share of `max_connections` of the component's connection."""
     auth: Auth | None = None
     """The login of `auth = "NAME"`."""
     time_zone: str = "UTC"

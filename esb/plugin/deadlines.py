@@ -11,6 +11,8 @@ from typing import Any, Final
 
 from msgspec import Struct
 
+from esb.plugin.targets import NotAttempted
+
 
 class Deadline(Struct, eq=False):
     """The timeout of one attempt. `ended` is true after the attempt, `timed_out` when the timeout has cancelled its
@@ -73,6 +75,31 @@ class Deadlines:
             running.popleft()
 
 
+class PoolWaits:
+    """The waits of one target for clients. They end when it closes: an interrupted attempt has an unknown outcome."""
+
+    def __init__(self) -> None:
+        self._futures: set[asyncio.Future[Any]] = set()
+        self._is_closed = False
+
+    @contextmanager
+    def watch(self, future: asyncio.Future[Any]) -> Iterator[None]:
+        self._futures.add(future)
+        if self._is_closed:
+            self.close()
+        try:
+            yield
+        finally:
+            self._futures.remove(future)
+
+    def close(self) -> None:
+        self._is_closed = True
+        for future in self._futures:
+            if not future.done():
+                future.set_exception(NotAttempted("the target was closed while it waited for a connection"))
+
+
+POOL_WAITS: Final[ContextVar[PoolWaits | None]] = ContextVar("pool_waits", default=None)
 DEADLINE: Final[ContextVar[Deadline | None]] = ContextVar("deadline", default=None)
 
 

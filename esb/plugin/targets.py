@@ -7,6 +7,8 @@ from typing import Protocol, runtime_checkable
 
 from msgspec import Struct
 
+from esb.errors import Unavailable
+from esb.message.causes import Cause
 from esb.message.header_texts import set_texts
 from esb.message.message import Delivery
 
@@ -24,6 +26,12 @@ class Reply(Struct, frozen=True, kw_only=True):
 
     def __post_init__(self) -> None:
         set_texts(self)
+
+
+class NotAttempted(Unavailable):
+    """No target was available. The delivery waits, and this counts as no attempt."""
+
+    cause: Cause = ""
 
 
 class Receipt(Struct, frozen=True, kw_only=True):

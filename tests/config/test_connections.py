@@ -334,3 +334,22 @@ def test_an_address_that_is_replaced_elsewhere_is_a_warning(old: str, new: str, 
     warnings = [line[:10] for line in lint_messages(text, **prod(overlay)) if "W277" in line]
     assert warnings == ["warning 5:"] * is_kept
     assert "W277" not in str(lint_messages(text, **prod(overlay + other)))
+
+
+def with_pool_size(size: object) -> str:
+    return with_target(f'sql = "postgresql://esb@db.example.org/erp", pool_size = {size}', 'table = "orders"')
+
+
+@pytest.mark.parametrize("size", ["0", "true", "1.5", '"many"'])
+def test_pool_size_is_a_positive_number(size: str) -> None:
+    assert "E112" in str(errors(with_pool_size(size)))
+
+
+def test_an_adapter_without_a_shared_pool_refuses_pool_size() -> None:
+    assert errors(with_target(f"{ERP}, pool_size = 5", 'path = "/a"'))
+
+
+def test_another_pool_size_is_a_change_that_opens_no_target() -> None:
+    before, after = (loaded(with_pool_size(size)) for size in (5, 6))
+    assert "pool_size" in str(compare_configs(before, after))
+    assert not targets_to_open(before, after)

@@ -21,6 +21,7 @@ from esb.plugin.component import Component, Kind
 
 Values = Mapping[str, Any]
 
+POOL_SIZE: Final = "pool_size"
 _KINDS: Final[tuple[Kind, ...]] = ("target", "source")
 _CERTIFICATES: Final = frozenset({"ca", "cert", "key"})
 BUS_KEYS: Final = {
@@ -53,15 +54,28 @@ class Connections:
     def _read(self, name: str, section: Values) -> ConnectionSpec:
         """Reports unknown and idle keys. The uses report an unknown adapter, since only this machine may lack it."""
         place, adapter, address = (CONNECTION, name), "", ""
+        pool_size = None
         if adapters := self._adapters[name]:
             adapter = adapters[0].name
             address = str(section.get(_address_key(adapters[0]), section[adapter]))
-            allowed = {"about"}.union(*map(_given_keys, adapters))
+            own = {"about"}
+            if any(item.pooled for item in adapters):
+                own.add(POOL_SIZE)
+                pool_size = self._read_pool_size(section.get(POOL_SIZE), place)
+            allowed = own.union(*map(_given_keys, adapters))
             keys.check_keys(self._diagnostics, place, section, allowed, suggest_name, message_prefix(place))
-            for key in section.keys() & allowed - self._taken.get(name, allowed) - {"about"}:
+            for key in section.keys() & allowed - self._taken.get(name, allowed) - own:
                 message = f"{message_prefix(place)}{key} has no effect: nothing that uses the connection has this key"
                 self._diagnostics.warn((*place, key), "W309", message, "leave it out", key=True)
-        return ConnectionSpec(adapter, address, str(section.get("about", "")), tuple(self._uses[name]))
+        return ConnectionSpec(adapter, address, str(section.get("about", "")), tuple(self._uses[name]), pool_size)
+
+    def _read_pool_size(self, value: object, place: Place) -> int | None:
+        if type(value) is int and value >= 1:
+            return value
+        if value is not None and value is not False:
+            message = f'{message_prefix(place)}"{POOL_SIZE}" is {value!r}'
+            self._diagnostics.add((*place, POOL_SIZE), "E112", message, "it must be a whole number, 1 or more")
+        return None
 
     def _visit(self, value: Any, place: Place) -> Any:
         if place[:-1] == ("route",):

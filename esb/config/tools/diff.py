@@ -109,7 +109,12 @@ def compare_configs(before: Config, after: Config) -> list[Change]:
     mask = Mask({*before.bus.hide, *after.bus.hide})
     changes = [change for kind in _KINDS for change in _compare_kind(kind, before, after, mask)]
     connections = _compare_connections(before, after, mask) if changes else ()
-    return [*connections, *changes, *_compare_class_limits(before, after, mask)]
+    return [
+        *connections,
+        *_compare_pool_sizes(before, after, mask),
+        *changes,
+        *_compare_class_limits(before, after, mask),
+    ]
 
 
 def _compare_connections(before: Config, after: Config, mask: Mask) -> Iterator[Change]:
@@ -120,6 +125,17 @@ def _compare_connections(before: Config, after: Config, mask: Mask) -> Iterator[
         )
         for difference in compare_facts(old_facts, new_facts):
             yield Change("connection", name, _format_difference(difference, mask), "in place")
+
+
+def _compare_pool_sizes(before: Config, after: Config, mask: Mask) -> Iterator[Change]:
+    for name in {**before.connections, **after.connections}:
+        for difference in compare_facts(_pool_facts(before, name), _pool_facts(after, name)):
+            yield Change("connection", name, _format_difference(difference, mask), "in place")
+
+
+def _pool_facts(config: Config, name: str) -> dict[str, str]:
+    spec = config.connections.get(name)
+    return {} if spec is None or spec.pool_size is None else {"pool_size": str(spec.pool_size)}
 
 
 def _describe_address(address: str) -> str:

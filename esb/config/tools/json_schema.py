@@ -21,7 +21,7 @@ from esb.config.policies.retry import RetryPolicy
 from esb.config.sections import short_forms as forms
 from esb.config.sections.caller_logins import STRUCTURED_KEYS
 from esb.config.sections.case_file import CaseFileOptions
-from esb.config.sections.connections import BUS_KEYS, find_adapters
+from esb.config.sections.connections import BUS_KEYS, POOL_SIZE, find_adapters
 from esb.config.sections.decisions import DecisionOptions
 from esb.config.sections.login_requests import MAPPING_KEYS
 from esb.config.sections.lookups import LookupOptions
@@ -243,6 +243,8 @@ def _inheriting_schema(kind: str, reference: str, choices: list[Schema]) -> Sche
 def _connection_schema(name: str, adapters: list[Component[Any]]) -> Schema:
     """A connection with the keys of all adapters that can use it."""
     properties: Schema = {"about": _TEXT} | {key: {} for item in adapters for key in sorted(BUS_KEYS[item.kind])}
+    if any(item.pooled for item in adapters):
+        properties[POOL_SIZE] = {"description": "the limit of open connections that all uses share"}
     for item in reversed(adapters):
         properties |= _add_descriptions(f"{item.kind}.{item.name}", {key: {} for key in _option_schemas(item)})
     return {"title": name, **_closed_object(properties, [name])}

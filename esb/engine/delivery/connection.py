@@ -12,7 +12,7 @@ from esb.errors import MaybeSent, Unavailable
 from esb.message.delivery_guesses import work_before_sending
 from esb.message.guesses import WORK, Listener, Work
 from esb.message.message import Delivery
-from esb.plugin.deadlines import DEADLINE, Deadlines
+from esb.plugin.deadlines import DEADLINE, POOL_WAITS, Deadlines, PoolWaits
 from esb.plugin.members import AdapterMembers
 from esb.plugin.stragglers import Stragglers
 from esb.plugin.targets import Receipt, Target
@@ -61,6 +61,7 @@ class TargetConnection:
         self.work = Work(report, ("target", spec.name))
         self._is_trusted = spec.component.trusted
         self._is_foreign = not self._is_trusted
+        self.pool_waits = PoolWaits()
         self._deadlines = Deadlines(float(spec.timeout))
         if spec.off is not None:
             self.was_opened.set()
@@ -69,6 +70,7 @@ class TargetConnection:
     async def open(self) -> AsyncIterator[None]:
         """Opens the adapter and closes it afterwards. Raises Unavailable when that takes longer than the timeout."""
         WORK.set(self.work)  # the workers of the lane inherit it
+        POOL_WAITS.set(self.pool_waits)
         async with AsyncExitStack() as stack:
             opening = (
                 self._open_target() if self._is_trusted else self._stragglers.hold(self._name, self._open_target())

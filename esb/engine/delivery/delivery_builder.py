@@ -96,6 +96,7 @@ class DeliveryBuilder:
             values = self._constants
             row.exchange = exchange = Exchange(self._constant_address, _NO_HEADERS)
         exchange.hold = self._doubts.hold_of(row)
+        exchange.expires = row.expires
         if self._with_secrets:
             values = {**values, **self._values_with_secrets(row, exchange.sent_secrets())}
         if self._takes_lists and UNDELETED_KEY in row.values:

@@ -22,7 +22,7 @@ from esb.engine.delivery.flow_control import FlowControl, TokenBucket
 from esb.engine.delivery.grouping import Batch, Grouping
 from esb.engine.delivery.lane_context import DeliveryQueue, LaneContext
 from esb.engine.delivery.outcomes import OutcomeWriter
-from esb.engine.delivery.sender import NotAttempted, Result, SendWrapper
+from esb.engine.delivery.sender import Result, SendWrapper
 from esb.engine.delivery.target_limits import UnlimitedSlots
 from esb.engine.store.records import StoredDelivery
 from esb.engine.store.sqlite.inflight_journal import MAX_CRASHES
@@ -30,7 +30,7 @@ from esb.errors import DeliveryError, MaybeSent, Rejected, StoreError, Unavailab
 from esb.message.delivery_marks import STALE_KEY, UNREADABLE_KEY
 from esb.message.guesses import WORK
 from esb.message.joined_rows import DeliveryRows
-from esb.plugin.targets import Receipt
+from esb.plugin.targets import NotAttempted, Receipt
 from esb.plugin.thread_shares import threads_of
 
 log = logging.getLogger("esb.delivery")
@@ -368,6 +368,7 @@ class Lane:
         """Takes no new deliveries from now on."""
         self._draining = True
         self._grouping.close()
+        self.connection.pool_waits.close()
         if self.connection.self_timed is not None:
             self.connection.self_timed.wind_down(NotAttempted("the target was closed before this transaction"))
 

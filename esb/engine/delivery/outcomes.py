@@ -29,7 +29,7 @@ from esb.engine.delivery.hidden_values import (
 )
 from esb.engine.delivery.lane_context import DeliveryCounters, DeliveryQueue, LaneContext, LocalOutcomes
 from esb.engine.delivery.outage import OutageMonitor
-from esb.engine.delivery.sender import NotAttempted, Unmounted
+from esb.engine.delivery.sender import Unmounted
 from esb.engine.delivery.sent_record import SentRecorder
 from esb.engine.delivery.unexpected_responses import UnexpectedResponse, note_unexpected, to_error
 from esb.engine.metrics import NullCounters
@@ -54,7 +54,7 @@ from esb.message.exchange import Exchange
 from esb.message.guesses import note_guess
 from esb.message.masking import Mask, searchable_text
 from esb.plugin.remote_steps import Answer
-from esb.plugin.targets import Receipt, Reply
+from esb.plugin.targets import NotAttempted, Receipt, Reply
 
 log = logging.getLogger("esb.delivery")
 attempts_log = logging.getLogger("esb.delivery.attempts")

@@ -13,20 +13,12 @@ from esb.engine.delivery.connection import TargetConnection
 from esb.engine.delivery.delivery_builder import DeliveryBuilder
 from esb.engine.routing.component_services import BusServices
 from esb.engine.store.records import StoredDelivery
-from esb.errors import Unavailable
-from esb.message.causes import Cause
 from esb.message.message import Delivery
-from esb.plugin.targets import Receipt
+from esb.plugin.targets import NotAttempted, Receipt
 
 Result = Receipt | Exception | None
 Deliver = Callable[[Delivery], Awaitable[Receipt | None]]
 DeliverMany = Callable[[Sequence[Delivery]], Awaitable[Sequence[Result]]]
-
-
-class NotAttempted(Unavailable):
-    """No target was available. The delivery waits, and this counts as no attempt."""
-
-    cause: Cause = ""
 
 
 class Unmounted(NotAttempted):

@@ -16,12 +16,11 @@ from esb.engine.delivery.delivery_builder import DeliveryBuilder, NeedsAttention
 from esb.engine.delivery.failure_policy import LaneSettings, TargetFailurePolicy
 from esb.engine.delivery.flow_control import FlowControl, Spans, intersection, total_seconds
 from esb.engine.delivery.lane import Lane
-from esb.engine.delivery.sender import NotAttempted
 from esb.engine.store.journeys import read_attempts
 from esb.engine.store.records import AttemptRecord, StoredDelivery
 from esb.engine.store.store import Store
 from esb.errors import DeliveryError, MaybeSent, StoreError, describe
-from esb.plugin.targets import Receipt
+from esb.plugin.targets import NotAttempted, Receipt
 
 MEMBER_FAILURES: Final[frozenset[ErrorClass]] = frozenset({"transient", "throttled", "auth"})
 """Failures of one member after which it certainly has not got the delivery."""

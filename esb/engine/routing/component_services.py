@@ -62,6 +62,7 @@ from esb.network.callers.gate import Gate
 from esb.network.egress import enforce_egress
 from esb.network.schema_cache import SchemaCache
 from esb.network.schema_registry import SchemaRegistry
+from esb.network.server_pool import ServerPools
 from esb.network.tls import Tls
 from esb.plugin.callers import Caller, Credentials
 from esb.plugin.codecs import Codec
@@ -320,6 +321,7 @@ class BusServices(Services):
         self._stack = AsyncExitStack()
         self._stored_bodies = claim_check.ClaimCheckReader(config.data_folder)
         self._shared: dict[object, asyncio.Future[Any]] = {}
+        self.pools = ServerPools()
         self._maps = MapCompiler(config.maps, self.environment)
         self._schema_caches: dict[object, SchemaCache] = {}
         self._scope: tuple[Message | None, MessageScope | None] = (None, None)
@@ -336,6 +338,7 @@ class BusServices(Services):
         services.position_reader, services.gate = self.position_reader, self.gate
         services.refusal_reader = self.refusal_reader
         services.make_mounts = self.make_mounts
+        services.pools = self.pools
         services.documents = self.documents
         services.stragglers, services.counters = self.stragglers, self.counters
         services.format.on_note = self.format.on_note
@@ -619,6 +622,8 @@ class BusServices(Services):
 
     async def shared(self, key: object, open: Callable[[], AbstractAsyncContextManager[Any]], /) -> Any:
         """Opens a shared resource at the first call. Concurrent callers wait for it and get the same error."""
+        if key is ServerPools:
+            return self.pools
         if key not in self._shared:
             future: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
             self._shared[key] = future

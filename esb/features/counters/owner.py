@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final, Protocol
 
 from msgspec import Struct
 
-from esb.engine.delivery.sender import NotAttempted, Unnumbered
+from esb.engine.delivery.sender import Unnumbered
 from esb.engine.routing.component_services import CounterService
 from esb.engine.store.counter_guards import is_owner
 from esb.engine.store.reader import open_database
@@ -24,6 +24,7 @@ from esb.errors import EsbError, Rejected
 from esb.features.counters.numbers import MAX_NAME_CHARS, clear
 from esb.features.counters.requests import Acknowledge, Count, CounterReply, CounterRequest, Failed, make_ticket, serve
 from esb.plugin.numbering import Acknowledgement
+from esb.plugin.targets import NotAttempted
 
 if TYPE_CHECKING:
     from esb.features.workers.worker_group import WorkerGroup

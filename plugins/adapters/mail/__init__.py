@@ -41,6 +41,7 @@ SMTP_TARGET: Final = Component(
     kind="target",
     name="smtp",
     about="Sends each delivery as an e-mail",
+    pooled=True,
     options=SmtpTarget,
     main="smtp",
     locations=lambda options: [Location(options.smtp)],

@@ -6,7 +6,8 @@ import asyncio
 import base64
 import re
 import socket
-from contextlib import AbstractAsyncContextManager, aclosing, suppress
+from collections.abc import AsyncIterator
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from typing import Final
 
 from aiosmtplib import SMTP, SMTPException, SMTPResponse, SMTPResponseException
@@ -15,10 +16,13 @@ from esb_plugins.adapters.mail.oauth import TokenLogin, token_login
 from esb_plugins.adapters.mail.options import SmtpTarget
 
 from esb import (
+    ClientPool,
     Context,
     Delivery,
     DeliveryError,
+    Loan,
     MaybeSent,
+    PoolServer,
     Receipt,
     Rejected,
     Throttled,
@@ -37,6 +41,8 @@ THREAD_BYTES: Final = 100_000
 """Larger bodies are encoded in a thread."""
 MAX_ENCODING: Final = 2
 """Such bodies that are read and encoded at a time: that takes four times their size."""
+POOL_SIZE: Final = 20
+"""Exchange allows so many connections from one address."""
 QUIT_TIMEOUT_S: Final = 1.0
 _LOGIN_CODES: Final = (530, 534, 535, 538)
 """RFC 4954, 6."""
@@ -50,15 +56,22 @@ _LOGGED_IN, _CHALLENGE, _SEND_CONTENT = 235, 334, 354
 
 
 class MailSender:
-    """Keeps the connections on which a mail was accepted, and uses them again."""
+    """A connection on which a mail was accepted is used again, also by other targets with the same login."""
 
     def __init__(self, options: SmtpTarget, context: Context) -> None:
         self._options = options
         self._context = context
         self._server = options.server()
         self._composer = Composer(options, context.id_header, options.read_files(context))
-        self._idle: list[SMTP] = []
+        self._pool = ClientPool(context, self._session, server=_pool_server(options, context))
         self._encoding = asyncio.Semaphore(MAX_ENCODING)
+
+    async def __aenter__(self) -> MailSender:
+        await self._pool.__aenter__()
+        return self
+
+    async def __aexit__(self, *error: object) -> None:
+        await self._pool.__aexit__(*error)
 
     async def deliver(self, delivery: Delivery) -> Receipt:
         """Returns when the server has accepted the mail for all recipients. Raises DeliveryError."""
@@ -66,13 +79,16 @@ class MailSender:
             mail = await self._compose(delivery)
             envelope = {"From": mail.sender, "To": ", ".join(mail.recipients), "Message-ID": mail.message_id}
             delivery.exchange.request(self._options.smtp, envelope, has_body=self._composer.uses_body)
-            client = await self._begin(mail)
-        try:
-            answer = await self._send_content(client, mail)
-        except BaseException:
-            self._discard(client)
-            raise
-        self._idle.append(client)
+        answer = None
+        while answer is None:
+            async with self._pool.borrow(delivery) as loan:
+                try:
+                    if await self._begin(loan, mail):
+                        delivery.exchange.is_unsent = False
+                        answer = await self._send_content(loan.client, mail)
+                finally:
+                    if answer is None:  # a QUIT might become a part of the mail
+                        _abort(loan.client)
         lacking = f"; no attachment for cid:{one_line(', '.join(mail.lacking), 200)}" if mail.lacking else ""
         return Receipt(note=_answer_text(answer) + lacking)
 
@@ -92,24 +108,19 @@ class MailSender:
             raise Rejected(f"no mail can be made of it: {error}", code="D442") from error
         return mail
 
-    async def _begin(self, mail: Mail) -> SMTP:
-        """A connection on which the envelope is accepted. One that the server has given up meanwhile is replaced,
-        and so is one whose login has ended."""
-        while True:
-            is_new = not self._idle
-            client = await self._connect() if is_new else self._idle.pop()
-            try:
-                await self._send_envelope(client, mail)
-            except BaseException as error:
-                self._discard(client)
-                if isinstance(error, Unauthorized) and not is_new:
-                    continue
-                if not isinstance(error, (SMTPException, OSError)):
-                    raise
-                if is_new:
-                    raise Unavailable(f"{self._server}: {_reason(error)}; nothing was sent") from error
-            else:
-                return client
+    async def _begin(self, loan: Loan[SMTP], mail: Mail) -> bool:
+        """Sends the envelope. Returns False for a connection that the server has given up meanwhile, or whose login
+        has ended."""
+        try:
+            await self._send_envelope(loan.client, mail)
+        except (Unauthorized, SMTPException, OSError) as error:
+            loan.discard(is_dead=not isinstance(error, (Unauthorized, SMTPResponseException)))
+            if not loan.is_new:
+                return False
+            if isinstance(error, Unauthorized):
+                raise
+            raise Unavailable(f"{self._server}: {_reason(error)}; nothing was sent") from error
+        return True
 
     async def _send_envelope(self, client: SMTP, mail: Mail) -> None:
         size = [b"SIZE=%d" % len(mail.content)] if client.supports_extension("size") else []
@@ -144,6 +155,17 @@ class MailSender:
         kind = Unauthorized if answer.code in _LOGIN_CODES else Rejected if answer.code >= 500 else Unavailable
         return kind(text, evidence=evidence or _answer_text(answer)).without_words()
 
+    @asynccontextmanager
+    async def _session(self) -> AsyncIterator[SMTP]:
+        client = await self._connect()
+        try:
+            yield client
+            with suppress(SMTPException, OSError):
+                async with asyncio.timeout(QUIT_TIMEOUT_S):
+                    await client.quit()
+        finally:
+            _abort(client)
+
     async def _connect(self) -> SMTP:
         """Connects, starts TLS and logs in. Raises Unavailable or Unauthorized."""
         options, server, tls = self._options, self._server, self._options.tls or Tls()
@@ -157,13 +179,12 @@ class MailSender:
             hostname=tls.server_name or server.host,
         )
         token = "" if self._context.auth is None else await access_token(self._context, options.tls)
-        self._context.count_connections(1)
         try:
             async with asyncio.timeout(options.connect):
                 await self._greet(client)
                 await (self._log_in_by_token(client, token) if token else self._log_in(client))
         except BaseException as error:
-            self._discard(client)
+            _abort(client)
             if isinstance(error, (SMTPException, OSError)):
                 raise self._not_connected(error) from error
             raise
@@ -212,24 +233,25 @@ class MailSender:
             return unreachable(cause, str(self._server), self._options.connect, host=self._server.host)
         return Unavailable(f"{self._server} takes no mail: {_reason(error)}")
 
-    def _discard(self, client: SMTP) -> None:
-        if client.transport is not None:
-            client.transport.abort()  # type: ignore[attr-defined]
-        client.close()
-        self._context.count_connections(-1)
-
     async def check_connection(self) -> str:
-        self._idle.append(await self._connect())
-        return f"{self._server} takes connections" + (" and the login" if self._options.user else "")
+        """Logs in anew: a connection of the pool says nothing about today's password."""
+        async with self._session():
+            return f"{self._server} takes connections" + (" and the login" if self._options.user else "")
 
-    async def aclose(self) -> None:
-        try:
-            with suppress(TimeoutError):
-                async with asyncio.timeout(QUIT_TIMEOUT_S):
-                    await asyncio.gather(*(client.quit() for client in self._idle), return_exceptions=True)
-        finally:
-            while self._idle:
-                self._discard(self._idle.pop())
+
+def _pool_server(options: SmtpTarget, context: Context) -> PoolServer:
+    """A target with `auth` shares nothing, because each has its own client for tokens."""
+    server = options.server()
+    login = (options.user, options.password, None if context.auth is None else context.name)
+    tls = None if options.tls is None else (options.tls, context.folder)
+    key = ("smtp", server, login, tls, options.helo, options.connect)
+    return PoolServer(key=key, title=f"smtp://{server}", limit=POOL_SIZE, address=(server.host, server.port))
+
+
+def _abort(client: SMTP) -> None:
+    if client.transport is not None:
+        client.transport.abort()  # type: ignore[attr-defined]
+    client.close()
 
 
 async def _authenticate(client: SMTP, login: TokenLogin) -> SMTPResponse:
@@ -277,7 +299,7 @@ def _reason(error: BaseException) -> str:
 def open_target(options: SmtpTarget, context: Context) -> AbstractAsyncContextManager[MailSender]:
     options.check()
     options.check_login(context)
-    return aclosing(MailSender(options, context))
+    return MailSender(options, context)
 
 
 async def probe(options: SmtpTarget, context: Context) -> str:

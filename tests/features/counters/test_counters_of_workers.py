@@ -16,7 +16,6 @@ from support.store_builders import NOW, opened
 from support.waiting import until
 
 from esb.admin.store.data_folder import worker_folder
-from esb.engine.delivery.sender import NotAttempted
 from esb.features.counters import numbers
 from esb.features.counters.owner import CounterCall, CounterClient, LocalOwner, WorkerOwner, find_counter_store
 from esb.features.counters.requests import Count, serve
@@ -24,6 +23,7 @@ from esb.features.workers.retired_stores import count_contents
 from esb.features.workers.supervisor import find_retired_workers
 from esb.features.workers.worker import RequestHandler
 from esb.features.workers.worker_group import WorkerGroup
+from esb.plugin.targets import NotAttempted
 
 
 async def test_a_store_that_counted_before_there_were_workers_stays_the_owner(tmp_path: Path) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import socket
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -13,6 +14,7 @@ from esb_plugins.adapters.mail import SMTP_TARGET
 from support.certificates import Authority
 from support.plugin_context import FakeServices, make_context, options_of
 from support.smtp_server import smtp_server
+from support.waiting import until
 
 from esb import Delivery, MaybeSent, OptionError, Rejected, Throttled, Unauthorized, Unavailable
 from esb.engine.routing.compiled_route import iter_templates
@@ -243,3 +245,41 @@ async def test_an_attachment_that_is_damaged_empty_or_too_large_makes_a_dead_let
     async with smtp_server() as box, sending(f"smtp://127.0.0.1:{box.port}", **given) as send:
         with pytest.raises(Rejected, match="the attachment"):
             await send()
+
+
+def many_targets(port: int, pool_size: int) -> str:
+    names = [f"t{number}" for number in range(6)]
+    return f"""esb = 2
+defaults.owner = "a@example.org"
+route.orders = {{ from.memory = "in", to = {names} }}
+[connection.mail]
+smtp = "smtp://127.0.0.1:{port}"
+pool_size = {pool_size}
+from = "shop@example.org"
+to = "ann@example.org"
+subject = "Order"
+""" + "".join(f'[target.{name}]\nconnection = "mail"\n' for name in names)
+
+
+async def test_targets_share_a_pool_whose_size_follows_a_reload() -> None:
+    names = [f"t{number}" for number in range(6)]
+    async with smtp_server() as box, open_harness(many_targets(box.port, 1), real=names) as harness:
+        await harness.send("orders", b"hello")
+        await harness.settled()
+        assert len(box.envelopes) == 6
+        await harness.apply_config(many_targets(box.port, 7))
+        (pool,) = harness.bus.services.pools.figures()
+        assert (pool.open, pool.limit, len(pool.uses)) == (1, 7, 6)
+
+
+async def test_a_target_that_closes_ends_its_wait_for_the_pool_without_an_attempt() -> None:
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        async with open_harness(many_targets(silent.getsockname()[1], 1), real=["t0", "t1"]) as harness:
+            bus = harness.bus
+            await harness.send("orders", b"hello")
+            await until(lambda: any(pool.waiting for pool in bus.services.pools.figures()))
+            name = bus.services.pools.figures()[0].waiting_uses[0].removeprefix("target.")
+            await bus.outbound.lanes[name].drain()
+            query = "SELECT state, attempts FROM delivery WHERE target = ?"
+            assert await bus.store.read(lambda db: tuple(db.execute(query, [name]).fetchone())) == ("due", 0)
+            silent.close()

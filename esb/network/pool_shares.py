@@ -1,0 +1,85 @@
+"""The shares of a pool that its uses may take, so that none of them starves the others."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import time
+from collections.abc import Callable, Collection, Hashable
+from typing import Any, Final
+
+from msgspec import Struct, field
+
+from esb.network.pooled_client import PooledClient
+from esb.plugin.context import Context
+
+SLOW_S: Final = 5.0
+"""A loan that lasts longer is slow."""
+
+
+class Use(Struct, eq=False, kw_only=True):
+    """A source, target or lookup; `ClientPool` explains the fields. `is_slow` describes its last loan."""
+
+    context: Context
+    is_alive: Callable[[Any], bool]
+    size: float
+    idle_timeout: float
+    is_private: bool
+    is_reserved: bool
+    subject: Hashable
+    loans: int = 0
+    is_slow: bool = False
+
+
+class Slot(Struct, eq=False):
+    """Room for one client, which is None before the login. `use` had it last, until `idle_since`."""
+
+    use: Use
+    client: PooledClient | None = None
+    idle_since: float = 0.0
+
+
+class Claim(Struct, eq=False, kw_only=True):
+    """A request for a slot. `since` is the start of the wait, and later of the loan."""
+
+    use: Use
+    is_urgent: bool
+    is_long: bool
+    granted: asyncio.Future[Slot]
+    task: asyncio.Task[Any] | None = field(default_factory=asyncio.current_task)
+    since: float = field(default_factory=time.monotonic)
+
+
+class Shares:
+    """Long loans get half of the limit, and so do slow uses. The last quarter is for subjects without a loan, and the
+    last tenth for callers. So a locked table leaves room for other work."""
+
+    def __init__(self, loans: Collection[Claim], limit: int, *, extra: int) -> None:
+        self._limit = limit
+        self._tasks = {loan.task for loan in loans}
+        self._counted = [loan for loan in loans if not loan.use.is_reserved]
+        self._subjects = {loan.use.subject for loan in self._counted if not loan.is_long}
+        self._free = limit + extra - len(self._counted)
+
+    def exempts(self, claim: Claim) -> bool:
+        """Whether the claim is outside the limit. A task that waits while it has a client might wait for itself."""
+        return claim.use.is_reserved or claim.task in self._tasks
+
+    def allows(self, claim: Claim) -> bool:
+        limit = self._limit
+        for_callers = 0 if claim.is_urgent or limit <= 2 else math.ceil(limit / 10)
+        for_others = math.ceil(limit / 4) if claim.use.subject in self._subjects else 0
+        if self._free <= max(for_callers, for_others):
+            return False
+        half = max(limit // 2, 1)
+        if claim.is_long:
+            return sum(loan.is_long for loan in self._counted) < half
+        if claim.use.is_slow and not claim.is_urgent:
+            return sum(loan.use.is_slow and not loan.is_long for loan in self._counted) < half
+        return True
+
+
+def rank(claim: Claim, now: float) -> tuple[bool, int]:
+    """A use that has waited long ranks as a caller does. Otherwise steady callers would starve it."""
+    is_overdue = now - claim.since > (claim.use.context.timeout if claim.use.is_slow else SLOW_S)
+    return not (claim.is_urgent or is_overdue), claim.use.loans
