@@ -18,7 +18,8 @@ SLOW_S: Final = 5.0
 
 
 class Use(Struct, eq=False, kw_only=True):
-    """A source, target or lookup; `ClientPool` explains the fields. `is_slow` describes its last loan."""
+    """A source, target or lookup; `ClientPool` explains the fields. `is_slow` and `returned_at` describe its last
+    loan. `claims_of_poll` counts the claims since its last pause."""
 
     context: Context
     is_alive: Callable[[Any], bool]
@@ -29,6 +30,8 @@ class Use(Struct, eq=False, kw_only=True):
     subject: Hashable
     loans: int = 0
     is_slow: bool = False
+    returned_at: float = 0.0
+    claims_of_poll: int = 0
 
 
 class Slot(Struct, eq=False):

@@ -20,6 +20,8 @@ MAX_LOGINS: Final = 3
 """Logins at a time to one address. OpenSSH begins to refuse at ten, and several workers may start together."""
 POLL_PATIENCE_S: Final = 0.25
 """A poll opens a further client only when none has come back for so long. Many sources poll at the same moment."""
+BUSY_CLAIMS: Final = 5
+"""A poll with more claims has found work, and does not wait so."""
 MIN_DEFAULT_LIMIT: Final = 4
 """Workers do not divide a default below this: a smaller pool has no room beside a locked table."""
 
@@ -147,6 +149,8 @@ class ServerPool:
         """Asks for a slot. If that has no client, the caller logs in, and reports the end of the login."""
         granted = asyncio.get_running_loop().create_future()
         claim = Claim(use=use, is_urgent=is_urgent, is_long=is_long, granted=granted)
+        has_paused = claim.since - use.returned_at > min((use.context.every or 0) / 2, POLL_PATIENCE_S)
+        use.claims_of_poll = 1 if has_paused else use.claims_of_poll + 1
         self._claims.append(claim)
         self._grant([claim])
         return claim
@@ -221,6 +225,7 @@ class ServerPool:
     def _end_loan(self, slot: Slot) -> None:
         claim = self._lent.pop(slot)
         claim.use.loans -= 1
+        claim.use.returned_at = time.monotonic()
         claim.use.is_slow = time.monotonic() - claim.since > min(SLOW_S, claim.use.context.timeout / 2)
 
     def _end_login(self, slot: Slot) -> None:
@@ -319,6 +324,8 @@ class ServerPool:
         """Lets a poll wait for a client that is likely to come back. Returns whether it waits."""
         every = claim.use.context.every
         if every is None or claim.use.is_private or all(slot.use.is_private for slot in self._lent):
+            return False
+        if claim.use.claims_of_poll > BUSY_CLAIMS:
             return False
         if self._logins:
             return True

@@ -142,6 +142,15 @@ async def test_polls_at_the_same_moment_share_a_client_unless_it_hangs(server: S
     assert await call(pools[1]) == 2
 
 
+async def test_busy_polls_do_not_take_turns_on_one_client(server: Server) -> None:
+    async def read_pages(pool: ClientPool[int]) -> None:
+        for _ in range(30):
+            await call(pool)
+
+    await asyncio.gather(*[read_pages(await server.use(every=5)) for _ in range(4)])
+    assert server.logins > 1
+
+
 @pytest.mark.parametrize(
     ("subject", "is_long", "in_use", "is_urgent"),
     [("orders", False, 15, False), (None, True, 10, False), (None, False, 18, True)],

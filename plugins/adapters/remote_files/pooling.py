@@ -20,16 +20,17 @@ LONG_TRANSFER_BYTES: Final = 10_000_000
 
 
 class Sessions(Struct, frozen=True):
-    """One use of a pool. `is_single`: the server allows one session, so none can be kept free for short work."""
+    """One use of a pool."""
 
     pool: ClientPool[Login]
-    is_single: bool
 
     @asynccontextmanager
     async def session(self, *deliveries: Delivery, size: int = 0) -> AsyncIterator[Session]:
         """A session for a transfer of `size` bytes. It is used again unless the block may have ended in the middle of
         an operation. A failed login raises DeliveryError."""
-        async with self.pool.borrow(*deliveries, is_long=_is_long(size) and not self.is_single) as loan:
+        # If the server allows one session, none can be kept free for short work.
+        is_long = _is_long(size) and self.pool.server_limit() > 1
+        async with self.pool.borrow(*deliveries, is_long=is_long) as loan:
             try:
                 yield loan.client
             except (Refused, Rejected, MaybeSent):
@@ -130,4 +131,4 @@ async def open_sessions(
         ping=lambda login: login.ping(),
     )
     async with pool:
-        yield Sessions(pool, is_single=context.max_connections == 1)
+        yield Sessions(pool)
