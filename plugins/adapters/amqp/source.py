@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
-from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from contextlib import AsyncExitStack, asynccontextmanager
 from itertools import islice
 from typing import Any, Final, Literal, Protocol
 
@@ -18,10 +18,11 @@ from esb_plugins.adapters.amqp.connection import (
     translate_setup_errors,
 )
 from esb_plugins.adapters.amqp.incoming import to_incoming
+from esb_plugins.adapters.amqp.lag import read_lag
 from esb_plugins.adapters.amqp.methods import BindQueue, DeclareQueue
 from esb_plugins.adapters.amqp.peers import source_peer
 from esb_plugins.adapters.amqp.replies import ReplyingSource
-from esb_plugins.adapters.amqp.stream import Stream, StreamOptions, describe_position, offset_of, parse_start
+from esb_plugins.adapters.amqp.stream import Stream, describe_position, offset_of, parse_start
 from esb_plugins.adapters.amqp.window import MIN_PREFETCH, WINDOW_BYTES, NotAStream, RecentSizes, Window
 from esb_plugins.adapters.broker_replies import sends_replies
 from esb_plugins.adapters.start_time import start_warnings
@@ -35,7 +36,6 @@ from esb import (
     Consumer,
     Context,
     Incoming,
-    Lag,
     Leftover,
     Location,
     MessageError,
@@ -337,18 +337,6 @@ class StreamSession(QueueSession):
     def to_incoming(self, message: ReceivedMessage, /) -> Incoming:
         incoming = super().to_incoming(message)
         return self._stream.with_position(incoming, message) if self.in_order else incoming
-
-
-async def read_lag(options: StreamOptions, context: Context) -> Lag:
-    """Messages that a consumer has and has not acknowledged are not counted: AMQP does not report them."""
-    place = f"queue {options.queue} at {options.url}"
-    async with open_client(options, context) as client, translate_setup_errors(place, context):
-        reply = await client.call(DeclareQueue(queue=options.queue, passive=True), commands.Queue.DeclareOk)
-    if reply.message_count is None:
-        raise Unavailable(f"{place}: the broker has not counted its messages", code="D481")
-    with suppress(NotAStream):
-        return Lag(messages=await Stream(options, context).count_unread(reply.message_count))
-    return Lag(messages=reply.message_count)
 
 
 class AmqpSource(Struct, frozen=True, forbid_unknown_fields=True):

@@ -1,0 +1,80 @@
+"""Counts the messages that wait for a source `amqp`."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import AsyncExitStack, nullcontext, suppress
+from typing import Final
+
+from esb_plugins.adapters.amqp.client import Client
+from esb_plugins.adapters.amqp.connection import open_client, translate_setup_errors
+from esb_plugins.adapters.amqp.methods import DeclareQueue
+from esb_plugins.adapters.amqp.stream import Stream, StreamOptions
+from esb_plugins.adapters.amqp.window import NotAStream
+from pamqp import commands
+
+from esb import Context, Lag, Unavailable
+
+MAX_WAIT_S: Final = 5.0
+"""A question that has waited this long for others opens its own connection: their queues may not respond."""
+
+
+class QueueCounter:
+    """The bus asks for all its queues at once. The questions of one login take turns on one connection, and the last
+    one closes it."""
+
+    def __init__(self) -> None:
+        self._turn = asyncio.Lock()
+        self._questions = 0
+        self._opened = AsyncExitStack()
+        self._client: Client | None = None
+
+    async def count(self, options: StreamOptions, context: Context) -> int:
+        """Raises Unauthorized or Unavailable."""
+        self._questions += 1
+        try:
+            return await self._count_in_turn(options, context)
+        finally:
+            self._questions -= 1
+            if not self._questions:
+                await self._close()
+
+    async def _count_in_turn(self, options: StreamOptions, context: Context) -> int:
+        try:
+            async with asyncio.timeout(MAX_WAIT_S):
+                await self._turn.acquire()
+        except TimeoutError:
+            async with open_client(options, context) as client:
+                return await _count(client, options, context)
+        try:
+            if self._client is None:
+                self._client = await self._opened.enter_async_context(open_client(options, context))
+            return await _count(self._client, options, context)
+        except BaseException:
+            await self._close()  # the channel is closed, or the next question would get a late reply
+            raise
+        finally:
+            self._turn.release()
+
+    async def _close(self) -> None:
+        self._client = None
+        await self._opened.pop_all().aclose()
+
+
+async def _count(client: Client, options: StreamOptions, context: Context) -> int:
+    place = f"queue {options.queue} at {options.url}"
+    async with translate_setup_errors(place, context):
+        reply = await client.call(DeclareQueue(queue=options.queue, passive=True), commands.Queue.DeclareOk)
+    if reply.message_count is None:
+        raise Unavailable(f"{place}: the broker has not counted its messages", code="D481")
+    return reply.message_count
+
+
+async def read_lag(options: StreamOptions, context: Context) -> Lag:
+    """Messages that a consumer has and has not acknowledged are not counted: AMQP does not report them."""
+    login = (options.url, options.user, options.password, context.folder, options.ca, options.cert, options.key)
+    counter: QueueCounter = await context.shared(("amqp lag", login), lambda: nullcontext(QueueCounter()))
+    length = await counter.count(options, context)
+    with suppress(NotAStream):
+        return Lag(messages=await Stream(options, context).count_unread(length))
+    return Lag(messages=length)
