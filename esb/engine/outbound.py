@@ -126,8 +126,9 @@ class Outbound:
         self._staged.set()
 
     def wake_idle(self) -> None:
-        """Lanes without work read the store again, in case they have missed a delivery."""
-        self.wake([name for name, lane in self.lanes.items() if lane.queue.idle])
+        """Lanes without work read the store again if it has deliveries for them, in case they have missed one."""
+        has_waiting = self._store.backlog.has_waiting
+        self.wake([name for name, lane in self.lanes.items() if has_waiting(name) and lane.queue.idle])
 
     async def order_waiting(self, environment: Environment) -> None:
         """Orders the deliveries that wait without a key at targets that overwrite. Called before the lanes start."""

@@ -97,7 +97,8 @@ class Registry(Struct, frozen=True, kw_only=True):
         return frozenset(name for item in self.plugins if is_shipped_file(item.file) for name in item.components)
 
     def is_shipped(self, component: Component[Any]) -> bool:
-        return f"{component.kind} {component.name}" in self.shipped_components()
+        name = f"{component.kind} {component.name}"
+        return any(is_shipped_file(item.file) for item in self.plugins if name in item.components)
 
     def needs_loop(self, component: Component[Any]) -> bool:
         """Whether a component is code of others that is not marked as blocking. `trusted` is no such mark."""

@@ -79,6 +79,8 @@ _OLD_SENT = f"""SELECT s.delivery, m.id, m.body IS NULL AND m.open = 0 AND m.sta
 LEFT JOIN delivery d ON d.id = s.delivery LEFT JOIN message m ON m.id = d.message
 WHERE s.route = ? AND s.delivered_at <= ? AND {not_on_hold("s.delivered_at")}
 ORDER BY s.delivered_at LIMIT ?"""
+_HAS_OLD = f"""SELECT 1 WHERE ({_OLDEST}{FINISHED_WITH_BODY}) <= ? OR ({_OLDEST}{FINISHED_WITHOUT_BODY}) <= ?
+OR EXISTS ({_OLD_SENT})"""
 """Sent records, each with its message and whether that needs none of its bodies any more."""
 
 
@@ -279,14 +281,8 @@ def routes_to_prune(db: sqlite3.Connection, times: Mapping[str, RetentionTimes],
     """The routes that have something to prune. Read on a reading connection, so that the others cost no transaction."""
     found: list[str] = []
     for route, keep in times.items():
-        full = db.execute(_OLDEST + FINISHED_WITH_BODY, (route,)).fetchone()[0]
-        bare = db.execute(_OLDEST + FINISHED_WITHOUT_BODY, (route,)).fetchone()[0]
-        if (
-            (full is not None and full <= now - keep.body)
-            or (bare is not None and bare <= now - keep.journey)
-            or keep.dead is not None
-            or db.execute(_OLD_SENT, (route, now - keep.sent_s, 1)).fetchone() is not None
-        ):
+        cutoffs = (route, now - keep.body, route, now - keep.journey, route, now - keep.sent_s, 1)
+        if keep.dead is not None or db.execute(_HAS_OLD, cutoffs).fetchone() is not None:
             found.append(route)
     return found
 

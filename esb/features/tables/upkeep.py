@@ -30,9 +30,14 @@ EXCHANGE_EVERY: Final = 10
 async def keep_tables(bus: Bus) -> None:
     """Runs until cancelled. No failure ends the bus."""
     control = create_control_bus(bus)
+    searched = None
+    has_tables = False
     for number in count():
         try:
-            if bus.accepting and any(use.file for use in find_table_uses(bus.config)):
+            if bus.config is not searched:
+                has_tables = any(use.file for use in find_table_uses(bus.config))
+                searched = bus.config
+            if bus.accepting and has_tables:
                 await check_tables(control, is_thorough=number % EXCHANGE_EVERY == 0)
             report_trouble(bus, "changes", "")
         except Exception as error:

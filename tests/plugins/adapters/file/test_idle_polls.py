@@ -8,6 +8,7 @@ from unittest.mock import patch
 from esb_plugins.adapters.file.source import FileSource
 from support.file_bus import file_bus, ten_polls
 
+from esb.engine.delivery.outbox_relay import PrefetchWindow
 from esb.engine.ingress import source_runner
 from esb.engine.mounts.mount_table import MountTable
 from esb.engine.store.staged import unreturned_rows
@@ -42,3 +43,11 @@ async def test_an_empty_folder_takes_one_call_in_a_thread_for_each_poll(tmp_path
             await ten_polls()
     assert threads.call_count <= polls.call_count + 1
     assert mount_searches.call_count == queries.call_count == config_walks.call_count == 0
+
+
+async def test_the_maintenance_does_not_read_the_store_for_a_target_without_deliveries(tmp_path: Path) -> None:
+    async with file_bus(tmp_path, CONFIG) as bus:
+        await ten_polls()
+        with spy(PrefetchWindow, "refresh") as reads:
+            await bus.maintenance.run_once()
+    assert not reads.called
