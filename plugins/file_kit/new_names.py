@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Iterator
-from itertools import count
 from typing import Final
 
 from esb import Rejected
@@ -16,16 +14,6 @@ _NOT_IN_NAME: Final = re.compile(r"[/\x00-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-
 """Control characters and direction marks would act in the terminal of a person who lists the folder."""
 _NOT_ON_WINDOWS: Final = re.compile(r'[\\:*?"<>|]|[. ]$|^(?:con|prn|aux|nul|com[1-9]|lpt[1-9])(?:\.|$)', re.IGNORECASE)
 """A backslash would lead to another folder, and a colon to a hidden stream of another file."""
-
-
-def numbered_names(name: str) -> Iterator[str]:
-    """Yields the name, then the same name with a number before its endings. Long names are shortened. Folders in front
-    of the name stay."""
-    yield name
-    folder, slash, file = name.rpartition("/")
-    stem, dot, ending = file.partition(".")
-    for number in count(2):
-        yield folder + slash + fit_name(stem, f"-{number}{dot}{ending}")
 
 
 def fit_name(stem: str, ending: str) -> str:

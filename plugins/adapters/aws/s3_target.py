@@ -23,7 +23,7 @@ from esb_plugins.adapters.aws.s3_objects import (
 from esb_plugins.adapters.aws.service import Response, ServiceError
 from esb_plugins.adapters.aws.sqs_queue import ID_ATTRIBUTE
 from esb_plugins.adapters.remote_files.upload import measure_body
-from esb_plugins.file_kit.new_names import numbered_names
+from esb_plugins.file_kit.numbered_names import Earlier, remote_names_to_try
 from esb_plugins.file_kit.target_rules import Compression, FilePaths, check_marker, compressed
 from msgspec.structs import replace
 
@@ -84,7 +84,11 @@ class S3Target:
             raise
 
     async def _write_named(self, delivery: Delivery, wanted: str) -> Receipt:
-        for path in numbered_names(wanted) if self._exists == "number" else (wanted,):
+        async def is_used(path: str) -> bool:
+            return await self._existing(delivery, path) is not None
+
+        earlier: Earlier = "all" if delivery.maybe_sent else "recent"
+        async for path in remote_names_to_try(wanted, is_used, earlier=earlier, may_number=self._exists == "number"):
             key = _key_of(path)
             delivery.exchange.request(f"s3:/{path}")
             found = await self._existing(delivery, path)

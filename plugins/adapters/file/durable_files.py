@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import BinaryIO, Final
 from uuid import uuid4
 
-from esb_plugins.file_kit.new_names import numbered_names
+from esb_plugins.file_kit.numbered_names import Earlier, names_to_try
 from msgspec import Struct
 
 from esb import Rejected
@@ -72,8 +72,13 @@ def link_file(path: Path, folder: Path, name: str, *, number: bool = True) -> Pa
     return place
 
 
+def names_in(folder: Path, name: str, earlier: Earlier = "recent") -> Iterator[str]:
+    """The names to try for a new file, with recent ones in between: a crash may have left the file there."""
+    return names_to_try(name, lambda candidate: os.path.lexists(folder / candidate), earlier=earlier)
+
+
 def _link_free_name(path: Path, folder: Path, name: str, *, number: bool = True) -> Path:
-    for fresh in numbered_names(name) if number else (name,):
+    for fresh in names_in(folder, name) if number else (name,):
         if _try_link(path, folder / fresh):
             return folder / fresh
     raise FileExistsError(name)
@@ -98,9 +103,9 @@ def _try_link(path: Path, wanted: Path) -> bool:
     return True
 
 
-def find_copy(path: Path, folder: Path, name: str, *, number: bool = True) -> str | None:
+def find_copy(path: Path, folder: Path, name: str, *, number: bool = True, earlier: Earlier = "recent") -> str | None:
     """Returns the name, numbered or not, of a file in the folder with the same content, or None."""
-    for candidate in numbered_names(name) if number else (name,):
+    for candidate in names_in(folder, name, earlier) if number else (name,):
         if read_state(folder, candidate) is None:
             return None
         if filecmp.cmp(folder / candidate, path, shallow=False):
@@ -112,7 +117,7 @@ def find_free_name(path: Path, folder: Path, name: str) -> str:
     """Returns a free name for the file in a folder: numbered if another file has the name."""
     return next(
         fresh
-        for fresh in numbered_names(name)
+        for fresh in names_in(folder, name)
         if read_state(folder, fresh) is None or _is_same_file(path, folder / fresh)
     )
 

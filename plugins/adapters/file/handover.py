@@ -26,7 +26,7 @@ from esb_plugins.file_kit import archives
 from esb_plugins.file_kit.archives import Member, Unpack
 from esb_plugins.file_kit.bad_files import BadFiles
 from esb_plugins.file_kit.file_names import display_name
-from esb_plugins.file_kit.new_names import fit_name, numbered_names
+from esb_plugins.file_kit.new_names import fit_name
 from esb_plugins.file_kit.rejected_files import REFUSAL_LOG_TEXT, Rejections, has_rows_of, rejected_files
 from esb_plugins.file_kit.source_rules import MAX_BATCH_FILES, TODAY_PLACEHOLDER
 from esb_plugins.file_kit.unpacking import member_file_name, member_message
@@ -306,7 +306,8 @@ class Handover:
         self._context.mounts.require(place)
         place.mkdir(parents=True, exist_ok=True)
         for bad_name, content in rejected_files(name, parts.rejected, parts.format).items() if parts.rejected else ():
-            used = list(takewhile(Path.is_file, map(place.joinpath, numbered_names(bad_name)))) if extends else []
+            names = durable_files.names_in(place, bad_name, "last")
+            used = list(takewhile(Path.is_file, map(place.joinpath, names))) if extends else []
             if used and used[-1].stat().st_size <= len(content) and has_rows_of(content, used[-1].read_bytes()):
                 durable_files.replace_file(used[-1], content)
             else:
@@ -364,7 +365,8 @@ class Handover:
         done = self._done.path_at(origin.parent, self._context.clock.now())
         with suppress(OSError):  # also for the first number that no file has
             moved_at = rejected.stat().st_ctime_ns
-            return any((done / name).stat().st_ctime_ns > moved_at for name in numbered_names(origin.name))
+            names = durable_files.names_in(done, origin.name)
+            return any((done / name).stat().st_ctime_ns > moved_at for name in names)
         return False
 
     async def recheck_accepted(self, folder: Path) -> None:

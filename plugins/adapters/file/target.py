@@ -133,7 +133,7 @@ class FileTarget:
         number = self._options.exists == "number"
         # A crash between the rename and the commit repeats the delivery; then its own file exists already.
         if self._options.exists == "error" or delivery.maybe_sent:
-            written = durable_files.find_copy(part, self._folder, name, number=number)
+            written = durable_files.find_copy(part, self._folder, name, number=number, earlier="all")
             if written is not None:
                 return Receipt(note=self._record_file(delivery, written))
         if self._options.exists == "replace":

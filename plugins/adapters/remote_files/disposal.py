@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections import deque
 from collections.abc import AsyncIterator
+from contextlib import suppress
 from datetime import datetime
 from pathlib import Path
 from posixpath import basename, join
@@ -17,14 +18,14 @@ from esb_plugins.adapters.remote_files.remote_file import RemoteFile
 from esb_plugins.adapters.remote_files.session import CHUNK_BYTES, Refused, Session, chunks_of
 from esb_plugins.file_kit.bad_files import BadFiles
 from esb_plugins.file_kit.file_names import display_name
-from esb_plugins.file_kit.new_names import fit_name, numbered_names
+from esb_plugins.file_kit.new_names import fit_name
+from esb_plugins.file_kit.numbered_names import TooManyFiles, remote_names_to_try
 from esb_plugins.file_kit.rejected_files import REFUSAL_LOG_TEXT, Rejections, has_rows_of, rejected_files
 from esb_plugins.file_kit.source_rules import RECHECK_FACTOR, TODAY_PLACEHOLDER
 from msgspec import Struct
 
 from esb import Context, Incoming
 
-MAX_NUMBER = 100_000
 MAX_PENDING_DELETES = 10_000
 """Files that wait to be deleted. They count towards the entries of a listing."""
 
@@ -218,21 +219,15 @@ async def _is_included(session: Session, path: str, content: bytes) -> bool:
 
 
 async def _last_paths(session: Session, folder: str, name: str) -> tuple[str, str]:
-    """The newest path of this name in the folder or "", and the next one, which no file has. Senders often use one name
-    for years, so the free number is searched by doubling and halving."""
-    names = numbered_names(name)
-    known = [next(names)]
+    """The newest path of this name in the folder or "", and the next one, which no file has."""
 
-    async def is_used(index: int) -> bool:
-        known.extend(next(names) for _ in range(index + 1 - len(known)))
-        return await session.size(join(folder, known[index])) is not None
+    async def is_used(path: str) -> bool:
+        return await session.size(path) is not None
 
-    used, free = -1, 0
-    while await is_used(free):
-        if free > MAX_NUMBER:
-            raise Refused(f"{folder} has too many files of this name")
-        used, free = free, 2 * free + 1
-    while free - used > 1:
-        middle = (used + free) // 2
-        used, free = (middle, free) if await is_used(middle) else (used, middle)
-    return join(folder, known[used]) if free else "", join(folder, known[free])
+    newest = ""
+    with suppress(TooManyFiles):
+        async for path in remote_names_to_try(join(folder, name), is_used, earlier="last"):
+            if not await is_used(path):
+                return newest, path
+            newest = path
+    raise Refused(f"{folder} has too many files of this name")

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable
+from collections.abc import AsyncIterator
 from contextlib import suppress
 from posixpath import dirname, join
 from typing import Final
@@ -14,7 +14,8 @@ from esb_plugins.adapters.remote_files.options import TargetOptions, address_of
 from esb_plugins.adapters.remote_files.pooling import Sessions
 from esb_plugins.adapters.remote_files.session import CHUNK_BYTES, Refused, Session, chunks_of
 from esb_plugins.adapters.remote_files.upload import Emptied, Upload, Vanished, measure_body
-from esb_plugins.file_kit.new_names import check_windows_name, numbered_names
+from esb_plugins.file_kit.new_names import check_windows_name
+from esb_plugins.file_kit.numbered_names import Earlier, remote_names_to_try
 from esb_plugins.file_kit.target_rules import FilePaths, compressed
 
 from esb import Context, Delivery, MaybeSent, Receipt, Rejected, Unavailable, describe
@@ -172,7 +173,7 @@ class RemoteTarget:
             await self._rename(session, upload, upload.name)
             return upload.name
         async with self._naming:  # the rename of FTP would replace the file that another delivery has just named
-            for name in self._names(upload):
+            async for name in self._names(session, upload, "none"):
                 if await self._size(session, join(upload.folder, name)) is None:
                     await self._rename(session, upload, name)
                     return name
@@ -252,7 +253,8 @@ class RemoteTarget:
         Raises Rejected."""
         if self._options.exists == "replace":
             return upload.name, False
-        for name in self._names(upload):
+        is_repeat = upload.delivery.maybe_sent or upload.token in self._unfinished.values()
+        async for name in self._names(session, upload, "all" if is_repeat else "none"):
             path = join(upload.folder, name)
             size = await self._size(session, path)
             if size is None or self._unfinished.get(name) == upload.token:
@@ -268,9 +270,10 @@ class RemoteTarget:
         """The name under which an earlier attempt has completed the file. Raises Vanished."""
         if self._receipts is not None and await self._receipts.has(session, upload):
             return upload.name
-        for name in self._names(upload) if self._receipts is None or not self._options.rename else ():
+        is_receipt_final = self._receipts is not None and self._options.rename
+        async for name in self._names(session, upload, "all"):
             path = join(upload.folder, name)
-            size = await self._size(session, path)
+            size = None if is_receipt_final else await self._size(session, path)
             if size is None:
                 break
             if await self._has_body(session, upload, path, size):
@@ -298,8 +301,11 @@ class RemoteTarget:
                 raise
             return None
 
-    def _names(self, upload: Upload) -> Iterable[str]:
-        return numbered_names(upload.name) if self._options.exists == "number" else (upload.name,)
+    def _names(self, session: Session, upload: Upload, earlier: Earlier) -> AsyncIterator[str]:
+        async def is_used(name: str) -> bool:
+            return await self._size(session, join(upload.folder, name)) is not None
+
+        return remote_names_to_try(upload.name, is_used, earlier=earlier, may_number=self._options.exists == "number")
 
 
 async def _write_empty(session: Session, path: str) -> None:

@@ -139,6 +139,16 @@ async def test_a_number_goes_into_the_name_and_not_into_the_subfolder(kind: str,
     assert place.files() == {"v1.0/a.csv": b"1", "v1.0/a-2.csv": b"2"}
 
 
+@pytest.mark.slow
+@every_target
+async def test_many_files_of_one_name_are_numbered_in_turn_and_a_repeat_adds_none(kind: str, tmp_path: Path) -> None:
+    deliveries = [delivery_of("a", b"x" * number, str(number)) for number in range(1, 12)]
+    async with place_of(kind, tmp_path) as place, place.open(exists="number") as target:
+        for delivery in (*deliveries, replace(deliveries[8], maybe_sent=True)):
+            await target.deliver(delivery)
+    assert place.files() == {"a": b"x"} | {f"a-{number}": b"x" * number for number in range(2, 12)}
+
+
 @every_target
 def test_the_order_of_replaced_files_has_the_folder_in_its_key(kind: str) -> None:
     component = COMPONENTS["target", kind]
