@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from typing import TypedDict
+from typing import NotRequired, TypedDict
 
 from esb.admin.api.merge_rules import Identity
 from esb.admin.control_bus import ControlBus
@@ -20,6 +20,8 @@ class ConnectionStatus(TypedDict):
     about: str
     parts: list[str]
     routes: list[str]
+    notifies: NotRequired[bool]
+    """A `[notify.NAME]` uses it."""
 
 
 async def read_connections(control: ControlBus) -> list[ConnectionStatus]:
@@ -55,6 +57,7 @@ def _describe_connections(config: Config) -> list[ConnectionStatus]:
             "about": spec.about,
             "parts": [part for place, part in parts.items() if place in spec.uses],
             "routes": [route for route, places in used.items() if any(use[:2] in places for use in spec.uses)],
+            "notifies": any(use[0] == "notify" for use in spec.uses),
         }
         for name, spec in config.connections.items()
     ]

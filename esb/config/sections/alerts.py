@@ -62,6 +62,8 @@ def read_channels(found: Sections, secrets: Mapping[str, str], diagnostics: Diag
     for name, value in found:
         place: Place = ("notify", name)
         values.check_name(name, place, diagnostics)
+        if place in diagnostics.unresolved:
+            continue
         if (channel := values.convert(value, Channel, place, diagnostics)) is not None:
             channels[name] = channel
             _report(place, _channel_mistakes(channel, value), diagnostics)

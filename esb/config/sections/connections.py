@@ -1,14 +1,21 @@
-"""`[connection.NAME]`: the address and login of a system, which sources, targets and lookups share by name.
+"""`[connection.NAME]`: the address and login of a system, which sources, targets, lookups and channels share.
 
 Each use gets the values that it would have without the connection. So adapters, plans and rights see no difference."""
 
 from __future__ import annotations
 
+import os
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
 from esb.config.model import ConnectionSpec, Place
+from esb.config.sections.channel_connections import (
+    CHANNEL_KEYS,
+    CHANNEL_KIND_OF_ADAPTER,
+    channel_address,
+    channel_values,
+)
 from esb.config.sections.connection_paths import join_address, move_paths
 from esb.config.sections.inherited_keys import NOT_INHERITED, KeyMerge, options_taking_false
 from esb.config.sections.lookups import POSTGRES_PREFIXES, SQLITE_PREFIX
@@ -46,7 +53,7 @@ class Connections:
     def apply(self) -> tuple[Values, dict[str, ConnectionSpec]]:
         """Returns the values in which each use has the keys of its connection, and the connections."""
         result = dict(self._merged)
-        for kind in ("route", "target", "lookup"):
+        for kind in ("route", "target", "lookup", "notify"):
             if sections := _list_sections(result, kind):
                 result[kind] = result[kind] | {name: self._visit(item, (kind, name)) for name, item in sections.items()}
         return result, {name: self._read(name, section) for name, section in self._sections.items()}
@@ -91,6 +98,8 @@ class Connections:
         if self._diagnostics.check_defined(str(name), self._sections, (*place, CONNECTION), CONNECTION, "E276"):
             self._uses[str(name)].append(place)
             try:
+                if place[0] == "notify":
+                    return self._resolve_channel(own, place, str(name))
                 return self._resolve(kind, own, place, str(name))
             except OptionError as error:
                 message, hint = message_prefix(place) + error.problems[0].message, error.problems[0].hint
@@ -129,6 +138,27 @@ class Connections:
         elif added:
             raise OptionError(min(added), f'connection "{name}" has no {address}', "write it there")
         return merge.apply(own, given, place, origin, [adapter])
+
+    def _resolve_channel(self, own: dict[str, Any], place: Place, name: str) -> Values:
+        """Raises OptionError."""
+        section = self._sections[name]
+        adapter = next((key for key in CHANNEL_KIND_OF_ADAPTER if key in section), None)
+        if adapter is None:
+            raise OptionError(CONNECTION, "a channel uses only smtp and http", "name another connection")
+        self._taken[name] |= {adapter, *CHANNEL_KEYS}
+        source_map = self._diagnostics.source_map
+        origin = (CONNECTION, name)
+        given = channel_values(section, own)
+        if isinstance(given.get("ca"), str) and not given["ca"].startswith("/"):
+            given["ca"] = os.path.relpath(source_map.folder(origin) / given["ca"], source_map.folder(("esb",)))
+        if "starttls" in own:  # `false` is a value here, and removes no key
+            given.pop("starttls", None)
+        kind = CHANNEL_KIND_OF_ADAPTER[adapter]
+        added = {key: own.pop(key) for key in (kind, "path") if key in own}
+        own[kind] = channel_address(section[adapter], added)
+        merge = KeyMerge(source_map, (*place, CONNECTION))
+        _record_address(merge, (*place, kind), (*origin, adapter), added)
+        return merge.apply(own, given, place, origin)
 
     def _select_adapter(self, kind: Kind, own: Values, name: str) -> Component[Any]:
         """The adapter that the use names. Otherwise a URL is for one that calls it. Raises OptionError."""

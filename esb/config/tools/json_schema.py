@@ -21,6 +21,7 @@ from esb.config.policies.retry import RetryPolicy
 from esb.config.sections import short_forms as forms
 from esb.config.sections.caller_logins import STRUCTURED_KEYS
 from esb.config.sections.case_file import CaseFileOptions
+from esb.config.sections.channel_connections import CHANNEL_KEYS
 from esb.config.sections.connections import BUS_KEYS, POOL_SIZE, find_adapters
 from esb.config.sections.decisions import DecisionOptions
 from esb.config.sections.login_requests import MAPPING_KEYS
@@ -88,7 +89,7 @@ def build_schema(registry: Registry) -> Schema:
         "namespaces": {"type": "object", "additionalProperties": _TEXT},
         "var": {"type": "object"},
         "map": {"type": "object", "additionalProperties": {"type": "object"}},
-        "lookup": {**named, "additionalProperties": _lookup_schema()},
+        "lookup": {**named, "additionalProperties": _with_connection(type_schema(LookupOptions), "auth")},
         "connection": {**named, "additionalProperties": {"$ref": "#/definitions/connection"}},
         "decision": {**named, "additionalProperties": type_schema(DecisionOptions)},
         "steps": {
@@ -103,7 +104,10 @@ def build_schema(registry: Registry) -> Schema:
         "target": {**named, "additionalProperties": {"$ref": "#/definitions/target"}},
         "policy": {**named, "additionalProperties": type_schema(model.PolicySpec)},
         "alert": {**named, "additionalProperties": type_schema(AlertSpec)},
-        "notify": {**named, "additionalProperties": type_schema(Channel)},
+        "notify": {
+            **named,
+            "additionalProperties": _with_connection(type_schema(Channel), "path", *sorted(CHANNEL_KEYS - {"tls"})),
+        },
         "topic": {
             "type": "object",
             "propertyNames": {"pattern": f"^{TOPIC_NAME.pattern}$"},
@@ -131,9 +135,8 @@ def build_schema(registry: Registry) -> Schema:
     }
 
 
-def _lookup_schema() -> Schema:
-    schema = type_schema(LookupOptions)
-    given = _closed_object({key: {} for key in (*schema["properties"], "connection", "auth")}, ["connection"])
+def _with_connection(schema: Schema, *further_keys: str) -> Schema:
+    given = _closed_object({key: {} for key in (*schema["properties"], "connection", *further_keys)}, ["connection"])
     return {"anyOf": [schema, given]}
 
 

@@ -160,6 +160,8 @@ def find_connection_state(connection: ConnectionStatus, problems: Sequence[Probl
         return State(own.severity, "failing")
     if any(item.severity == "failing" and item.component in connection["parts"] for item in problems):
         return State("attention", "a route fails")
+    if connection.get("notifies") and not connection["routes"]:
+        return State("idle", "for alerts")
     return State("ok", "ok") if connection["routes"] else State("idle", "unused")
 
 
