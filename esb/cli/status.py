@@ -16,7 +16,7 @@ import click
 
 from esb.admin.messages.message_words import format_waiting, in_rows
 from esb.admin.monitoring.backlog_forecast import PaceJson, forecast_end
-from esb.admin.monitoring.incidents import restore_reasons
+from esb.admin.monitoring.incidents import restore_reasons, with_all_problems
 from esb.cli.bus_config import describe_wrong_environment, find_bus
 from esb.cli.client import call_api
 from esb.cli.local_time import format_age, format_span, with_local_times
@@ -65,7 +65,7 @@ def status(file: Path | None, as_json: bool, is_unfolded: bool, html: bool, runn
     if html:
         print_text(_render_html(file, response))
     else:
-        print_response(response, as_json, partial(_print_status, is_unfolded=is_unfolded))
+        print_response(with_all_problems(response), as_json, partial(_print_status, is_unfolded=is_unfolded))
         if not response["running"]:
             print_line("the bus is stopped; these figures are from its store", err=True)
         elif other := describe_wrong_environment(response):

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING
 
-from esb.admin.monitoring.incidents import find_problems
+from esb.admin.monitoring.incidents import find_problems, problems_by_line
 from esb.errors import counted
 
 if TYPE_CHECKING:
@@ -19,14 +19,8 @@ STATE_OF_KIND = {"held": "held", "dead": "dead", "parked": "parked", "quarantine
 
 
 def list_problems(response: BusStatus) -> list[str]:
-    """A line for each problem. An alert shares the line of its cause, whose figures are newer."""
-    lines = {item: item.line for item in find_problems(response) if item.line}
-    causes = [item for item in find_problems({**response, "alerts": []}) if item.line]
-    for alert in lines.keys() - set(causes):
-        same = (item for item in causes if item in lines and alert.title.startswith(item.title.partition(":")[0]))
-        if cause := next(same, None):
-            lines[alert] = alert.line.replace(alert.title, lines.pop(cause))
-    return list(dict.fromkeys(f"! {line}" for line in lines.values()))
+    """A line for each problem."""
+    return [f"! {line}" for line in problems_by_line(response)]
 
 
 def list_other_problems(response: BusStatus) -> list[str]:

@@ -61,6 +61,7 @@ from esb.admin.changes.disk_check import DiskCheck
 from esb.admin.control_bus import create_control_bus
 from esb.admin.endpoints import Endpoint, list_endpoints
 from esb.admin.endpoints.openapi import openapi_document
+from esb.admin.monitoring.incidents import with_all_problems
 from esb.admin.monitoring.journal import parse_record
 from esb.admin.monitoring.metrics import Metrics
 from esb.admin.monitoring.status import read_status
@@ -199,6 +200,8 @@ class AdminApi:
             status, response = await self._answer(caller, endpoint, fields, request.headers.get(SCOPE_HEADER, ""))
             if endpoint.path == "/ready" and status == 200 and response["state"] != "ready":
                 status = 503
+            if endpoint.path == "/status" and status == 200 and SCOPE_HEADER not in request.headers:
+                response = with_all_problems(to_plain(response))
             return json_response(status, response)
 
         return handle

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from esb.admin.messages.waiting_reasons import HaltJson
     from esb.admin.monitoring.connections import ConnectionStatus
     from esb.admin.monitoring.part_status import RouteStatus, TargetStatus
-    from esb.admin.monitoring.status import BusStatus, HeldCounts
+    from esb.admin.monitoring.status import BusStatus, HeldCounts, ShownProblem
     from esb.admin.serializers import ProblemJson
 
 
@@ -88,6 +88,38 @@ def find_incidents(status: BusStatus) -> list[Incident]:
 def find_problems(status: BusStatus) -> list[Incident]:
     """The incidents that need a person."""
     return [item for item in find_incidents(status) if item.severity != "paused"]
+
+
+def problems_by_line(status: BusStatus) -> dict[str, Incident]:
+    """The problems that have a line in `esb status`. An alert shares the line of its cause, whose figures are newer."""
+    lines = {item: item.line for item in find_problems(status) if item.line}
+    causes = [item for item in find_problems({**status, "alerts": []}) if item.line]
+    for alert in lines.keys() - set(causes):
+        same = (item for item in causes if item in lines and alert.title.startswith(item.title.partition(":")[0]))
+        if cause := next(same, None):
+            lines[alert] = alert.line.replace(alert.title, lines.pop(cause))
+    return {line: item for item, line in lines.items()}
+
+
+def with_all_problems(status: BusStatus) -> BusStatus:
+    """Adds the problems of `esb status`, which follow only from the merged status of all workers and nodes."""
+    of_whole = [item for item in (*_of_bus(status), *_of_group(status)) if item.severity != "paused"]
+    shown = {item.title: item for item in of_whole if not item.line} | problems_by_line(status)
+    problems: list[ShownProblem] = [
+        {
+            "component": item.component,
+            "severity": item.severity,
+            "title": item.title,
+            "reason": item.reason,
+            "code": item.code,
+            "command": item.command,
+            "since": item.since,
+            "parts": list(item.parts),
+            "line": line,
+        }
+        for line, item in shown.items()
+    ]
+    return {**status, "all_problems": problems}
 
 
 def list_incidents(status: BusStatus) -> list[Incident]:

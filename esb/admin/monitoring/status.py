@@ -150,6 +150,20 @@ class NodeStatus(TypedDict):
     silent: bool
 
 
+class ShownProblem(TypedDict):
+    """A problem with its `line` in `esb status`. That of a connection stands for the failures of its `parts`."""
+
+    component: str
+    severity: str
+    title: str
+    reason: str
+    code: str
+    command: str
+    since: str | None
+    parts: list[str]
+    line: Identity[str]
+
+
 class BusStatus(TypedDict):
     bus: str
     running: bool
@@ -159,6 +173,7 @@ class BusStatus(TypedDict):
     hash: str
     environment: str
     problems: list[ProblemJson]
+    all_problems: NotRequired[list[ShownProblem]]
     information: list[InformationJson]
     alerts: list[IncidentJson]
     drafts: list[WaitingDraft]

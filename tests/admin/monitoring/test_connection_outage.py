@@ -114,6 +114,8 @@ async def test_only_failures_with_one_cause_are_one_problem(
     status = json.loads(await read(bus, "/status"))
     for response in (status, merged("/status", [status, status])):
         assert [line[2:].partition(":")[0] for line in list_problems(response)] == expected
+    assert [f"! {item['line']}" for item in status["all_problems"]] == list_problems(status)
+    assert status["problems"] == []
     assert "target.shop-erp" in {item.component for item in find_problems(status)}, "metrics keep their series"
 
 
