@@ -80,12 +80,22 @@ class ServerTls:
         remaining = self.expires - self._clock.now()
         if remaining > EXPIRY_WARNING_S:
             return self.reload_error
-        day = time.strftime("%Y-%m-%d", time.gmtime(self.expires))
-        return f"the certificate {'expired' if remaining <= 0 else 'expires'} on {day}"
+        return f"the certificate {describe_expiry(self.expires, self._clock.now())}"
+
+
+def describe_expiry(expires: float, now: float) -> str:
+    """Returns `expires on 2027-03-01`, or `expired on` that day."""
+    day = time.strftime("%Y-%m-%d", time.gmtime(expires))
+    return f"{'expired' if expires <= now else 'expires'} on {day}"
 
 
 def not_after(pem: str) -> float:
     """Returns the expiry of the first certificate in a PEM text, in seconds since the epoch. Raises OSError."""
+    return read_validity(pem)[1]
+
+
+def read_validity(pem: str) -> tuple[float, float]:
+    """Returns the beginning and the expiry of the first certificate in a PEM text. Raises OSError."""
     begin = pem.find("-----BEGIN CERTIFICATE-----")
     end = pem.find("-----END CERTIFICATE-----", begin)
     if begin < 0 or end < 0:
@@ -95,11 +105,15 @@ def not_after(pem: str) -> float:
         tbs = _read_content(_read_content(der, 0), 0)
         first = 1 if tbs[0] == 0xA0 else 0  # the version is optional
         validity = _read_content(_skip_elements(tbs, first + 3), 0)
-        moment = _read_content(_skip_elements(validity, 1), 0).decode("ascii")
-        form = "%y%m%d%H%M%SZ" if len(moment) == 13 else "%Y%m%d%H%M%SZ"
-        return float(calendar.timegm(time.strptime(moment, form)))
+        return _read_time(validity), _read_time(_skip_elements(validity, 1))
     except (ValueError, IndexError) as error:
         raise OSError("the certificate cannot be read") from error
+
+
+def _read_time(der: bytes) -> float:
+    moment = _read_content(der, 0).decode("ascii")
+    form = "%y%m%d%H%M%SZ" if len(moment) == 13 else "%Y%m%d%H%M%SZ"
+    return float(calendar.timegm(time.strptime(moment, form)))
 
 
 def _content_range(der: bytes, at: int) -> tuple[int, int]:

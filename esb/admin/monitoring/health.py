@@ -8,6 +8,7 @@ from typing import Literal, TypedDict
 from esb.admin.changes.approvals import ChangeState
 from esb.admin.changes.unapplied_files import describe_unapplied
 from esb.admin.control_bus import ControlBus
+from esb.admin.monitoring.client_certificates import certificate_information, certificate_problems
 from esb.admin.monitoring.notice_entries import notice_information, notice_problems
 from esb.admin.monitoring.source_problems import list_hanging_polls, list_source_information, list_source_problems
 from esb.admin.monitoring.subscription_lag import overdue_problems
@@ -81,6 +82,7 @@ async def list_problems(control: ControlBus) -> list[ProblemJson]:
         *_reading_problems(control),
         *list_hanging_polls(control),
         *await list_source_problems(control),
+        *await certificate_problems(control),
         *[problem for part in call_hook(esb_status) for problem in await part.problems(control)],
     ]
 
@@ -90,6 +92,7 @@ async def list_information(control: ControlBus) -> list[InformationJson]:
     return [
         *await notice_information(control),
         *await list_source_information(control),
+        *await certificate_information(control),
         *[item for part in call_hook(esb_status) for item in await part.information(control)],
     ]
 

@@ -95,10 +95,16 @@ def problems_by_line(status: BusStatus) -> dict[str, Incident]:
     lines = {item: item.line for item in find_problems(status) if item.line}
     causes = [item for item in find_problems({**status, "alerts": []}) if item.line]
     for alert in lines.keys() - set(causes):
-        same = (item for item in causes if item in lines and alert.title.startswith(item.title.partition(":")[0]))
+        same = (item for item in causes if item in lines and _is_cause_of(alert, item))
         if cause := next(same, None):
             lines[alert] = alert.line.replace(alert.title, lines.pop(cause))
     return {line: item for item, line in lines.items()}
+
+
+def _is_cause_of(alert: Incident, problem: Incident) -> bool:
+    if problem.component.startswith("certificate."):
+        return alert.component == problem.component
+    return alert.title.startswith(problem.title.partition(":")[0])
 
 
 def with_all_problems(status: BusStatus) -> BusStatus:

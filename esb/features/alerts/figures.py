@@ -13,6 +13,7 @@ import msgspec
 
 from esb.admin.api.merge_rules import Identity
 from esb.admin.control_bus import ControlBus
+from esb.admin.monitoring.client_certificates import find_certificate_uses
 from esb.admin.monitoring.traffic_meter import TrafficMeter
 from esb.admin.request_types import NoParameters
 from esb.admin.serializers import NamedCount, format_time
@@ -121,8 +122,9 @@ def list_certificates(config: Config) -> list[CertificateEnd]:
 
 def _certificate_files(config: Config) -> Iterator[tuple[str, bool]]:
     """Each file, and whether it is our own certificate."""
-    named = [(config.bus.broker_cert, True), (config.bus.broker_ca, False)]
+    named = [(config.bus.broker_ca, False)]
     named += [(channel.ca, False) for channel in config.channels.values()]
+    named += [(name, True) for name in find_certificate_uses(config) if not name.startswith("secret:")]
     yield from ((name, is_own) for name, is_own in named if name)
     components = [*config.targets.values(), *(source for route in config.routes.values() for source in route.sources)]
     settings = [
