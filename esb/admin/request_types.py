@@ -349,13 +349,13 @@ class ReplayEventsRequest(Named, Action):
 
 
 class PauseRequest(ActionWithReason, total=False):
-    scope: Required[Scope]
+    scope: Required[Literal[Scope, "connection"]]
     name: str
     until: str
 
 
 class ResumeRequest(Action, total=False):
-    scope: Required[Literal[Scope, "clock", "bus", "notice"]]
+    scope: Required[Literal[Scope, "connection", "clock", "bus", "notice"]]
     name: str
 
 

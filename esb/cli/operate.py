@@ -52,38 +52,42 @@ class ScopeChoice(click.Choice[str]):
 
 
 @click.command(epilog='Example: esb pause target erp --reason "maintenance"')
-@click.argument("scope", type=ScopeChoice(["target", "route"]))
+@click.argument("scope", type=ScopeChoice(["target", "route", "connection"]))
 @click.argument("name")
 @click.option("--reason", "--why", "reason", required=True, help="The reason; `esb status` shows it.")
 @click.option("--until", help="The end of the pause, such as 2026-03-01T06:00:00+01:00. Default: until esb resume.")
 @config_option
 @json_option
 def pause(scope: str, name: str, reason: str, until: str | None, file: Path | None, as_json: bool) -> None:
-    """Pause a target, so that its deliveries wait, or a route, so that its senders keep their messages. The pause
-    survives a restart."""
+    """Pause a target, so that its deliveries wait, or a route, so that its senders keep their messages. A paused
+    connection stops all its sources, targets and lookups, and closes their sockets. The pause survives a restart."""
     request = {"scope": scope, "name": name, "reason": reason, "until": until}
     response: Paused = call_api(file, "POST", "/pause", request, local=False)
     print_with_next(response, as_json, lambda result: print_line(f"paused {result['paused']}"))
 
 
 @click.command(epilog="Example: esb resume target erp")
-@click.argument("scope", type=ScopeChoice(["target", "route", "clock", "bus", "notice"]))
+@click.argument("scope", type=ScopeChoice(["target", "route", "connection", "clock", "bus", "notice"]))
 @click.argument("name", default="")
 @update_option
 @config_option
 @json_option
 def resume(scope: str, name: str, update: bool | None, file: Path | None, as_json: bool) -> None:
-    """Resume a paused target or route. If the configuration has changed meanwhile, esb offers to update the waiting
-    deliveries first.
+    """Resume a paused target, route or connection. If the configuration has changed meanwhile, esb offers to update
+    the waiting deliveries first.
 
     Use `esb resume clock` after the clock has jumped, and `esb resume bus` after a restore. `esb resume notice NAME`
     acknowledges the wrong results that `esb status` reports."""
-    if update and scope != "target":
+    if update and scope not in ("target", "connection"):
         raise click.UsageError("--update needs a target: esb resume target NAME --update")
     config, _ = find_bus(file)
     targets = [name] if scope == "target" else []
-    if scope == "bus":
-        rows = cast("BusStatus", call_api(config, "GET", "/status", local=False))["targets"]
+    if scope in ("bus", "connection"):
+        status = cast("BusStatus", call_api(config, "GET", "/status", local=False))
+        rows = status["targets"]
+        if scope == "connection":
+            parts = {part for item in status["named_connections"] if item["name"] == name for part in item["parts"]}
+            rows = [row for row in rows if f"target.{row['name']}" in parts]
         targets = [row["name"] for row in rows if row["paused"] and not row["gone"] and not row["stopped"]]
     reports = offer_update(config, targets, update, resumes=True)
     if any(report["is_update"] and list_unreached(report) for report in reports):

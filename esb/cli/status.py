@@ -93,6 +93,7 @@ def _print_status(response: BusStatus, is_unfolded: bool) -> None:
     remarks = [
         *format_contacts(list_troubled_routes(response)),
         *(f"{draft['title']}: {draft['command']}" for draft in response.get("drafts", ())),
+        *_list_paused_connections(response),
         *list_information(response, is_unfolded),
     ]
     lines = [head, *problems, *remarks]
@@ -118,6 +119,15 @@ def _cut_to_screen(head: str, details: Sequence[str], end: Sequence[str]) -> lis
         if not _fits_screen([head, *details[: count + 1], "...", *end]):
             return [head, *details[:count], "...", *end]
     return [head, *details, *end]
+
+
+def _list_paused_connections(response: BusStatus) -> list[str]:
+    lines = []
+    for item in response.get("named_connections", ()):
+        if item.get("paused"):
+            end = item["paused_until"] or f"esb resume connection {item['name']}"
+            lines.append(f"connection {item['name']} is paused until {end}: {item['paused']}")
+    return lines
 
 
 def _without_idle_parts(response: BusStatus) -> BusStatus:

@@ -163,7 +163,7 @@ class Bus:
             cluster=self.cluster,
             tasks=tasks,
             responder=self.responder,
-            end_pause=self.pauses.end_route_pause,
+            pauses=self.pauses,
         )
         self._turn_sweep = turns.Sweep()
         self.maintenance = self._make_maintenance()
@@ -228,6 +228,7 @@ class Bus:
             clock=self.clock,
             pending_replies=self.pending_replies,
             counters=self.counters,
+            last_reads=self.services.last_reads,
             wait_planned=self.staged.wait_planned,
             await_reply=self.reading_requests.answer,
             await_passed=self.reading_requests.await_passed,
@@ -325,6 +326,7 @@ class Bus:
             self.outbound.manager.start(lane)
         self.staged.start(self.tasks)
         start(self.maintenance.run(), name="maintenance")
+        start(self.pauses.connections.run(), name="pauses of connections")
         self.report_stopped()
         await self.cluster.node.wait_until_unique()
         await self.subscriptions.apply(self.config)

@@ -3,7 +3,6 @@ only part that accepts messages."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from functools import partial
 
 from msgspec.structs import replace
@@ -17,7 +16,7 @@ from esb.engine.ingress.ingress_context import ClosableAccept, IngressContext
 from esb.engine.ingress.source_runner import SourceRunner, SourceState, run_source, sources_of
 from esb.engine.ingress.stored_problems import StoredProblems
 from esb.engine.metrics import NullCounters
-from esb.engine.pauses import PauseState
+from esb.engine.pauses import Pauses, PauseState
 from esb.engine.routing.plan_registry import PlanRegistry
 from esb.engine.routing.probe_mark import ProbeMark
 from esb.engine.running_config import RunningConfig
@@ -53,7 +52,7 @@ class Inbound:
         slots: Slots,
         tasks: Tasks,
         responder: Responder,
-        end_pause: Callable[[SourceState], None],
+        pauses: Pauses,
     ) -> None:
         self.sources = sources
         self._context = context
@@ -64,7 +63,7 @@ class Inbound:
         self._slots = slots
         self._tasks = tasks
         self._responder = responder
-        self._end_pause = end_pause
+        self._pauses = pauses
 
     def local_sources(self, config: Config) -> dict[str, tuple[RouteSpec, SourceSpec]]:
         """The sources of a configuration that this node runs, by name. In a route with a home, the `node` of a
@@ -81,13 +80,14 @@ class Inbound:
     def start_source(self, name: str, route: RouteSpec, source: SourceSpec, pause: PauseState) -> None:
         """Runs a source from now on. One that is paused waits for the end of its pause."""
         state = SourceState(route=route, spec=source, name=name, paused=pause[0], paused_until=pause[1])
+        state.set_connection_pause(self._pauses.connections.find(source.place))
         runner = SourceRunner(
             services=self._running.services,
             clock=self._context.clock,
             watchdog=self._context.watchdog,
             config=lambda: self._running.config,
             planner=self._planners.current,
-            end_pause=self._end_pause,
+            end_pause=self._pauses.end_route_pause,
             make_acceptor=self._acceptor_for_source,
             lease=self._cluster.placement,
             ordered_deliveries_ended=lambda: self._ordered_deliveries_ended(route.name),

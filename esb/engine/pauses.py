@@ -9,6 +9,7 @@ from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 
 from esb.config.model import Config, RouteSpec, TargetSpec
+from esb.engine.connection_pauses import ConnectionPauses
 from esb.engine.delivery.flow_control import BY_TIME, Pause, PauseStore
 from esb.engine.delivery.lane import Lane
 from esb.engine.ingress.source_runner import SourceState
@@ -62,6 +63,7 @@ class Pauses:
         self._restored: set[tuple[str, str]] = set()
         self._started = services.clock.now()
         self.clock_problem = ""
+        self.connections = ConnectionPauses(config, store, services.clock, lanes, sources)
         self.store: PauseStore = store.pauses
         self.find_notice: Callable[[str, str], Notice | None] = lambda scope, name: None
         self.accept_moves: Callable[[str, str], None] = lambda scope, name: None
@@ -89,6 +91,7 @@ class Pauses:
     async def restore(self) -> None:
         """Applies the pauses of the configuration and of the last run. Call it before anything starts."""
         await self._pause_after_hang()
+        await self.connections.restore_past()
         past = await self._store.query(past_pauses)
         for lane in self._lanes.values():
             lane.flow.restore_pauses(past.get(lane.name, ()))
@@ -101,6 +104,8 @@ class Pauses:
                 self.clock_problem = stored.reason
             elif stored.scope == "route":
                 self._stored[stored.scope, stored.name] = stored
+            elif stored.scope == "connection":
+                self.connections.pause(stored.name, stored.reason, until=stored.until, by=stored.by, since=BEFORE_ALL)
             elif stored.name in self._lanes:
                 self._pause_lane(self._lanes[stored.name], stored)
 
@@ -146,6 +151,7 @@ class Pauses:
             elif ("target", name) in self._stored:
                 self._pause_lane(lane, self._stored["target", name])
             lane.settings.expiry_suspended = bool(self.clock_problem)
+        self.connections.apply_config(config, lanes)
         for name, lane in {**self._lanes, **lanes}.items():
             known, spec = before.targets.get(name), config.targets.get(name)
             reason = None if known is None else known.paused
@@ -168,11 +174,13 @@ class Pauses:
         return new_reason, None
 
     async def pause(self, scope: str, name: str, reason: str, *, until: float | None = None, by: str = "") -> None:
-        """Pauses a target or a route until `resume` or until that time. Returns when the pause is on disk. Raises
-        StoreError when it is in force but not saved."""
+        """Pauses a target, a route or a connection until `resume` or that time. Returns when the pause is on disk.
+        Raises StoreError when it is in force but not saved."""
         write = self.store.set_pause(scope, name, reason=reason, until=until, by=by)
         if scope == "target":
             self._lanes[name].flow.stop(Pause(reason, until, None, by))
+        elif scope == "connection":
+            self.connections.pause(name, reason, until=until, by=by)
         else:
             self._set_route_pause(name, reason, until)
         extra = {"component": f"{scope}.{name}", "event": "operator.paused"}
@@ -208,6 +216,8 @@ class Pauses:
                 self._lanes[name].flow.resume()
         elif scope == "route":
             self._set_route_pause(name, None, None)
+        elif scope == "connection":
+            self.connections.resume(name)
         else:
             self._services.health("clock", "up", "")
             self.clock_problem = ""
@@ -217,6 +227,9 @@ class Pauses:
     def apply_notice(self, notice: Notice) -> None:
         """Applies a pause or its end from another member, without sending it on. Pauses of a restore stay. Pauses of
         the configuration stay unless they were ended after this start. A probe does not end a pause by an operator."""
+        if notice.scope == "connection":
+            self.connections.apply_notice(notice)
+            return
         key = (notice.scope, notice.name)
         specs: Mapping[str, RouteSpec | TargetSpec] = (
             self._config.targets if notice.scope == "target" else self._config.routes
@@ -240,8 +253,14 @@ class Pauses:
     def _accept_moves_unless_paused(self, scope: str, name: str) -> None:
         """The end of a pause, as for the maintenance of a share, does not say that its folders have moved."""
         is_known = scope == "route" or (scope == "target" and name in self._lanes)
-        if is_known and not self._is_paused(scope, name):
+        if is_known and not self._is_paused(scope, name) and self.find_paused_connection(scope, name) is None:
             self.accept_moves(scope, name)
+
+    def find_paused_connection(self, scope: str, name: str) -> str | None:
+        """The name of a paused connection of this target, or of a source of this route."""
+        route = self._config.routes.get(name) if scope == "route" else None
+        places = [(scope, name)] if route is None else [source.place for source in route.sources]
+        return next((pause.name for pause in map(self.connections.find, places) if pause is not None), None)
 
     def _is_paused_by_operator(self, target: str) -> bool:
         """Whether an operator or the configuration has paused the target."""

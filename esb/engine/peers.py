@@ -22,6 +22,10 @@ RequestHandler = Callable[[str, str, bytes], Awaitable[tuple[int, bytes]]]
 """Takes the method, path and parameters of another member's request, and returns the status and JSON."""
 
 
+CONNECTION_PREFIX = "connection."
+"""Begins the name in a notice about a connection. An older node would take the bare name for that of a route."""
+
+
 class Notice(Struct, frozen=True, array_like=True):
     """An action at one node that applies to the whole group: a "target" or a "route" is paused (`on`) or resumed, a
     "node" is removed from the group. The newer of two notices on the same object applies; the bus itself (`automatic`)

@@ -321,7 +321,7 @@ class Harness:
 
 def _is_lane_idle(lane: Lane) -> bool:
     """Whether every delivery that the lane has read is in progress or waits for the end of a pause."""
-    return lane.flow.pause is not None or lane.queue.in_memory <= lane.waiting_for_batch
+    return lane.flow.current_pause is not None or lane.queue.in_memory <= lane.waiting_for_batch
 
 
 def with_doubles(config: Config, doubles: Mapping[str, Double]) -> Config:

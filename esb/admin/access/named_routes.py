@@ -11,7 +11,7 @@ from esb.admin.access.route_scope import ALL_ROUTES, Fields, Limit
 from esb.admin.changes import applying as config_versions
 from esb.admin.changes.rule_check import require_no_new_breach
 from esb.admin.messages.message_trace import trace_message
-from esb.admin.monitoring.connections import find_connection
+from esb.admin.monitoring.connections import ConnectionStatus, find_connection
 from esb.admin.request_parsing import ONLY_ROUTES, Forbidden
 from esb.admin.store import dead_letter_queries, message_keys, message_queries, waiting_queries
 from esb.config.file_paths import plugins_folder
@@ -75,11 +75,16 @@ async def of_own_target(limit: Limit, request: Fields) -> Collection[str]:
 async def of_probed(limit: Limit, request: Fields) -> Collection[str]:
     """The probe of a connection may use any of its sources and targets. It is refused like an unknown target."""
     found = await find_connection(limit.control, request["target"])
-    if found and found["routes"] and limit.covers(found["routes"]):
-        targets = (part.removeprefix("target.") for part in found["parts"] if part.startswith("target."))
-        if all(limit.shows_target(name) and limit.covers(limit.senders.get(name, ())) for name in targets):
-            return found["routes"]
+    if found and _covers_connection(limit, found):
+        return found["routes"]
     return await of_own_target(limit, request)
+
+
+def _covers_connection(limit: Limit, connection: ConnectionStatus) -> bool:
+    if not (connection["routes"] and limit.covers(connection["routes"])):
+        return False
+    targets = (part.removeprefix("target.") for part in connection["parts"] if part.startswith("target."))
+    return all(limit.shows_target(name) and limit.covers(limit.senders.get(name, ())) for name in targets)
 
 
 async def has_other_backlog(limit: Limit, target: str) -> bool:
@@ -105,6 +110,11 @@ async def of_shown_target(limit: Limit, request: Fields) -> None:
 
 async def of_own_part(limit: Limit, request: Fields) -> Collection[str]:
     scope, name = request["scope"], request.get("name", "")
+    if scope == "connection":
+        found = await find_connection(limit.control, f"connection.{name}")
+        if found is None or not _covers_connection(limit, found):
+            raise limit.refuse(f"every route that uses the connection {name!r:.60}")
+        return found["routes"]
     if scope not in ("route", "target"):
         raise Forbidden("this concerns the whole bus, and needs the role operator")
     return _check_route(limit, name) if scope == "route" else _check_own_target(limit, name)

@@ -92,7 +92,7 @@ async def in_health(limit: Limit, request: Fields, response: Fields) -> Fields:
 async def in_status(limit: Limit, request: Fields, response: Fields) -> Fields:
     return {
         **_only(response, *_STATUS_FIELDS),
-        **{name: [] for name in ("probes", "connections", "compared", "drafts")},
+        **{name: [] for name in ("probes", "connections", "pools", "compared", "drafts")},
         **{name: of_routes(limit, response[name]) for name in ("routes", "held")},
         **{name: of_routes(limit, response[name], "route") for name in ("rounds", "subscriptions", "lags")},
         "targets": _of_targets(limit, response["targets"]),

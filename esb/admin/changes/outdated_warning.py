@@ -22,7 +22,7 @@ async def watch_outdated(control: ControlBus) -> None:
         await bus.clock.sleep(CHECK_S)
         if bus.config.hash != seen:
             seen = bus.config.hash
-            for name in [name for name, lane in bus.outbound.lanes.items() if lane.flow.pause is not None]:
+            for name in [name for name, lane in bus.outbound.lanes.items() if lane.flow.current_pause is not None]:
                 await _warn(control, name)
 
 

@@ -98,7 +98,7 @@ async def probe_connection(
     if lookup and (probe := bus.parts.find(LookupProbe)):
         works, text = await _attempt(partial(asyncio.to_thread, probe.connect, lookup.removeprefix("lookup.")))
         return works, f"{'connected' if works else text} (tested with {lookup})"
-    paused = {source.name for source in bus.inbound.sources if source.paused is not None}
+    paused = {source.name for source in bus.inbound.sources if source.pause_reason is not None}
     for part in parts:
         if part in healths and healths[part].state != "up" and part not in paused:
             return False, f"{part}: {healths[part].reason}"

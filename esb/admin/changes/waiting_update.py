@@ -108,7 +108,7 @@ async def _process(
 
 def _find_pause(bus: Bus, target: str) -> Pause | None:
     lane = bus.outbound.lanes.get(target)
-    return None if lane is None else lane.flow.pause
+    return None if lane is None else lane.flow.current_pause
 
 
 async def _scan(

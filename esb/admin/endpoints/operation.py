@@ -84,7 +84,7 @@ OPERATION_ENDPOINTS: Final = (
     Endpoint(
         method="POST",
         path="/pause",
-        about="Pauses a target or a route, with the reason",
+        about="Pauses a target, a route or a connection, with the reason",
         handler=pause,
         scope=scopes.PAUSE_PART,
         request=requests.PauseRequest,

@@ -182,7 +182,7 @@ class Backlog:
         """The basis of the estimate for a backlog."""
         spec, now = self._config.targets.get(target), self._now
         trend = None if self._bus is None else self._bus.parts[BacklogTrend]
-        resumes = halt.until if halt is not None and halt.kind in ("person", BY_OPENING_HOURS) else None
+        resumes = halt.until if halt is not None and halt.kind in ("person", "connection", BY_OPENING_HOURS) else None
         is_halted = spec is None or trend is None or (halt is not None and resumes is None)
         is_failing = not is_halted and halt is None and self._is_failing(target)
         return {
@@ -260,6 +260,11 @@ class Backlog:
         if spec.off is not None:
             return Halt("off", spec.off)
         lane = None if bus is None else bus.outbound.lanes[name]
+        current = None if lane is None else lane.flow.current_pause
+        if current is not None and current.connection:
+            action = await self._query(message_queries.last_action, "pause", f"connection {current.connection}")
+            since = None if action is None else action.at
+            return Halt("connection", current.reason, since, current.until, connection=current.connection)
         pause = stored if lane is None else lane.flow.pause
         if pause is not None:
             action = await self._query(message_queries.last_action, "pause", f"target {name}")

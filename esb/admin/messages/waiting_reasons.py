@@ -69,6 +69,10 @@ class Halt(Struct, frozen=True):
     until: float | None = None
     stopped: bool = False
     cause: Cause = ""
+    connection: str = ""
+
+    def fill(self, text: str, target: str) -> str:
+        return text.format(name=target, reason=self.reason, connection=self.connection)
 
 
 _RESUME = "esb resume target {name}"
@@ -107,6 +111,7 @@ _HALTS: Mapping[str, tuple[str, str, str]] = {
     ),
     "restore": ("paused: {reason}", f"esb resume bus; {_RESUME} resumes only this target", "esb resume bus"),
     "person": ("paused: {reason}", _RESUME, _RESUME),
+    "connection": ("paused: {reason}", "esb resume connection {connection}", "esb resume connection {connection}"),
     "window": (
         "{reason}",
         "nothing to do until the window opens; to send sooner, change window of [target.{name}], then esb plan",
@@ -146,7 +151,7 @@ _WAIT_FOR_TURN = "nothing to do: it is sent as soon as the target is free"
 def explain_halt(name: str, halt: Halt, accepted: float) -> WaitReason:
     """The wait reason of something that was accepted at this time, while its target is halted."""
     kind = "rejected" if halt.cause == "rejections" else halt.kind
-    why, do, command = (text.format(name=name, reason=halt.reason) for text in _HALTS[kind])
+    why, do, command = (halt.fill(text, name) for text in _HALTS[kind])
     since = accepted if halt.since is None else halt.since
     if halt.stopped:
         do, command = f"esb run; then {do}", "esb run"
@@ -271,7 +276,7 @@ def _explain_broker(row: DeliveryRow, halt: Halt | None) -> WaitReason:
         do = "nothing to do while a delivering node runs (esb nodes)"
         lost = f"; if the queue was emptied: esb reclaim {row.target}"
         return WaitReason(why, row.accepted_at, None, do + lost, "esb nodes")
-    halted, do, command = (text.format(name=row.target, reason=halt.reason) for text in _HALTS[halt.kind])
+    halted, do, command = (halt.fill(text, row.target) for text in _HALTS[halt.kind])
     return WaitReason(f"{why}; {halted}", row.accepted_at, None, do, command)
 
 

@@ -41,7 +41,7 @@ class BacklogTrend:
         """Remembers the present backlog."""
         now, counts = self._clock.now(), self._store.backlog.count_waiting()
         self._samples.append((now, counts))
-        self._paused_at |= {name: now for name, lane in self._lanes().items() if lane.flow.pause is not None}
+        self._paused_at |= {name: now for name, lane in self._lanes().items() if lane.flow.current_pause is not None}
         peaks = self._peaks.setdefault(int(now // 60), {})
         peaks |= {target: count for target, count in counts.items() if count > peaks.get(target, 0)}
         if len(self._peaks) > HISTORY_MINUTES + 1:

@@ -1,15 +1,18 @@
-"""The `[connection.*]` sections in the status."""
+"""The `[connection.*]` sections and the pools in the status."""
 
 from __future__ import annotations
 
 import asyncio
 from typing import NotRequired, TypedDict
 
-from esb.admin.api.merge_rules import Identity
+from esb.admin.api.merge_rules import Identity, Latest
 from esb.admin.control_bus import ControlBus
+from esb.admin.plain_values import format_time
 from esb.config.model import ComponentSpec, Config
 from esb.config.tools.affected_routes import used_places
+from esb.engine.bus import Bus
 from esb.engine.ingress.source_runner import sources_of
+from esb.engine.store.pause_table import read_pauses
 
 
 class ConnectionStatus(TypedDict):
@@ -22,6 +25,69 @@ class ConnectionStatus(TypedDict):
     routes: list[str]
     notifies: NotRequired[bool]
     """A `[notify.NAME]` uses it."""
+    paused: NotRequired[str]
+    paused_until: NotRequired[Latest[str | None]]
+    last_success: NotRequired[Latest[str | None]]
+
+
+class PoolStatus(TypedDict):
+    """The numbers are sums over the workers and nodes."""
+
+    title: Identity[str]
+    limit: int
+    open: int
+    in_use: int
+    waiting: int
+    last_success: Latest[str | None]
+    uses: list[str]
+    waiting_uses: list[str]
+
+
+def list_pools(bus: Bus | None) -> list[PoolStatus]:
+    pools = [] if bus is None else bus.services.pools.figures()
+    return [
+        {
+            "title": pool.title,
+            "limit": pool.limit,
+            "open": pool.open,
+            "in_use": pool.in_use,
+            "waiting": pool.waiting,
+            "last_success": format_time(pool.last_success) if pool.last_success else None,
+            "uses": list(pool.uses),
+            "waiting_uses": list(pool.waiting_uses),
+        }
+        for pool in pools
+    ]
+
+
+async def read_connection_states(control: ControlBus) -> list[ConnectionStatus]:
+    """All connections, each with its pause and its last success."""
+    connections = [item.copy() for item in await read_connections(control)]
+    if not connections:
+        return []
+    pauses = {item.name: item for item in await control.query(read_pauses) if item.scope == "connection"}
+    successes = _list_successes(control)
+    for item in connections:
+        parts = set(item["parts"])
+        item["last_success"] = max((at for part, at in successes if part in parts), default=None)
+        item["paused"] = ""
+        item["paused_until"] = None
+        pause = pauses.get(item["name"])
+        if pause is not None and (pause.until is None or pause.until > control.current_time):
+            item["paused"] = pause.reason
+            item["paused_until"] = None if pause.until is None else format_time(pause.until)
+    return connections
+
+
+def _list_successes(control: ControlBus) -> list[tuple[str, str]]:
+    """Components, each with a time at which its system has responded or sent a message."""
+    bus = control.bus
+    if bus is None:
+        return []
+    times: list[tuple[str, float | None]] = [*bus.services.last_reads.items()]
+    times += [(use, pool.last_success) for pool in bus.services.pools.figures() for use in pool.uses]
+    times += [(f"target.{name}", lane.outcomes.outage.answered_at) for name, lane in bus.outbound.lanes.items()]
+    return [(part, format_time(at)) for part, at in times if at]
 
 
 async def read_connections(control: ControlBus) -> list[ConnectionStatus]:

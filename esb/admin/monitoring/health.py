@@ -37,10 +37,12 @@ async def read_health(control: ControlBus, request: NoParameters) -> Health:
 
 async def read_readiness(control: ControlBus, request: NoParameters) -> Readiness:
     """Whether this node should get messages; "degraded" with the reasons when one of its parts does not run. Problems
-    of the broker and of other nodes are reported too, but leave this one ready."""
+    of the broker and of other nodes are reported too, but leave this one ready. So does a paused connection."""
     bus, problems = control.bus, _component_problems(control)
     shared = () if bus is None else {name for part in call_hook(esb_status) for name in part.group_components(bus)}
-    is_ready = all(problem["component"] in shared for problem in problems)
+    sources = () if bus is None else bus.inbound.sources
+    excused = {*shared, *(source.name for source in sources if source.connection_pause and source.paused is None)}
+    is_ready = all(problem["component"] in excused for problem in problems)
     return {"state": "ready" if is_ready else "degraded", "problems": [*problems, *_peer_problems(control)]}
 
 
@@ -58,7 +60,7 @@ def _component_problems(control: ControlBus) -> list[ProblemJson]:
         for name, item in healths.items()
         if item.state != "up"
     ]
-    paused = {source.name for source in control.bus.inbound.sources if source.paused is not None}
+    paused = {source.name for source in control.bus.inbound.sources if source.pause_reason is not None}
     for problem in problems:
         if code := healths[problem["component"]].code:
             problem["code"] = code

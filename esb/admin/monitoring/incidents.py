@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 Severity = Literal["failing", "attention", "paused"]
 """The severity of an incident. "failing" holds up messages, "attention" waits for a person, "paused" is on purpose."""
 SEVERITIES: Final = ("failing", "attention", "paused")
-_INTENDED_HALTS: Final = frozenset({"off", "table", "person", "window"})
+_INTENDED_HALTS: Final = frozenset({"off", "table", "person", "connection", "window"})
 _HELD_WORDS: Final = {
     "dead": ("dead letters", "dead messages"),
     "parked": ("parked messages", "parked (unmatched) messages"),
@@ -78,11 +78,28 @@ def find_incidents(status: BusStatus) -> list[Incident]:
     found = [*_of_bus(status), *_of_group(status), *reported, *of_parts]
     shown = {(item.component, item.severity) for item in found if not item.is_repeat}
     for connection in status.get("named_connections", ()):
-        if shared := _find_shared_failures(connection, found, status):
+        if connection.get("paused"):
+            found = _with_connection_pause(connection, found)
+        elif shared := _find_shared_failures(connection, found, status):
             outage = _of_connection(connection, shared, status)
             shown.add((outage.component, outage.severity))
             found = [outage, *(_fold_into(outage, item) for item in found)]
     return [*found, *_of_alerts(status, shown)]
+
+
+def _with_connection_pause(connection: ConnectionStatus, found: Sequence[Incident]) -> list[Incident]:
+    """One incident stands for the pauses that the connection gives its targets and routes."""
+    name = connection["name"]
+    pause = Incident(
+        "paused",
+        f"connection.{name}",
+        f"Connection {name} is paused",
+        connection["paused"],
+        command=f"esb resume connection {name}",
+        parts=tuple(connection["parts"]),
+    )
+    covered = [item for item in found if item.severity == "paused" and item.component in pause.parts]
+    return [pause, *(replace(item, is_repeat=True) if item in covered else item for item in found)]
 
 
 def find_problems(status: BusStatus) -> list[Incident]:

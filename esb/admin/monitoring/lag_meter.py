@@ -96,7 +96,7 @@ class SourceLags:
             meter.reading = LagReading(error=reason if services.mask is None else services.mask.text(reason))
             return
         now = self._clock.now()
-        is_closed = state.paused is not None or bool(state.closed_reason)
+        is_closed = state.pause_reason is not None or bool(state.closed_reason)
         if is_closed:
             meter.samples.clear()
         rate = shrinkage_per_s(meter.samples, now, lag.messages)

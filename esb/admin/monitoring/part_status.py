@@ -216,7 +216,8 @@ async def list_routes(control: ControlBus, stored: StoredFigures) -> list[RouteS
 def _pause_reason(spec: RouteSpec, stored: str | None, states: Sequence[SourceState]) -> str:
     """The reason why a route accepts nothing; "" while it accepts messages."""
     if states:
-        return states[0].paused or states[0].closed_reason
+        is_paused = all(state.pause_reason for state in states)
+        return (states[0].pause_reason or "") if is_paused else states[0].closed_reason
     return spec.off or stored or spec.paused or ""
 
 
@@ -240,7 +241,7 @@ def list_targets(control: ControlBus, stored: StoredFigures) -> list[TargetStatu
 def _target_figures(control: ControlBus, name: str, stored: StoredFigures) -> TargetCounts:
     spec, figures = control.config.targets.get(name), stored.targets.get(name)
     lane = control.bus.outbound.lanes.get(name) if control.bus is not None else None
-    pause = None if lane is None else lane.flow.pause
+    pause = None if lane is None else lane.flow.current_pause
     paused = stored.pauses.get(("target", name), "") if pause is None else pause.reason
     return {
         "name": name,
@@ -261,7 +262,7 @@ def _target_figures(control: ControlBus, name: str, stored: StoredFigures) -> Ta
 def _failure_status(control: ControlBus, name: str, stored: StoredFigures) -> TargetFailures:
     """The last error of a target with deliveries to retry; "" while it is paused, which has its own reason."""
     lane = control.bus.outbound.lanes.get(name) if control.bus is not None else None
-    paused = ("target", name) in stored.pauses if lane is None else lane.flow.pause is not None
+    paused = ("target", name) in stored.pauses if lane is None else lane.flow.current_pause is not None
     count, last = stored.retries.get(name, (0, None))
     error = "" if lane is None else mask(lane.flow.failure_summary)
     if not error and last is not None:

@@ -83,7 +83,7 @@ async def _own_sources(bus: Bus, now: float) -> set[str]:
         item.name
         for item in bus.inbound.sources
         if item.is_local
-        or item.paused is not None
+        or item.pause_reason is not None
         or item.closed_reason
         or (now < bus.started + TAKEOVER_S and await bus.services.checkpoint(f"elsewhere.{item.name}", "") != b"1")
     }

@@ -10,7 +10,7 @@ from typing import Annotated, NotRequired, TypedDict, cast
 from esb.admin.api.merge_rules import Earliest, Identity, Latest
 from esb.admin.control_bus import ControlBus
 from esb.admin.messages.backlog import OpenGroups
-from esb.admin.monitoring.connections import ConnectionStatus, read_connections
+from esb.admin.monitoring.connections import ConnectionStatus, PoolStatus, list_pools, read_connection_states
 from esb.admin.monitoring.health import list_information, list_problems
 from esb.admin.monitoring.part_status import RouteStatus, TargetStatus, list_routes, list_targets, read_stored_figures
 from esb.admin.monitoring.scheduled_probes import ProbeResults
@@ -186,6 +186,7 @@ class BusStatus(TypedDict):
     probes: list[ProbeStatus]
     connections: list[Connections]
     named_connections: list[ConnectionStatus]
+    pools: list[PoolStatus]
     routes: list[RouteStatus]
     targets: list[TargetStatus]
     rounds: list[OpenGroups]
@@ -219,7 +220,8 @@ async def read_status(control: ControlBus, request: NoParameters) -> BusStatus:
         "disk_free": shutil.disk_usage(control.config.data_folder).free,
         "probes": _probe_results(control),
         "connections": _connection_figures(control),
-        "named_connections": await read_connections(control),
+        "named_connections": await read_connection_states(control),
+        "pools": list_pools(control.bus),
         "routes": await list_routes(control, stored),
         "targets": list_targets(control, stored),
         "rounds": await control.backlog.list_open_groups(),

@@ -35,7 +35,7 @@ class Drained(WithNext):
 
 
 async def pause(control: ControlBus, request: PauseRequest) -> Paused:
-    """Pauses a target or a route, with the reason."""
+    """Pauses a target, a route or a connection, with the reason."""
     bus, (scope, name) = control.require_bus(), _parse_scope(control, request)
     if not request.get("reason"):
         raise BadRequest("a pause needs a reason")
@@ -58,7 +58,14 @@ async def resume(control: ControlBus, request: ResumeRequest) -> Resumed:
         hint = "it resumes when the window opens; to send sooner change the window, then esb plan"
         raise BadRequest(f"target {name} is {pause.reason}: {hint}")
     outdated = await _warn_of_outdated(control, name) if scope == "target" else None
+    if scope == "connection":
+        for place in control.config.connections[name].uses:
+            if place[0] == "target" and place[1] in control.config.targets:
+                await _warn_of_outdated(control, str(place[1]))
     await bus.pauses.resume(scope, name, by=request.get("actor", ""))
+    if connection := bus.pauses.find_paused_connection(scope, name):
+        resumed = f"{scope} {name}, but its connection {connection} is still paused"
+        return {"resumed": resumed, "outdated": outdated, "next": f"esb resume connection {connection}"}
     return {"resumed": f"{scope} {name}".rstrip(), "outdated": outdated, "next": "esb status"}
 
 
@@ -95,6 +102,7 @@ def _parse_scope(control: ControlBus, request: PauseRequest | ResumeRequest) -> 
     known: Mapping[str, Iterable[str]] = {
         "target": control.config.targets,
         "route": control.config.routes,
+        "connection": control.config.connections,
         "clock": [""],
         "bus": [""],
     }

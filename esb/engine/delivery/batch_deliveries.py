@@ -74,7 +74,7 @@ class BatchDeliveries:
             queue,
             spec,
             clock,
-            lambda: self._closing or flow.pause is not None,
+            lambda: self._closing or flow.current_pause is not None,
             overwrites=target.overwrites is not None,
         )
         self._collecting = asyncio.Lock()

@@ -63,33 +63,40 @@ class TargetConnection:
         self._is_foreign = not self._is_trusted
         self.pool_waits = PoolWaits()
         self._deadlines = Deadlines(float(spec.timeout))
+        self._stack = AsyncExitStack()
         if spec.off is not None:
             self.was_opened.set()
 
     @asynccontextmanager
-    async def open(self) -> AsyncIterator[None]:
-        """Opens the adapter and closes it afterwards. Raises Unavailable when that takes longer than the timeout."""
+    async def closing(self) -> AsyncIterator[None]:
+        """Closes the adapter that `connect` has opened in the block."""
         WORK.set(self.work)  # the workers of the lane inherit it
         POOL_WAITS.set(self.pool_waits)
-        async with AsyncExitStack() as stack:
-            opening = (
-                self._open_target() if self._is_trusted else self._stragglers.hold(self._name, self._open_target())
-            )
-            try:
-                async with asyncio.timeout(float(self._timeout)):
-                    self.target = await stack.enter_async_context(opening)
-            except TimeoutError as error:
-                raise Unavailable(f"not open within {self._timeout}") from error
-            finally:
-                self.was_opened.set()
-            self.members = AdapterMembers.of(self.target)
-            self._is_foreign = self.members.foreign or not self._is_trusted
-            target: object = self.target
-            self.self_timed = target if not self._is_foreign and isinstance(target, SelfTimedTarget) else None
+        async with self._stack:
             try:
                 yield
             finally:
                 self.target = None
+
+    async def connect(self) -> None:
+        """Opens the adapter. Raises Unavailable when that takes longer than the timeout."""
+        opening = self._open_target() if self._is_trusted else self._stragglers.hold(self._name, self._open_target())
+        try:
+            async with asyncio.timeout(float(self._timeout)):
+                self.target = await self._stack.enter_async_context(opening)
+        except TimeoutError as error:
+            raise Unavailable(f"not open within {self._timeout}") from error
+        finally:
+            self.was_opened.set()
+        self.members = AdapterMembers.of(self.target)
+        self._is_foreign = self.members.foreign or not self._is_trusted
+        target: object = self.target
+        self.self_timed = target if not self._is_foreign and isinstance(target, SelfTimedTarget) else None
+
+    async def disconnect(self) -> None:
+        """Closes the adapter before the end of `closing`."""
+        self.target = None
+        await self._stack.aclose()
 
     def deliver(self, delivery: Delivery, task: asyncio.Task[Any]) -> Awaitable[Receipt | None]:
         """Gives the target one delivery. Raises Unavailable when the target is not open."""

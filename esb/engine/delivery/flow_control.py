@@ -16,6 +16,7 @@ from esb.clock import Clock, sleep_or_event
 from esb.config.model import TargetSpec
 from esb.config.policies.circuit_breaker import CircuitBreaker
 from esb.config.policies.retry import Failure, RetryPolicy
+from esb.engine.delivery.connection_switch import ConnectionSwitch
 from esb.message.causes import Cause
 
 log = logging.getLogger("esb.delivery")
@@ -55,7 +56,7 @@ class PauseStore(Protocol):
 
 class Pause(Struct, frozen=True):
     """A paused target. `probe` is the number of seconds between two probes with a real delivery; without it, an
-    operator resumes the target. `since` is set when the pause began earlier."""
+    operator resumes the target. `since` is set when the pause began earlier, and `connection` when that is paused."""
 
     reason: str
     until: float | None = None
@@ -63,10 +64,11 @@ class Pause(Struct, frozen=True):
     by: str = "bus"
     since: float | None = None
     cause: Cause = ""
+    connection: str = ""
 
 
 class FlowControl:
-    """Controls the deliveries to one target."""
+    """Controls the deliveries to one target. `pause` is its own pause, and `switch` has that of its connection."""
 
     def __init__(
         self,
@@ -79,6 +81,7 @@ class FlowControl:
         self.pause: Pause | None = None
         self._opening_hours = spec.window
         self._zone = zone
+        self.switch = ConnectionSwitch()
         self._name = spec.name
         self._breaker_rule = spec.open_after
         self._own_probe_interval = spec.probe_every
@@ -114,7 +117,8 @@ class FlowControl:
 
     async def wait_until_resumed(self) -> None:
         """Returns when no operator has the target paused."""
-        while self.is_paused:
+        await self.switch.wait_until_on()
+        while self._has_own_pause():
             assert self.pause is not None
             if self.pause.until is None:
                 await self._resumed.wait()
@@ -133,6 +137,8 @@ class FlowControl:
 
     def admit(self) -> bool:
         """Whether the next delivery may be tried. While the target is paused, only one that probes it."""
+        if self.switch.is_off:
+            return False
         if self.pause is None:
             return True
         ready, self._probe_ready = self._probe_ready, False
@@ -153,6 +159,17 @@ class FlowControl:
     @property
     def is_paused(self) -> bool:
         """Whether the target is paused without probes."""
+        return self._has_own_pause() or self.switch.is_off
+
+    @property
+    def current_pause(self) -> Pause | None:
+        """The pause of the target or of its connection. Of two, it is the one that an operator must end first."""
+        shared = self.switch.pause
+        if shared is None or (self.pause is not None and self.pause.until is None):
+            return self.pause
+        return Pause(shared.reason_of_use, shared.until, by=shared.by, connection=shared.name)
+
+    def _has_own_pause(self) -> bool:
         self._end_expired_pause()
         return self.pause is not None and self.pause.probe is None
 
@@ -212,6 +229,7 @@ class FlowControl:
     def take_over(self, before: FlowControl) -> None:
         """Continues the pause of the lane that this one replaces. A pause with probes probes at once."""
         self._pauses = list(before._pauses)
+        self.switch.past = before.switch.spans(self._clock.now())
         self._owes_recovery_line = before._owes_recovery_line
         pause = before.pause
         if pause is not None and pause.by == BY_OPENING_HOURS:
@@ -221,6 +239,7 @@ class FlowControl:
 
     def release_waiters(self) -> None:
         """Ends all waits, because another lane has replaced this one."""
+        self.switch.release_waiters()
         self.pause = None
         self._resumed.set()
 
@@ -230,7 +249,8 @@ class FlowControl:
 
     def pauses_between(self, since: float, now: float) -> Spans:
         """The periods in this time in which the target was paused."""
-        return intersection([(begin, end or now) for begin, end in self._pauses], [(since, now)])
+        own = [(begin, end or now) for begin, end in self._pauses]
+        return _union(intersection([*own, *self.switch.spans(now)], [(since, now)]))
 
     def age(self, accepted_at: float, now: float) -> float:
         """The seconds since acceptance in which the target was not paused."""
@@ -314,6 +334,17 @@ def intersection(some: Spans, others: Spans) -> Spans:
     """The intersection of two lists of periods."""
     both = [(max(begin, start), min(end, stop)) for begin, end in some for start, stop in others]
     return [(begin, end) for begin, end in both if begin < end]
+
+
+def _union(spans: Spans) -> Spans:
+    """The same times, in periods that do not overlap."""
+    joined: list[tuple[float, float]] = []
+    for begin, end in sorted(spans):
+        if joined and begin <= joined[-1][1]:
+            joined[-1] = (joined[-1][0], max(end, joined[-1][1]))
+        else:
+            joined.append((begin, end))
+    return joined
 
 
 def total_seconds(spans: Spans) -> float:

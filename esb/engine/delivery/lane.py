@@ -110,14 +110,29 @@ class Lane:
         """Opens the target and works until cancelled. When the target fails, it is opened again after a while."""
         while True:
             try:
-                async with self.connection.open():
-                    self._context.health(f"target.{self.name}", "up", "")
+                async with self.connection.closing():
+                    await self._connect()
                     await self._run_workers()
             except FAULTS as error:
-                self._context.health(f"target.{self.name}", "down", describe(error), cause_code(error))
-                if not isinstance(error, (DeliveryError, OSError)):
-                    log.error("target %s: error in its code; esb connects again", self.name, exc_info=error)
-                await self._context.clock.sleep(float(self.settings.policy.transient.first))
+                await self._back_off(error)
+
+    async def _connect(self) -> None:
+        """Returns when the adapter is open."""
+        while True:
+            await self._wait_for_connection()
+            try:
+                await self.connection.connect()
+            except FAULTS as error:
+                await self._back_off(error)
+            else:
+                self._context.health(f"target.{self.name}", "up", "")
+                return
+
+    async def _back_off(self, error: BaseException) -> None:
+        self._context.health(f"target.{self.name}", "down", describe(error), cause_code(error))
+        if not isinstance(error, (DeliveryError, OSError)):
+            log.error("target %s: error in its code; esb connects again", self.name, exc_info=error)
+        await self._context.clock.sleep(float(self.settings.policy.transient.first))
 
     async def _run_workers(self) -> None:
         workers = max(1, self._grouping.open())
@@ -128,6 +143,30 @@ class Lane:
             tasks.create_task(self.outcomes.outage.release_untried(), name=f"deferred {self.name}")
             for number in range(workers):
                 tasks.create_task(self._work(), name=f"lane {self.name} {number}")
+            await self._close_during_pauses()
+
+    async def _close_during_pauses(self) -> None:
+        """Closes the adapter whenever its connection is paused. The workers and the queue go on, because they may hold
+        deliveries of other nodes."""
+        while True:
+            await self.flow.switch.wait_for_pause()
+            with self.flow.switch.closed():
+                await self._wait_until_idle()
+                try:
+                    await self.connection.disconnect()
+                except FAULTS as error:
+                    log.warning("target %s was not closed properly: %s", self.name, describe(error))
+                await self._connect()
+                self._grouping.open()
+
+    async def _wait_for_connection(self) -> None:
+        """Blocks while the connection is paused. An earlier failure is no problem during that time."""
+        if self.flow.switch.pause is None:
+            return
+        self.connection.was_opened.set()
+        if self.flow.current_pause is not self.flow.pause:
+            self._context.health(f"target.{self.name}", "up", "")
+        await self.flow.switch.wait_for_resume()
 
     async def _apply_opening_hours(self) -> None:
         """Pauses the target when its opening hours end. The pause ends by itself."""
@@ -139,7 +178,7 @@ class Lane:
         assert task is not None
         count, flow = 0, self.flow
         while True:
-            if self._draining or flow.pause is not None:
+            if self._draining or flow.pause is not None or flow.switch.is_off:
                 await self._wait_until_open()
             batch = await self._grouping.next()
             if self.settings.spec.overwrites is not None:
@@ -192,6 +231,7 @@ class Lane:
         while draining."""
         if self._draining:
             await asyncio.get_running_loop().create_future()
+        await self.flow.switch.wait_until_on()
         if self.flow.pause is not None:
             await self.flow.wait_until_open()
 
@@ -333,7 +373,7 @@ class Lane:
     @property
     def is_connected(self) -> bool:
         """Whether the target is open and the lane takes new deliveries."""
-        return self.connection.target is not None and not self._draining
+        return self.connection.target is not None and not self._draining and not self.flow.switch.is_off
 
     def admits_for_group(self) -> bool:
         """Whether a delivery of a group may be tried here now. True while paused when it is time for a probe."""
@@ -361,7 +401,7 @@ class Lane:
         return self._under_way == 0 and self.outcomes.is_idle
 
     def _notify_if_idle(self) -> None:
-        if self._draining and self.is_idle:
+        if (self._draining or self.flow.switch.is_off) and self.is_idle:
             self._idle.set()
 
     def close(self) -> None:
@@ -376,7 +416,10 @@ class Lane:
         """Closes the lane and returns when all running attempts have ended and are committed. Other deliveries stay in
         the store."""
         self.close()
+        await self._wait_until_idle()
+        await self.queue.stop()
+
+    async def _wait_until_idle(self) -> None:
         while not self.is_idle:
             self._idle.clear()
             await self._idle.wait()
-        await self.queue.stop()

@@ -218,6 +218,7 @@ class Committer:
             return [self.count_refusal(error) for _ in messages]
         results: list[Accepted | Exception] = []
         seconds = self._context.clock.now() - started
+        self._context.last_reads[self._name] = started
         for message, item in zip(messages, prepared, strict=True):
             notify_stored(message)
             self._context.counters.accepted(self._route, seconds)
@@ -256,6 +257,7 @@ class Committer:
     ) -> Accepted:
         """Counts a message that is on disk. Returns the result for its source."""
         context = self._context
+        context.last_reads[self._name] = started
         if message.checkpoint is not None:
             context.forwarding.save_checkpoint(self._name, message)
         if stored.duplicate:

@@ -85,6 +85,8 @@ class IngressContext(Struct, frozen=True, kw_only=True):
     can_reject: bool = True
     """The source has a caller who gets the error; otherwise invalid messages are quarantined."""
     stages: AcceptStages = AcceptStages()
+    last_reads: dict[str, float] = {}
+    """The time of the last message of each source."""
 
     def may_reject(self, message: Incoming) -> bool:
         """Whether an invalid message is left with its sender. The position of a later message would pass it."""

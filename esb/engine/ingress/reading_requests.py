@@ -203,7 +203,7 @@ class ReadingRequests:
 
     def _is_down(self, target: str) -> bool:
         lane, health = self._outbound.lanes.get(target), self._healths.get(f"target.{target}")
-        if lane is None or self._store.is_draining or lane.flow.pause is not None:
+        if lane is None or self._store.is_draining or lane.flow.current_pause is not None:
             return True
         if lane.spec.members:
             return all(map(self._is_down, lane.spec.members))

@@ -15,6 +15,7 @@ from esb.clock import Clock, cancel_and_wait, sleep_or_event
 from esb.config.contracts.export import export_contract
 from esb.config.model import Config, RouteSpec, SourceSpec
 from esb.config.policies.opening_hours import OpeningHours
+from esb.engine.delivery.connection_switch import ConnectionPause
 from esb.engine.ingress.ingress_context import ClosableAccept
 from esb.engine.ingress.poll_watch import PollWatch, is_polling
 from esb.engine.routing.compiled_route import CompiledRoute, all_steps, first_read_encoding
@@ -126,6 +127,7 @@ class SourceState(msgspec.Struct):
     name: str
     paused: str | None = None
     paused_until: float | None = None
+    connection_pause: ConnectionPause | None = None
     changed: asyncio.Event = msgspec.field(default_factory=asyncio.Event)
     task: asyncio.Task[None] | None = None
     is_local: bool = False
@@ -139,6 +141,18 @@ class SourceState(msgspec.Struct):
         """Pauses the source for this reason; None resumes it."""
         self.paused, self.paused_until = reason, until
         self.changed.set()
+
+    def set_connection_pause(self, pause: ConnectionPause | None) -> None:
+        if pause != self.connection_pause:
+            self.connection_pause = pause
+            self.changed.set()
+
+    @property
+    def pause_reason(self) -> str | None:
+        """Why its route or its connection is paused."""
+        if self.paused is None and self.connection_pause is not None:
+            return self.connection_pause.reason_of_use
+        return self.paused
 
 
 class SourceRunner(msgspec.Struct, frozen=True, kw_only=True):
@@ -199,7 +213,7 @@ async def run_source(state: SourceState, runner: SourceRunner) -> None:
         state.changed.clear()
         begun = runner.clock.now()
         try:
-            if state.paused is not None:
+            if state.pause_reason is not None:
                 await _wait_for_resume(state, runner)
             elif state.spec.window is not None and not state.spec.window.is_open(begun, runner.services.zone):
                 await _wait_for_hours(state, state.spec.window, runner)
@@ -239,7 +253,7 @@ async def _serve_closed(state: SourceState, runner: SourceRunner) -> None:
 
 async def _wait_for_resume(state: SourceState, runner: SourceRunner) -> None:
     """Waits until the pause has ended, or was replaced by another one."""
-    runner.services.health(state.name, "down", f"paused: {state.paused}")
+    runner.services.health(state.name, "down", f"paused: {state.pause_reason}")
     await _serve_closed(state, runner)
     if state.paused_until is None:
         await state.changed.wait()
@@ -247,7 +261,7 @@ async def _wait_for_resume(state: SourceState, runner: SourceRunner) -> None:
         await sleep_or_event(runner.clock, state.paused_until - runner.clock.now(), state.changed)
         if not state.changed.is_set():
             runner.end_pause(state)
-    if state.paused is None and state.spec.runs_on_one_node:  # another process may be the one to open it
+    if state.pause_reason is None and state.spec.runs_on_one_node:  # another process may be the one to open it
         runner.services.health(state.name, "up", "")
 
 

@@ -322,6 +322,7 @@ class BusServices(Services):
         self._stored_bodies = claim_check.ClaimCheckReader(config.data_folder)
         self._shared: dict[object, asyncio.Future[Any]] = {}
         self.pools = ServerPools()
+        self.last_reads: dict[str, float] = {}
         self._maps = MapCompiler(config.maps, self.environment)
         self._schema_caches: dict[object, SchemaCache] = {}
         self._scope: tuple[Message | None, MessageScope | None] = (None, None)
@@ -339,6 +340,7 @@ class BusServices(Services):
         services.refusal_reader = self.refusal_reader
         services.make_mounts = self.make_mounts
         services.pools = self.pools
+        services.last_reads = self.last_reads
         services.documents = self.documents
         services.stragglers, services.counters = self.stragglers, self.counters
         services.format.on_note = self.format.on_note

@@ -62,12 +62,14 @@ def read_pauses(db: sqlite3.Connection) -> list[StoredPause]:
     return [StoredPause(*row) for row in db.execute(f"{query} ORDER BY 1, 2")]
 
 
-def past_pauses(db: sqlite3.Connection, limit: int = 2000) -> dict[str, list[tuple[float, float]]]:
-    """The past pauses of each target, in order: from when until when. A pause that is still in force is left out."""
+def past_pauses(
+    db: sqlite3.Connection, limit: int = 2000, *, scope: str = "target"
+) -> dict[str, list[tuple[float, float]]]:
+    """The past pauses of each target or connection, in order, with begin and end. One still in force is left out."""
     rows = db.execute(
-        "SELECT at, what, substr(object, 8) FROM action WHERE what IN ('pause', 'resume') AND object LIKE 'target %'"
+        "SELECT at, what, substr(object, ?) FROM action WHERE what IN ('pause', 'resume') AND object LIKE ?"
         " ORDER BY rowid DESC LIMIT ?",
-        (limit,),
+        (len(scope) + 2, f"{scope} %", limit),
     ).fetchall()
     begun: dict[str, float] = {}
     found: dict[str, list[tuple[float, float]]] = {}

@@ -24,7 +24,7 @@ def list_group_components(bus: Bus) -> Iterator[str]:
         return
     yield from (name for name in bus.services.healths if name in _GROUP_PARTS or name.startswith("queue."))
     specs: dict[str, ComponentSpec] = {f"target.{name}": spec for name, spec in bus.config.targets.items()}
-    specs |= {state.name: state.spec for state in bus.inbound.sources if state.paused is None}
+    specs |= {state.name: state.spec for state in bus.inbound.sources if state.pause_reason is None}
     yield from (name for name, spec in specs.items() if _fetches(spec) or _uses_broker(spec, node.server.hosts))
 
 

@@ -15,7 +15,6 @@ from esb.admin.monitoring.traffic_meter import HISTORY_MINUTES
 from esb.features.page.problems import Problem, list_problems
 
 if TYPE_CHECKING:
-    from esb.admin.monitoring.connections import ConnectionStatus
     from esb.admin.monitoring.part_status import RouteStatus, TargetStatus
     from esb.admin.monitoring.status import BusStatus
     from esb.admin.monitoring.traffic import NamedRates, RatesJson, Traffic
@@ -152,17 +151,6 @@ def _find_states(problems: Sequence[Problem]) -> dict[str, State]:
         for route in problem.routes:
             states.setdefault(f"route.{route['name']}", State(problem.severity, word))
     return states
-
-
-def find_connection_state(connection: ConnectionStatus, problems: Sequence[Problem]) -> State:
-    """Held items and pauses say nothing about a connection."""
-    if own := next((item for item in problems if item.component == f"connection.{connection['name']}"), None):
-        return State(own.severity, "failing")
-    if any(item.severity == "failing" and item.component in connection["parts"] for item in problems):
-        return State("attention", "a route fails")
-    if connection.get("notifies") and not connection["routes"]:
-        return State("idle", "for alerts")
-    return State("ok", "ok") if connection["routes"] else State("idle", "unused")
 
 
 def _count_held(held: Mapping[str, Sequence[GroupJson]]) -> dict[str, Counter[str]]:

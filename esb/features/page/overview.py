@@ -18,7 +18,7 @@ from esb.admin.monitoring.traffic import Traffic
 from esb.admin.request_parsing import KINDS
 from esb.admin.serializers import GroupJson, NamedTime
 from esb.features.page.answers import with_answers
-from esb.features.page.figures import Overview, Row, build_overview, filter_rows, find_connection_state, has_held
+from esb.features.page.figures import Overview, Row, build_overview, filter_rows, has_held
 from esb.features.page.problems import Problem, list_problems
 from esb.features.page.visit import Visit
 
@@ -33,12 +33,6 @@ async def list_routes(visit: Visit) -> web.Response:
 async def list_targets(visit: Visit) -> web.Response:
     overview = await read_overview(visit)
     return _render_rows(visit, overview, "targets", overview.targets)
-
-
-async def list_connections(visit: Visit) -> web.Response:
-    overview = await read_overview(visit)
-    rows = [(item, find_connection_state(item, overview.problems)) for item in overview.status["named_connections"]]
-    return visit.render("connections.html", overview=overview, connections=sorted(rows, key=lambda row: row[1].rank))
 
 
 def _render_rows(visit: Visit, overview: Overview, kind: str, rows: Sequence[Row]) -> web.Response:

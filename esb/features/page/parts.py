@@ -26,7 +26,7 @@ from esb.features.page.visit import Notice, Refused, Section, Visit
 
 RECENT_MESSAGES: Final = 10
 
-Scope = Literal["route", "target"]
+Scope = Literal["route", "target", "connection"]
 
 
 async def show_route(visit: Visit, **more: Any) -> web.Response:
@@ -54,8 +54,8 @@ async def resume(visit: Visit) -> web.Response:
 
 
 def part_url(scope: Scope, name: str) -> str:
-    """The address of the page of a route or a target."""
-    return url(f"/ui/{scope}s", name)
+    """The address of the page of a route or a target. All connections have one page."""
+    return "/ui/connections" if scope == "connection" else url(f"/ui/{scope}s", name)
 
 
 async def read_part(visit: Visit, scope: Scope) -> dict[str, Any]:
@@ -132,7 +132,8 @@ async def resume_part(visit: Visit, scope: Scope) -> web.Response:
     """Ends the pause and goes back to the page."""
     name = visit.request.match_info["name"]
     response = await visit.post(Resumed, "/resume", scope=scope, name=name)
-    notice = done(response, f"{scope.title()} {name} is resumed.", command("resume", scope, name))
+    remark = response["resumed"].removeprefix(f"{scope} {name}")
+    notice = done(response, f"{scope.title()} {name} is resumed{remark}.", command("resume", scope, name))
     return visit.redirect(part_url(scope, name), notice)
 
 

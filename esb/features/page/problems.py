@@ -170,7 +170,7 @@ def _with_parts(problem: Problem, parts: Sequence[Problem], targets: Mapping[str
         parts=tuple(part.component for part in parts),
         since=min((part.since for part in parts if part.since), default=None),
         routes=list({route["name"]: route for part in parts for route in part.routes}.values()),
-        advice=_CONNECTION_ADVICE,
+        advice="" if problem.severity == "paused" else _CONNECTION_ADVICE,
         messages=waiting,
         impact=format_count(waiting, "delivery waits", "deliveries wait") if waiting else "",
     )

@@ -20,6 +20,7 @@ from esb.errors import EsbError
 from esb.features.page import (
     bus_map,
     configuration,
+    connections,
     held,
     held_item,
     help,
@@ -41,7 +42,9 @@ PAGES: Final = (
     Page("GET", "/", overview.show_overview, is_live=True),
     Page("GET", "/ui/routes", overview.list_routes, is_live=True),
     Page("GET", "/ui/targets", overview.list_targets, is_live=True),
-    Page("GET", "/ui/connections", overview.list_connections, is_live=True),
+    Page("GET", "/ui/connections", connections.list_connections, is_live=True),
+    Page("POST", "/ui/connections/{name}/pause", connections.pause),
+    Page("POST", "/ui/connections/{name}/resume", connections.resume),
     Page("GET", "/ui/help", help.show_search),
     Page("GET", "/ui/help/{path:.*}", help.show_page),
     Page("GET", "/ui/map", bus_map.show_map, is_live=True),

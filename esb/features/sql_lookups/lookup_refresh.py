@@ -239,6 +239,8 @@ async def refresh_periodically(bus: Bus) -> None:
     schedule = LookupSchedule()
     while True:
         for query in read_queries(bus.config.raw_values, bus.config.environment):
+            if bus.pauses.connections.find(("lookup", query.name)) is not None:
+                continue
             if schedule.due(query, bus.clock.now()) or query.name in schedule.unapplied:
                 await refresh(bus, query, schedule)
         await asyncio.sleep(_check_interval(bus.config.raw_values))
@@ -266,6 +268,7 @@ async def refresh(bus: Bus, query: LookupQuery, schedule: LookupSchedule) -> Non
             with noting_guesses(guesses.add):
                 await asyncio.to_thread(fetch, bus.config.folder, query, bus.services.secret)
             schedule.postpone(query, bus.clock.now())
+            bus.services.last_reads[name] = bus.clock.now()
         obstacle = await _apply_rows(bus, query.name)
     except (EsbError, OSError) as error:
         if isinstance(error, Busy):  # a worker that is starting responds at the next check

@@ -15,6 +15,7 @@ from esb.clock import Clock, wait_for_event
 from esb.config.model import Config
 from esb.engine.delivery.flow_control import BY_TIME
 from esb.engine.peers import (
+    CONNECTION_PREFIX,
     MAX_BODY_BYTES,
     WORK_TIMEOUT_S,
     Disconnected,
@@ -50,6 +51,9 @@ REPLY_TIMEOUT_S = 3.0
 """Seconds for a node to reply, or to report that it is working on the request."""
 PROGRESS_DELAY_S = 1.0
 """Seconds after which a node reports that it is working on a request."""
+
+_PAUSE_PREFIXES = {"target": "", "route": "", "connection": CONNECTION_PREFIX}
+"""The scopes of the pauses that hold for the group, and how their names begin in a notice."""
 
 
 class PendingRequest(Struct, eq=False):
@@ -285,14 +289,15 @@ class Membership:
         self, scope: str, name: str, *, reason: str, until: float | None = None, by: str = "", cause: Cause = ""
     ) -> asyncio.Future[None]:
         """Stores a pause and broadcasts it."""
-        if scope in ("target", "route"):
-            self._publish_notice(Notice(scope, name, self._clock.now(), True, reason, until, by, cause))
+        if scope in _PAUSE_PREFIXES:
+            subject = _PAUSE_PREFIXES[scope] + name
+            self._publish_notice(Notice(scope, subject, self._clock.now(), True, reason, until, by, cause))
         return self._store.pauses.set_pause(scope, name, reason=reason, until=until, by=by, cause=cause)
 
     def clear_pause(self, scope: str, name: str, *, by: str = "") -> asyncio.Future[None]:
         """Deletes a pause and broadcasts that. An expired pause needs no broadcast: it ends at every node by itself."""
-        if scope in ("target", "route") and by != BY_TIME:
-            self._publish_notice(Notice(scope, name, self._clock.now(), False, by=by))
+        if scope in _PAUSE_PREFIXES and by != BY_TIME:
+            self._publish_notice(Notice(scope, _PAUSE_PREFIXES[scope] + name, self._clock.now(), False, by=by))
         return self._store.pauses.clear_pause(scope, name, by=by)
 
     def announce(self, scope: str, name: str, reason: str, by: str, *, on: bool = True) -> None:

@@ -190,6 +190,20 @@ async def test_a_login_refused_at_one_node_pauses_the_target_for_all_and_a_succe
         await until(lambda: reason(one) == reason(two) == "")
 
 
+async def test_a_connection_is_paused_under_traffic_at_all_nodes(broker: Rabbit, tmp_path: Path) -> None:
+    text = PLAIN.replace('memory = "erp"', 'connection = "erp"\nmethod = "POST"\nlimit = "10/s"')
+    text += '[connection.erp]\nhttp = "http://127.0.0.1:9"\n'
+    async with AsyncExitStack() as stack:
+        nodes = await group(stack, tmp_path, broker.url, "a", "b", text=text)
+        bodies = [b"%d" % number for number in range(10, 40)]
+        await asyncio.gather(*(nodes[0].send(body.decode()) for body in bodies))
+        await until(lambda: any(node.targets["erp"].taken for node in nodes))
+        await nodes[0].bus.pauses.pause("connection", "erp", "weekend")
+        await until(lambda: all(node.bus.outbound.lanes["erp"].connection.target is None for node in nodes))
+        await nodes[1].bus.pauses.resume("connection", "erp")
+        await until(lambda: sorted(body for node in nodes for body in node.targets["erp"].bodies) == bodies)
+
+
 async def test_a_held_item_is_found_at_the_node_that_stores_it(broker: Rabbit, tmp_path: Path) -> None:
     async with AsyncExitStack() as stack:
         one, two = await group(stack, tmp_path, broker.url, "a", "b")

@@ -1,0 +1,99 @@
+"""The paused `[connection]` sections. Their uses keep such a pause apart from their own, so neither ends the other."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Mapping, Sequence
+
+from esb.clock import Clock, sleep_or_event
+from esb.config.model import Config, Place
+from esb.engine.delivery.connection_switch import ConnectionPause
+from esb.engine.delivery.flow_control import BY_TIME
+from esb.engine.delivery.lane import Lane
+from esb.engine.ingress.source_runner import SourceState
+from esb.engine.peers import CONNECTION_PREFIX, Notice
+from esb.engine.store.pause_table import past_pauses
+from esb.engine.store.store import Store
+
+log = logging.getLogger("esb.runtime")
+
+
+def connections_by_use(config: Config) -> dict[Place, str]:
+    """The name of the connection, by the place of each source, target and lookup that has one."""
+    return {place: name for name, spec in config.connections.items() for place in spec.uses}
+
+
+class ConnectionPauses:
+    """`lanes` and `sources` are shared with the bus."""
+
+    def __init__(
+        self, config: Config, store: Store, clock: Clock, lanes: Mapping[str, Lane], sources: Sequence[SourceState]
+    ) -> None:
+        self._names = connections_by_use(config)
+        self._store = store
+        self._clock = clock
+        self._lanes = lanes
+        self._sources = sources
+        self._pauses: dict[str, ConnectionPause] = {}
+        self._changed = asyncio.Event()
+
+    def find(self, place: Place) -> ConnectionPause | None:
+        """The pause that stops the source, target or lookup at this place."""
+        return self._pauses.get(self._names.get(place, ""))
+
+    async def restore_past(self) -> None:
+        """The pauses of earlier runs do not count towards the age of a delivery."""
+        past = await self._store.query(past_pauses, scope="connection")
+        for name, lane in self._lanes.items():
+            lane.flow.switch.past = past.get(self._names.get(("target", name), ""), [])
+
+    def pause(self, name: str, reason: str, *, until: float | None, by: str, since: float | None = None) -> None:
+        since = since or self._clock.now()
+        self._pauses[name] = ConnectionPause(name=name, reason=reason, until=until, by=by, since=since)
+        self._switch_uses(self._lanes)
+
+    def resume(self, name: str) -> None:
+        self._pauses.pop(name, None)
+        self._switch_uses(self._lanes)
+
+    def apply_config(self, config: Config, new_lanes: Mapping[str, Lane]) -> None:
+        """The lanes that end stay as they are, so that none opens its adapter again."""
+        self._names = connections_by_use(config)
+        kept = {name: lane for name, lane in self._lanes.items() if name in config.targets}
+        self._switch_uses({**kept, **new_lanes})
+
+    def apply_notice(self, notice: Notice) -> None:
+        """Applies and saves the action of another member, also for a connection that this one gets only later."""
+        name = notice.name.removeprefix(CONNECTION_PREFIX)
+        if notice.on and (notice.until is None or notice.until > self._clock.now()):
+            self._store.pauses.set_pause("connection", name, reason=notice.reason, until=notice.until, by=notice.by)
+            self.pause(name, notice.reason, until=notice.until, by=notice.by)
+        elif name in self._pauses:
+            self._end(name, by=notice.by)
+
+    async def run(self) -> None:
+        """Ends each pause at its time. Runs until cancelled."""
+        while True:
+            self._changed.clear()
+            ends = [(pause.until, name) for name, pause in self._pauses.items() if pause.until is not None]
+            if not ends:
+                await self._changed.wait()
+                continue
+            until, name = min(ends)
+            if until > self._clock.now():
+                await sleep_or_event(self._clock, until - self._clock.now(), self._changed)
+            else:
+                log.info("the pause of connection %s has ended", name)
+                self._end(name, by=BY_TIME)
+
+    def _end(self, name: str, *, by: str) -> None:
+        self._store.pauses.clear_pause("connection", name, by=by)
+        self.resume(name)
+
+    def _switch_uses(self, lanes: Mapping[str, Lane]) -> None:
+        for name, lane in lanes.items():
+            lane.flow.switch.set(self.find(("target", name)), self._clock.now())
+        for state in self._sources:
+            state.set_connection_pause(self.find(state.spec.place))
+        self._changed.set()

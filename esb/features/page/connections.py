@@ -1,0 +1,65 @@
+"""The page of the connections and the pools."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from datetime import datetime
+from typing import Any, Final
+
+from aiohttp import web
+
+from esb.admin.monitoring.connections import ConnectionStatus
+from esb.admin.monitoring.status import BusStatus
+from esb.features.page.figures import State
+from esb.features.page.formats import format_moment
+from esb.features.page.overview import read_overview
+from esb.features.page.parts import pause_part, resume_part
+from esb.features.page.problems import Problem
+from esb.features.page.visit import Visit
+
+IDLE_AFTER_S: Final = 300.0
+"""An older success says nothing about the system now."""
+
+
+async def list_connections(visit: Visit, **shown: Any) -> web.Response:
+    """With a name in the address, the page also has the form that pauses this connection."""
+    overview = await read_overview(visit)
+    rows = []
+    for item in overview.status["named_connections"]:
+        state = _find_trouble(item, overview.problems) or _find_use(item, overview.status, visit)
+        rows.append((item, state))
+    rows.sort(key=lambda row: row[1].rank)
+    chosen = visit.request.match_info.get("name") or visit.request.query.get("pause")
+    return visit.render("connections.html", overview=overview, connections=rows, chosen=chosen, **shown)
+
+
+async def pause(visit: Visit) -> web.Response:
+    return await pause_part(visit, "connection", list_connections)
+
+
+async def resume(visit: Visit) -> web.Response:
+    return await resume_part(visit, "connection")
+
+
+def _find_trouble(connection: ConnectionStatus, problems: Sequence[Problem]) -> State | None:
+    """Held items and the pauses of its uses say nothing about a connection."""
+    if connection.get("paused"):
+        return State("paused", "paused")
+    if own := next((item for item in problems if item.component == f"connection.{connection['name']}"), None):
+        return State(own.severity, "failing")
+    if any(item.severity == "failing" and item.component in connection["parts"] for item in problems):
+        return State("attention", "a route fails")
+    return None
+
+
+def _find_use(connection: ConnectionStatus, status: BusStatus, visit: Visit) -> State:
+    last = connection.get("last_success")
+    if last and visit.site.now() - datetime.fromisoformat(last).timestamp() < IDLE_AFTER_S:
+        return State("ok", "ok")
+    if any(pool["in_use"] and set(pool["uses"]) & set(connection["parts"]) for pool in status.get("pools", ())):
+        return State("waiting", "in use")
+    if last:
+        return State("idle", f"not used since {format_moment(last, visit.site.zone())}")
+    if connection.get("notifies") and not connection["routes"]:
+        return State("idle", "for alerts")
+    return State("idle", "not used since the start" if connection["routes"] else "unused")
