@@ -39,7 +39,9 @@ async def open_source(options: SqlSource, context: Context) -> AsyncIterator[Sou
     check_source(options)
     if options.export is None:
         await context.problems.end("export")  # of an earlier configuration
-    yield (RowSource if options.export is None else Export)(options, context)
+    source = RowSource(options, context) if options.export is None else Export(options, context)
+    async with source.connections:
+        yield source
 
 
 @asynccontextmanager
@@ -49,10 +51,8 @@ async def open_target(options: SqlTarget, context: Context) -> AsyncIterator[Tar
 
     check_target(options)
     target = (RowTarget if options.table is None else ListTarget if options.replace else TableTarget)(options, context)
-    try:
+    async with target.connections:
         yield target
-    finally:
-        await target.close()
 
 
 def check_export(options: SqlSource, context: Context) -> None:

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from datetime import UTC
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, cast
 from zoneinfo import ZoneInfo
 
 from esb_plugins.adapters.sql.address import Address, parse_address
@@ -26,27 +26,21 @@ async def connect(options: SqlOptions, context: Context) -> Database:
         check_egress(address.host, address.port)
     try:
         async with asyncio.timeout(CONNECT_TIMEOUT_S):
-            database = await _connect(address, options, context)
+            return await _connect(address, options, context)
     except OSError as error:
         raise unreachable(error, str(address), CONNECT_TIMEOUT_S, host=address.host) from error
-    context.count_connections(1)
-    return database
-
-
-async def disconnect(database: Database, context: Context) -> None:
-    """Closes a connection that `connect` has opened."""
-    context.count_connections(-1)
-    await database.close()
 
 
 @asynccontextmanager
 async def connected(options: SqlOptions, context: Context) -> AsyncIterator[Database]:
-    """A connection for the duration of the block."""
+    """A connection for the duration of the block, outside of the pool."""
     database = await connect(options, context)
+    context.count_connections(1)
     try:
         yield database
     finally:
-        await disconnect(database, context)
+        context.count_connections(-1)
+        await database.close()
 
 
 async def probe_database(options: SqlOptions, context: Context) -> str:
@@ -55,6 +49,25 @@ async def probe_database(options: SqlOptions, context: Context) -> str:
         if options.table is None:
             return "connected"
         return f"connected; {options.table} has {len(await database.columns(options.table))} columns"
+
+
+def statement_limit_s(options: SqlOptions, context: Context) -> float | None:
+    """The time after which MariaDB ends a statement of this use."""
+    return context.timeout if isinstance(options, SqlTarget) and options.table is not None else None
+
+
+async def warn_of_zone(database: Database, options: SqlOptions, context: Context) -> None:
+    """Warns when MariaDB has another time than a session without `time_zone`."""
+    if options.time_zone is not None or parse_address(options.sql).kind != "mariadb":
+        return
+    zone = await cast("Mariadb", database).server_zone()
+    if zone != UTC:
+        context.logger("sql").warning(
+            "%s: W840 the time zone of the server is %s, but NOW(), defaults and triggers get UTC in this "
+            'connection; write time_zone = "server", or time_zone = "UTC" if that is meant',
+            context.name,
+            zone,
+        )
 
 
 async def _connect(address: Address, options: SqlOptions, context: Context) -> Database:
@@ -69,7 +82,7 @@ async def _connect(address: Address, options: SqlOptions, context: Context) -> D
         case "mariadb":
             from esb_plugins.adapters.sql.mariadb import connect_mariadb
 
-            limit_s = context.timeout if isinstance(options, SqlTarget) and options.table is not None else None
+            limit_s = statement_limit_s(options, context)
             return await _with_zone(await connect_mariadb(address, password, tls, limit_s), options, context)
         case "sqlite":
             from esb_plugins.adapters.sql.sqlite import connect_sqlite
@@ -93,13 +106,7 @@ async def _with_zone(database: Mariadb, options: SqlOptions, context: Context) -
             database.follow_zone(context.clock.now)
         elif (name := named_zone(options)) is not None:
             database.follow_zone(context.clock.now, ZoneInfo(name))
-        elif options.time_zone is None and (zone := await database.server_zone()) != UTC:
-            context.logger("sql").warning(
-                "%s: W840 the time zone of the server is %s, but NOW(), defaults and triggers get UTC in this "
-                'connection; write time_zone = "server", or time_zone = "UTC" if that is meant',
-                context.name,
-                zone,
-            )
+        await warn_of_zone(database, options, context)
     except BaseException:
         await database.close()
         raise

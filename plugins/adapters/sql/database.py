@@ -149,6 +149,22 @@ class Database(Protocol):
 
 
 @runtime_checkable
+class ServerDatabase(Protocol):
+    """A connection that can pass from one use to another. `is_pooled` is true behind a pooler such as PgBouncer."""
+
+    is_pooled: bool
+
+    def is_open(self) -> bool:
+        """Answers without a call to the server."""
+        ...
+
+    async def reset(self, cache_key: object, limit_s: float | None, /) -> None:
+        """Gives the session the state that it had after the login, or raises. Both arguments belong to the next use:
+        the key of its cached types, and its time limit for a statement of MariaDB."""
+        ...
+
+
+@runtime_checkable
 class CopyingDatabase(Protocol):
     """A connection that has a faster way than INSERT for many rows."""
 

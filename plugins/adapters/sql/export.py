@@ -11,10 +11,10 @@ from functools import partial
 from typing import Any, Final, cast
 
 import msgspec
-from esb_plugins.adapters.sql.connecting import connected
 from esb_plugins.adapters.sql.database import Rows
 from esb_plugins.adapters.sql.options import SqlSource
 from esb_plugins.adapters.sql.pages import in_time
+from esb_plugins.adapters.sql.pooling import Connections
 from esb_plugins.adapters.sql.position import Reset
 from esb_plugins.adapters.sql.row_bodies import row_bodies
 from esb_plugins.adapters.sql.statements import without_end
@@ -54,6 +54,7 @@ class Export:
     def __init__(self, options: SqlSource, context: Context) -> None:
         self._options = options
         self._context = context
+        self.connections = Connections(options, context)
         export = dict(options.export or {})
         schedule = TimerOptions("export", str(export.pop("cron")) if "cron" in export else None)
         check_options(schedule)
@@ -111,7 +112,7 @@ class Export:
     async def _pieces(self) -> AsyncGenerator[bytes]:
         query, count, size = without_end(str(self._options.query)), 0, 0
         async with (
-            connected(self._options, self._context) as database,
+            self.connections.fresh() as database,
             aclosing(database.pages(query, self._options.page)) as pages,
         ):
             while (page := await in_time(anext(pages))).values or not count:

@@ -9,7 +9,6 @@ from contextlib import aclosing
 from typing import Final
 
 from esb_plugins.adapters.sql.cascades import Cascade, read_cascades
-from esb_plugins.adapters.sql.connecting import connected
 from esb_plugins.adapters.sql.database import Database, UnclearError, Values, bad_value
 from esb_plugins.adapters.sql.list_bodies import MISSING_LINE, Piece, bind_piece, read_pieces
 from esb_plugins.adapters.sql.missing_rows import MissingRows, name_values
@@ -93,7 +92,10 @@ class ListTarget(TableTarget):
         options, context = self.options, self.context
         delivery.exchange.address, delivery.exchange.is_unsent = self.address, True
         try:
-            async with asyncio.timeout(context.timeout) as timer, connected(options, context) as database:
+            async with (
+                asyncio.timeout(context.timeout) as timer,
+                self.connections.fresh(delivery, timer=timer) as database,
+            ):
                 await database.begin()
                 return await ListWrite(options, context, database, delivery, timer, waiting).run(singly=singly)
         except DeletionRefused:

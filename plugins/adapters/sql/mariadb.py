@@ -28,7 +28,7 @@ from esb_plugins.adapters.sql.statement_columns import change_of
 from esb_plugins.adapters.sql.statements import PARAMETER, without_end
 from msgspec.structs import replace
 
-from esb import DeliveryError, Unavailable
+from esb import DeliveryError, Unavailable, keep_alive
 
 COLUMNS: Final = f"""SELECT column_name, data_type, column_type, coalesce(numeric_scale, datetime_precision),
   character_maximum_length, column_key = 'UNI', is_nullable = 'YES', extra LIKE '%auto_increment%'
@@ -65,6 +65,7 @@ _NULL: Final = (None, "the column would store the present time for null; leave t
 MAX_STATEMENTS: Final = 100
 MAX_PACKET_BYTES: Final = 16 * 2**20
 """The default of the server's max_allowed_packet."""
+_COM_RESET_CONNECTION: Final = 0x1F
 _UNSUPPORTED_IN_BULK: Final = 1295
 
 _SETUP: Final = (
@@ -158,6 +159,7 @@ class Mariadb:
     """Every statement is prepared at the server, so that no value is escaped into its text."""
 
     dialect = MARIADB
+    is_pooled = False
 
     def __init__(self, connection: Any) -> None:
         self._connection = connection
@@ -168,6 +170,29 @@ class Mariadb:
         self._zone = UTC
         self._now: Callable[[], float] | None = None
         self._followed: tzinfo | None = None
+        self._zone_minute = -1.0
+        self._collation = ""
+
+    def is_open(self) -> bool:
+        transport = self._connection._transport
+        return transport is not None and not transport.is_closing()
+
+    async def reset(self, cache_key: object, limit_s: float | None) -> None:
+        """No statement clears the variables of a session, and the driver has no method for the command that does."""
+        if not self._collation:
+            found = await self._run("SELECT @@collation_connection, @@init_connect", ())
+            self._collation, init_connect = found.rows[0]
+            if init_connect:
+                raise Unavailable("only a login runs the init_connect of the server")
+        with _errors():
+            await self._connection._execute_command(_COM_RESET_CONNECTION, b"")
+            await self._connection.read_packet()
+            await self._connection.query(f"SET NAMES utf8mb4 COLLATE {self._collation}, autocommit = 1")
+            await _set_up(self._connection, limit_s)
+        self._statements.clear()
+        self._dates.clear()
+        self._is_autocommit = True
+        self._zone = UTC
         self._zone_minute = -1.0
 
     async def server_zone(self) -> timezone:
@@ -328,8 +353,8 @@ async def connect_mariadb(
     )
     try:
         await connection.connect()
-        for statement in _SETUP if limit_s is None else (*_SETUP, _TIME_LIMIT.format(limit_s)):
-            await connection.query(statement)
+        await _set_up(connection, limit_s)
+        keep_alive(connection._transport.get_extra_info("socket"))
     except BaseException as error:
         connection.close()
         if isinstance(error, RuntimeError):  # the driver found its socket closed already
@@ -339,6 +364,13 @@ async def connect_mariadb(
         cause = error.__cause__ or error.__context__
         raise (cause if isinstance(cause, OSError) else _error_of(error)) from None
     return Mariadb(connection)
+
+
+async def _set_up(connection: Any, limit_s: float | None) -> None:
+    for statement in _SETUP:
+        await connection.query(statement)
+    if limit_s is not None:
+        await connection.query(_TIME_LIMIT.format(limit_s))
 
 
 def _with_date_texts(found: Rows, dates: Sequence[str]) -> Rows:

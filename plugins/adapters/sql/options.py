@@ -17,6 +17,7 @@ _DRIVERS: Final[Mapping[Kind | None, Mapping[str, str]]] = {
     "mariadb": {"asyncmy": "mariadb"},
     "odbc": {"pyodbc": "odbc"},
 }
+DEFAULT_CONNECTIONS: Final = 4
 DEFAULT_OVERLAP: Final = Duration(60)
 _LOCAL_CLOCKS: Final = frozenset(
     (
@@ -76,7 +77,7 @@ class SqlTarget(SqlOptions, frozen=True, forbid_unknown_fields=True, kw_only=Tru
     rows: Literal["one"] | Annotated[int, Meta(ge=1, le=1_000_000)] | None = None
     response_column: str | None = None
     ignore: tuple[str, ...] = ()
-    connections: Annotated[int, Meta(ge=1, le=100)] = 4
+    connections: Annotated[int, Meta(ge=1, le=100)] | None = None
 
 
 def names_of(option: str | tuple[str, ...]) -> tuple[str, ...]:

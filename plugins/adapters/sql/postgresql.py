@@ -9,6 +9,7 @@ from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, S
 from contextlib import AbstractContextManager, asynccontextmanager, contextmanager, suppress
 from typing import Any, Final
 from uuid import uuid4
+from weakref import WeakKeyDictionary
 
 import asyncpg
 from esb_plugins.adapters.sql.address import Address
@@ -21,7 +22,7 @@ from esb_plugins.adapters.sql.postgresql_types import COLUMNS, PARAMETERS, descr
 from esb_plugins.adapters.sql.postgresql_values import DECODERS, plain_rows
 from esb_plugins.adapters.sql.statements import PARAMETER
 
-from esb import DeliveryError, Rejected, Unavailable
+from esb import DeliveryError, Rejected, Unavailable, keep_alive
 
 MAX_STATEMENTS: Final = 200
 
@@ -31,6 +32,10 @@ CANCEL_TIMEOUT_S: Final = 1.0
 _SETTINGS: Final = {"application_name": "esb", "DateStyle": "ISO"}
 _INTERVAL_STYLE: Final = "IntervalStyle = iso_8601"
 """A pooler refuses this setting at the login."""
+_RESET: Final = f"""SET SESSION AUTHORIZATION DEFAULT; RESET ROLE; RESET ALL; CLOSE ALL; UNLISTEN *; DISCARD TEMP;
+DISCARD SEQUENCES; SELECT pg_advisory_unlock_all(); SET {_INTERVAL_STYLE};
+SELECT FROM pg_prepared_statements WHERE from_sql"""
+"""DISCARD ALL would also drop the statements that the driver has prepared."""
 _READERS_OF_VALUES: Final = ("tsvector_parser.c", "tsquery.c", "jsonpath_scan.l", "regproc.c")
 """Source files of the server that report a wrong value as a syntax error."""
 _CAN_COPY: Final = """SELECT 1 FROM pg_class c WHERE c.oid = $1::text::regclass
@@ -59,6 +64,20 @@ class Postgresql:
         self._begin = f"BEGIN; SET LOCAL {_INTERVAL_STYLE}" if is_pooled else "BEGIN"
         self._statements: dict[str, tuple[str, Sequence[Column]]] = {}
         self._copied: tuple[str, Sequence[str]] | None = None
+        self._statements_by_use: WeakKeyDictionary[object, dict[str, tuple[str, Sequence[Column]]]] = (
+            WeakKeyDictionary()
+        )
+
+    def is_open(self) -> bool:
+        return not self._connection.is_closed()
+
+    async def reset(self, cache_key: object, limit_s: float | None) -> None:
+        self._statements = self._statements_by_use.setdefault(cache_key, {})
+        with self._errors():
+            if self._connection.is_in_transaction():
+                raise Unavailable("the session has an open transaction")
+            if not self.is_pooled and await self._connection.execute(_RESET) != "SELECT 0":
+                raise Unavailable("the session has a statement from PREPARE")
 
     async def fetch(self, sql: str, values: Values, count: int) -> Rows:
         async with self._session():
@@ -245,6 +264,7 @@ async def _open(login: dict[str, Any], *, is_pooled: bool) -> Postgresql:
     the size of its cache only at the login, so the connection is then opened again."""
     connection = await asyncpg.connect(**login, statement_cache_size=100 * (not is_pooled))
     try:
+        keep_alive(connection._transport.get_extra_info("socket"))
         has_other_id = f"SELECT 1 WHERE pg_backend_pid() <> {connection.get_server_pid()}"
         if is_pooled:
             await connection.execute("BEGIN")

@@ -1,17 +1,19 @@
-"""The source `sql`: keeps a connection, and reads at an interval and on notifications."""
+"""The source `sql`: reads at an interval and on notifications. Only with `listen` it holds a connection meanwhile."""
 
 from __future__ import annotations
 
 import asyncio
+from collections.abc import AsyncIterator, Callable
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext
 from typing import Final, Protocol
 from uuid import uuid4
 
-from esb_plugins.adapters.sql.connecting import connected
 from esb_plugins.adapters.sql.database import Database
 from esb_plugins.adapters.sql.growing_column import GrowingColumn
 from esb_plugins.adapters.sql.marked_rows import MarkedRows, hand_over
 from esb_plugins.adapters.sql.options import SqlSource
 from esb_plugins.adapters.sql.pages import in_time
+from esb_plugins.adapters.sql.pooling import Connections
 from esb_plugins.adapters.sql.position import read_position
 
 from esb import (
@@ -89,6 +91,7 @@ class RowSource:
     def __init__(self, options: SqlSource, context: Context) -> None:
         self._options = options
         self._context = context
+        self.connections = Connections(options, context)
         self._every = context.every or DEFAULT_EVERY_S
         self._notified = asyncio.Event()
         self._notifications = Notifications(context, options.listen or "")
@@ -97,15 +100,25 @@ class RowSource:
         reader = await self._open_reader()
         while True:
             try:
-                async with connected(self._options, self._context) as database:
-                    await self._prepare(database)
-                    await self._read_forever(reader, database, accept)
+                await self._connect_and_read(reader, accept)
             except DeliveryError as error:
                 self._context.health("down", f"{error.code} {error}", code=error.code)
                 self._notifications.disconnected()
                 is_refused = isinstance(error, Unauthorized)
                 delay = REFUSED_LOGIN_DELAY_S if is_refused else min(self._every, MAX_RECONNECT_DELAY_S)
             await self._context.clock.sleep(delay)
+
+    async def _connect_and_read(self, reader: Reader, accept: Accept) -> None:
+        async with self._borrow() as database:
+            await self._prepare(database)
+            if self._options.listen is not None:
+                await self._read_forever(reader, lambda: nullcontext(database), accept)
+        await self._read_forever(reader, self._borrow, accept)
+
+    @asynccontextmanager
+    async def _borrow(self) -> AsyncIterator[Database]:
+        async with self.connections.borrow() as loan:
+            yield loan.client.database
 
     async def _open_reader(self) -> Reader:
         options, context = self._options, self._context
@@ -125,7 +138,7 @@ class RowSource:
 
             assert isinstance(database, Postgresql)
             if database.is_pooled:
-                async with connected(self._options, self._context) as other:
+                async with self.connections.fresh() as other:
                     assert isinstance(other, Postgresql)
                     if not await in_time(database.gets_notifications(other)):
                         self._do_without_notifications()
@@ -143,22 +156,32 @@ class RowSource:
             self._notifications.add(payload)
         self._notified.set()
 
-    async def _read_forever(self, reader: Reader, database: Database, accept: Accept) -> None:
+    async def _read_forever(
+        self, reader: Reader, borrow: Callable[[], AbstractAsyncContextManager[Database]], accept: Accept
+    ) -> None:
         clock, next_poll = self._context.clock, 0.0
         while True:
             self._notified.clear()
             is_poll = not 0 < next_poll - clock.now() <= self._every
-            try:
-                problem = await reader.read(database, accept, is_poll=is_poll)
-            except (Busy, StoreError) as error:
-                if not isinstance(error, OverLimit):
-                    self._context.health("degraded", f"{error.code} {error}", code=error.code)
+            async with borrow() as database:
+                is_complete = await self._read(reader, database, accept, is_poll=is_poll)
+            if not is_complete:
                 await clock.sleep(RETRY_DELAY_S)
                 continue
-            self._context.health("degraded" if problem else "up", problem)
             next_poll = clock.now() + self._every if is_poll else next_poll
             if not await self._is_notified_within(next_poll - clock.now()):
                 next_poll = 0.0
+
+    async def _read(self, reader: Reader, database: Database, accept: Accept, *, is_poll: bool) -> bool:
+        """Returns whether the bus has taken all rows."""
+        try:
+            problem = await reader.read(database, accept, is_poll=is_poll)
+        except (Busy, StoreError) as error:
+            if not isinstance(error, OverLimit):
+                self._context.health("degraded", f"{error.code} {error}", code=error.code)
+            return False
+        self._context.health("degraded" if problem else "up", problem)
+        return True
 
     async def _is_notified_within(self, seconds: float) -> bool:
         waits = [asyncio.ensure_future(wait) for wait in (self._context.clock.sleep(seconds), self._notified.wait())]

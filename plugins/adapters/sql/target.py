@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping, Sequence
+from contextlib import nullcontext
 from itertools import pairwise
 from traceback import clear_frames
 from typing import Final, Protocol, cast
@@ -11,7 +12,6 @@ from typing import Final, Protocol, cast
 from esb_plugins.adapters.outcomes import result_or_raise
 from esb_plugins.adapters.sql.address import parse_address
 from esb_plugins.adapters.sql.column_traits import with_partial_dates
-from esb_plugins.adapters.sql.connecting import connect, disconnect
 from esb_plugins.adapters.sql.database import (
     ConnectionLost,
     Database,
@@ -23,7 +23,8 @@ from esb_plugins.adapters.sql.database import (
     bad_value,
 )
 from esb_plugins.adapters.sql.line_writer import open_line_writer
-from esb_plugins.adapters.sql.options import SqlTarget, only_reads, responds
+from esb_plugins.adapters.sql.options import DEFAULT_CONNECTIONS, SqlTarget, only_reads, responds
+from esb_plugins.adapters.sql.pooling import Connection, Connections, Session
 from esb_plugins.adapters.sql.row_bodies import row_bodies
 from esb_plugins.adapters.sql.row_writers import (
     BoundRow,
@@ -138,15 +139,6 @@ def _reply(text: str) -> Reply:
     return Reply(status=404 if text == _NO_ROW else 200, body=text.encode())
 
 
-class Session(Struct):
-    """A connection with its writer, the time at which that was opened, and the timeout of its transaction."""
-
-    database: Database
-    writer: Writer
-    opened_at: float
-    timer: asyncio.Timeout
-
-
 class RowsOfPart(Protocol):
     """The further members of the deliveries of one part of many rows. `trees` are known only at the first attempt."""
 
@@ -179,10 +171,11 @@ class RowTarget:
         self._json = context.codec("json")
         address = parse_address(options.sql)
         self.address = f"{address} {options.table or options.procedure or 'statement'}"
-        connections = 1 if address.kind == "sqlite" else options.connections
+        connections = 1 if address.kind == "sqlite" else options.connections or DEFAULT_CONNECTIONS
         self._held_back = 0 if options.table is None else connections - 1
         self._free = asyncio.Semaphore(connections - self._held_back)
-        self._idle: list[Session] = []
+        self._queues_in_pool = address.kind != "sqlite" and options.connections is None and options.table is None
+        self.connections = Connections(options, context)
         self._size = TransactionSize()
         self._closing: Unavailable | None = None
         self._zones = zones_of(options, context.time_zone)
@@ -201,8 +194,10 @@ class RowTarget:
 
     async def deliver_many(self, batch: Sequence[Delivery]) -> Sequence[Result]:
         items = await self._read(batch)
+        # Only in the queue of the pool the timeout of a single statement stands still. That of a caller must not.
+        skips_queue = self._queues_in_pool and len(batch) == 1 and not batch[0].wants_response
         try:
-            async with self._free:
+            async with nullcontext() if skips_queue else self._free:
                 await self._deliver_waiting(items)
         except DeliveryError as error:
             if all(item.result is None for item in items):
@@ -221,10 +216,6 @@ class RowTarget:
 
     def wind_down(self, error: Unavailable) -> None:
         self._closing = error
-
-    async def close(self) -> None:
-        while self._idle:
-            await disconnect(self._idle.pop().database, self._context)
 
     async def _deliver_waiting(self, items: Sequence[Item], *, is_probe: bool = False) -> None:
         """Writes the items in their order, in as few transactions as the time allows. After a timeout one item goes
@@ -247,7 +238,7 @@ class RowTarget:
         started, count = loop.time(), sum([item.count for item in items])
         try:
             async with asyncio.timeout(timeout) as timer:
-                await self._deliver(items, timer)
+                started = await self._deliver(items, timer)
         except (TimeoutError, OutOfTime) as cause:
             error = self._error_of_timeout(items, cause)
             if count > 1 and isinstance(error, OutOfTime | MaybeSent):
@@ -286,40 +277,45 @@ class RowTarget:
             items.append(Item(delivery, result=rows) if isinstance(rows, Rejected) else Item(delivery, rows))
         return items
 
-    async def _deliver(self, items: Sequence[Item], timer: asyncio.Timeout) -> None:
-        """Gives each item its result, or raises. The connection is kept only if nothing was raised. One that has ended
+    async def _deliver(self, items: Sequence[Item], timer: asyncio.Timeout) -> float:
+        """Gives each item its result, or raises. Returns the time at which it got its connection. One that has ended
         while it was idle is replaced."""
         is_table = self._options.table is not None
         for item in items:
-            item.bound, item.unclear, item.delivery.exchange.is_unsent = (), None, True
+            item.bound = ()
+            item.unclear = None
         while True:
-            idle, can_repeat = self._idle.pop() if self._idle else None, True
-            database = await connect(self._options, self._context) if idle is None else idle.database
+            can_repeat = False
             try:
-                session, now = idle, self._context.clock.now()
-                if session is None or abs(now - session.opened_at) > COLUMNS_MAX_AGE_S:
-                    writer = await open_line_writer(self._options, database, self._zones)
-                    session = Session(database, writer, now, timer)
-                    await self._allow_more_connections(database)
-                session.timer = timer
-                # A statement or a procedure may commit by itself: the connection must be known to work before it.
-                if not self._is_plain_query:
-                    await database.begin(lazily=is_table and any(item.rows for item in items))
-                can_repeat = self._is_undone
-                await self._bind_and_write(session, items)
-            except BaseException as error:
-                await disconnect(database, self._context)
-                if isinstance(error, TooLarge):  # its item has a result, and the others are written again
-                    _set_unsent(items, True)
-                    return
-                is_lost = idle is not None and isinstance(error, ConnectionLost)
-                if not (is_lost and can_repeat) or any(isinstance(item.result, Receipt) for item in items):
+                async with self.connections.borrow(*[item.delivery for item in items], timer=timer) as loan:
+                    started = asyncio.get_running_loop().time()
+                    can_repeat = not loan.is_new
+                    session = await self._session_on(loan.client, timer)
+                    # A statement or a procedure may commit by itself: the connection must be known to work before it.
+                    if not self._is_plain_query:
+                        await session.database.begin(lazily=is_table and any(item.rows for item in items))
+                    can_repeat = can_repeat and self._is_undone
+                    await self._bind_and_write(session, items)
+            except TooLarge:  # its item has a result, and the others are written again
+                _set_unsent(items, True)
+            except ConnectionLost:
+                if not can_repeat or any(isinstance(item.result, Receipt) for item in items):
                     raise
                 for item in items:
                     item.result = item.unclear = None
-            else:
-                self._idle.append(session)
-                return
+                continue
+            return started
+
+    async def _session_on(self, connection: Connection, timer: asyncio.Timeout) -> Session:
+        key = self.connections.cache_key
+        session = connection.sessions.get(key)
+        now = self._context.clock.now()
+        if session is None or abs(now - session.opened_at) > COLUMNS_MAX_AGE_S:
+            writer = await open_line_writer(self._options, connection.database, self._zones)
+            session = connection.sessions[key] = Session(connection.database, writer, now, timer)
+            await self._allow_more_connections(connection.database)
+        session.timer = timer
+        return session
 
     async def _allow_more_connections(self, database: Database) -> None:
         """A table begins with one connection. It keeps that if it refers to itself, so that no row overtakes the one

@@ -378,7 +378,7 @@ async def test_the_rows_of_a_failed_attempt_are_freed_without_the_garbage_collec
         errors.append(Unavailable("down"))
         raise errors[-1]
 
-    monkeypatch.setattr("esb_plugins.adapters.sql.target.connect", refuse)
+    monkeypatch.setattr("esb_plugins.adapters.sql.pooling.connect", refuse)
     async with running(tmp_path) as bus:
         whole = await load(bus, file_of(10))
         assert errors

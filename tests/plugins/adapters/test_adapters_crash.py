@@ -30,6 +30,8 @@ pytestmark = [pytest.mark.dovecot, pytest.mark.gnupg, pytest.mark.postgres, pyte
 
 SOURCES = ("mllp", "sftp", "smb", "sql", "imap", "smtp")
 PAUSES_S = {"mllp": 0.1, "smtp": 0.1, "smb": 2.0}
+POOLED = [f"copies{number}" for number in range(12)]
+"""Further tables, whose targets share four connections with the other uses of the database."""
 MARK = re.compile(rb"mark-[a-z]+-\d+")
 CONFIG = """esb = 1
 [bus]
@@ -64,9 +66,12 @@ user = "{account}"
 password = "secret:smb"
 name = "{{message.id}}.xlsx.pgp"
 do = [{{ write = "xlsx" }}, {{ pgp_encrypt = "secret:bank", sign = "secret:ours", passphrase = "secret:phrase" }}]
-[target.reports]
+[connection.erp]
 sql = "{database.url}"
 password = "secret:sql"
+pool_size = 4
+[target.reports]
+connection = "erp"
 table = "copies"
 id_column = "delivery"
 [target.office]
@@ -91,7 +96,7 @@ do = [
 to = [{{ target = "all", do = [{{ write = "json" }}] }}, "share"]
 [route.sql]
 from = {{ sql = "{database.url}", password = "secret:sql", table = "outbox", delete = true, every = "100ms" }}
-to = ["all", "reports"]
+to = ["all", "reports", {pooled}]
 [route.imap]
 from = {{ imap = "imap://127.0.0.1:{imap}", user = "{user}", password = "secret:imap", take = "text", every = "100ms" }}
 to = ["all", "office"]
@@ -123,6 +128,7 @@ class Systems:
             "CREATE TABLE outbox (id serial PRIMARY KEY, mark text);"
             "CREATE TABLE copies (id int, mark text, delivery text UNIQUE);"
         )
+        self.database.run("".join(f"CREATE TABLE {name} (LIKE copies INCLUDING ALL);" for name in POOLED))
         self.ports = {name: free_port() for name in ("mllp", "smtp", "lab")}
         self.witness = Peer(0.05)
         self.at_lab = []
@@ -132,9 +138,12 @@ class Systems:
     def config(self, postbox):
         urls = {name: self.sshd.url(getattr(self, name)) for name in ("incoming", "outgoing")}
         urls |= {name: self.samba.url(getattr(self, name)) for name in ("share_in", "share_out")}
-        return CONFIG.format(
+        targets = [
+            f'[target.{name}]\nconnection = "erp"\ntable = "{name}"\nid_column = "delivery"\n' for name in POOLED
+        ]
+        return "".join([CONFIG, *targets]).format(
             sshd=self.sshd, database=self.database, witness=self.witness.address, imap=self.imap.port, user=self.user,
-            postbox=postbox.port, account=ACCOUNT.pw_name, **self.ports, **urls,
+            postbox=postbox.port, account=ACCOUNT.pw_name, pooled=", ".join(map(repr, POOLED)), **self.ports, **urls,
         )  # fmt: skip
 
     def secrets(self):
@@ -258,6 +267,8 @@ async def test_kills_lose_nothing_between_mllp_sftp_smb_sql_and_mail_and_keep_th
                 await release_until(running_bus, has_all, 0.1)  # a message may have come between its two questions
                 assert await running_bus.balanced()
                 assert await asyncio.to_thread(running_bus.stop) == 0
+            marks = [systems.database.run(f"SELECT mark FROM {name} ORDER BY mark") for name in ("copies", *POOLED)]
+            assert marks[1:] == [marks[0]] * len(POOLED)
             for arrived in (systems.at_witness(), systems.at_own_targets(postbox)):
                 ids = ids_by_mark(arrived)
                 assert ids.keys() == systems.acknowledged

@@ -136,7 +136,7 @@ def watch_commits(monkeypatch, first_delay_s=0):
         database.commit = watched_commit
         return database
 
-    monkeypatch.setattr("esb_plugins.adapters.sql.target.connect", watched)
+    monkeypatch.setattr("esb_plugins.adapters.sql.pooling.connect", watched)
     return cut_off
 
 

@@ -1,0 +1,59 @@
+"""Decides which uses of a database may share their connections. Pure functions."""
+
+from __future__ import annotations
+
+import re
+from typing import Final, Literal
+
+from esb_plugins.adapters.sql.address import parse_address
+from esb_plugins.adapters.sql.options import SqlSource, SqlTarget, only_reads
+from esb_plugins.adapters.sql.statements import tokens_of
+
+Sharing = Literal["shared", "private", "reserved"]
+
+_OF_THE_SESSION: Final = re.compile(
+    r"SET_CONFIG|CURRENT_SETTING|PG_(TRY_)?ADVISORY_(UN)?LOCK\w*|PG_TEMP|TEMPORARY|CURRVAL|LASTVAL|SETSEED|DBLINK\w*"
+    r"|GET_LOCK|RELEASE_LOCK|LAST_INSERT_ID|SESSION_CONTEXT|CONTEXT_INFO"
+)
+_CHANGES_OF_ROWS: Final = frozenset(("INSERT", "UPDATE", "DELETE", "MERGE", "REPLACE", "WITH"))
+
+
+def sharing_of(options: SqlSource | SqlTarget) -> Sharing:
+    """A reset would take the state away that a procedure has left for its next call. ODBC has no reset."""
+    if isinstance(options, SqlSource):
+        if keeps_session(options):
+            return "reserved"
+    elif options.connections is not None:
+        return "reserved"
+    elif _runs_program(options) or _names_session(options):
+        return "private"
+    is_odbc = parse_address(options.sql).kind == "odbc"
+    return "private" if is_odbc and not leaves_no_state(options) else "shared"
+
+
+def keeps_session(options: SqlSource | SqlTarget) -> bool:
+    """Whether the use has exactly one session and may rely on it, so that it stays open while it is idle."""
+    if isinstance(options, SqlSource):
+        return options.export is None and (options.listen is not None or _names_session(options))
+    has_one = options.connections == 1 or parse_address(options.sql).kind == "sqlite"
+    return has_one and options.table is None
+
+
+def leaves_no_state(options: SqlSource | SqlTarget) -> bool:
+    """Whether the use is a source that changes no row and calls no function."""
+    return isinstance(options, SqlSource) and options.growing is not None and "(" not in _tokens(options)
+
+
+def _runs_program(options: SqlTarget) -> bool:
+    return options.table is None and not only_reads(options) and _CHANGES_OF_ROWS.isdisjoint(_tokens(options)[:1])
+
+
+def _names_session(options: SqlSource | SqlTarget) -> bool:
+    tokens = _tokens(options)
+    has_variable = parse_address(options.sql).kind == "mariadb" and "@" in tokens
+    return has_variable or any(map(_OF_THE_SESSION.fullmatch, tokens))
+
+
+def _tokens(options: SqlSource | SqlTarget) -> list[str]:
+    texts = [options.statement] if isinstance(options, SqlTarget) else [options.query, options.where, options.mark]
+    return tokens_of("\n".join(filter(None, texts)).upper(), parse_address(options.sql).kind)

@@ -1,0 +1,126 @@
+"""The uses of one database share few connections, and nothing passes from one use to another."""
+
+import asyncio
+from contextlib import AsyncExitStack
+
+import asyncpg
+import pytest
+from esb_plugins.adapters.sql import SOURCE, TARGET
+from esb_plugins.formats.json import esb_codecs
+from support.plugin_context import FakeAccept, FakeServices, make_context, options_of
+from support.servers.databases import PASSWORD, by_psqlodbc, mariadb_server, pgbouncer_server, postgresql_server
+from support.sql_targets import delivery, response
+from support.waiting import be_slow, until
+
+from esb.network.server_pool import ServerPools
+
+pytestmark = [pytest.mark.slow, pytest.mark.postgres]
+
+TABLES = """CREATE TABLE one (id int); INSERT INTO one VALUES (1); CREATE TABLE plain (n int); CREATE TABLE untidy (n int);"""
+UNTIDY = """CREATE FUNCTION litter() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN
+CREATE TEMP TABLE IF NOT EXISTS one (id int); PERFORM pg_advisory_lock(pg_backend_pid()); SET TimeZone = 'Asia/Tokyo';
+SET IntervalStyle = postgres; LISTEN news; RETURN NEW; END$$;
+CREATE TRIGGER litter BEFORE INSERT ON untidy FOR EACH ROW EXECUTE FUNCTION litter();
+CREATE VIEW state AS SELECT pg_backend_pid() AS pid, current_setting('TimeZone') AS zone, '1 day'::interval::text AS day,
+(SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND pid = pg_backend_pid()) AS locks,
+(SELECT count(*) FROM pg_listening_channels()) AS channels"""
+STATE = "SELECT * FROM state, one"
+
+
+@pytest.fixture(scope="module")
+def postgresql():
+    with postgresql_server() as server:
+        server.run(TABLES + UNTIDY)
+        yield server
+
+
+class Uses(AsyncExitStack):
+    """The sources and targets of one bus."""
+
+    def __init__(self, db):
+        super().__init__()
+        self.db = db
+        self.services = FakeServices(secrets={"db": PASSWORD})
+
+    async def open(self, name, component=TARGET, timeout=30.0, **options):
+        context = make_context(self.services, name, timeout=timeout, every=60 if component is SOURCE else None)
+        (codec,) = [codec for codec in esb_codecs() if codec.name == "json"]
+        opening = codec.open(options_of(codec, **{codec.main: "json"}), context)
+        self.services.codecs["json"] = await self.enter_async_context(opening)
+        given = options_of(component, sql=self.db.url, password="secret:db", **options)
+        return await self.enter_async_context(component.open(given, context))
+
+
+@pytest.mark.parametrize(
+    "way",
+    ["direct", pytest.param("pooler", marks=pytest.mark.pgbouncer), pytest.param("odbc", marks=pytest.mark.psqlodbc)],
+)
+async def test_nothing_of_a_trigger_passes_to_the_next_use(postgresql, way):
+    async with Uses(by_psqlodbc(postgresql) if way == "odbc" else postgresql) as uses:
+        if way == "pooler":
+            uses.db = uses.enter_context(pgbouncer_server(postgresql, "session"))
+        reader = await uses.open("reader", statement=STATE)
+        writer = await uses.open("writer", table="untidy")
+        before = await response(reader, {})
+        await writer.deliver(delivery({"n": 1}))
+        assert await response(reader, {}) == before
+        assert uses.services.open_connections == (1 if way == "direct" else 2)
+
+
+@pytest.mark.mariadb
+async def test_nothing_passes_to_the_next_use_of_mariadb():
+    with mariadb_server() as db:
+        db.run(f"""{TABLES} CREATE TRIGGER litter BEFORE INSERT ON untidy FOR EACH ROW SET @seen = GET_LOCK('a', 0);
+CREATE FUNCTION state() RETURNS text RETURN CONCAT_WS(' ', @seen, IS_FREE_LOCK('a'), @@autocommit, @@time_zone,
+@@max_statement_time, @@tx_isolation, CONNECTION_ID())""")
+        async with Uses(db) as uses:
+            query = "SELECT state() AS state, COLLATION('ä') AS letters, 'ä€' AS text FROM one"
+            reader = await uses.open("reader", statement=query, time_zone="server")
+            writer = await uses.open("writer", table="untidy", time_zone="server")
+            before = await response(reader, {})
+            for _ in range(2):
+                await writer.deliver(delivery({"n": 1}))
+                assert await response(reader, {}) == before
+            assert uses.services.open_connections == 1
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        {"statement": "INSERT INTO untidy VALUES (1) RETURNING pg_backend_pid()", "connections": 1},
+        {"statement": "SELECT pg_try_advisory_lock(-1), pg_backend_pid() FROM one"},
+    ],
+)
+async def test_a_use_that_needs_its_session_keeps_it(postgresql, options):
+    async with Uses(postgresql) as uses:
+        (row,) = await response(await uses.open("owner", **options), {})
+        await response(await uses.open("reader", statement=STATE), {})
+        assert postgresql.run(f"SELECT locktype FROM pg_locks WHERE pid = {row['pg_backend_pid']}") == ["advisory"]
+
+
+async def test_waiting_for_the_pool_does_not_use_up_the_timeout(postgresql):
+    async with Uses(postgresql) as uses:
+        pools = await ServerPools.of(uses.services)
+        pools.set_sizes({"locked": 1})
+        locked = await uses.open("locked", table="untidy")
+        other = await uses.open("other", table="plain", timeout=1.5)
+        application = await asyncpg.connect(postgresql.url, password=PASSWORD)
+        await application.execute("BEGIN; LOCK untidy")
+        both = asyncio.gather(locked.deliver(delivery({"n": 1})), other.deliver(delivery({"n": 1})))
+        await be_slow(1.6)
+        assert pools.figures()[0].waiting_uses == ("other",)
+        await application.close()
+        assert [receipt.note for receipt in await both] == ["1 row", "1 row"]
+
+
+async def test_sources_have_a_connection_only_for_a_poll(postgresql):
+    accept = FakeAccept()
+    async with Uses(postgresql) as uses:
+        pools = await ServerPools.of(uses.services)
+        for number in range(1, 9):
+            postgresql.run(f"CREATE TABLE outbox{number} AS SELECT 1 AS id")
+            source = await uses.open(f"route.r{number}", SOURCE, table=f"outbox{number}", delete=True)
+            uses.callback(asyncio.create_task(source.run(accept)).cancel)
+            await until(lambda count=number: len(accept.taken) == count, "the row")
+            await until(lambda: not any(pool.in_use for pool in pools.figures()), "the end of the poll")
+        assert uses.services.open_connections == 1
