@@ -64,6 +64,8 @@ class Column(Struct, frozen=True):
     """A query that takes a list of texts, and has a row if the column would change one of them."""
     compared_as: str = "{}"
     """The SQL for a parameter that is compared with the column."""
+    has_narrow_cast: bool = False
+    """`compared_as` may change a value that does not fit the column."""
     zones: DatabaseZones = DatabaseZones()
     takes_time_texts: bool = False
     """No type says whether a value is a time, so its letters do."""
@@ -72,6 +74,11 @@ class Column(Struct, frozen=True):
         """The column with these zones, also for its parts."""
         parts = [part.in_zones(zones) for part in self.parts]
         return replace(self, zones=zones, parts=parts, takes_time_texts=zones.has_time_texts)
+
+    def for_values_of(self, origin: Column) -> Column:
+        """The column for a comparison with values that were read from another, and have not passed `fit`."""
+        may_change = self.has_narrow_cast and origin.compared_as != self.compared_as
+        return replace(self, compared_as="{}", has_narrow_cast=False) if may_change else self
 
     @property
     def is_plain(self) -> bool:

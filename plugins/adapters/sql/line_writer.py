@@ -116,7 +116,8 @@ class LineWriter:
             raise Rejected(f"ON DELETE of a foreign key would change {changed}; {remedy}")
 
     def _lines_of_head(self, table: LineTable) -> str:
-        return f"{self._database.dialect.path(table.table)} WHERE {table.writer.has_values([table.column])}"
+        has_head = table.writer.refers_to(table.column, self._head, table.head_column)
+        return f"{self._database.dialect.path(table.table)} WHERE {has_head}"
 
 
 async def open_line_writer(options: SqlTarget, database: Database, zones: DatabaseZones) -> Writer:

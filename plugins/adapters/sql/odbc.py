@@ -86,6 +86,9 @@ _WRITE_LOCK: Final = "PRAGMA incremental_vacuum(1)"
 before they write would wait for each other."""
 _CODE_PAGES: Final = """SELECT name, CAST(COLLATIONPROPERTY(collation_name, 'CodePage') AS int)
 FROM sys.columns WHERE object_id = OBJECT_ID(?)"""
+_OWN_CODE_PAGE: Final = """SELECT CAST(COLLATIONPROPERTY(
+CAST(DATABASEPROPERTYEX(DB_NAME(), 'Collation') AS nvarchar(128)), 'CodePage') AS int)"""
+_MAX_VARCHAR_BYTES: Final = 8000
 _CHARSET: Final = "SELECT value FROM nls_database_parameters WHERE parameter = 'NLS_CHARACTERSET'"
 _REFUSED_BY_POSTGRESQL: Final = "password authentication failed"
 _REFUSED_LOGIN: Final = re.compile(rf"SQL30082N|ORA-(?:01017|28000|28001)|{_REFUSED_BY_POSTGRESQL}")
@@ -144,6 +147,21 @@ def describe(product: str, described: Sequence[Any], type_name: str, encoding: s
         column = Column(name, "text", length=(is_cut and size) or None, encoding=None if is_unicode else encoding)
         return replace(column, compared_as=_PADDED.get(type_name, "{}")) if product == ORACLE else column
     return replace(column, length=size) if type_name == "binary" else column
+
+
+def with_cast(column: Column, type_name: str, database_encoding: str | None) -> Column:
+    """The column of SQL Server, compared in its own type. pyodbc sends `datetime2` and `nvarchar`, to which the server
+    would widen the column: a stored .003 becomes .0033333, and the index of a `varchar` is scanned.
+
+    A cast cuts and replaces characters without an error, by the code page of the database. So a text is cast only if
+    `fit` refuses all values that would change. A character has up to two bytes."""
+    if type_name == "datetime":
+        return replace(column, compared_as="CAST({} AS datetime)", has_narrow_cast=True)
+    keeps_characters = column.encoding is not None and column.encoding == database_encoding
+    keeps_length = column.length is not None and 2 * column.length <= _MAX_VARCHAR_BYTES
+    if type_name == "varchar" and keeps_characters and keeps_length:
+        return replace(column, compared_as=f"CAST({{}} AS varchar({_MAX_VARCHAR_BYTES}))", has_narrow_cast=True)
+    return column
 
 
 def read_datetimeoffset(data: bytes | None) -> datetime | str | None:
@@ -276,10 +294,14 @@ class OdbcDriver:
         encodings = self._encodings(cursor, table, [column[0] for column in described])
         if self.product == ORACLE and any(map(has_zone, types.values())):
             cursor.execute("ALTER SESSION SET TIME_ZONE = '+00:00'")  # pyodbc sends a time without its offset
-        return [
+        columns = [
             describe(self.product, column, types.get(column[0], ""), encodings.get(column[0]), digits)
             for column in described
         ]
+        if self.product != SQL_SERVER:
+            return columns
+        encoding = _database_encoding(cursor)
+        return [with_cast(column, types.get(column.name, "").lower(), encoding) for column in columns]
 
     def bind(self, values: Values) -> Values:
         if self.product in (SQLITE, POSTGRESQL) and any(type(value) is str and "\0" in value for value in values):
@@ -425,6 +447,14 @@ def _type_names(cursor: Any, table: str) -> dict[str, str]:
         found = cursor.columns(table=name, **dict(zip(("schema", "catalog"), reversed(path), strict=False))).fetchall()
         return {row[3]: row[5] for row in found if row[2].lower() == name.lower()}  # `_` in the name is a wildcard
     return {}
+
+
+def _database_encoding(cursor: Any) -> str | None:
+    """The default character set of the current database of SQL Server."""
+    with suppress(pyodbc.Error):
+        found = cursor.execute(_OWN_CODE_PAGE).fetchall()
+        return encoding_of(found[0][0]) if found else None
+    return None
 
 
 def _fraction_digits(cursor: Any) -> int:

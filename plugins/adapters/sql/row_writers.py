@@ -246,6 +246,11 @@ class TableWriter:
         """The condition that compares each of these columns with a parameter."""
         return equal_to_parameters(self._database.dialect, [self._columns[name] for name in names])
 
+    def refers_to(self, name: str, head: TableWriter, head_name: str) -> str:
+        """The condition that compares a column with a parameter that was read from a column of the head."""
+        column = self._columns[name].for_values_of(head._columns.get(head_name) or Column(head_name))
+        return equal_to_parameters(self._database.dialect, [column])
+
     async def write_returning(self, row: BoundRow, columns: Sequence[str], *, is_last_try: bool) -> Values:
         """Writes one row, and returns its values in these columns. The row stays locked."""
         (names, values), dialect = row, self._database.dialect

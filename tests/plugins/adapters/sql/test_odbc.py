@@ -279,3 +279,36 @@ async def test_a_list_is_safe_from_nocount_and_from_a_trigger_that_rolls_back(ol
     async with opened(DB, table="t", replace="all") as target:
         with pytest.raises(DeliveryError, match=reason):
             await target.deliver(replace(delivery([{"v": 1}, {"v": 2}]), values={"list": "whole"}))
+
+
+@pytest.mark.parametrize(
+    ("column", "database_page", "compared_as"),
+    [
+        (("datetime", datetime, 23, 3), 1252, "CAST({} AS datetime)"),
+        (("datetime2", datetime, 23, 3), 1252, "{}"),
+        (("varchar", str, 20, 0), 1252, "CAST({} AS varchar(8000))"),
+        (("varchar", str, 20, 0), 1251, "{}"),
+        (("varchar", str, 20, 0), None, "{}"),
+        (("varchar", str, 0, 0), 1252, "{}"),
+        (("nvarchar", str, 20, 0), 1252, "{}"),
+    ],
+)
+def test_sql_server_compares_a_key_in_its_own_type_unless_the_cast_could_change_it(column, database_page, compared_as):
+    class WithCodePage(StandIn):
+        def execute(self, sql, *values):
+            super().execute(sql, *values)
+            if "DATABASEPROPERTYEX" in sql:
+                self.rows = [(database_page,)]
+            return self
+
+    driver = odbc.OdbcDriver("DSN=erp", None, locks=False)
+    driver.product = SQL_SERVER
+    (described,) = driver.columns(WithCodePage(SQL_SERVER, column), '"t"')
+    assert described.compared_as == compared_as
+
+
+def test_the_id_of_a_head_is_not_cast_to_a_narrower_column_of_its_lines():
+    wide = odbc.Column("id", "text", length=20)
+    narrow = odbc.with_cast(replace(wide, encoding="cp1252"), "varchar", "cp1252")
+    assert narrow.for_values_of(wide).compared_as == "{}"
+    assert narrow.for_values_of(narrow).compared_as == "CAST({} AS varchar(8000))"
