@@ -20,6 +20,7 @@ from esb.message.message import Message
 from esb.plugin.callers import ANONYMOUS, Caller, Credentials
 from esb.plugin.codecs import Codec
 from esb.plugin.compiled import MappedRequest, Program, Text, TextFormat
+from esb.plugin.deadlines import pause_deadline_while_open
 from esb.plugin.known_documents import KnownDocuments
 from esb.plugin.mounts import Mounts
 from esb.plugin.numbering import Acknowledgement
@@ -404,6 +405,11 @@ class Context(Struct, frozen=True, kw_only=True):
         """For a step with `blocking = true`: waiting in this block, up to that many seconds, does not count against
         `step_timeout`. For a source: it does not count as a poll that hangs."""
         return self.services.waiting(seconds)
+
+    def pause_timeout(self) -> AbstractContextManager[None]:
+        """For a target: stops the `timeout` of the current attempt in the block. Use it while the system says that it
+        holds up a request, which a second attempt would double. The timeout goes on when the target closes."""
+        return pause_deadline_while_open()
 
     def is_preview(self) -> bool:
         """For a step, while it is applied: its result is only shown or compared, and never sent."""

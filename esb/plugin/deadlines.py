@@ -1,11 +1,11 @@
-"""The timeouts of attempts. They stand still while an adapter waits for a client of a pool."""
+"""The timeouts of attempts. They stand still while an adapter waits for a client of a pool, or for a blocked broker."""
 
 from __future__ import annotations
 
 import asyncio
 from collections import deque
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from contextvars import ContextVar
 from typing import Any, Final
 
@@ -122,6 +122,22 @@ def pause_deadline() -> Iterator[None]:
         if not deadline.ended:
             deadline.at = loop.time() + remaining
             deadline.own_timer = loop.call_at(deadline.at, deadline.expire)
+
+
+@contextmanager
+def pause_deadline_while_open() -> Iterator[None]:
+    """`pause_deadline` that also ends when the target closes, so that a reload does not wait without a limit."""
+    closed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+    waits = POOL_WAITS.get() or PoolWaits()
+    with ExitStack() as pause, waits.watch(closed):
+
+        def resume(future: asyncio.Future[None]) -> None:
+            future.exception()  # asyncio logs an error that nobody has read
+            pause.close()
+
+        pause.enter_context(pause_deadline())
+        closed.add_done_callback(resume)
+        yield
 
 
 @contextmanager

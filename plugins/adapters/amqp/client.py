@@ -154,6 +154,7 @@ class Client(asyncio.Protocol):
         self.max_payload_bytes = self._max_frame_bytes - 8
         """A content header must fit into one frame, or else the broker closes the connection."""
         self.blocked_reason = ""
+        self.blocked_changed: asyncio.Future[None] = self._loop.create_future()
         self.ended: asyncio.Future[ConnectionEnded] = self._loop.create_future()
         self.on_message: Callable[[ReceivedMessage], None] = lambda _: None
 
@@ -265,6 +266,11 @@ class Client(asyncio.Protocol):
     def is_ready(self) -> bool:
         """Whether the broker takes messages now."""
         return self._writable.is_set() and not self.blocked_reason and not self.ended.done()
+
+    def _set_blocked(self, reason: str) -> None:
+        self.blocked_reason = reason
+        self.blocked_changed.set_result(None)
+        self.blocked_changed = self._loop.create_future()
 
     async def wait_writable(self) -> None:
         """Waits until the socket accepts more data. Raises ConnectionEnded; then nothing was sent."""
@@ -461,9 +467,9 @@ class Client(asyncio.Protocol):
             case commands.Basic.Cancel():
                 self._end(ConnectionEnded("the broker cancelled the consumer: a timeout, or the queue is gone", 404))
             case commands.Connection.Blocked():
-                self.blocked_reason = method.reason or "blocked"
+                self._set_blocked(method.reason or "blocked")
             case commands.Connection.Unblocked():
-                self.blocked_reason = ""
+                self._set_blocked("")
             case _ if self._is_closing and not isinstance(method, commands.Connection.CloseOk):
                 pass  # the reply to a call that was cancelled
             case _:

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterator, Mapping
-from contextlib import AbstractAsyncContextManager, aclosing
+from contextlib import AbstractAsyncContextManager, aclosing, contextmanager, nullcontext
 from functools import lru_cache
 from typing import Final, Literal
 
 from esb_plugins.adapters.amqp.client import (
     Client,
+    Confirms,
     ConnectionEnded,
     OutgoingMessage,
     PublishRefused,
@@ -127,6 +128,7 @@ class AmqpPublisher:
         self._shared_connection = shared_client(options, context, options.exchange)
         self._retry_connection = shared_client(options, context, options.exchange)
         self._retry_lock = asyncio.Lock()
+        self._blocked_attempts = 0
         self._last_envelope: Envelope | None = None
         given = {name: getattr(options, name) for name in (*_PROPERTY_OPTIONS, "content_type")}
         self._given: dict[str, str] = {name: text for name, text in given.items() if text is not None}
@@ -169,7 +171,7 @@ class AmqpPublisher:
             deliveries[key].exchange.is_unsent = False
         confirms = client.publish(messages)
         try:
-            await confirms.complete
+            await self._wait_confirmed(client, confirms)
         finally:
             for place, failure in confirms.outcomes.items():
                 envelope = envelopes[place]
@@ -181,10 +183,33 @@ class AmqpPublisher:
             await self._wait_ready(client)
         delivery.exchange.is_unsent = False
         confirms = client.publish((message,))
-        await confirms.complete
+        await self._wait_confirmed(client, confirms)
         if (failure := confirms.outcomes[0]) is not None:
             raise _publish_error(failure, envelope) from failure
         return envelope.receipt
+
+    async def _wait_confirmed(self, client: Client, confirms: Confirms) -> None:
+        """A blocked broker takes the messages after its alarm, so a second attempt would double them. Heartbeats end a
+        connection whose broker is silent."""
+        try:
+            while not confirms.complete.done():
+                with self._while_blocked(client.blocked_reason) if client.blocked_reason else nullcontext():
+                    await asyncio.wait((confirms.complete, client.blocked_changed), return_when=asyncio.FIRST_COMPLETED)
+        finally:
+            confirms.complete.cancel()
+
+    @contextmanager
+    def _while_blocked(self, reason: str) -> Iterator[None]:
+        """Stops the timeout of the attempt, and shows the reason in the status."""
+        self._blocked_attempts += 1
+        self._context.health("degraded", f"waiting for the confirms of a blocked broker: {reason}", code="D487")
+        try:
+            with self._context.pause_timeout():
+                yield
+        finally:
+            self._blocked_attempts -= 1
+            if not self._blocked_attempts:
+                self._context.health("up")
 
     async def _wait_ready(self, client: Client) -> None:
         """Waits until the broker takes messages. Raises Unavailable; then nothing was sent."""

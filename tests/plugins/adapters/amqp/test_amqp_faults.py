@@ -267,7 +267,7 @@ async def test_a_message_that_amqp_cannot_carry_is_refused_before_it_is_sent(
         assert len(await codes(bus, good)) <= 1
 
 
-async def test_a_blocked_broker_is_named_and_gets_everything_when_it_takes_again(
+async def test_a_blocked_broker_is_named_and_gets_everything_once_when_it_takes_again(
     broker: Rabbit, queue: str, tmp_path: Path
 ) -> None:
     await publish(broker, queue)
@@ -280,12 +280,18 @@ async def test_a_blocked_broker_is_named_and_gets_everything_when_it_takes_again
             async def named() -> bool:
                 if await state(bus, sent[-1]) == "done":  # the alarm of the broker follows the command
                     sent.append(await send(bus))
-                return any(["D487" in await codes(bus, uid) for uid in sent])
+                found = bus.services.healths.get("target.out")
+                return found is not None and "blocked broker" in found.reason
 
             await until(named)
+            loop = asyncio.get_running_loop()
+            after_timeout = loop.time() + 2.5
+            await until(lambda: loop.time() > after_timeout)
         finally:
             await asyncio.to_thread(broker.ctl, "set_vm_memory_high_watermark", "0.4")
         await ended(bus, *sent)
+        assert await waiting(broker, queue) == 1 + len(sent)
+        assert bus.services.healths["target.out"].state == "up"
 
 
 async def test_an_exchange_that_is_deleted_under_way_is_reported_and_used_again_when_it_is_back(
