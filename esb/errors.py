@@ -308,6 +308,17 @@ class Unauthorized(DeliveryError):
 
     code = "D430"
     admin_status = 401
+    _lacks_right = False
+
+    def as_missing_right(self) -> Unauthorized:
+        """Marks the refusal of one table, path or queue. It does not count for other uses of the login."""
+        self._lacks_right = True
+        return self
+
+    @property
+    def is_about_login(self) -> bool:
+        """False for a missing right, and for a login that could not be sent."""
+        return not self._lacks_right and self.code != "D432"
 
 
 class NoCredentials(Unauthorized):

@@ -147,6 +147,10 @@ class Secrets:
         """Whether `[secrets]` has this name."""
         return name in self._references
 
+    def location_of(self, name: str) -> str:
+        """The place of a secret's value, which several names may share."""
+        return self._references.get(name, name)
+
     def read(self, reference: str) -> str:
         """The current value of `secret:NAME` without blank lines at its ends; a changed file is read again. Raises
         SecretMissing, also for an empty value."""

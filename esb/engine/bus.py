@@ -129,6 +129,7 @@ class Bus:
         )
         self.cluster = make_cluster(setup, entries)
         membership = self.cluster.membership
+        services.logins.share_with(membership)
         self.pauses.store, self.pauses.find_notice = membership, membership.active_notice
         relay.on_key_request = self.cluster.wake_key_requests
         self.subscriptions.remote_topics = self.cluster.remote_topics
@@ -204,6 +205,7 @@ class Bus:
             pending_replies=self.pending_replies,
             replies=self.replies,
             has_waiting_caller=self.pending_replies.is_awaited,
+            logins=self.services.logins,
             login_owner=lambda route, target: find_login_owner(self.config, route, target),
             policies=self.policies,
             unrepeated=self.unrepeated,
@@ -267,6 +269,7 @@ class Bus:
         store, clock = self.store, self.clock
         jobs: dict[str, Job] = {
             "pruning": self._prune,
+            "the check of secrets": self.services.logins.check_secrets,
             "retain.space": store.maintenance.check_space,
             "deliveries of removed targets": self._park_orphans_unless_changing,
             "notices": self.notices.wrong_results.maintain,

@@ -10,10 +10,10 @@ from functools import partial
 
 from esb.config.model import Config, RouteSpec, TargetSpec
 from esb.engine.connection_pauses import ConnectionPauses
-from esb.engine.delivery.flow_control import BY_TIME, Pause, PauseStore
+from esb.engine.delivery.flow_control import BY_TIME, Pause
 from esb.engine.delivery.lane import Lane
 from esb.engine.ingress.source_runner import SourceState
-from esb.engine.peers import Notice
+from esb.engine.peers import Notice, PauseStore
 from esb.engine.routing.component_services import BusServices
 from esb.engine.store import restored_copy
 from esb.engine.store.pause_table import past_pauses, read_pauses

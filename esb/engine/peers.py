@@ -9,7 +9,6 @@ from typing import Literal, Protocol
 
 from msgspec import Struct
 
-from esb.engine.delivery.flow_control import PauseStore
 from esb.message.causes import Cause, received_cause
 
 MAX_BODY_BYTES = 8 << 20
@@ -70,6 +69,16 @@ class NodeReplies(Struct, frozen=True):
 
 class Disconnected(Exception):
     """There is no connection, or the broker reads nothing from it. Nothing was sent."""
+
+
+class PauseStore(Protocol):
+    """Saves pauses for the next start. In a group it also sends them to the other members."""
+
+    def set_pause(
+        self, scope: str, name: str, *, reason: str, until: float | None = None, by: str = "", cause: Cause = ""
+    ) -> object: ...
+
+    def clear_pause(self, scope: str, name: str, *, by: str = "") -> object: ...
 
 
 class Peers(PauseStore, Protocol):

@@ -88,6 +88,9 @@ class SourceLags:
     async def _ask(self, state: SourceState, meter: _Meter) -> None:
         services, ask = self._running.services, state.spec.component.lag
         assert ask is not None
+        if state.login is not None and state.login.is_held:
+            meter.reading = LagReading(error="not asked, because its login is refused")
+            return
         try:
             async with asyncio.timeout(TIMEOUT_S):
                 lag = _checked(await ask(state.spec.options, services.context(state.spec, state.name)))

@@ -44,11 +44,15 @@ async def probe_target(control: ControlBus, request: TargetRequest) -> Probed:
     bus, name, config = control.require_bus(), request["target"], control.config
     if connection := await find_connection(control, name):
         reachable, text = await probe_connection(bus, connection["parts"], list_adapters(config))
+        if reachable:
+            bus.services.logins.renew(connection["parts"])
         return {"target": name, "ok": reachable, "said": text, "environment": config.environment}
     spec = config.targets[check_name("target", name, [*config.targets, *config.connections])]
     _, last = (await control.query(waiting_queries.retrying)).get(name, (0, None))
     last_error = ("", "") if last is None else (last.code, last_error_text(last))
     reachable, text = await diagnose_target(spec, bus.services, *last_error)
+    if reachable:
+        bus.services.logins.renew([f"target.{name}"])
     if reachable is None and "folder" in spec.traits:
         halt = (await control.backlog.read_halts()).get(name)
         if halt is not None and halt.kind == "down":  # the target checks its share each second

@@ -92,6 +92,7 @@ class Failure(Struct, frozen=True):
     is_answered: bool = False
     is_about_caller: bool = False
     is_about_values: bool = False
+    is_about_login: bool = False
 
 
 class History(Struct, frozen=True):
@@ -139,7 +140,7 @@ def classify(error: BaseException) -> Failure:
         case Throttled():
             return Failure("throttled", error.code, str(error), error.after)
         case Unauthorized():
-            return Failure("auth", error.code, str(error))
+            return Failure("auth", error.code, str(error), is_about_login=error.is_about_login)
         case Rejected():
             return Failure(
                 "permanent",

@@ -7,7 +7,6 @@ import logging
 from collections import deque
 from collections.abc import Callable, Sequence
 from datetime import UTC, tzinfo
-from typing import Protocol
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -17,12 +16,11 @@ from esb.config.model import TargetSpec
 from esb.config.policies.circuit_breaker import CircuitBreaker
 from esb.config.policies.retry import Failure, RetryPolicy
 from esb.engine.delivery.connection_switch import ConnectionSwitch
+from esb.engine.logins.login import REFUSED_LOGINS_LIMIT, Login
+from esb.engine.peers import PauseStore
 from esb.message.causes import Cause
 
 log = logging.getLogger("esb.delivery")
-
-REFUSED_LOGINS_LIMIT = 3
-"""After this many refused logins without a success between them the target is paused: more could lock the account."""
 
 MAX_SUSPECTS = 100
 """Remembered messages whose login was refused before a success."""
@@ -44,16 +42,6 @@ Spans = Sequence[tuple[float, float]]
 """Periods, each with begin and end."""
 
 
-class PauseStore(Protocol):
-    """Saves pauses for the next start. In a group it also sends them to the other members."""
-
-    def set_pause(
-        self, scope: str, name: str, *, reason: str, until: float | None = None, by: str = "", cause: Cause = ""
-    ) -> object: ...
-
-    def clear_pause(self, scope: str, name: str, *, by: str = "") -> object: ...
-
-
 class Pause(Struct, frozen=True):
     """A paused target. `probe` is the number of seconds between two probes with a real delivery; without it, an
     operator resumes the target. `since` is set when the pause began earlier, and `connection` when that is paused."""
@@ -66,6 +54,10 @@ class Pause(Struct, frozen=True):
     cause: Cause = ""
     connection: str = ""
 
+    @property
+    def is_for_login(self) -> bool:
+        return self.probe is not None and self.cause != "circuit-open"
+
 
 class FlowControl:
     """Controls the deliveries to one target. `pause` is its own pause, and `switch` has that of its connection."""
@@ -77,7 +69,11 @@ class FlowControl:
         pause_store: PauseStore,
         health: Callable[[str, str, str], None],
         zone: tzinfo = UTC,
+        *,
+        login: Login,
     ) -> None:
+        self.login = login
+        self.component = f"target.{spec.name}"
         self.pause: Pause | None = None
         self._opening_hours = spec.window
         self._zone = zone
@@ -151,7 +147,7 @@ class FlowControl:
         pause, now = self.pause, self._clock.now()
         if pause is None or pause.probe is None or pause.until is None or now < pause.until:
             return pause is None
-        if self._closed_until() is not None:
+        if self._closed_until() is not None or self.login.is_holding(self):
             return False
         self.pause = replace(pause, until=now + pause.probe)
         return True
@@ -181,9 +177,51 @@ class FlowControl:
         elif pause.since is not None:
             self._pauses[-1] = (min(self._pauses[-1][0], pause.since), None)
         self.pause = pause
+        if self in self.login.uses:
+            self._share_pause()
+
+    def _share_pause(self) -> None:
+        pause = self.pause
+        if pause is not None and pause.is_for_login:
+            self.login.watch_secrets()
+            if pause.cause == "shared-login":
+                self.login.hold_all(pause.reason, pause.probe or 0.0, pause.until or 0.0)
+
+    def begin_use(self) -> None:
+        """The lane starts. A secret may have changed since its login was refused, so it probes at once."""
+        if self.pause is not None and self.pause.is_for_login and self.login.has_secrets:
+            self._probe_at(self._clock.now())
+        self._share_pause()
+
+    def _probe_at(self, time: float) -> None:
+        assert self.pause is not None
+        self.pause = replace(self.pause, until=time)
+        self._probe_ready = False
+        self._resumed.set()  # the workers that wait read the new time
+        self._resumed = asyncio.Event()
+
+    def hold(self) -> None:
+        """Pauses the target until it may probe the login that it shares."""
+        login = self.login
+        cause: Cause = "shared-login" if login.holds_all else ""
+        self._pause_and_store(login.reason, "its login was refused several times", login.probe_s, cause)
+        if self.pause is not None and self.pause.probe is not None:
+            self._probe_at(login.due_at(self))
+
+    def proceed(self, *, is_renewed: bool) -> None:
+        """Ends a pause for refused logins. A target that may lack a right only probes."""
+        if self.pause is None or not self.pause.is_for_login:
+            return
+        if is_renewed or len(self._refused_logins) < REFUSED_LOGINS_LIMIT:
+            log.info("target %s tries its login again: resumed", self._name, extra={"event": "target.recovered"})
+            self.resume()
+            self._pause_store.clear_pause("target", self._name, by="bus")
+        else:
+            self._probe_at(self._clock.now())
 
     def resume(self) -> None:
         """Ends the pause, and resets the failure counts."""
+        was_refused = self.pause is not None and self.pause.is_for_login
         if self.pause is not None:
             self._pauses[-1] = (self._pauses[-1][0], self._clock.now())
             if self.pause.by == "bus":
@@ -194,6 +232,8 @@ class FlowControl:
         self.apply_opening_hours()
         if self.pause is None:
             self._resumed.set()
+        if was_refused:
+            self.login.release()
 
     def probe_interval(self, cause: Cause, policy: RetryPolicy) -> float:
         """The seconds between two probes for a pause with this cause."""
@@ -271,6 +311,7 @@ class FlowControl:
                 self._circuit.record_success()
                 self._reset_counts()
         self._owes_recovery_line = False
+        self.login.record_success(self)
 
     @property
     def failure_summary(self) -> str:
@@ -279,13 +320,16 @@ class FlowControl:
             return ""
         return f"{self._failed_in_a_row} failures in a row: {self._last_failure}"
 
-    def record_refused_login(self, uid: str, probe: float, reason: str) -> None:
+    def record_refused_login(self, uid: str, probe: float, reason: str, *, is_shared: bool) -> None:
         """Counts a refused login, and pauses the target after several. `probe` is the interval of probes in seconds.
 
-        A message that was refused before the last success counts once: the login works for others.
+        A message that was refused before the last success counts once: the login works for others. A refusal that
+        `is_shared` also counts for the other uses of the login.
         """
         if uid not in self._suspects or uid not in self._refused_logins:
             self._refused_logins.append(uid)
+        if is_shared and (uid not in self._suspects or self.pause is not None):
+            self.login.record_refusal(self, f"login refused: {reason}", probe)
         if len(self._refused_logins) >= REFUSED_LOGINS_LIMIT:
             self._pause_and_store(f"login refused: {reason}", f"login refused {REFUSED_LOGINS_LIMIT} times", probe)
 

@@ -26,7 +26,7 @@ from esb.engine.delivery.sender import Result, SendWrapper
 from esb.engine.delivery.target_limits import UnlimitedSlots
 from esb.engine.store.records import StoredDelivery
 from esb.engine.store.sqlite.inflight_journal import MAX_CRASHES
-from esb.errors import DeliveryError, MaybeSent, Rejected, StoreError, Unavailable, cause_code, describe
+from esb.errors import DeliveryError, MaybeSent, Rejected, StoreError, Unauthorized, Unavailable, cause_code, describe
 from esb.message.delivery_marks import STALE_KEY, UNREADABLE_KEY
 from esb.message.guesses import WORK
 from esb.message.joined_rows import DeliveryRows
@@ -108,6 +108,12 @@ class Lane:
 
     async def run(self) -> None:
         """Opens the target and works until cancelled. When the target fails, it is opened again after a while."""
+        with self._context.logins.joined(self.flow, self.flow.login):
+            self.flow.begin_use()
+            await asyncio.sleep(0)  # the other uses of the login join first
+            await self._keep_open()
+
+    async def _keep_open(self) -> None:
         while True:
             try:
                 async with self.connection.closing():
@@ -118,13 +124,25 @@ class Lane:
 
     async def _connect(self) -> None:
         """Returns when the adapter is open."""
+        login = self.flow.login
+        was_refused = False
         while True:
+            if not self.spec.component.trusted:  # a plugin may log in when it is opened
+                await self._wait_for_login()
             await self._wait_for_connection()
             try:
                 await self.connection.connect()
             except FAULTS as error:
+                was_refused = isinstance(error, Unauthorized) and error.is_about_login
+                if was_refused:
+                    reason = f"login refused: {cause_code(error)} at target.{self.name}"
+                    login.record_refusal(self.flow, reason, float(self.settings.policy.auth.probe))
+                login.end_turn(self.flow)
                 await self._back_off(error)
             else:
+                login.end_turn(self.flow)
+                if was_refused:
+                    login.record_success(self.flow)
                 self._context.health(f"target.{self.name}", "up", "")
                 return
 
@@ -133,6 +151,11 @@ class Lane:
         if not isinstance(error, (DeliveryError, OSError)):
             log.error("target %s: error in its code; esb connects again", self.name, exc_info=error)
         await self._context.clock.sleep(float(self.settings.policy.transient.first))
+
+    async def _wait_for_login(self) -> None:
+        if not await self.flow.login.take_turn(self.flow, self.flow):
+            self.connection.was_opened.set()  # a group of targets must not wait for it
+            await self.flow.login.wait_for_turn(self.flow, self._context.clock)
 
     async def _run_workers(self) -> None:
         workers = max(1, self._grouping.open())
@@ -193,7 +216,11 @@ class Lane:
                 await self._ask_first(self.question, doubtful, task)
             elif batch.rows[0].crashes >= MAX_CRASHES - 1:
                 await self._try_alone(batch, task)
-            elif self._is_unlimited and flow.pause is None and not self.settings.expiry_suspended:
+            elif (
+                self._is_unlimited
+                and flow.pause is None
+                and not (self.settings.expiry_suspended or flow.login.needs_turn)
+            ):
                 await self._attempt(batch, task)
             else:
                 await self._try_in_turn(batch, task)
@@ -267,7 +294,7 @@ class Lane:
                 last.add_done_callback(lambda _: self._suspects.release())
 
     async def _try_in_turn(self, batch: Batch, task: asyncio.Task[Any]) -> None:
-        """One attempt, when the target's concurrency and rate limit let it through."""
+        """One attempt, when the target's concurrency, rate limit and login let it through."""
         slot: int | None = None
         try:
             try:
@@ -275,16 +302,24 @@ class Lane:
                 await self._rate_limit.acquire()
                 if self.settings.expiry_suspended and batch.rows[0].attempts:
                     await self._suspended_retries.acquire()
+                has_turn = not self.flow.login.needs_turn or await self._take_login_turn(batch.rows[0], task)
             except asyncio.CancelledError:
                 self._release(batch)
                 raise
-            if self._draining or self.flow.is_paused:
+            if self._draining or self.flow.is_paused or not has_turn:
                 self._requeue(batch)
                 return
             await self._attempt(batch, task)
         finally:
+            self.flow.login.end_turn(task)
             if slot is not None:
                 self._slots.release(slot)
+
+    async def _take_login_turn(self, row: StoredDelivery, task: asyncio.Task[Any]) -> bool:
+        was_open = self.flow.pause is None
+        is_awaited = row.is_request or row.route in self._context.replies
+        has_turn = await self.flow.login.take_turn(self.flow, task, is_urgent=is_awaited)
+        return has_turn and (self.flow.pause is None or not was_open)
 
     async def _attempt(self, batch: Batch, task: asyncio.Task[Any]) -> None:
         """Sends a batch, and hands the outcome of each of its deliveries to the store."""

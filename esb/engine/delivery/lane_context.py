@@ -13,9 +13,10 @@ from esb.clock import Clock
 from esb.config.model import Config, ReplySpec
 from esb.config.policies.retry import RetryPolicy
 from esb.engine.delivery.delivery_doubts import DeliveryDoubts
-from esb.engine.delivery.flow_control import PauseStore
 from esb.engine.delivery.hidden_values import HiddenValues
 from esb.engine.delivery.target_limits import TargetLimits
+from esb.engine.logins.registry import Logins
+from esb.engine.peers import PauseStore
 from esb.engine.routing.reply_correlation import PendingReplies
 from esb.engine.store.records import Settlement, SettlementResult, ShadowAnswer, StoredDelivery
 from esb.engine.store.store import Store
@@ -122,6 +123,7 @@ class LaneContext(Struct, frozen=True, kw_only=True):
     """Returns whether a caller waits at this node for the message with this uid."""
     login_owner: Callable[[str, str], LoginOwner]
     """Takes the names of a route and of its target."""
+    logins: Logins
     replies: Mapping[str, ReplySpec]
     """The reply settings of routes whose senders wait."""
     policies: Mapping[str, RetryPolicy]

@@ -22,6 +22,7 @@ from esb.engine.delivery.pipelining import MIN_CONCURRENCY, PipelinedDeliveries
 from esb.engine.delivery.sender import DirectSender, Sender
 from esb.engine.delivery.target_group import TargetGroup
 from esb.engine.delivery.target_limits import LocalLimits
+from esb.engine.logins.account import find_account
 from esb.engine.routing.component_services import BusServices
 from esb.engine.slots import Slots
 from esb.engine.staged.row_sender import RowSender
@@ -45,8 +46,10 @@ def make_lane(
     `has_journal` the deliveries are rows of this node's store. `key_owner` sends to the node that owns the key of a
     message, when the target is that node's internal one."""
     settings = LaneSettings(spec, config.retry[spec.retry], context.policies, context.unrepeated)
-    flow = FlowControl(spec, context.clock, context.pause_store, context.health, context.zone)
     component_context = services.context(spec, f"target.{spec.name}")
+    account = find_account(spec, config, component_context) if settings.policy.auth.pause == "target" else None
+    login = services.logins.find(account, services.secrets)
+    flow = FlowControl(spec, context.clock, context.pause_store, context.health, context.zone, login=login)
     open_target = partial(blocking_adapter.open_component, spec.component, spec.options, component_context)
     connection = TargetConnection(spec, open_target, context.watchdog, services.stragglers, services.format.report)
     templates = compile_templates(spec, services.environment.compile_template)

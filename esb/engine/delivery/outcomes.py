@@ -507,9 +507,12 @@ class OutcomeWriter:
             case Park(reason=reason):
                 outcome = self._final(row, "parked", reason, attempt, None, maybe_sent=maybe_sent)
             case PauseTarget(at=at, probe=probe, reason=reason):
-                outcome = Settlement(delivery=row, state="due", due=at, attempt=attempt, reason=failure.code)
                 if batch.counts:
-                    self._flow.record_refused_login(batch.id or row.uid, probe, reason)
+                    is_shared = failure.is_about_login and self._context.login_owner(row.route, row.target) != "caller"
+                    self._flow.record_refused_login(batch.id or row.uid, probe, reason, is_shared=is_shared)
+                if self._flow.pause is not None:  # the pause paces the attempts, and may end at any time
+                    at = min(at, attempt.at + float(self._settings.policy_of(row).transient.first))
+                outcome = Settlement(delivery=row, state="due", due=at, attempt=attempt, reason=failure.code)
         return outcome, reply
 
     def _final(

@@ -177,7 +177,9 @@ class TargetGroup:
             policy = self._settings.policy_of(row)
             member.flow.record_failure(failure, policy)
             if failure.kind == "auth" and policy.auth.pause == "target":
-                member.flow.record_refused_login(row.uid, float(policy.auth.probe), failure.text)
+                member.flow.record_refused_login(
+                    row.uid, float(policy.auth.probe), failure.text, is_shared=failure.is_about_login
+                )
 
     def _may_change_member(self, row: StoredDelivery, failure: Failure) -> bool:
         target: Any = self._connection.target

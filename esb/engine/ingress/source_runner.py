@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Iterator, Sequence
-from contextlib import AbstractAsyncContextManager, AsyncExitStack
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, ExitStack
 from typing import Final, Protocol, runtime_checkable
 
 import msgspec
@@ -18,6 +18,8 @@ from esb.config.policies.opening_hours import OpeningHours
 from esb.engine.delivery.connection_switch import ConnectionPause
 from esb.engine.ingress.ingress_context import ClosableAccept
 from esb.engine.ingress.poll_watch import PollWatch, is_polling
+from esb.engine.logins.account import find_account
+from esb.engine.logins.source_login import SourceLogin
 from esb.engine.routing.compiled_route import CompiledRoute, all_steps, first_read_encoding
 from esb.engine.routing.component_services import BusServices
 from esb.engine.routing.planner import Planner
@@ -136,6 +138,7 @@ class SourceState(msgspec.Struct):
     has_failed: bool = False
     is_opening: bool = False
     watch: PollWatch | None = None
+    login: SourceLogin | None = None
 
     def set_pause(self, reason: str | None, until: float | None) -> None:
         """Pauses the source for this reason; None resumes it."""
@@ -208,6 +211,17 @@ async def stop_sources(states: Sequence[SourceState]) -> None:
 
 async def run_source(state: SourceState, runner: SourceRunner) -> None:
     """Runs one source, and opens it again whenever it fails. It is closed while its route is paused or off."""
+    services = runner.services
+    account = find_account(state.spec, services.config, services.context(state.spec, state.name))
+    with ExitStack() as stack:
+        if account is not None:
+            login = services.logins.find(account, services.secrets)
+            state.login = SourceLogin(state.name, login, runner.clock, services.health, polls=is_polling(state.spec))
+            stack.enter_context(state.login.joined(services.logins))
+        await _keep_running(state, runner)
+
+
+async def _keep_running(state: SourceState, runner: SourceRunner) -> None:
     wait = MIN_RETRY_DELAY_S
     while True:
         state.changed.clear()
@@ -229,7 +243,7 @@ async def run_source(state: SourceState, runner: SourceRunner) -> None:
             if not isinstance(error, (EsbError, OSError)):
                 log.error("%s: error in its code", state.name, exc_info=error, extra={"component": state.name})
         wait = MIN_RETRY_DELAY_S if runner.clock.now() - begun > MAX_RETRY_DELAY_S else min(wait * 2, MAX_RETRY_DELAY_S)
-        await runner.clock.sleep(wait)
+        await (runner.clock.sleep(wait) if state.login is None else state.login.back_off(wait))
 
 
 async def _wait_for_hours(state: SourceState, hours: OpeningHours, runner: SourceRunner) -> None:
@@ -299,7 +313,10 @@ async def _run_leased(state: SourceState, runner: SourceRunner) -> None:
     try:
         async with runner.lease(state) as share:
             standing_by.cancel()
-            state.is_local = state.is_opening = True
+            state.is_local = True
+            if state.login is not None:
+                await state.login.wait_for_turn()
+            state.is_opening = True
             services, acceptor = runner.services, runner.make_acceptor(state)
             at_least = float(services.config.bus.drain) if state.spec.component.trusted else 0.0
             running = _open_and_run(state, runner, share, acceptor)
@@ -340,6 +357,7 @@ async def _open_and_run(state: SourceState, runner: SourceRunner, share: Share, 
     accepted_format = RouteFormat(lambda: runner.planner(state.route.name), state.spec)
     context = replace(
         runner.services.context(state.spec, state.name),
+        clock=state.login or runner.services.clock,
         encoding=encoding,
         share=share,
         accepted_format=accepted_format,
@@ -367,6 +385,8 @@ async def _open_and_run(state: SourceState, runner: SourceRunner, share: Share, 
         else:
             runner.services.health(state.name, "up", "")
         state.schedule = source if isinstance(source, Schedule) and not _is_foreign(state, source) else None
+        if state.login is not None:
+            stack.enter_context(state.login.running())
         await _run_opened(state, runner, source, acceptor)
 
 

@@ -39,6 +39,7 @@ from esb.config.sections.lookups import expression_functions
 from esb.config.tables.decision import Decision, Rule
 from esb.config.tables.lookup import Lookup
 from esb.config.tables.rule_finder import RuleFinder
+from esb.engine.logins.registry import Logins
 from esb.engine.routing.masked_text import fill_masked
 from esb.engine.routing.purpose import PURPOSE
 from esb.engine.routing.row_use import RowCounter, note_missed, observe_lookup
@@ -306,6 +307,7 @@ class BusServices(Services):
         self.healths: dict[str, Health] = {}
         self.open_connections: Counter[str] = Counter()
         self.stragglers = Stragglers(self.health)
+        self.logins = Logins(clock)
         self.auths: dict[str, Auth] = {}
         self.gate = Gate(clock, delays=not isinstance(clock, VirtualClock))
         self.subscriptions: Callable[[str], AbstractAsyncContextManager[Events]] | None = None
@@ -341,6 +343,7 @@ class BusServices(Services):
         services.make_mounts = self.make_mounts
         services.pools = self.pools
         services.last_reads = self.last_reads
+        services.logins = self.logins
         services.documents = self.documents
         services.stragglers, services.counters = self.stragglers, self.counters
         services.format.on_note = self.format.on_note
@@ -581,6 +584,8 @@ class BusServices(Services):
         return self.config.namespaces
 
     def health(self, component: str, state: str, reason: str, code: str = "", /) -> None:
+        if component in self.logins.listeners:
+            self.logins.listeners[component](state)
         before = self.healths.get(component)
         reason = self.mask.text(reason) if reason and self.mask is not None else reason
         if before is None or (before.state, before.reason, before.code) != (state, reason, code):

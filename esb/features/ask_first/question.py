@@ -167,7 +167,9 @@ class TargetQuestion:
         policy = lane.settings.policy
         lane.flow.record_failure(failure, policy)
         if failure.kind == "auth" and policy.auth.pause == "target":
-            lane.flow.record_refused_login(request.id, float(policy.auth.probe), f"{failure.code} at a question")
+            lane.flow.record_refused_login(
+                request.id, float(policy.auth.probe), f"{failure.code} at a question", is_shared=failure.is_about_login
+            )
         return Verdict("later", text)
 
     def _begin_wait(self, row: StoredDelivery) -> None:

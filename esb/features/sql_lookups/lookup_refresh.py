@@ -28,6 +28,7 @@ from esb.config.model import Config
 from esb.config.sections.lookups import SQLITE_PREFIX, LookupQuery, first_fault, postgres_servers, read_queries
 from esb.engine.bus import Bus
 from esb.errors import Busy, EsbError, Unavailable, cause_code, describe
+from esb.features.sql_lookups.lookup_logins import LookupLogins
 from esb.message.database_zones import DatabaseZones
 from esb.message.guesses import Guess, noting_guesses
 from esb.network.egress import check_egress
@@ -224,6 +225,10 @@ class LookupSchedule:
     def __init__(self) -> None:
         self._next: dict[str, tuple[LookupQuery, float]] = {}
         self.unapplied: dict[str, set[Guess]] = {}
+        self.logins = LookupLogins(self._make_due)
+
+    def _make_due(self, name: str) -> None:
+        self._next.pop(name, None)
 
     def due(self, query: LookupQuery, now: float) -> bool:
         asked, due_at = self._next.get(query.name, (None, 0.0))
@@ -238,7 +243,9 @@ async def refresh_periodically(bus: Bus) -> None:
     """Reads each lookup that is due and applies the rows. Runs until cancelled."""
     schedule = LookupSchedule()
     while True:
-        for query in read_queries(bus.config.raw_values, bus.config.environment):
+        queries = read_queries(bus.config.raw_values, bus.config.environment)
+        schedule.logins.keep_only(queries, bus.services)
+        for query in queries:
             if bus.pauses.connections.find(("lookup", query.name)) is not None:
                 continue
             if schedule.due(query, bus.clock.now()) or query.name in schedule.unapplied:
@@ -266,7 +273,8 @@ async def refresh(bus: Bus, query: LookupQuery, schedule: LookupSchedule) -> Non
             raise LookupUnavailable(why)
         if schedule.due(query, bus.clock.now()):
             with noting_guesses(guesses.add):
-                await asyncio.to_thread(fetch, bus.config.folder, query, bus.services.secret)
+                async with schedule.logins.find(query, bus.services).attempt():
+                    await asyncio.to_thread(fetch, bus.config.folder, query, bus.services.secret)
             schedule.postpone(query, bus.clock.now())
             bus.services.last_reads[name] = bus.clock.now()
         obstacle = await _apply_rows(bus, query.name)

@@ -118,7 +118,7 @@ async def open_client(options: ConnectionOptions, context: Context) -> AsyncIter
     """Opens a client that is logged in. Raises Unauthorized or Unavailable; the text never contains the password."""
     client = Client()
     try:
-        async with translate_setup_errors(options.url, context):
+        async with translate_setup_errors(options.url, context, is_login=True):
             await client.open(_read_login(options, context))
         yield client
     finally:
@@ -126,7 +126,7 @@ async def open_client(options: ConnectionOptions, context: Context) -> AsyncIter
 
 
 @asynccontextmanager
-async def translate_setup_errors(url: str, context: Context) -> AsyncIterator[None]:
+async def translate_setup_errors(url: str, context: Context, *, is_login: bool = False) -> AsyncIterator[None]:
     """Limits the time of connection setup and raises its failures as DeliveryError. Nothing was sent in that phase. The
     limit is shorter than the target's timeout, so that the error names the broker."""
     seconds = min(CONNECT_TIMEOUT_S, context.timeout * 0.8)
@@ -136,7 +136,7 @@ async def translate_setup_errors(url: str, context: Context) -> AsyncIterator[No
     except TimeoutError as error:
         raise Unavailable(f"{url}: no answer within {seconds:g} s", code="D481") from error
     except ConnectionEnded as end:
-        raise delivery_error(end, url) from end
+        raise delivery_error(end, url, is_login=is_login) from end
     except (ssl.SSLError, socket.gaierror) as error:  # their numbers are not errno values
         raise Unavailable(f"{url}: {error.strerror or error}", code="D481") from error
     except OSError as error:
@@ -148,11 +148,13 @@ async def translate_setup_errors(url: str, context: Context) -> AsyncIterator[No
         raise Unauthorized(f"{url}: {error}", code="D480") from error
 
 
-def delivery_error(ended: ConnectionEnded, where: str) -> DeliveryError:
+def delivery_error(ended: ConnectionEnded, where: str, *, is_login: bool = False) -> DeliveryError:
     """Converts the end of a connection that has sent nothing, or only one message that the broker refused."""
     match ended.code:
-        case 403 | 530:
+        case 403 if is_login:
             return Unauthorized(f"{where}: {ended}", code="D480")
+        case 403 | 530:
+            return Unauthorized(f"{where}: {ended}", code="D480").as_missing_right()
         case 404:
             return Unavailable(f"{where}: {ended}", code="D485")
         case 406:

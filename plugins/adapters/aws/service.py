@@ -87,5 +87,5 @@ def answered_error(where: str, name: str, reason: str, status: int) -> DeliveryE
     if name in _THROTTLED or status == 429:
         return Throttled(text)
     if name in _DENIED or status in (401, 403):
-        return Unauthorized(text)
+        return Unauthorized(text).as_missing_right()
     return ServiceError(text, name, status)

@@ -192,7 +192,9 @@ class Cluster:
     def error_of(self, error: KafkaError, subject: str) -> DeliveryError:
         """The meaning of an error after which nothing was written. `subject` is the topic or the group."""
         if error.code() in _FORBIDDEN:
-            return Unauthorized(f"{self.brokers} refuses the use of {subject}: {error.str()}", code="D910")
+            return Unauthorized(
+                f"{self.brokers} refuses the use of {subject}: {error.str()}", code="D910"
+            ).as_missing_right()
         if error.code() in _UNKNOWN_TOPIC:
             return Unavailable(f"{self.brokers} has no {subject}", code="D911")
         if error.code() == KafkaError.UNKNOWN_MEMBER_ID:

@@ -19,7 +19,8 @@ _PAGED_RESULTS: Final = "1.2.840.113556.1.4.319"
 _SCOPES: Final = {"sub": "SUBTREE", "one": "LEVEL", "base": "BASE"}
 _OVER_A_LIMIT: Final = frozenset({4, 11})
 """The results sizeLimitExceeded and adminLimitExceeded."""
-_REFUSED_LOGINS: Final = frozenset({1, 8, 19, 48, 49, 50, 53})
+_MISSING_RIGHT: Final = 50
+_REFUSED_LOGINS: Final = frozenset({1, 8, 19, 48, 49, 53})
 """Active Directory answers a search without a login with 1, operationsError."""
 _RANGE: Final = re.compile(r";range=[0-9]+-([0-9]+|\*)", re.IGNORECASE)
 
@@ -141,6 +142,8 @@ def _check_result(result: Mapping[str, Any], request: str) -> None:
     reason = f"{request} has the result {result['description']}"
     if result["result"] in _OVER_A_LIMIT:
         raise Rejected(f"{reason}: the directory gives only a part of the entries", code="D502")
+    if result["result"] == _MISSING_RIGHT:
+        raise Unauthorized(reason).as_missing_right()
     if result["result"] in _REFUSED_LOGINS:
         raise Unauthorized(reason)
     raise Unavailable(reason, code="D502")

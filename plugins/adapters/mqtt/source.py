@@ -284,7 +284,7 @@ class Session(BrokerSession[Item]):
         refused = [f"{name} ({reason.text})" for name, reason in granted.items() if reason.is_failure]
         problems = [f"the broker refuses the subscription to {', '.join(refused)}"] if refused else []
         if len(refused) == len(wanted):
-            raise Unauthorized(problems[0], code="D480")
+            raise Unauthorized(problems[0], code="D480").as_missing_right()
         if weak := [name for name, reason in granted.items() if reason.code == 0]:
             problems.append(f"the broker grants only QoS 0 for {', '.join(weak)}, so messages can be lost")
         if old := [name for name in record.filters if name not in wanted]:

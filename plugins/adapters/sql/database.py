@@ -186,7 +186,9 @@ def error_of(state: str, message: str) -> DeliveryError:
     """The error for an SQLSTATE."""
     if state.startswith(("08", "57P")):
         return ConnectionLost(message)
-    if state.startswith("28") or state == "42501":
+    if state == "42501":
+        return Unauthorized(f"the database refuses the user: {message}").as_missing_right()
+    if state.startswith("28"):
         return Unauthorized(f"the database refuses the user: {message}")
     if state in _OUT_OF_TIME:
         return OutOfTime(f"the database answered: {message}")

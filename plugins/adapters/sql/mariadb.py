@@ -80,7 +80,7 @@ _TIME_LIMIT: Final = "/*M! SET max_statement_time = LEAST({0}, IF(@@max_statemen
 _SERVER_OFFSET: Final = """SELECT TIMESTAMPDIFF(MINUTE, UTC_TIMESTAMP(),
   CONVERT_TZ(UTC_TIMESTAMP(), '+00:00', @@global.time_zone))"""
 _STATES: Final = {
-    **dict.fromkeys((1044, 1142, 1143, 1370), "28000"),  # a missing right
+    **dict.fromkeys((1044, 1142, 1143, 1370), "42501"),  # a missing right
     **dict.fromkeys((1364, 1366, 1906, 3819), "22000"),  # a missing, wrong or unwanted value
     **dict.fromkeys((1118, 1172, 1300, 1369, 1411, 1423, 1525, 1918, 1977, 3854, 3988), "22000"),
     **dict.fromkeys((1526, 1748), "23000"),  # no partition for the value

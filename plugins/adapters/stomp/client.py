@@ -22,8 +22,9 @@ MISSED_HEARTBEATS: Final = 2
 LAST_RECEIPTS_S: Final = 2.0
 """The wait for the receipts of other frames after an ERROR, and for that of DISCONNECT."""
 _HEARTBEAT: Final = re.compile(r" *(\d{1,9}) *, *(\d{1,9}) *")
+_RIGHT_MISSING: Final = re.compile(r"not have permission|not authorized to|access_refused", re.I)
 _LOGIN_REFUSED: Final = re.compile(
-    r"Security Error|password is invalid|SecurityException|not have permission|not authorized|access.refused", re.I
+    r"Security Error|password is invalid|SecurityException|not authorized|access.refused", re.I
 )
 _MESSAGE_REFUSED: Final = re.compile(r"AMQ339031|NumberFormatException|maximum (data|header) length|frame size", re.I)
 _QUOTED_MESSAGE: Final = re.compile(r" \w*Message\w*\[.*", re.DOTALL)
@@ -34,6 +35,8 @@ def refusal(frame: Frame, url: str) -> DeliveryError:
     that Artemis adds is left out, because its headers may be secret."""
     text = frame.headers.get("message") or frame.body[:1000].decode("utf-8", "replace")
     text = one_line(_QUOTED_MESSAGE.sub("", text), 300)
+    if _RIGHT_MISSING.search(text):
+        return Unauthorized(f"{url}: {text}", code="D480").as_missing_right()
     if _LOGIN_REFUSED.search(text):
         return Unauthorized(f"{url}: {text}", code="D480")
     if _MESSAGE_REFUSED.search(text):

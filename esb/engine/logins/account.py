@@ -1,0 +1,68 @@
+"""Finds the server and the credentials in the settings of a source, a target or a lookup."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import suppress
+from typing import Final
+
+from msgspec import Struct
+from msgspec.structs import astuple
+
+from esb.config.model import Config, SourceSpec, TargetSpec
+from esb.expressions.secret_references import REFERENCE
+from esb.plugin.context import Context
+from esb.plugin.remote import Remote
+
+_USER_IN_URL: Final = re.compile(r"://([^/:\s]+)[^/\s]*@")
+_USER_KEYS: Final = ("user", "username")
+
+
+class Account(Struct, frozen=True):
+    """Uses with equal accounts share a login. `secrets` are names of `[secrets]`."""
+
+    servers: frozenset[str]
+    users: frozenset[str]
+    secrets: frozenset[str]
+
+    @classmethod
+    def of(cls, address: str, remotes: Iterable[Remote], *settings: object) -> Account:
+        """The whole address stands for a server that is not known."""
+        servers = [str(remote) for remote in remotes if remote.host and remote.option != "proxy"]
+        users = [getattr(item, key, None) for item in settings for key in _USER_KEYS]
+        users += _USER_IN_URL.findall(address)
+        references = [found for text in _list_texts(settings) for found in REFERENCE.finditer(text)]
+        return cls(
+            servers=frozenset(servers or [address]),
+            users=frozenset(str(user) for user in users if user),
+            secrets=frozenset(found["braced"] or found["bare"] for found in references),
+        )
+
+
+def find_account(spec: SourceSpec | TargetSpec, config: Config, context: Context) -> Account | None:
+    """None for an adapter that logs in nowhere."""
+    component = spec.component
+    auth = config.auth.get(spec.auth or "")
+    if (component.trusted and component.calls is None) or (auth is not None and auth.checks_callers):
+        return None
+    address = str(getattr(spec.options, component.address_option or component.main, ""))
+    remotes = [Remote.of_url(address)]
+    if component.calls is not None:
+        with suppress(Exception):  # the adapter reports a fault of its options when it is opened
+            remotes = list(component.calls(spec.options, context))
+    account = Account.of(address, remotes, spec.options, auth)
+    return account if account.secrets else None
+
+
+def _list_texts(value: object) -> Iterator[str]:
+    match value:
+        case str():
+            yield value
+        case Struct():
+            yield from _list_texts(astuple(value))
+        case Mapping():
+            yield from _list_texts(list(value.values()))
+        case list() | tuple():
+            for item in value:
+                yield from _list_texts(item)

@@ -1,0 +1,64 @@
+"""Tells the other workers and nodes of each refused login, and of its end: the partner sees one account."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from typing import Final
+
+import msgspec
+from msgspec import Struct
+
+from esb.engine.peers import Disconnected, Peers
+
+MESSAGE_KIND: Final = "login"
+
+
+class LoginNews(Struct, frozen=True):
+    """A refusal at a component, or with no `reason` its success after refusals."""
+
+    node: str
+    component: str
+    reason: str
+    probe_s: float
+
+
+class LoginPeers:
+    """A lost message costs only a further attempt, so none is repeated."""
+
+    def __init__(self) -> None:
+        self.group: Peers | None = None
+        self._sending: set[asyncio.Task[None]] = set()
+
+    @property
+    def count(self) -> int:
+        """The members of the group, with this one."""
+        return 1 if self.group is None else len(self.group.other_ids) + 1
+
+    @property
+    def rank(self) -> int:
+        """The place of this member, from 1; 0 when it is alone."""
+        group = self.group
+        if group is None or not group.other_ids:
+            return 0
+        return 1 + sum(other < group.local_id for other in group.other_ids)
+
+    def send(self, component: str, reason: str = "", probe_s: float = 0.0) -> None:
+        if self.group is not None and self.group.other_ids:
+            news = LoginNews(self.group.local_id, component, reason, float(probe_s))
+            task = asyncio.create_task(_broadcast(self.group, news))
+            self._sending.add(task)
+            task.add_done_callback(self._sending.discard)
+
+    def read(self, body: bytes) -> LoginNews | None:
+        """None for a message of this member, or of another version."""
+        with suppress(msgspec.DecodeError):
+            news = msgspec.json.decode(body, type=LoginNews)
+            if self.group is not None and news.node != self.group.local_id:
+                return news
+        return None
+
+
+async def _broadcast(group: Peers, news: LoginNews) -> None:
+    with suppress(Disconnected):
+        await group.broadcast(MESSAGE_KIND, msgspec.json.encode(news))

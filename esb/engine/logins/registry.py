@@ -1,0 +1,80 @@
+"""The logins of a running bus."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
+from functools import partial
+from weakref import WeakValueDictionary
+
+from esb.clock import Clock
+from esb.engine.logins.account import Account
+from esb.engine.logins.login import Login, Use
+from esb.engine.logins.news import MESSAGE_KIND, LoginPeers
+from esb.engine.peers import Peers
+from esb.errors import SecretMissing
+from esb.redaction import Secrets
+
+
+class Logins:
+    """`listeners` get each state of health that the component with their name reports."""
+
+    def __init__(self, clock: Clock) -> None:
+        self.listeners: dict[str, Callable[[str], None]] = {}
+        self._clock = clock
+        self._shared: WeakValueDictionary[object, Login] = WeakValueDictionary()
+        self._joined: dict[Use, Login] = {}
+        self._peers = LoginPeers()
+
+    def share_with(self, group: Peers) -> None:
+        """Counts the refusals of all workers and nodes together."""
+        self._peers.group = group
+        group.message_handlers[MESSAGE_KIND] = self._on_news
+
+    async def _on_news(self, body: bytes) -> None:
+        news = self._peers.read(body)
+        if news is None:
+            return
+        use = next((use for use in self._joined if use.component == news.component), None)
+        if use is None:
+            return
+        if news.reason:
+            self._joined[use].record_refusal(use, news.reason, news.probe_s, is_local=False)
+        else:
+            self._joined[use].record_success(use, is_local=False)
+
+    def find(self, account: Account | None, secrets: Secrets) -> Login:
+        """The login of an account. Without one, a login that is not shared."""
+        if account is None:
+            return Login(self._clock, self._peers)
+        key = (account.servers, account.users, frozenset(map(secrets.location_of, account.secrets)))
+        return self._shared.setdefault(key, Login(self._clock, self._peers, partial(_hash_secrets, account, secrets)))
+
+    @contextmanager
+    def joined(self, use: Use, login: Login) -> Iterator[None]:
+        """The login counts and holds the use during this block."""
+        self._joined[use] = login
+        login.uses.append(use)
+        try:
+            yield
+        finally:
+            login.leave(use)
+            del self._joined[use]
+
+    def renew(self, components: Iterable[str]) -> None:
+        """Lets all uses of the logins of these components continue."""
+        names = set(components)
+        for login in {login for use, login in self._joined.items() if use.component in names}:
+            login.renew()
+
+    async def check_secrets(self) -> None:
+        """Renews the refused logins whose secrets have changed."""
+        for login in list(self._shared.values()):
+            login.check_secrets()
+
+
+def _hash_secrets(account: Account, secrets: Secrets) -> int:
+    try:
+        return hash(tuple(map(secrets.read, account.secrets)))
+    except SecretMissing:
+        return 0

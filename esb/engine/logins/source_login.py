@@ -1,0 +1,124 @@
+"""Applies the state of a login to a source, without code in its adapter.
+
+A source reports a failure as its health while it handles the error, and sleeps before it tries again. So the report
+counts the refusal, and the sleep lasts until the source may try the login."""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+import threading
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+
+from esb.clock import Clock, sleep_or_event
+from esb.config.policies.retry import AuthPolicy
+from esb.engine.logins.login import Login
+from esb.engine.logins.registry import Logins
+from esb.errors import Unauthorized
+
+
+class SourceLogin:
+    """The clock of a source with a login. Only a source that `polls` is held without a refusal of its own: any other
+    may have a session that works."""
+
+    def __init__(
+        self, name: str, login: Login, clock: Clock, health: Callable[[str, str, str], None], *, polls: bool
+    ) -> None:
+        self._is_running = False
+        self.component = name
+        self._login = login
+        self._clock = clock
+        self._health = health
+        self._polls = polls
+        self._loop = asyncio.get_running_loop()
+        self._thread = threading.get_ident()
+        self._is_refused = False
+        self._is_waiting = False
+        self._shows_hold = False
+        self._may_proceed = asyncio.Event()
+
+    @contextmanager
+    def joined(self, logins: Logins) -> Iterator[None]:
+        logins.listeners[self.component] = self._on_health
+        try:
+            with logins.joined(self, self._login):
+                yield
+        finally:
+            self._login.end_turn(self)
+            if logins.listeners.get(self.component) == self._on_health:
+                del logins.listeners[self.component]
+
+    @contextmanager
+    def running(self) -> Iterator[None]:
+        """In this block a report without a failure shows a login that works. An adapter may be open without one."""
+        self._is_running = True
+        try:
+            yield
+        finally:
+            self._is_running = False
+
+    def _on_health(self, state: str) -> None:
+        if threading.get_ident() == self._thread:
+            self._record_health(state, sys.exception())
+        else:
+            self._loop.call_soon_threadsafe(self._record_health, state, sys.exception())
+
+    def _record_health(self, state: str, error: BaseException | None) -> None:
+        if self._is_waiting:
+            return
+        if state != "up" and isinstance(error, Unauthorized):
+            self._is_refused = True
+            self._may_proceed.clear()
+            self._login.watch_secrets()
+            if error.is_about_login:
+                reason = f"login refused: {error.code} at {self.component}"
+                self._login.record_refusal(self, reason, float(AuthPolicy().probe))
+        elif state != "down" and error is None:
+            if not self._is_running:
+                return
+            self._is_refused = False
+            self._login.record_success(self)
+        self._login.end_turn(self)
+
+    @property
+    def is_held(self) -> bool:
+        """Whether nothing else, such as a question for its lag, may log in for this source now."""
+        return (self._is_refused and self._login.has_refusals) or self._login.is_holding(self)
+
+    def hold(self) -> None:
+        if self._is_waiting and not self._is_refused:
+            self._shows_hold = True
+            self._health(self.component, "down", self._login.reason)
+
+    def proceed(self, *, is_renewed: bool) -> None:
+        self._may_proceed.set()
+
+    def now(self) -> float:
+        return self._clock.now()
+
+    async def sleep(self, seconds: float) -> None:
+        await self.back_off(seconds)
+        if self._is_refused or self._polls:
+            await self.wait_for_turn()
+
+    async def back_off(self, seconds: float) -> None:
+        """Sleeps. After a refusal it returns as soon as the login may work again."""
+        self._login.end_turn(self)
+        if self._is_refused:
+            await sleep_or_event(self._clock, seconds, self._may_proceed)
+        else:
+            await self._clock.sleep(seconds)
+
+    async def wait_for_turn(self) -> None:
+        """Returns when the source may try the login."""
+        self._login.end_turn(self)
+        self._is_waiting = True
+        try:
+            await self._login.wait_for_turn(self, self._clock)
+            if self._shows_hold:
+                self._health(self.component, "up", "")
+        finally:
+            self._is_waiting = False
+            self._is_refused = False
+            self._shows_hold = False

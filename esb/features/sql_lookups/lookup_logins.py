@@ -1,0 +1,91 @@
+"""Makes each lookup a use of the login to its database, beside the sources and targets with that login (R17)."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import ExitStack, asynccontextmanager, suppress
+
+from esb.config.policies.retry import AuthPolicy
+from esb.config.sections.lookups import POSTGRES_PREFIXES, LookupQuery, postgres_servers
+from esb.engine.logins.account import Account
+from esb.engine.routing.component_services import BusServices
+from esb.errors import EsbError, Unauthorized
+
+
+class LookupLogin:
+    """One lookup. `make_due` gets its name when its login may work again. `joined` ends the use."""
+
+    def __init__(self, query: LookupQuery, services: BusServices, make_due: Callable[[str], None]) -> None:
+        self.component = f"lookup.{query.name}"
+        self.query = query
+        self.secrets = services.secrets
+        self._make_due = make_due
+        self._has_failed = False
+        self._login = services.logins.find(_find_account(query), services.secrets)
+        self.joined = ExitStack()
+        self.joined.enter_context(services.logins.joined(self, self._login))
+
+    def hold(self) -> None:
+        """The rows stay in use. Only a reading that is due reports the refusal."""
+
+    def proceed(self, *, is_renewed: bool) -> None:
+        if self._has_failed:
+            self._make_due(self.query.name)
+
+    @asynccontextmanager
+    async def attempt(self) -> AsyncIterator[None]:
+        """Stands around a reading. Raises Unauthorized while the login must not be tried."""
+        if not await self._login.take_turn(self, self):
+            self._has_failed = True
+            raise Unauthorized(self._login.reason)
+        try:
+            yield
+        except EsbError as error:
+            self._has_failed = True
+            if _is_refused_login(error):
+                reason = f"login refused: {Unauthorized.code} at {self.component}"
+                self._login.record_refusal(self, reason, float(AuthPolicy().probe))
+            raise
+        else:
+            self._has_failed = False
+            self._login.record_success(self)
+        finally:
+            self._login.end_turn(self)
+
+
+class LookupLogins:
+    """The uses of all lookups."""
+
+    def __init__(self, make_due: Callable[[str], None]) -> None:
+        self._make_due = make_due
+        self._uses: dict[str, LookupLogin] = {}
+
+    def find(self, query: LookupQuery, services: BusServices) -> LookupLogin:
+        if query.name not in self._uses:
+            self._uses[query.name] = LookupLogin(query, services, self._make_due)
+        return self._uses[query.name]
+
+    def keep_only(self, queries: Sequence[LookupQuery], services: BusServices) -> None:
+        """Ends the uses that a new configuration has changed or removed."""
+        for name, use in list(self._uses.items()):
+            if use.query not in queries or use.secrets is not services.secrets:
+                self._uses.pop(name).joined.close()
+
+
+def _find_account(query: LookupQuery) -> Account | None:
+    url = query.options.url
+    servers = []
+    if url.startswith(POSTGRES_PREFIXES):
+        with suppress(ValueError):  # the reading reports it
+            servers = postgres_servers(url)
+    account = Account.of(url, servers, query.options)
+    return account if account.secrets else None
+
+
+def _is_refused_login(error: BaseException) -> bool:
+    """Looks for the driver's error among the causes. Class 28 of SQLSTATE is "invalid authorization"."""
+    if isinstance(error, Unauthorized):
+        return error.is_about_login
+    if str(getattr(error, "sqlstate", "")).startswith("28"):
+        return True
+    return error.__cause__ is not None and _is_refused_login(error.__cause__)
