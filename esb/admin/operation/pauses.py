@@ -10,6 +10,7 @@ from functools import partial
 from esb.admin.changes.waiting_report import UpdateReport, describe_total
 from esb.admin.changes.waiting_update import compare_waiting
 from esb.admin.control_bus import ControlBus
+from esb.admin.monitoring.connections import read_connections
 from esb.admin.request_parsing import BadRequest, NotFound, check_name, parse_action, parse_time
 from esb.admin.request_types import Action, PauseRequest, ResumeRequest
 from esb.admin.serializers import WithNext
@@ -63,6 +64,9 @@ async def resume(control: ControlBus, request: ResumeRequest) -> Resumed:
             if place[0] == "target" and place[1] in control.config.targets:
                 await _warn_of_outdated(control, str(place[1]))
     await bus.pauses.resume(scope, name, by=request.get("actor", ""))
+    if scope == "connection":
+        connections = {item["name"]: item for item in await read_connections(control)}
+        bus.services.logins.renew(connections[name]["parts"])
     if connection := bus.pauses.find_paused_connection(scope, name):
         resumed = f"{scope} {name}, but its connection {connection} is still paused"
         return {"resumed": resumed, "outdated": outdated, "next": f"esb resume connection {connection}"}

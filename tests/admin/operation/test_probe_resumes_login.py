@@ -10,8 +10,8 @@ from support.shared_login import AUTH, NAMES, open_erp, pause_all, paused
 from support.users import SECTIONS, bearer
 
 
-@pytest.mark.parametrize("name", ["t0", "erp"])
-async def test_only_a_good_probe_resumes_all_targets(tmp_path: Path, name: str) -> None:
+@pytest.mark.parametrize(("path", "name"), [("/probe", "t0"), ("/probe", "erp"), ("/resume", "erp")])
+async def test_a_good_probe_or_the_resume_of_the_connection_resumes_all(tmp_path: Path, path: str, name: str) -> None:
     async with open_erp(tmp_path) as erp:
         text = erp.write_config(login='connection = "erp"').read_text().replace(erp.url, "")
         text += f'connection.erp = {{ http = "{erp.url}", {AUTH} }}\n' + SECTIONS["ada"]
@@ -21,5 +21,6 @@ async def test_only_a_good_probe_resumes_all_targets(tmp_path: Path, name: str) 
             await page.client.post("/probe", json={"target": name}, headers=bearer("ada"))
             assert paused(bus) == NAMES
             erp.token = "first-token"
-            await page.client.post("/probe", json={"target": name}, headers=bearer("ada"))
+            request = {"target": name} if path == "/probe" else {"scope": "connection", "name": name}
+            await page.client.post(path, json=request, headers=bearer("ada"))
             assert not paused(bus)
