@@ -50,7 +50,7 @@ class _Meter(Struct):
 @dataclass(eq=False, repr=False)
 class SourceLags:
     """A job of the maintenance. Of the workers of a machine only the first asks. It asks for paused and closed sources
-    too, but not for those of a route that is off."""
+    too, but not for those of a route that is off or of a paused connection."""
 
     _running: RunningConfig
     _sources: Sequence[SourceState]
@@ -83,7 +83,7 @@ class SourceLags:
         is_pinned_to_worker = "/" in (state.spec.node or "")
         route = self._running.config.routes.get(state.route.name)
         is_wanted = state.spec.has_lag and route is not None and route.off is None
-        return is_wanted and (self._worker == 1 or is_pinned_to_worker)
+        return is_wanted and state.connection_pause is None and (self._worker == 1 or is_pinned_to_worker)
 
     async def _ask(self, state: SourceState, meter: _Meter) -> None:
         services, ask = self._running.services, state.spec.component.lag

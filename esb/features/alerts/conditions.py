@@ -134,12 +134,12 @@ def _move_to_connection(findings: dict[FindingKey, Finding], key: FindingKey, ou
 
 
 def _list_undecided_connections(seen: Observation) -> Iterator[FindingKey]:
-    """Neither a missing member nor the pause of a target that has failed shows that a connection works."""
+    """Neither a missing member nor a pause of it, or of a target that has failed, shows that a connection works."""
     paused = {
         f"target.{one['name']}" for one in seen.status["targets"] if is_paused_on_purpose(one) and one["retrying"]
     }
     for item in seen.status.get("named_connections", ()):
-        if seen.is_partial or paused.intersection(item["parts"]):
+        if seen.is_partial or item.get("paused") or paused.intersection(item["parts"]):
             yield from ((alert, f"connection.{item['name']}", "down") for alert in seen.config.alerts)
 
 

@@ -13,11 +13,13 @@ from typing import Any
 import pytest
 from support.http_peer import Peer, peer
 from support.page_bus import PageBus, open_page_bus
+from support.ports import free_port
 from support.users import SECTIONS, bearer, limited_user
 from support.waiting import until
 
 from esb import Incoming
 from esb.admin.monitoring.incidents import find_problems
+from esb.admin.monitoring.lag_meter import SourceLags
 from esb.config.loader import load
 from esb.engine.bus import open_bus
 from esb.features.workers.supervisor import worker_config
@@ -138,6 +140,18 @@ async def test_a_pause_outlasts_a_restart_and_holds_a_new_use_until_its_end(tmp_
         assert harness.bus.outbound.lanes["erp"].flow.age(begin, harness.clock.now()) < 5
         assert open_files(bus) == [False, True]
         assert (await bus.client.get("/ready", headers=bearer("ada"))).status == 200
+
+
+async def test_a_paused_broker_is_not_asked_for_its_lag(tmp_path: Path) -> None:
+    text = f'esb = 2\ndefaults.owner = "it"\nconnection.mq.amqp = "amqp://127.0.0.1:{free_port()}"\n'
+    text += 'target.out.memory = "out"\nroute.orders = { from = { connection = "mq", queue = "q" }, to = ["out"] }'
+    async with open_page_bus(tmp_path, text, sources=True) as bus:
+        lags = bus.harness.bus.parts[SourceLags]
+        await lags.ask_due()
+        await until(lambda: lags.reading("route.orders").error)
+        await bus.harness.bus.pauses.pause("connection", "mq", "weekend")
+        await lags.ask_due()
+        assert not lags.reading("route.orders").error
 
 
 @pytest.mark.parametrize("verb", ["pause", "resume"])
