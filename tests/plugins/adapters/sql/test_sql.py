@@ -877,7 +877,8 @@ async def test_the_rows_of_an_insert_survive_a_connection_that_ends_in_the_commi
         statement = "INSERT INTO t (n) VALUES (:n) RETURNING id"
         async with opened(TARGET, db, sql=url, statement=statement, **ONCE) as target:
             await asked(target, 1)
-            database = target._idle[0].database
+            async with target.connections.borrow() as loan:
+                database = loan.client.database
             commit = database.commit
 
             async def commit_unheard() -> None:

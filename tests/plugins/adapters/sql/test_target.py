@@ -569,9 +569,11 @@ async def test_a_plain_query_needs_no_transaction_to_get_a_new_connection_or_be_
     async with opened(db, statement="SELECT id FROM t WHERE id = :id") as target:
         for is_noticed in (False, True):
             assert await response(target, {"id": 1}) == [{"id": 1}]
+            async with target.connections.borrow() as loan:
+                database = loan.client.database
             assert db.run(f"SELECT pg_terminate_backend(pid, 60000) {own} AND query LIKE '%FROM t WHERE%'") == ["t"]
             if is_noticed:
-                await until(target._idle[0].database._connection.is_closed)
+                await until(database._connection.is_closed)
         assert await response(target, {"id": 1}) == [{"id": 1}]
         other = await asyncpg.connect(db.url, password=PASSWORD, ssl=False)
         await other.execute("BEGIN; LOCK t")
