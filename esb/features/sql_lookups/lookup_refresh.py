@@ -29,6 +29,7 @@ from esb.config.sections.lookups import SQLITE_PREFIX, LookupQuery, first_fault,
 from esb.engine.bus import Bus
 from esb.errors import Busy, EsbError, Unavailable, cause_code, describe
 from esb.features.sql_lookups.lookup_logins import LookupLogins
+from esb.features.sql_lookups.lookup_pool import room_in_pool
 from esb.message.database_zones import DatabaseZones
 from esb.message.guesses import Guess, noting_guesses
 from esb.network.egress import check_egress
@@ -273,7 +274,7 @@ async def refresh(bus: Bus, query: LookupQuery, schedule: LookupSchedule) -> Non
             raise LookupUnavailable(why)
         if schedule.due(query, bus.clock.now()):
             with noting_guesses(guesses.add):
-                async with schedule.logins.find(query, bus.services).attempt():
+                async with schedule.logins.find(query, bus.services).attempt(), room_in_pool(bus, query):
                     await asyncio.to_thread(fetch, bus.config.folder, query, bus.services.secret)
             schedule.postpone(query, bus.clock.now())
             bus.services.last_reads[name] = bus.clock.now()

@@ -17,6 +17,7 @@ from esb_plugins.adapters.sql.row_keys import table_of
 from esb_plugins.adapters.sql.row_writers import Writer
 from esb_plugins.adapters.sql.sharing import Sharing, keeps_session, leaves_no_state, sharing_of
 from msgspec import Struct
+from msgspec.structs import astuple
 
 from esb import ClientPool, Context, Delivery, Loan, PoolServer, check_egress
 
@@ -133,11 +134,12 @@ class Connections:
         )
 
     def _server(self) -> PoolServer:
+        """Lookups find the pool by the same key."""
         options = self._options
         address = self._address
         tls = None if options.tls is None else (options.tls, self._context.folder)
         return PoolServer(
-            key=(address, options.password, tls, options.time_zone),
+            key=(astuple(address), options.password, tls, options.time_zone),
             title=f"{address.kind}://{address.user}@{address}" if address.host else str(address),
             limit=POOL_SIZE,
             address=(address.host, address.port) if address.host else address,

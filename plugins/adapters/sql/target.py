@@ -194,7 +194,7 @@ class RowTarget:
 
     async def deliver_many(self, batch: Sequence[Delivery]) -> Sequence[Result]:
         items = await self._read(batch)
-        # Only in the queue of the pool the timeout of a single statement stands still. That of a caller must not.
+        # The timeout of a single statement stands still only in the queue of the pool. A caller keeps its timeout.
         skips_queue = self._queues_in_pool and len(batch) == 1 and not batch[0].wants_response
         try:
             async with nullcontext() if skips_queue else self._free:

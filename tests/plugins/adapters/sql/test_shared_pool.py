@@ -12,7 +12,11 @@ from support.servers.databases import PASSWORD, by_psqlodbc, mariadb_server, pgb
 from support.sql_targets import delivery, response
 from support.waiting import be_slow, until
 
+from esb import Incoming
+from esb.config.loader import load
+from esb.engine.bus import open_bus
 from esb.network.server_pool import ServerPools
+from esb.plugin.registry import load_plugins
 
 pytestmark = [pytest.mark.slow, pytest.mark.postgres]
 
@@ -124,3 +128,26 @@ async def test_sources_have_a_connection_only_for_a_poll(postgresql):
             await until(lambda count=number: len(accept.taken) == count, "the row")
             await until(lambda: not any(pool.in_use for pool in pools.figures()), "the end of the poll")
         assert uses.services.open_connections == 1
+
+
+async def test_a_lookup_counts_against_the_limit(postgresql, tmp_path):
+    (tmp_path / "password").write_text(PASSWORD)
+    config = f"""esb = 2
+defaults.owner = "it@example.org"
+secrets.erp = "file:password"
+connection.erp = {{ sql = "{postgresql.url}", password = "secret:erp", pool_size = 1 }}
+target.out = {{ connection = "erp", table = "plain" }}
+route.rows = {{ from = {{ memory = "in" }}, to = ["out"] }}
+lookup.names = {{ connection = "erp", sql = "SELECT 1 AS k, 2 AS v", key = "k", every = "1s" }}
+"""
+    application = await asyncpg.connect(postgresql.url, password=PASSWORD)
+    await application.execute("BEGIN; LOCK plain")
+    (tmp_path / "routes.toml").write_text(config)
+    registry = load_plugins()
+    async with open_bus(load(tmp_path / "routes.toml", registry), registry) as bus:
+        figures = bus.services.pools.figures
+        await until(lambda: "names" in bus.config.lookups, "the rows")
+        await bus.inbound.inject("rows", Incoming(body=b'{"n": 1}'))
+        await until(lambda: figures()[0].waiting_uses == ("lookup.names",), "the wait of the lookup")
+        await application.close()
+        await until(lambda: figures()[0].uses == ("target.out",), "the end of the reading")
