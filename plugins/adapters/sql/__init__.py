@@ -25,7 +25,8 @@ from esb_plugins.adapters.sql.options import (
     writes,
     zone_warnings,
 )
-from esb_plugins.adapters.sql.row_keys import accumulates, has_unknown_key, overwrites, table_of
+from esb_plugins.adapters.sql.row_keys import accumulates, has_unknown_key, overwrites
+from esb_plugins.adapters.sql.statement_columns import table_of
 from msgspec.structs import astuple
 
 from esb import Component, Context, Location, Reach, Remote, Sample, Script, Source, SourcePeer, Target, Trait, hook

@@ -13,9 +13,9 @@ from esb_plugins.adapters.sql.address import parse_address
 from esb_plugins.adapters.sql.connecting import connect, statement_limit_s, warn_of_zone
 from esb_plugins.adapters.sql.database import ConnectionLost, Database, ServerDatabase
 from esb_plugins.adapters.sql.options import DEFAULT_CONNECTIONS, SqlSource, SqlTarget
-from esb_plugins.adapters.sql.row_keys import table_of
 from esb_plugins.adapters.sql.row_writers import Writer
 from esb_plugins.adapters.sql.sharing import Sharing, keeps_session, leaves_no_state, sharing_of
+from esb_plugins.adapters.sql.statement_columns import table_of
 from msgspec import Struct
 from msgspec.structs import astuple
 

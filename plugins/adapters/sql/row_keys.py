@@ -9,8 +9,8 @@ from typing import Any, Final
 import msgspec
 from esb_plugins.adapters.sql.address import kind_of
 from esb_plugins.adapters.sql.options import SqlTarget, names_of, scope_of
-from esb_plugins.adapters.sql.statement_columns import change_of, statement_key
-from esb_plugins.adapters.sql.statements import bind_names, tokens_of, words_of
+from esb_plugins.adapters.sql.statement_columns import statement_key, table_of
+from esb_plugins.adapters.sql.statements import tokens_of, words_of
 from msgspec import Struct
 
 from esb import Rejected, key_of
@@ -73,15 +73,6 @@ def overwrites(options: SqlTarget) -> RowKey | None:
         return ListKey(names_of(options.upsert), table_of(options).lower(), scope_of(options))
     fields = names_of(options.upsert) or statement_key(options)
     return RowKey(fields, table_of(options).lower()) if fields else None
-
-
-def table_of(options: SqlTarget) -> str:
-    """The table that a target changes; "" if that is not known."""
-    kind = kind_of(options.sql)
-    if options.statement is None or kind is None:
-        return options.table or ""
-    change = change_of(bind_names(options.statement, kind)[0], kind)
-    return "" if change is None else change.name
 
 
 def has_unknown_key(options: SqlTarget) -> bool:

@@ -193,3 +193,12 @@ def _returned(nodes: list[_Node]) -> Iterator[tuple[str, str]]:
         if path and len(alias) <= 1 and all(alias):
             column = path[-1].name.lower() or "*"
             yield alias[0].lower() if alias else column, column
+
+
+def table_of(options: SqlTarget) -> str:
+    """The table that a target changes; "" if that is not known."""
+    kind = kind_of(options.sql)
+    if options.statement is None or kind is None:
+        return options.table or ""
+    change = change_of(bind_names(options.statement, kind)[0], kind)
+    return "" if change is None else change.name
