@@ -112,11 +112,6 @@ def _claim_file(folder: Path, work: Path, item: FileState, new_id: Callable[[], 
     return claimed
 
 
-def is_empty(work: Path) -> bool:
-    """Whether the work folder has no entry, or does not exist. Raises OSError."""
-    return not work.is_dir() or not any(work.iterdir())
-
-
 def list_claimed(work: Path) -> list[Path]:
     """Returns the claimed files that an earlier run did not finish."""
     if not work.is_dir():

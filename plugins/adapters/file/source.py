@@ -13,6 +13,7 @@ from zoneinfo import ZoneInfo
 
 from esb_plugins.adapters.file import claimed_files
 from esb_plugins.adapters.file.durable_files import FileState
+from esb_plugins.adapters.file.empty_folder import EmptyFolder, SharedChecks
 from esb_plugins.adapters.file.folder_lock import FolderLock
 from esb_plugins.adapters.file.handover import Handover, OutcomeFolder, split_batches
 from esb_plugins.adapters.file.peers import source_peer
@@ -34,7 +35,7 @@ from esb_plugins.file_kit.open_lines import OpenLineWait, ends_within_line
 from esb_plugins.file_kit.source_rules import RECHECK_FACTOR, TODAY_PLACEHOLDER
 from esb_plugins.file_kit.target_rules import way_up
 from esb_plugins.file_kit.unpacking import check_unpack, file_fields, limits_of
-from msgspec import Struct
+from msgspec import Struct, field
 
 from esb import Accept, Component, Context, Duration, Location, OptionError, Reach, Sample, Unavailable
 
@@ -66,6 +67,15 @@ class ActiveFiles(Struct, eq=False):
 
     sources: list[FileSource] = []
     in_progress: set[Path] = set()
+    checks: SharedChecks = field(default_factory=SharedChecks)
+
+
+class Survey(Struct, frozen=True):
+    """The listings of a poll. Beside `leftover` files there is no `scan`: it would be old when they are submitted."""
+
+    folders: Sequence[Path]
+    leftover: Mapping[Path, Sequence[Path]]
+    scan: tuple[Listing, Listing] | None
 
 
 class FileSource:
@@ -77,7 +87,7 @@ class FileSource:
         self._active = active
         self._context = context
         self._folder = context.folder / options.folder
-        self._interval_s = context.every or 1.0
+        self._empty = EmptyFolder(self._folder, options.match, context, active.checks)
         self._share = context.share
         self._lock = FolderLock(self._folder / "work", context)
         self._line_wait = OpenLineWait(context, options.settled, has_marker=options.trigger is not None)
@@ -115,7 +125,7 @@ class FileSource:
                 self._context.health("down", f"folder missing: {self._folder}: {error}", code="D475")
             else:
                 self._report()
-            await self._context.clock.sleep(self._interval_s)
+            await self._context.clock.sleep(self._empty.next_pause_s())
 
     def _report(self) -> None:
         problems = [f"{name} cannot be moved into work: {reason}" for name, reason in self._blocked.items()]
@@ -131,12 +141,22 @@ class FileSource:
         source_rules.report_problems(self._context, problems)
 
     async def _poll(self, accept: Accept) -> None:
-        """Submits the leftover files of earlier runs, then the settled ones, each in the order of the whole source."""
         self._line_wait.begin_poll()
-        folders, leftover, scanned = await self._context.thread(self._survey)
+        survey = None if await self._empty.is_still_empty() else await self._context.thread(self._survey)
         await self._handover.recheck_bad()
-        await self._submit_claimed(leftover, accept)
-        present, ready = scanned or await self._context.thread(self._scan, folders)
+        if survey is not None:
+            await self._submit_found(survey, accept)
+        await self._handover.return_refused()
+        await self._handover.recheck_accepted(self._folder)
+        if self._context.clock.now() >= self._next_search:
+            self._next_search = self._context.clock.now() + SEARCH_INTERVAL_S
+            folders = [self._folder] if survey is None else survey.folders
+            self._unread = await self._context.thread(self._find_unread, folders)
+
+    async def _submit_found(self, survey: Survey, accept: Accept) -> None:
+        """Submits the leftover files of earlier runs, then the settled ones, each in the order of the whole source."""
+        await self._submit_claimed(survey.leftover, accept)
+        present, ready = survey.scan or await self._context.thread(self._scan, survey.folders)
         waiting = [str((folder / item.name).relative_to(self._folder)) for folder, item in self._open_ended]
         await self._line_wait.report(waiting)
         if self._trigger is not None:
@@ -147,19 +167,14 @@ class FileSource:
                     async with aclosing(self._claim_batches(folder, files)) as batches:
                         async for batch in batches:
                             await self._submit(batch, folder, accept)
-        await self._handover.return_refused()
-        await self._handover.recheck_accepted(self._folder)
-        if self._context.clock.now() >= self._next_search:
-            self._next_search = self._context.clock.now() + SEARCH_INTERVAL_S
-            self._unread = await self._context.thread(self._find_unread, folders)
+        if not (self._options.recursive or self._share.is_contested or self._special or any(present.values())):
+            self._empty.note_empty()
 
-    def _survey(self) -> tuple[list[Path], dict[Path, list[Path]], tuple[Listing, Listing] | None]:
-        """Returns the folders, their leftover files, and without such files the scan. It is one call, because a change
-        of threads costs more than the listing of an empty folder."""
+    def _survey(self) -> Survey:
+        """All that a poll lists, with one change of threads."""
         folders = self._watched_folders()
         leftover = self._for_each(folders, self._list_leftover)
-        scanned = None if any(leftover.values()) else self._scan(folders)
-        return folders, leftover, scanned
+        return Survey(folders, leftover, scan=None if any(leftover.values()) else self._scan(folders))
 
     @contextmanager
     def _skipping(self, folder: Path) -> Iterator[None]:
@@ -237,12 +252,9 @@ class FileSource:
     def _list_leftover(self, folder: Path) -> list[Path]:
         """Returns the files of this source that an earlier run claimed or was about to claim. Files that no source
         matches any more, after a change of the configuration, are reported as stuck."""
-        work = folder / "work"
-        if claimed_files.is_empty(work):
-            return []
-        finish_releases(folder, work, partial(self._block, folder))
+        finish_releases(folder, folder / "work", partial(self._block, folder))
         own = []
-        for path in claimed_files.list_claimed(work):
+        for path in claimed_files.list_claimed(folder / "work"):
             claim_id, name = claimed_files.split_claimed(path)
             if not self._share.owns(claim_id) or self._belongs_to_sibling(folder, name):
                 continue
@@ -258,7 +270,7 @@ class FileSource:
         return self._watches(self._options, folder)
 
     def _watches(self, options: FileOptions, folder: Path) -> bool:
-        watched = self._context.folder / options.folder
+        watched = self._folder if options is self._options else self._context.folder / options.folder
         return folder == watched or (options.recursive and watched in folder.parents)
 
     def accepts(self, folder: Path, name: str) -> bool:

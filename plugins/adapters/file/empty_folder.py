@@ -1,0 +1,135 @@
+"""The short poll of a folder in which the last poll found nothing."""
+
+from __future__ import annotations
+
+import asyncio
+import contextvars
+import os
+import time
+from collections.abc import Callable, Sequence
+from pathlib import Path
+
+from esb_plugins.file_kit import file_names
+
+from esb import Context, Unavailable
+
+FULL_POLL_EVERY = 10
+"""A full poll also checks the shares of `done` and `bad`. It comes after so many polls or seconds at most."""
+MAX_SHARED_S = 0.1
+"""Time after which the folders of a shared call are listed each in its own thread."""
+SLOW_LISTING_S = 0.02
+MIN_SHARING_INTERVAL_S = 1.0
+GRID_S = 0.5
+
+Check = Callable[[], bool]
+Waiters = dict[Check, asyncio.Future[bool | None]]
+
+
+class SharedChecks:
+    """Runs the checks that are due together in one thread, because a change of threads costs more than the listing of
+    an empty folder. While that thread hangs, no check waits for it."""
+
+    def __init__(self) -> None:
+        self._waiting: Waiters = {}
+        self._task: asyncio.Task[None] | None = None
+        self._is_overdue = False
+
+    async def run(self, check: Check) -> bool | None:
+        """The result of the check; None if the caller has to run it itself."""
+        if self._is_overdue:
+            return None
+        self._waiting[check] = asyncio.get_running_loop().create_future()
+        if self._task is None or self._task.done():  # without a context, its thread counts for no source
+            self._task = asyncio.create_task(self._run_waiting(), name="empty folders", context=contextvars.Context())
+        return await self._waiting[check]
+
+    async def _run_waiting(self) -> None:
+        while self._waiting:
+            batch = self._waiting
+            self._waiting = {}
+            results: dict[Check, bool] = {}
+            limit = asyncio.get_running_loop().call_later(MAX_SHARED_S, self._give_up, batch, results)
+            try:
+                await asyncio.to_thread(self._run_batch, list(batch), results)
+            except BaseException:
+                self._give_up(batch, results)
+                raise
+            finally:
+                limit.cancel()
+                self._is_overdue = False
+            _release(batch, results)
+
+    def _run_batch(self, checks: Sequence[Check], results: dict[Check, bool]) -> None:
+        for check in checks:
+            if not self._is_overdue:
+                results[check] = check()
+
+    def _give_up(self, batch: Waiters, results: dict[Check, bool]) -> None:
+        self._is_overdue = True
+        _release(batch, results)
+        _release(self._waiting, {})
+
+
+def _release(waiters: Waiters, results: dict[Check, bool]) -> None:
+    for check, waiter in waiters.items():
+        if not waiter.done():
+            waiter.set_result(results.get(check))
+    waiters.clear()
+
+
+class EmptyFolder:
+    """Lists the folder and its `work` with each poll, so a file is seen as soon as by a full poll."""
+
+    def __init__(self, folder: Path, match: str | Sequence[str], context: Context, checks: SharedChecks) -> None:
+        self._folder = folder
+        self._work = folder / "work"
+        self._match = match
+        self._context = context
+        self._checks = checks
+        self._interval_s = context.every or 1.0
+        self._period_s = FULL_POLL_EVERY * min(self._interval_s, 1.0)
+        self._may_share = self._interval_s >= MIN_SHARING_INTERVAL_S
+        self._is_slow = False
+        self._full_poll_at = 0.0
+
+    def note_empty(self) -> None:
+        """Records that a full poll has found no file."""
+        self._full_poll_at = self._context.clock.now() + self._period_s
+
+    def next_pause_s(self) -> float:
+        """The interval. Empty folders shorten it to a common grid, so that their checks are due together."""
+        if not (self._may_share and self._full_poll_at):
+            return self._interval_s
+        return self._interval_s - (self._context.clock.now() + self._interval_s) % GRID_S
+
+    async def is_still_empty(self) -> bool:
+        """False if a full poll is needed, and from then on until `note_empty`."""
+        if self._context.clock.now() >= self._full_poll_at:
+            self._full_poll_at = 0.0
+            return False
+        is_empty = await self._checks.run(self._check) if self._may_share and not self._is_slow else None
+        if is_empty is None:
+            is_empty = await self._context.thread(self._check)
+        if not is_empty:
+            self._full_poll_at = 0.0
+        return bool(is_empty)
+
+    def _check(self) -> bool:
+        begun = time.monotonic()
+        try:
+            return not self._has_files()
+        except (OSError, Unavailable):  # the full poll reports it
+            return False
+        finally:
+            self._is_slow = time.monotonic() - begun > SLOW_LISTING_S
+
+    def _has_files(self) -> bool:
+        self._context.mounts.require(self._folder)
+        with os.scandir(self._folder) as entries:
+            for entry in entries:
+                if not entry.is_dir(follow_symlinks=False) and file_names.matches(entry.name, self._match):
+                    return True
+        try:
+            return any(self._work.iterdir())
+        except FileNotFoundError:
+            return False
