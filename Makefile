@@ -127,6 +127,7 @@ bench: $(DEV)
 	$(PY) benchmarks/decisions.py
 	$(PY) benchmarks/new_map.py
 	$(PY) benchmarks/rounds.py
+	$(PY) benchmarks/many_routes.py
 	$(PY) benchmarks/steps.py
 	$(PY) benchmarks/append.py
 	$(PY) benchmarks/large_bodies.py

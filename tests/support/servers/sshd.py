@@ -24,6 +24,7 @@ HostKey {home}/ed25519
 HostKey {home}/ecdsa
 AuthorizedKeysFile {home}/client.pub
 PidFile none
+LogLevel VERBOSE
 StrictModes no
 UsePAM no
 PasswordAuthentication no
