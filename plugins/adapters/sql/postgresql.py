@@ -32,6 +32,8 @@ CANCEL_TIMEOUT_S: Final = 1.0
 _SETTINGS: Final = {"application_name": "esb", "DateStyle": "ISO"}
 _INTERVAL_STYLE: Final = "IntervalStyle = iso_8601"
 """A pooler refuses this setting at the login."""
+CACHED_STATEMENTS: Final = 500
+"""One connection serves the polls of many sources in turn, with about five statements each."""
 _RESET: Final = f"""SET SESSION AUTHORIZATION DEFAULT; RESET ROLE; RESET ALL; CLOSE ALL; UNLISTEN *; DISCARD TEMP;
 DISCARD SEQUENCES; SELECT pg_advisory_unlock_all(); SET {_INTERVAL_STYLE};
 SELECT FROM pg_prepared_statements WHERE from_sql"""
@@ -262,7 +264,7 @@ async def connect_postgresql(
 async def _open(login: dict[str, Any], *, is_pooled: bool) -> Postgresql:
     """A pooler is recognised by the id of its own that it gives in place of the server's process id. The driver takes
     the size of its cache only at the login, so the connection is then opened again."""
-    connection = await asyncpg.connect(**login, statement_cache_size=100 * (not is_pooled))
+    connection = await asyncpg.connect(**login, statement_cache_size=CACHED_STATEMENTS * (not is_pooled))
     try:
         keep_alive(connection._transport.get_extra_info("socket"))
         has_other_id = f"SELECT 1 WHERE pg_backend_pid() <> {connection.get_server_pid()}"
