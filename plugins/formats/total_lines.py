@@ -129,11 +129,17 @@ def _is_totals(last: Sequence[str], above: Sequence[Sequence[str]], count: int) 
     if words and not any(_LETTERS.search(cell) for at, cell in filled.items() if at not in words):
         return not any(_WORD.fullmatch(cell) for row in above for cell in row[words[0] : words[0] + 1])
     is_sparse = len(filled) < sum(bool(cell.strip()) for cell in above[-1])
-    is_code = _NUMBERED.search(label := filled.get(0, "")) and not any(map(_WORD.fullmatch, label.split()))
-    if is_code or not (is_sparse or _NUMBERED.search("".join(above[-1][:1]))):
+    if _is_code(filled.get(0, ""), above) or not (is_sparse or _NUMBERED.search("".join(above[-1][:1]))):
         return False
     columns = [[_number(row[at]) for row in (*above, last) if at < len(row)] for at in filled if at]
     return any(_sums_up(column, count, may_count=len(filled) <= 2) for column in columns)
+
+
+def _is_code(label: str, above: Sequence[Sequence[str]]) -> bool:
+    """Whether the first cell names a record, as `A4` does, or `A99` below `A98`."""
+    if _NUMBERED.search(label):
+        return not any(map(_WORD.fullmatch, label.split()))
+    return label.endswith("9") and f"{label[:-1]}8" in above[-1][:1]
 
 
 def _sums_up(column: Sequence[Decimal], count: int, *, may_count: bool) -> bool:

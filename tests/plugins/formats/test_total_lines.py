@@ -61,6 +61,8 @@ async def test_foot_ends_the_notice(foot):
         ("sku;n\nA1;5\nA2;7\nA3;1\nEND;3", True),
         (LONG + ";;44850", True),
         (LONG, False),
+        ("sku;n\nA97;5\nA98;7\nA99;12", False),
+        ("kind;n\nR1;5\nR1;7\nR9;12", True),
         (LONG + "ABC;;500", False),
         (ROWS + "A4;Total care;34,50", False),
         (ROWS + "A4;;34,50", False),
