@@ -274,8 +274,18 @@ def test_a_notice_that_a_message_would_raise_is_shown_until_it_is_waived(jobs: S
     assert jobs.json("plan", "--upgrade")["notices"] == []
 
 
-def test_the_notes_for_this_configuration_are_printed_with_their_keys(jobs: Shop) -> None:
-    text = jobs.text("--last", "0")
+def test_a_store_of_this_version_gets_no_notes(jobs: Shop) -> None:
+    assert "these notes may apply" not in jobs.text("--last", "0")
+
+
+async def test_the_notes_for_this_configuration_are_printed_with_their_keys(
+    tmp_path: Path, tmp_path_factory: pytest.TempPathFactory
+) -> None:
+    shop = Shop(tmp_path, COMMON_JOBS.replace("SIZE", "size = 2"))
+    async with shop.serving(unpack_source("643adb00", tmp_path_factory.mktemp("source"))):
+        await shop.send_all(JOBS[:1])
+    text = await asyncio.to_thread(shop.text, "--last", "0")
+    assert "From 0.7 to 0.8, these notes may apply" in text
     assert "From 0.5 to 0.6, these notes may apply" in text
     assert "takes one line. (target.rows.append)\n" in text
     assert "RabbitMQ stream" not in text
