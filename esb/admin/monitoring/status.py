@@ -151,7 +151,7 @@ class NodeStatus(TypedDict):
 
 
 class ShownProblem(TypedDict):
-    """A problem with its `line` in `esb status`. That of a connection stands for the failures of its `parts`."""
+    """A problem with its `line` in `esb status`. A connection's problem stands for the failures of its `parts`."""
 
     component: str
     severity: str

@@ -9,7 +9,7 @@ import os
 import re
 import shutil
 from collections import deque
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
 from functools import lru_cache
@@ -53,7 +53,8 @@ class OutcomeFolder:
         self._base = base
         self._name = name
         self._zone = zone
-        self._join = lru_cache(maxsize=1)(Path.joinpath)  # each poll asks for the same path
+        # Each poll asks for the same path.
+        self._join: Callable[[Path, str], Path] = lru_cache(maxsize=1)(Path.joinpath)
         path = Path(name)
         self._is_below_base = path.is_absolute() or path.parts[:1] == Path(watched).parts[:1]
 
