@@ -23,6 +23,7 @@ pytestmark = pytest.mark.slow
 CONFIG = (
     BEGIN.format(group="crew") + '[retry.patient]\nauth = { pause = "target", probe = "1s" }\n'
     '[target.erp]\nmemory = "erp"\n[route.orders]\nfrom = { memory = "intercom" }\nto = ["erp"]\n'
+    '[connection.share]\nfile = "share"\n[target.copy]\nconnection = "share"\n'
 )
 
 
@@ -31,7 +32,7 @@ async def worker(folder: Path, number: int, double: Double) -> AsyncIterator[Bus
     registry = load_plugins()
     config = worker_config(load(write_config(folder, CONFIG, {}), registry), number, 2)
     crew = WorkerGroup(number, 2, folder / "var")
-    async with open_bus(with_doubles(config, {"erp": double}), registry, workers=crew) as bus:
+    async with open_bus(with_doubles(config, {"erp": double, "copy": Double("copy")}), registry, workers=crew) as bus:
         yield bus
 
 
@@ -64,3 +65,16 @@ async def test_a_worker_that_was_away_catches_up_on_pauses_r27(tmp_path: Path) -
         await one.pauses.pause("target", "erp", "by hand")
         async with worker(tmp_path, 2, Double("erp")) as two:
             await until(lambda: reason(two) == "by hand")
+
+
+async def test_a_new_worker_starts_with_the_pauses_of_a_run_without_workers(tmp_path: Path) -> None:
+    registry = load_plugins()
+    async with open_bus(load(write_config(tmp_path, CONFIG, {}), registry), registry) as alone:
+        await alone.pauses.pause("target", "erp", "by hand", by="ada")
+        await alone.pauses.pause("connection", "share", "weekend", by="ada")
+    async with worker(tmp_path, 1, Double("erp")) as one:
+        assert reason(one) == "by hand"
+        assert one.pauses.find_paused_connection("target", "copy") == "share"
+        await one.pauses.resume("target", "erp")
+    async with worker(tmp_path, 1, Double("erp")) as one:
+        assert reason(one) == ""
