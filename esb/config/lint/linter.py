@@ -451,6 +451,8 @@ class Linter:
         hint = "accept that"
         if component.idempotent == "by id":
             hint = 'write id_header = "Idempotency-Key" if it checks such a header'
+        elif "id_column" in keys.struct_keys(component.options):
+            hint = "write id_column or upsert for a table, id_column and id_table for a statement or procedure"
         hint += ', or use a retry policy with unknown = { as = "park" }'
         hint += ", or write ask_first, only_reads or safe_to_repeat"
         self._diagnostics.warn(spec.place, "W302", message, hint, key=True)

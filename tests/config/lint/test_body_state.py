@@ -168,6 +168,7 @@ def test_a_target_that_cannot_recognise_a_repeat_is_reported_r16() -> None:
         'checks such a header, or use a retry policy with unknown = { as = "park" }, or write ask_first, only_reads or safe_to_repeat'
     ]
     assert warned('http = "POST http://x/"\nid_header = "X-Id"') == []
+    assert "write id_column or upsert" in warned('sql = "sqlite:///shop.db"\ntable = "orders"')[0]
     assert warned('http = "POST http://x/"\nretry = "p"\n[retry.p]\nunknown = { as = "park" }') == []
     assert warned('memory = "x"') == []
     assert [warned(f'http = "{method} http://x/{{body.id}}"') for method in ("GET", "PUT", "DELETE")] == [[], [], []], (
