@@ -28,7 +28,7 @@ from esb.engine.bus import Bus
 from esb.engine.ingress.source_runner import SourceState
 from esb.engine.store.journeys import AttemptRow
 from esb.engine.store.pause_table import read_pauses
-from esb.errors import DEFAULT_CODES
+from esb.errors import DEFAULT_CODES, Unauthorized
 from esb.groups import group_by
 from esb.message.joined_rows import JOINED_DELIVERIES, JOINED_MESSAGES
 from esb.message.masking import mask
@@ -293,6 +293,8 @@ def _failure_code(control: ControlBus, name: str, stored: StoredFigures) -> str:
             return health.code
         if flow.failure_summary and (flow.pause is None or flow.pause.cause == "circuit-open"):
             return flow.failure_code
+        if flow.pause is not None and flow.pause.is_for_login and name not in stored.retries:
+            return Unauthorized.code
     _, last = stored.retries.get(name, (0, None))
     return "" if last is None else last.code
 

@@ -23,7 +23,7 @@ class SourceLogin:
     may have a session that works."""
 
     def __init__(
-        self, name: str, login: Login, clock: Clock, health: Callable[[str, str, str], None], *, polls: bool
+        self, name: str, login: Login, clock: Clock, health: Callable[[str, str, str, str], None], *, polls: bool
     ) -> None:
         self._is_running = False
         self.component = name
@@ -89,7 +89,7 @@ class SourceLogin:
     def hold(self) -> None:
         if self._is_waiting and not self._is_refused:
             self._shows_hold = True
-            self._health(self.component, "down", self._login.reason)
+            self._health(self.component, "down", self._login.reason, Unauthorized.code)
 
     def proceed(self, *, is_renewed: bool) -> None:
         self._may_proceed.set()
@@ -117,7 +117,7 @@ class SourceLogin:
         try:
             await self._login.wait_for_turn(self, self._clock)
             if self._shows_hold:
-                self._health(self.component, "up", "")
+                self._health(self.component, "up", "", "")
         finally:
             self._is_waiting = False
             self._is_refused = False

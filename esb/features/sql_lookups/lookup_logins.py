@@ -45,6 +45,7 @@ class LookupLogin:
             if _is_refused_login(error):
                 reason = f"login refused: {Unauthorized.code} at {self.component}"
                 self._login.record_refusal(self, reason, float(AuthPolicy().probe))
+                raise Unauthorized(str(error)) from error
             raise
         else:
             self._has_failed = False

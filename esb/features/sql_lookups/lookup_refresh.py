@@ -80,7 +80,7 @@ def read_rows(
     except ImportError as error:
         raise LookupUnavailable(f"PostgreSQL needs: {install_hint('postgres')}") from error
     except (OSError, sqlite3.Error, ValueError, TimeoutError) as error:
-        raise LookupUnavailable(f"the database returned no rows: {describe(error)}") from error
+        raise LookupUnavailable(f"the query failed: {describe(error)}") from error
     return _write_csv(columns, rows)
 
 

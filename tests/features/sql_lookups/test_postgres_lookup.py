@@ -96,7 +96,7 @@ def test_an_error_of_postgresql_is_reported(port: int, tmp_path: Path, sql: str,
 
 
 def test_a_server_that_is_away_is_reported(tmp_path: Path) -> None:
-    with pytest.raises(LookupUnavailable, match="returned no rows"):
+    with pytest.raises(LookupUnavailable, match="the query failed"):
         read_rows(f"postgresql://esb@127.0.0.1:{free_port()}/postgres", "SELECT 1", "", tmp_path)
 
 

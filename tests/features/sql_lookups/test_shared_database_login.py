@@ -9,6 +9,10 @@ from support.servers.databases import postgresql_server
 from support.shared_login import NAMES, paused, running, send
 from support.waiting import until
 
+from esb.admin.control_bus import create_control_bus
+from esb.admin.monitoring.status import read_status
+from esb.cli.status_problems import list_problems
+
 pytestmark = pytest.mark.postgres
 
 
@@ -41,3 +45,17 @@ async def test_a_wrong_password_pauses_all_uses_and_a_missing_right_only_its_own
             await until(lambda: paused(bus) == NAMES[:9])
             await send(bus, "t9")
             await until(lambda: server.run("SELECT count(*) FROM t9") == ["1"])
+
+
+async def test_a_wrong_password_is_one_problem_for_busy_and_idle_uses(tmp_path: Path) -> None:
+    (tmp_path / "password").write_text("the-old-one")
+    with postgresql_server() as server:
+        path = write_config(tmp_path, server.port)
+        source = 'route.rows = { from = { connection = "erp", table = "t0", growing = "id" }, to = ["t1"] }\n'
+        path.write_text(path.read_text() + source)
+        async with running(path) as bus:
+            await send(bus, "t0")
+            await until(lambda: paused(bus) == NAMES)
+            await until(lambda: {"lookup.d", "route.rows"} <= bus.services.healths.keys())
+            status = await read_status(create_control_bus(bus), {})
+            assert [line[2:].partition(":")[0] for line in list_problems(status)] == ["Connection erp is down"]
