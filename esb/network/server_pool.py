@@ -20,6 +20,8 @@ MAX_LOGINS: Final = 3
 """Logins at a time to one address. OpenSSH begins to refuse at ten, and several workers may start together."""
 POLL_PATIENCE_S: Final = 0.25
 """A poll opens a further client only when none has come back for so long. Many sources poll at the same moment."""
+POLL_CLIENTS: Final = 3
+"""Polls wait in the same way for more idle clients than these. They would keep all clients of a burst open."""
 BUSY_CLAIMS: Final = 5
 """A poll with more claims has found work, and does not wait so."""
 MIN_DEFAULT_LIMIT: Final = 4
@@ -281,6 +283,8 @@ class ServerPool:
         is_exempt = shares.exempts(claim)
         if not is_exempt and not shares.allows(claim):
             return None
+        if not is_exempt and self._count_polling() >= POLL_CLIENTS and self._defer_poll(claim):
+            return None
         slot = self._take_idle(claim.use)
         if slot is not None or not self._may_log_in():
             return slot
@@ -301,6 +305,9 @@ class ServerPool:
                     return 1
                 self._wake_at(loan.since + SLOW_S)
         return 0
+
+    def _count_polling(self) -> int:
+        return sum(loan.use.context.every is not None for loan in self._lent.values())
 
     def _count_open(self) -> int:
         return sum(not slot.use.is_reserved for slot in (*self._lent, *self._idle))

@@ -142,6 +142,16 @@ async def test_polls_at_the_same_moment_share_a_client_unless_it_hangs(server: S
     assert await call(pools[1]) == 2
 
 
+async def test_idle_polls_let_the_clients_of_a_burst_expire(server: Server) -> None:
+    pools = [await server.use(every=5) for _ in range(60)]
+    async with AsyncExitStack() as burst:
+        for _ in range(10):
+            await burst.enter_async_context((await server.use()).borrow())
+    assert len(server.open) == 10
+    used = set(await asyncio.gather(*map(call, pools)))
+    assert len(used) <= 3
+
+
 async def test_busy_polls_do_not_take_turns_on_one_client(server: Server) -> None:
     async def read_pages(pool: ClientPool[int]) -> None:
         for _ in range(30):
