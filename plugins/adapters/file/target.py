@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from posixpath import dirname
 from typing import Any, Final, Literal
@@ -120,11 +120,19 @@ class FileTarget:
             Path(file.name).unlink(missing_ok=True)
 
     def _write(self, name: str, body: bytes, delivery: Delivery) -> Receipt:
-        part = durable_files.write_part(self._make_parents(name), body)
+        part = self._write_part(name, body)
         try:
             return self._rename_part(part, name, delivery)
         finally:
             part.unlink(missing_ok=True)
+
+    def _write_part(self, name: str, body: bytes) -> Path:
+        """The target's own folder nearly always exists, so it is created only when the write misses it."""
+        if "/" not in name:
+            self._context.mounts.require(self._folder)
+            with suppress(FileNotFoundError, NotADirectoryError):
+                return durable_files.write_part(self._folder, body)
+        return durable_files.write_part(self._make_parents(name), body)
 
     def _rename_part(self, part: Path, name: str, delivery: Delivery) -> Receipt:
         """Renames a written temporary file to its final name."""
