@@ -70,9 +70,7 @@ class Shares:
 
     def allows(self, claim: Claim) -> bool:
         limit = self._limit
-        for_callers = 0 if claim.is_urgent or limit <= 2 else math.ceil(limit / 10)
-        for_others = math.ceil(limit / 4) if claim.use.subject in self._subjects else 0
-        if self._free <= max(for_callers, for_others):
+        if self._free <= self._count_kept_from(claim):
             return False
         half = max(limit // 2, 1)
         if claim.is_long:
@@ -80,6 +78,16 @@ class Shares:
         if claim.use.is_slow and not claim.is_urgent:
             return sum(loan.use.is_slow and not loan.is_long for loan in self._counted) < half
         return True
+
+    def _count_kept_from(self, claim: Claim) -> int:
+        """The slots that this claim must leave free. Callers who hold half of the pool get no further room."""
+        limit = self._limit
+        for_callers = math.ceil(limit / 10) if limit > 2 else 0
+        if claim.use.subject in self._subjects:
+            return max(math.ceil(limit / 4), for_callers + 1)
+        if claim.is_urgent or sum(loan.is_urgent for loan in self._counted) >= limit / 2:
+            return 0
+        return for_callers
 
 
 def rank(claim: Claim, now: float) -> tuple[bool, int]:

@@ -152,6 +152,17 @@ async def test_idle_polls_let_the_clients_of_a_burst_expire(server: Server) -> N
     assert len(used) <= 3
 
 
+async def test_callers_at_a_locked_table_leave_room_in_a_small_pool(server: Server) -> None:
+    server.limit = 4
+    locked = await server.use(subject="prices")
+    for _ in range(5):
+        server.hold(locked, is_urgent=True)
+    await server.reaches(in_use=2, waiting=3)
+    server.hold(await server.use())
+    await server.reaches(in_use=3, waiting=3)
+    assert await call(await server.use(every=5))
+
+
 async def test_busy_polls_do_not_take_turns_on_one_client(server: Server) -> None:
     async def read_pages(pool: ClientPool[int]) -> None:
         for _ in range(30):
