@@ -15,6 +15,7 @@ from esb_plugins.adapters.sql.options import SqlSource
 from esb_plugins.adapters.sql.pages import in_time
 from esb_plugins.adapters.sql.pooling import Connections
 from esb_plugins.adapters.sql.position import read_position
+from msgspec.structs import replace
 
 from esb import (
     Accept,
@@ -91,8 +92,8 @@ class RowSource:
     def __init__(self, options: SqlSource, context: Context) -> None:
         self._options = options
         self._context = context
-        self.connections = Connections(options, context)
         self._every = context.every or DEFAULT_EVERY_S
+        self.connections = Connections(options, replace(context, every=self._every))  # the pool knows a poll by it
         self._notified = asyncio.Event()
         self._notifications = Notifications(context, options.listen or "")
 

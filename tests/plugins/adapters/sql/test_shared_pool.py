@@ -47,7 +47,7 @@ class Uses(AsyncExitStack):
         self.services = FakeServices(secrets={"db": PASSWORD})
 
     async def open(self, name, component=TARGET, timeout=30.0, **options):
-        context = make_context(self.services, name, timeout=timeout, every=60 if component is SOURCE else None)
+        context = make_context(self.services, name, timeout=timeout)
         (codec,) = [codec for codec in esb_codecs() if codec.name == "json"]
         opening = codec.open(options_of(codec, **{codec.main: "json"}), context)
         self.services.codecs["json"] = await self.enter_async_context(opening)
@@ -127,6 +127,20 @@ async def test_sources_have_a_connection_only_for_a_poll(postgresql):
             uses.callback(asyncio.create_task(source.run(accept)).cancel)
             await until(lambda count=number: len(accept.taken) == count, "the row")
             await until(lambda: not any(pool.in_use for pool in pools.figures()), "the end of the poll")
+        assert uses.services.open_connections == 1
+
+
+async def test_sources_without_every_take_turns_on_a_connection(postgresql, monkeypatch):
+    monkeypatch.setattr("esb.network.server_pool.POLL_PATIENCE_S", 5)
+    postgresql.run("CREATE TABLE news AS SELECT 1 AS id")
+
+    async def poll(source):
+        async with source.connections.borrow() as loan:
+            await loan.client.database.columns("news")
+
+    async with Uses(postgresql) as uses:
+        sources = [await uses.open(f"route.r{number}", SOURCE, table="news", delete=True) for number in range(8)]
+        await asyncio.gather(*map(poll, sources))
         assert uses.services.open_connections == 1
 
 
