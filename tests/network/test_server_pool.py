@@ -252,3 +252,12 @@ async def test_cancellations_at_any_moment_lose_no_slot_and_keep_the_limit(serve
     await asyncio.wait(tasks)
     await server.reaches(in_use=0)
     assert server.most <= limit
+
+
+@pytest.mark.parametrize(("workers", "stated", "limit"), [(2, None, 10), (8, None, 4), (2, 7, 3), (4, 2, 1)])
+async def test_workers_divide_the_limit(server: Server, workers: int, stated: int | None, limit: int) -> None:
+    pools = await ServerPools.of(server.services)
+    pools.workers = workers
+    pools.set_sizes({} if stated is None else {"target.t1": stated})
+    pool = await server.use()
+    assert pool.server_limit() == limit
