@@ -79,24 +79,39 @@ class PoolWaits:
     """The waits of one target for clients. They end when it closes: an interrupted attempt has an unknown outcome."""
 
     def __init__(self) -> None:
-        self._futures: set[asyncio.Future[Any]] = set()
+        self._is_unsent: dict[asyncio.Future[Any], bool] = {}
         self._is_closed = False
+        self._is_paused = False
 
     @contextmanager
-    def watch(self, future: asyncio.Future[Any]) -> Iterator[None]:
-        self._futures.add(future)
-        if self._is_closed:
-            self.close()
+    def watch(self, future: asyncio.Future[Any], *, is_unsent: bool = True) -> Iterator[None]:
+        self._is_unsent[future] = is_unsent
+        self._end_if_due(future)
         try:
             yield
         finally:
-            self._futures.remove(future)
+            del self._is_unsent[future]
 
     def close(self) -> None:
         self._is_closed = True
-        for future in self._futures:
-            if not future.done():
-                future.set_exception(NotAttempted("the target was closed while it waited for a connection"))
+        for future in self._is_unsent:
+            self._end_if_due(future)
+
+    @contextmanager
+    def paused(self) -> Iterator[None]:
+        """Ends the waits of attempts that have sent nothing. A repeat of the others could double a message."""
+        self._is_paused = True
+        for future in self._is_unsent:
+            self._end_if_due(future)
+        try:
+            yield
+        finally:
+            self._is_paused = False
+
+    def _end_if_due(self, future: asyncio.Future[Any]) -> None:
+        is_due = self._is_closed or (self._is_paused and self._is_unsent[future])
+        if is_due and not future.done():
+            future.set_exception(NotAttempted("the target was closed while it waited for a connection"))
 
 
 POOL_WAITS: Final[ContextVar[PoolWaits | None]] = ContextVar("pool_waits", default=None)
@@ -129,7 +144,7 @@ def pause_deadline_while_open() -> Iterator[None]:
     """`pause_deadline` that also ends when the target closes, so that a reload does not wait without a limit."""
     closed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
     waits = POOL_WAITS.get() or PoolWaits()
-    with ExitStack() as pause, waits.watch(closed):
+    with ExitStack() as pause, waits.watch(closed, is_unsent=False):
 
         def resume(future: asyncio.Future[None]) -> None:
             future.exception()  # asyncio logs an error that nobody has read

@@ -174,7 +174,8 @@ class Lane:
         while True:
             await self.flow.switch.wait_for_pause()
             with self.flow.switch.closed():
-                await self._wait_until_idle()
+                with self.connection.pool_waits.paused():
+                    await self._wait_until_idle()
                 try:
                     await self.connection.disconnect()
                 except FAULTS as error:
@@ -365,7 +366,7 @@ class Lane:
                 )
         finally:
             self._under_way -= 1
-            if self._draining:
+            if self._draining or self.flow.switch.is_off:
                 self._notify_if_idle()
 
     async def _send_watched(self, batch: Batch, task: asyncio.Task[Any]) -> Sequence[Result]:
