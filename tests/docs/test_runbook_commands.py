@@ -102,13 +102,18 @@ ENDS = {
     "esb messages replay --route ROUTE --target TARGET --config-hash HASH --diff": 1,
     "esb waiting replay erp --through now --diff": 1,
     "esb messages replay ID": 1,
+    "esb messages replay --group NAME": 1,
+    "esb resume notice NAME": 1,
+    "esb quarantine waive ID --rule PLACE --why REASON": 1,
+    'esb pause connection erp --reason "upgrade"': 2,
+    "esb resume connection erp": 2,
     "esb replays show NAME": 1,
     "esb replays stop NAME": 1,
     "esb test --live --target TARGET=REPLACEMENT": 2,
 }
 """What does not end with 0 in such an incident: something is wrong, a target is away, something is dead, the name that a page
 shows as wrong, no target and no group of that name, no other plan, no table before and nobody who signs, one test for a
-whole table, nothing that breaks the rule of a page, no lookup of that name, no subscription, no target that is compared, no
+whole table, nothing that breaks the rule of a page, no lookup, notice or connection of that name, no subscription, no target that is compared, no
 document of another shop, no other environment and no library, a restore over the store that is there, and a broker where there is none."""
 NOT_HERE = {
     "esb run": "the bus runs; every other test of documents begins with it",
