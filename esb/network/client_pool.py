@@ -6,7 +6,7 @@ import asyncio
 import math
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Hashable, Sequence
-from contextlib import AbstractAsyncContextManager, ExitStack, asynccontextmanager
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, ExitStack, asynccontextmanager
 from typing import Final, Generic, Literal, TypeVar
 
 from esb.errors import DeliveryError, MaybeSent, Rejected, Throttled, Unavailable, describe
@@ -18,6 +18,7 @@ from esb.plugin.context import Context
 from esb.plugin.deadlines import POOL_WAITS, PoolWaits, pause_deadline, pause_timer
 from esb.plugin.progress import expected_wait
 from esb.plugin.targets import NotAttempted
+from esb.plugin.unsent_attempts import note_client, waiting_unsent
 
 Client = TypeVar("Client")
 
@@ -150,6 +151,7 @@ class ClientPool(Generic[Client]):
             slot = claim.granted.result() if claim.granted.done() else await self.__wait(claim, deliveries, timer)
             loan = await self.__log_in(slot) if slot.client is None else await self.__take_over(slot, slot.client)
         try:
+            note_client()
             yield loan
         except BaseException as error:
             if loan._verdict is None:
@@ -158,6 +160,14 @@ class ClientPool(Generic[Client]):
             raise
         self.__give_back(slot, loan, is_success=True)
 
+    @asynccontextmanager
+    async def queue_at(self, lock: AbstractAsyncContextManager[object]) -> AsyncIterator[None]:
+        """Holds a lock that a target needs before it borrows. A crash during the wait leaves no unknown outcome."""
+        async with AsyncExitStack() as held:
+            with waiting_unsent():
+                await held.enter_async_context(lock)
+            yield
+
     async def __wait(self, claim: Claim, deliveries: Sequence[Delivery], timer: asyncio.Timeout | None) -> Slot:
         try:
             with ExitStack() as pauses:
@@ -165,6 +175,8 @@ class ClientPool(Generic[Client]):
                     waits = POOL_WAITS.get() or PoolWaits()
                     for pause in (waits.watch(claim.granted), expected_wait(), pause_deadline(), pause_timer(timer)):
                         pauses.enter_context(pause)
+                    if deliveries:
+                        pauses.enter_context(waiting_unsent())
                     await self.__wait_until_expiry(claim, deliveries)
                 return await claim.granted
         except BaseException:

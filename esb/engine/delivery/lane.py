@@ -32,6 +32,7 @@ from esb.message.guesses import WORK
 from esb.message.joined_rows import DeliveryRows
 from esb.plugin.targets import NotAttempted, Receipt
 from esb.plugin.thread_shares import threads_of
+from esb.plugin.unsent_attempts import POOLED_ATTEMPT, PooledAttempt
 
 log = logging.getLogger("esb.delivery")
 
@@ -80,6 +81,7 @@ class Lane:
         self._rate_limit = context.limits.token_bucket(spec)
         self._slots = context.limits.slots(spec)
         self._is_unlimited = spec.limit is None and isinstance(self._slots, UnlimitedSlots)
+        self._is_pooled = spec.component.pooled
         self._suspended_retries = TokenBucket(SUSPENDED_RETRIES_PER_S, None, context.clock)
         self._suspects = asyncio.Lock()
         self._under_way = 0
@@ -325,7 +327,8 @@ class Lane:
     async def _attempt(self, batch: Batch, task: asyncio.Task[Any]) -> None:
         """Sends a batch, and hands the outcome of each of its deliveries to the store."""
         outcomes, started = self.outcomes, self._context.clock.now()
-        erased, send = self._context.store.erased_deliveries, self._grouping.send
+        erased = self._context.store.erased_deliveries
+        send = self._send_pooled if self._is_pooled else self._grouping.send
         for row in batch.rows:
             is_lost = UNREADABLE_KEY in row.values or UNREADABLE_KEY in row.headers or (erased and row.row in erased)
             can_expire = row.expires is not None or STALE_KEY in row.values
@@ -368,6 +371,19 @@ class Lane:
             self._under_way -= 1
             if self._draining or self.flow.switch.is_off:
                 self._notify_if_idle()
+
+    async def _send_pooled(self, batch: Batch, task: asyncio.Task[Any]) -> Sequence[Result]:
+        """Sends a batch that does not count as under way while it waits for the pool."""
+        attempt = PooledAttempt(
+            task=task,
+            record=partial(self.outcomes.begin, batch.rows),
+            withdraw=partial(self.outcomes.withdraw, batch.rows),
+        )
+        token = POOLED_ATTEMPT.set(attempt)
+        try:
+            return await self._grouping.send(batch, task)
+        finally:
+            POOLED_ATTEMPT.reset(token)
 
     async def _send_watched(self, batch: Batch, task: asyncio.Task[Any]) -> Sequence[Result]:
         """Sends deliveries that another crash may park. A delivery from the broker has no row."""

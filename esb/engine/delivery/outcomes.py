@@ -159,6 +159,12 @@ class OutcomeWriter:
         for place, slot in enumerate(self._context.outcomes.begin(rows)):
             self._inflight_slots[rows[place].row] = slot
 
+    def withdraw(self, rows: Sequence[StoredDelivery]) -> None:
+        """Takes `begin` back for deliveries that wait, and of which nothing was sent."""
+        self._context.outcomes.end([self._inflight_slots[row.row] for row in rows])
+        for row in rows:
+            self._inflight_slots[row.row] = 0
+
     def may_send(self, row: StoredDelivery, now: float, *, may_expire: bool = True) -> bool:
         """Whether a delivery may be sent. One that has expired ends here. One that was under way when a process ended
         is parked, where an operator has to decide. So is one that cannot be read."""

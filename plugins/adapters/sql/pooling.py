@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import math
 from collections.abc import AsyncIterator
-from contextlib import AsyncExitStack, aclosing, asynccontextmanager
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, aclosing, asynccontextmanager
 from typing import Final
 from weakref import WeakKeyDictionary
 
@@ -113,6 +113,13 @@ class Connections:
         ):
             loan.discard()
             yield loan.client.database
+
+    def turn_at(self, free: asyncio.Semaphore) -> AbstractAsyncContextManager[None]:
+        """Holds one of the target's own turns. Their holders may be waiting for the pool."""
+        if not free.locked():
+            return free
+        pool = next(iter(self._pools.values()))
+        return pool.queue_at(free)
 
     async def _join(self, sharing: Sharing) -> ClientPool[Connection]:
         pool = await self._stack.enter_async_context(self._new_pool(sharing))

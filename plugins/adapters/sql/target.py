@@ -197,7 +197,7 @@ class RowTarget:
         # The timeout of a single statement stands still only in the queue of the pool. A caller keeps its timeout.
         skips_queue = self._queues_in_pool and len(batch) == 1 and not batch[0].wants_response
         try:
-            async with nullcontext() if skips_queue else self._free:
+            async with nullcontext() if skips_queue else self.connections.turn_at(self._free):
                 await self._deliver_waiting(items)
         except DeliveryError as error:
             if all(item.result is None for item in items):
@@ -403,7 +403,8 @@ class TableTarget(RowTarget):
         if part:
             part.part.exchange.address, part.part.exchange.is_unsent = self.address, True
         try:
-            async with self._free:  # held between both ways, so that no later part overtakes this one
+            # Held between both ways, so that no later part overtakes this one.
+            async with self.connections.turn_at(self._free):
                 result = await self._try_whole(part, len(deliveries)) if part else None
                 if isinstance(result, Receipt):
                     results |= dict.fromkeys(deliveries, result)

@@ -2,12 +2,16 @@
 
 import asyncio
 from contextlib import AsyncExitStack
+from functools import partial
 
+import aiohttp
 import asyncpg
 import pytest
 from esb_plugins.adapters.sql import SOURCE, TARGET
 from esb_plugins.formats.json import esb_codecs
+from support.bus_process import BusProcess
 from support.plugin_context import FakeAccept, FakeServices, make_context, options_of
+from support.ports import free_port
 from support.servers.databases import PASSWORD, by_psqlodbc, mariadb_server, pgbouncer_server, postgresql_server
 from support.sql_targets import delivery, response
 from support.waiting import be_slow, until
@@ -165,3 +169,42 @@ lookup.names = {{ connection = "erp", sql = "SELECT 1 AS k, 2 AS v", key = "k", 
         await until(lambda: figures()[0].waiting_uses == ("lookup.names",), "the wait of the lookup")
         await application.close()
         await until(lambda: figures()[0].uses == ("target.out",), "the end of the reading")
+
+
+async def test_a_kill_leaves_no_unknown_outcome_for_deliveries_that_wait_for_the_pool(postgresql, tmp_path):
+    postgresql.run("CREATE TABLE locked (n int); CREATE TABLE patient (n int)")
+    port = free_port()
+    (tmp_path / "routes.toml").write_text(f"""esb = 2
+bus.http = "127.0.0.1:{port}"
+defaults.owner = "it@example.org"
+secrets.erp = "env:ERP"
+retry.patient.unknown = {{ as = "park" }}
+connection.erp = {{ sql = "{postgresql.url}", password = "secret:erp", pool_size = 1 }}
+target.locked = {{ connection = "erp", table = "locked" }}
+target.patient = {{ connection = "erp", table = "patient" }}
+route.locked = {{ from.http = "POST /locked", to = ["locked"] }}
+route.patient = {{ from.http = "POST /patient", to = ["patient"] }}
+""")
+    application = await asyncpg.connect(postgresql.url, password=PASSWORD)
+    await application.execute("BEGIN; LOCK locked")
+
+    async def has_pool(**figures):
+        _, status = await bus.ask("/status")
+        return figures.items() <= status["pools"][0].items()
+
+    async def count_outcomes():
+        _, status = await bus.ask("/status")
+        if any(target["waiting"] for target in status["targets"]):
+            return None
+        return {target["name"]: (target["delivered"], target["parked"]) for target in status["targets"]}
+
+    async with BusProcess(tmp_path, env={"ERP": PASSWORD}).running() as bus, aiohttp.ClientSession() as session:
+        for route in ("locked", "patient", "patient", "patient"):
+            async with session.post(f"http://127.0.0.1:{port}/{route}", json={"n": 1}, raise_for_status=True):
+                await until(partial(has_pool, in_use=1, waiting=int(route == "patient")))
+        bus.kill()
+        await application.close()
+        bus.start()
+        await bus.ready()
+        await until(count_outcomes)
+        assert await count_outcomes() == {"locked": (0, 1), "patient": (3, 0)}

@@ -1,0 +1,61 @@
+"""An attempt that waits for its first client of a pool has sent nothing. A crash then leaves no unknown outcome."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
+from typing import Any, Final
+
+from msgspec import Struct
+
+from esb.errors import StoreError, describe
+from esb.plugin.targets import NotAttempted
+
+
+class PooledAttempt(Struct, eq=False, kw_only=True):
+    """The attempt of one task at a target with a shared pool. `record` notes its deliveries as under way, and
+    `withdraw` takes that back."""
+
+    task: asyncio.Task[Any]
+    record: Callable[[], None]
+    withdraw: Callable[[], None]
+    is_recorded: bool = True
+    had_client: bool = False
+
+
+POOLED_ATTEMPT: Final[ContextVar[PooledAttempt | None]] = ContextVar("pooled_attempt", default=None)
+
+
+@contextmanager
+def waiting_unsent() -> Iterator[None]:
+    """Withdraws the record of the current attempt during the block, unless it has had a client. Raises NotAttempted."""
+    attempt = POOLED_ATTEMPT.get()
+    if attempt is None or attempt.had_client or attempt.task is not asyncio.current_task():
+        yield
+        return
+    attempt.withdraw()
+    attempt.is_recorded = False
+    try:
+        yield
+    finally:
+        _record_again(attempt)
+
+
+def note_client() -> None:
+    """Notes that the current attempt may send from now on, in any of its tasks. Raises NotAttempted."""
+    attempt = POOLED_ATTEMPT.get()
+    if attempt is not None:
+        attempt.had_client = True
+        _record_again(attempt)
+
+
+def _record_again(attempt: PooledAttempt) -> None:
+    if attempt.is_recorded:
+        return
+    try:
+        attempt.record()
+    except StoreError as error:
+        raise NotAttempted(describe(error)) from error
+    attempt.is_recorded = True
