@@ -10,7 +10,7 @@ from support.source_rules import Source, apply_rule, list_sources
 JOINED = "joined assignments"
 BURIED = "`:=` within and, or, or an argument"
 HEAD = "conditions in the head of a for"
-LIMITS = {JOINED: 2378, BURIED: 680, HEAD: 250}
+LIMITS = {JOINED: 2359, BURIED: 673, HEAD: 247}
 """Lower a limit when its count has fallen, and never raise one."""
 
 
