@@ -252,7 +252,7 @@ async def test_a_lookup_is_read_only_from_listed_hosts(tmp_path: Path, url: str)
             with pytest.raises(LookupUnavailable, match="egress"):
                 await read(REFUSED)
             assert seen == []
-            with pytest.raises(LookupUnavailable, match="no rows"):
+            with pytest.raises(LookupUnavailable, match="the query failed"):
                 await read(ALLOWED)
             assert seen
 

@@ -85,6 +85,7 @@ async def test_targets_share_a_session_unless_they_state_connections_or_another_
             await write_file(stack, server, services, password="secret:absent")
 
 
+@pytest.mark.vsftpd
 async def test_no_working_folder_passes_to_another_use(vsftpd: Vsftpd) -> None:
     services = services_for(vsftpd)
     async with (
