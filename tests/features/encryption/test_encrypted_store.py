@@ -70,6 +70,10 @@ def test_commands_read_a_stopped_store_with_its_key_and_change_nothing_without(t
             code, text = refusal(bus, *command)
             assert code == 3, (command, text)
             assert all(part in text for part in ("S650", f"is encrypted with the key {OLD_ID}", words)), (command, text)
+            if command[0] == "backup":  # each failed backup is recorded for the status
+                record = tmp_path / "var" / "backup-failure"
+                assert record.read_text().startswith("S650")
+                record.unlink()
             assert read_files(tmp_path) == before, command
     (tmp_path / "store.key").unlink()
     for command in (("run",), ("status",), ("plan",), ("restore", backup)):
