@@ -97,8 +97,10 @@ class LineEncoding:
             yield chunk
 
     def has_fault(self, lines: Sequence[str]) -> bool:
-        """Whether `find_fault` finds a fault in one of these lines."""
-        if _WRONG_BYTE.search("".join(lines)):
+        """Whether `find_fault` may find a fault in one of these lines."""
+        try:
+            "".join(lines).encode("utf-16")  # finds a `_WRONG_BYTE` many times faster than the pattern
+        except UnicodeEncodeError:
             return True
         return not self._is_utf8 and any(self.find_fault(line, 0) for line in lines if not line.isascii())
 

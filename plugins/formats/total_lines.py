@@ -23,7 +23,7 @@ _LETTERS: Final = re.compile(r"[^\W\d]{4}")
 """More letters than a currency has."""
 _NUMBERED: Final = re.compile(r"[0-8]")
 """A label has no digit, is a record type of nines, or has a word for totals."""
-_ENDINGS: Final = [re.compile(rf"{ending}\b") for ending in _SUM_ENDINGS]
+_ENDINGS: Final = [re.compile(rf"{ending}\b".encode()) for ending in _SUM_ENDINGS]
 """Patterns that begin with a fixed text search a block of rows much faster than `_LABEL`."""
 _LABEL: Final = re.compile(rf"\b({_SUM_WORDS})\b", re.IGNORECASE)
 
@@ -44,10 +44,15 @@ class LineWatch:
 
     def is_plain(self, text: str) -> bool:
         """Whether the rows of this text certainly need no check."""
-        lower = text.lower()
-        if self._names and all(name in lower for name in self._names):
+        if self._names and self._has_names(text.lower()):
             return False
-        return self._foot == 0 or not any(ending.search(lower) for ending in _ENDINGS)
+        if self._foot == 0:
+            return True
+        lower = text.encode(errors="replace").lower()  # `str.lower` is slow beyond ASCII
+        return not any(ending.search(lower) for ending in _ENDINGS)
+
+    def _has_names(self, text: str) -> bool:
+        return all(name in text for name in self._names)
 
     def add_plain(self, rows: Sequence[Sequence[str]]) -> None:
         """Takes rows whose text `is_plain`."""

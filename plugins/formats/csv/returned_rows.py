@@ -29,7 +29,7 @@ def find_returned_form(start: bytes, options: ReadOptions) -> ReadOptions | None
     """The options that read a returned file with this beginning; None for any other file."""
     encoding = next((name for mark, name in _BYTE_ORDER_MARKS.items() if start.startswith(mark)), options.encoding)
     text = start[:SAMPLE_BYTES].decode(encoding, "replace").replace("\0", "")
-    if "line" not in text.lower():
+    if b"line" not in text.encode(errors="replace").lower():  # `str.lower` is slow beyond ASCII
         return None
     found = (_HEADER_END if options.header else _ROW_END).search(text)
     if found is None or found[1] not in f",;\t|{options.dialect.delimiter}":

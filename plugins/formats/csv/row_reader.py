@@ -5,11 +5,11 @@ from __future__ import annotations
 from array import array
 from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
-from decimal import Decimal
-from itertools import chain, count, islice, repeat
-from typing import Any
+from itertools import chain, islice, repeat
+from typing import Any, Final
 
 from esb_plugins.formats.csv import header, returned_rows
+from esb_plugins.formats.csv.cell_values import CellValues
 from esb_plugins.formats.csv.read_options import SAMPLE_ROWS, ReadOptions
 from esb_plugins.formats.total_lines import LineWatch
 from msgspec import Struct
@@ -21,12 +21,13 @@ from esb import (
     DecodeError,
     GuessedRows,
     as_declared,
-    cell_number,
     note_guess,
-    note_other_mark,
     spell_columns,
     with_decimal_mark,
 )
+
+_MIN_BLOCK_ROWS: Final = 4
+"""Fewer rows are converted faster one by one."""
 
 
 class Row(Struct, frozen=True):
@@ -88,10 +89,10 @@ class RowReader:
         self._long_rows: dict[int, array[int]] = {}  # the numbers of the rows, by their number of cells
         self._last_long_lines: dict[int, int] = {}
         self._bad_count = self._split_count = 0
-        numbers = (name for name, kind in options.types.items() if options.decimal and kind in ("decimal", "int"))
-        self._other_marks = {name: (set[bool](), list[int]()) for name in numbers}
+        self._values = CellValues(options)
+        self._sampled_count = 0
         self.row_count = 0
-        self.sums = dict.fromkeys(options.sums, Decimal(0))
+        self.sums = self._values.sums
         self.first_fault: DecodeError | None = None
 
     @property
@@ -107,6 +108,8 @@ class RowReader:
         foot_size = 0 if self._is_part else options.foot or 0
         last: CsvRecord | None = None
         watch = self._start_watch()
+        if not foot_size:
+            yield from self._rows_of_records(list(islice(records, self._sampled_count)), watch)
         for record in records:
             if record.is_open:
                 raise _record_error(record)
@@ -114,9 +117,17 @@ class RowReader:
             while len(waiting) > foot_size or (waiting and record.line <= self._last_returned_line):
                 last = waiting.popleft()
                 yield self._watched_row(last, watch)
-            if not foot_size and not self._added_at and record.line == self._reader.line:  # no record is read ahead
-                while block := self._reader.read_block():
-                    yield from self._rows_of_block(*block, watch)
+            if self._added_at or record.line != self._reader.line:  # records were read ahead
+                continue
+            for cells, texts in iter(self._reader.read_block, None):
+                lines = range(self._reader.line - len(texts) + 1, self._reader.line + 1)
+                if not foot_size:
+                    yield from self._rows_of_block(cells, texts, lines, watch)
+                    continue
+                waiting.extend(self._without_blanks(map(CsvRecord, cells, texts, lines)))
+                ready = [waiting.popleft() for _ in range(len(waiting) - foot_size)]
+                last = ready[-1] if ready else last
+                yield from self._rows_of_records(ready, watch)
         watch.finish()
         self._note_long_rows()
         self.foot = [_checked_cells(record) for record in waiting]
@@ -166,31 +177,34 @@ class RowReader:
         self._last_long_lines[len(record.cells)] = record.line
         self._split_count += record.may_have_split_number()
 
-    def _rows_of_block(self, cells: list[list[str]], texts: list[str], watch: LineWatch) -> Iterator[Row | BadRow]:
-        """The rows of the lines that the reader has just read."""
-        lines = count(self._reader.line - len(texts) + 1)
+    def _rows_of_records(self, records: Sequence[CsvRecord], watch: LineWatch) -> Iterator[Row | BadRow]:
+        if len(records) < _MIN_BLOCK_ROWS or self._dialect.escape or any(record.fault for record in records):
+            return map(self._watched_row, records, repeat(watch))
+        cells = [record.cells for record in records]
+        texts = [record.text for record in records]
+        return self._rows_of_block(cells, texts, [record.line for record in records], watch)
+
+    def _rows_of_block(
+        self, cells: list[list[str]], texts: list[str], lines: Sequence[int], watch: LineWatch
+    ) -> Iterator[Row | BadRow]:
+        """The rows of records without a fault. They are checked together, and converted column by column."""
         text = "".join(texts)
         records = self._without_blanks(map(CsvRecord, cells, texts, lines))
         if not watch.is_plain(text):
             return map(self._watched_row, records, repeat(watch))
-        if not self._are_simple_rows(cells, text):
+        rows = self._values.convert_block(self.columns, cells) if self._are_simple_rows(cells, text) else None
+        if rows is None:
             filled = list(records)
             watch.add_plain([record.cells for record in filled])
             return map(self._noted, map(self._make_row, filled))
         watch.add_plain(cells)
         self.row_count += len(texts)
-        rows = zip(*map(self._marked, zip(*cells, strict=True)), strict=True) if self._mark else cells
         return map(Row, map(dict, map(zip, repeat(self.columns), rows)), texts, lines)
 
-    def _marked(self, column: Sequence[str]) -> Sequence[str]:
-        """The cells of a column with their decimal mark. Most columns have neither a point nor a comma."""
-        text = "".join(column)
-        return with_decimal_mark(list(column), self._mark) if "," in text or "." in text else column
-
     def _are_simple_rows(self, cells: list[list[str]], text: str) -> bool:
-        """Whether each record is certainly a row, and its cells are its values."""
+        """Whether each record is certainly a row, with a cell for each column and no null."""
         options = self._options
-        if self.sums or options.types or set(map(len, cells)) != {len(self.columns)}:
+        if set(map(len, cells)) != {len(self.columns)}:
             return False
         if options.null is not None and options.null in (text if self._dialect.escape else chain.from_iterable(cells)):
             return False
@@ -244,6 +258,7 @@ class RowReader:
         elif not (options.columns or options.types or options.sums):
             header.check_header_is_no_row(record, self._above, first)
         self._set_columns(record, () if self._added_at else first)
+        self._sampled_count = 0 if self._added_at else max(len(first) - 1, 0)  # the last one may have an open quote
         has_regular_header = not options.row_names and not self._unnamed_count
         self._has_row_names = has_regular_header and header.has_row_names(len(self.columns), first)
         return records
@@ -344,8 +359,7 @@ class RowReader:
             }
         if self.sums or self._options.types:
             try:
-                self._add_to_sums(values, record.line)
-                self._convert_types(values, record.line)
+                self._values.convert_row(values, record.line, self.row_count)
             except DecodeError as error:
                 return BadRow(error, record.text, record.line, values)
         return Row(with_decimal_mark(values, self._mark), record.text, record.line)
@@ -366,42 +380,11 @@ class RowReader:
             return f"line {record.line} has a value in column {at + 1}, which has no name"
         return "" if at is None else fault
 
-    def _add_to_sums(self, values: dict[str, Any], line: int) -> None:
-        for column in self.sums:
-            text = values.get(column)
-            try:
-                number = cell_number((text or "").strip(), self._options.decimal, self._dialect.delimiter)
-            except ValueError as error:
-                raise _type_error(column, line, str(error)) from None
-            if number is None:
-                raise _type_error(column, line, f"is no number to add up: {repr(text)[: header.MAX_SHOWN_CHARS]}")
-            self.sums[column] += number
-
-    def _convert_types(self, values: dict[str, Any], line: int) -> None:
-        """Converts texts to the declared types. Null stays null."""
-        options = self._options
-        for column, (seen, unsure) in self._other_marks.items():
-            if values[column] and options.decimal not in values[column]:
-                note_other_mark(seen, values[column], options.decimal, column, row=self.row_count, unsure=unsure)
-        for column, kind in options.types.items():
-            if values[column] is not None:
-                try:
-                    values[column] = options.typed_value(values[column], kind)
-                except ValueError as error:
-                    hint = f'; write true = "{values[column].strip()}" if it means true' if kind == "bool" else ""
-                    if kind == "date" and not options.dates:
-                        hint = '; name its format, such as dates = "%d.%m.%Y"'
-                    raise _type_error(column, line, f"{error}{hint}") from None
-
 
 def _note_long(numbers: Iterable[int], line: int, *, is_certain: bool) -> None:
     remedy = f'put quotes around the cell if line {line} has a delimiter in one, or else write short = "pad"'
     rows = GuessedRows(tuple(numbers), cure=("short", "pad"), is_misread=True)
     note_guess("a row that is too long only ends in empty cells", remedy, is_notice=is_certain, rows=rows)
-
-
-def _type_error(column: str, line: int, problem: str) -> DecodeError:
-    return DecodeError(f"line {line}: {column} {problem}", code="M293", line=line, place=f"rows.{column}")
 
 
 def _record_error(record: CsvRecord) -> DecodeError:
@@ -474,6 +457,8 @@ def _until_error(records: Sequence[CsvRecord], error: DecodeError) -> Iterator[C
 
 def _names_of(record: CsvRecord, dialect: CsvDialect) -> list[str]:
     """The cells of a header. Spaces belong to a name only within quotes."""
+    if dialect.quote not in record.text:
+        return [name.strip() for name in _checked_cells(record)] or [""]
     unquoted = _unquoted_cells(record.text, dialect)
     return [name.strip() if unquoted[at] else name for at, name in enumerate(_checked_cells(record))] or [""]
 

@@ -14,7 +14,7 @@ from msgspec import Struct
 from esb import CsvDialect, DateFormat, EncodeError, note_guess, rows_of, spell_moment, time_of
 
 HEADER_PLACE: Final = "the header"
-_FORMULA_STARTS: Final = ("=", "+", "-", "@", "\t", "\r", "＝", "＋", "－", "＠")
+_FORMULA_STARTS: Final = frozenset("=+-@\t\r＝＋－＠")
 _NEVER_ESCAPED: Final = re.compile(r"[\r\n\x1a\ufeff]")
 _ISO_DAY: Final = re.compile(r"\d{4}-\d\d-\d\d")
 _NUMBER: Final = re.compile(r"[+-]?\d+([.,]\d+)?")
@@ -53,6 +53,7 @@ class Writer:
             "".join(dialect[:3]) + "\r\n\ufeff\x1a"
         )  # readers remove a BOM at the beginning and Ctrl-Z at the end
         self._needs_quotes = re.compile(f"^ |[{special}]" if dialect.skip_spaces else f"[{special}]")
+        self._marks = {*dialect[:3], *"\r\n\ufeff\x1a\0"} - {""}
 
     def write(self, tree: Any, known_columns: Sequence[str] = ()) -> bytes:
         """Writes `{"rows": [...]}`, a list of rows or one row. `known_columns` are used when there are no rows."""
@@ -85,9 +86,15 @@ class Writer:
 
     def _format_row(self, row: Mapping[str, Any], columns: Sequence[str], number: int) -> str:
         place = f"body.rows[{number}]"
-        if len(row) != len(columns) or any(column not in row for column in columns):
+        if tuple(row) != columns and row.keys() != set(columns):
             self._check_columns(row, columns, place)
-        cells = [self._cell_text(row.get(column), f"{place}.{column}") for column in columns]
+        has_dates = self._options.dates is not None
+        cells: list[str | None] = []
+        for column in columns:
+            value = row.get(column)
+            if has_dates or not isinstance(value, str) or value[:1] in _FORMULA_STARTS:
+                value = self._cell_text(value, f"{place}.{column}")
+            cells.append(value)
         return self._join_cells(cells, place)
 
     def _differ_from_header(self, line: str, columns: Sequence[str]) -> str:
@@ -121,7 +128,7 @@ class Writer:
                 )
         if not isinstance(value, str):
             return self._format_value(value, place)
-        if self._options.formula != "keep" and value.startswith(_FORMULA_STARTS):
+        if self._options.formula != "keep" and value[:1] in _FORMULA_STARTS:
             return self._escape_formula(value, place)
         return value
 
@@ -136,7 +143,10 @@ class Writer:
             raise EncodeError(f"{named} is missing, the first row has it; declare columns", code="M228", place=place)
 
     def _join_cells(self, cells: Sequence[str | None], place: str) -> str:
-        written = [self._format_cell(cell, index, place) for index, cell in enumerate(cells)]
+        null = self._options.null or ""
+        written = [null if cell is None else cell for cell in cells]
+        if place == HEADER_PLACE or self._may_need_quotes(cells, "".join(written)):
+            written = [self._format_cell(cell, index, place) for index, cell in enumerate(cells)]
         if not written[0].strip() and not "".join(written).strip():  # readers skip a blank line
             at = next((at for at, cell in enumerate(cells) if cell is not None or self._options.null != ""), None)
             if at is None:
@@ -146,6 +156,13 @@ class Writer:
         if len(written) == 1 and place == HEADER_PLACE and quote and not written[0].startswith(quote):
             written = [self._quote(cell, place) if CsvDialect.find_delimiter(cell) else cell for cell in written]
         return self._options.dialect.delimiter.join(written) + self._options.newline
+
+    def _may_need_quotes(self, cells: Sequence[str | None], text: str) -> bool:
+        """A quick search in the joined cells of a row, which spares most rows `_format_cell`."""
+        options = self._options
+        if options.dialect.skip_spaces or self._is_like_comment(text):
+            return True
+        return (options.null is not None and options.null in cells) or any(mark in text for mark in self._marks)
 
     def _format_cell(self, text: str | None, index: int, place: str) -> str:
         options = self._options

@@ -1,0 +1,86 @@
+"""Gives the cells of CSV their declared types and their decimal mark, by row or for a block of rows."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from decimal import Decimal
+from typing import Any
+
+from esb_plugins.formats.csv.header import MAX_SHOWN_CHARS
+from esb_plugins.formats.csv.read_options import ReadOptions
+
+from esb import DecodeError, cell_number, note_other_mark, with_decimal_mark
+
+
+class CellValues:
+    """Converts the cells of one file. `sums` has the totals of the columns that are added up."""
+
+    def __init__(self, options: ReadOptions) -> None:
+        self._options = options
+        numbers = (name for name, kind in options.types.items() if options.decimal and kind in ("decimal", "int"))
+        self._other_marks = {name: (set[bool](), list[int]()) for name in numbers}
+        self.sums = dict.fromkeys(options.sums, Decimal(0))
+
+    def convert_block(self, names: Sequence[str], rows: Sequence[list[str]]) -> Iterable[Sequence[Any]] | None:
+        """The values of rows without nulls. None if a cell needs `convert_row` for its sum, error or notice."""
+        if self.sums:
+            return None
+        if not self._options.mark and not self._options.types:
+            return rows
+        columns = dict(zip(names, zip(*rows, strict=True), strict=True))
+        if any(self._has_other_mark(columns[name]) for name in self._other_marks):
+            return None
+        try:
+            return zip(*map(self._convert_column, names, columns.values()), strict=True)
+        except ValueError:
+            return None
+
+    def _has_other_mark(self, cells: Sequence[str]) -> bool:
+        mark = self._options.decimal
+        other = "." if mark == "," else ","
+        return other in "".join(cells) and any(other in cell and mark not in cell for cell in cells)
+
+    def _convert_column(self, name: str, cells: Sequence[str]) -> Sequence[Any]:
+        kind = self._options.types.get(name)
+        values: Sequence[Any] = cells
+        if kind is not None:
+            typed = {cell: self._options.typed_value(cell, kind) for cell in dict.fromkeys(cells)}
+            values = [typed[cell] for cell in cells]
+        text = "".join(cells) if kind in (None, "text") else ""
+        return with_decimal_mark(list(values), self._options.mark) if "," in text or "." in text else values
+
+    def convert_row(self, values: dict[str, Any], line: int, number: int) -> None:
+        """Adds a row to the sums, and replaces its texts by the declared types. Raises DecodeError."""
+        self._add_to_sums(values, line)
+        self._convert_types(values, line, number)
+
+    def _add_to_sums(self, values: dict[str, Any], line: int) -> None:
+        for column in self.sums:
+            text = values.get(column)
+            try:
+                number = cell_number((text or "").strip(), self._options.decimal, self._options.dialect.delimiter)
+            except ValueError as error:
+                raise _type_error(column, line, str(error)) from None
+            if number is None:
+                raise _type_error(column, line, f"is no number to add up: {repr(text)[:MAX_SHOWN_CHARS]}")
+            self.sums[column] += number
+
+    def _convert_types(self, values: dict[str, Any], line: int, number: int) -> None:
+        """Converts texts to the declared types. Null stays null."""
+        options = self._options
+        for column, (seen, unsure) in self._other_marks.items():
+            if values[column] and options.decimal not in values[column]:
+                note_other_mark(seen, values[column], options.decimal, column, row=number, unsure=unsure)
+        for column, kind in options.types.items():
+            if values[column] is not None:
+                try:
+                    values[column] = options.typed_value(values[column], kind)
+                except ValueError as error:
+                    hint = f'; write true = "{values[column].strip()}" if it means true' if kind == "bool" else ""
+                    if kind == "date" and not options.dates:
+                        hint = '; name its format, such as dates = "%d.%m.%Y"'
+                    raise _type_error(column, line, f"{error}{hint}") from None
+
+
+def _type_error(column: str, line: int, problem: str) -> DecodeError:
+    return DecodeError(f"line {line}: {column} {problem}", code="M293", line=line, place=f"rows.{column}")
