@@ -14,28 +14,16 @@ from esb_plugins.formats.xml.markup import divide_sections, respell_markup
 from esb_plugins.formats.xml.origin import Namespace, Origin, Path
 from esb_plugins.formats.xml.reader import MIXED_KEY, TEXT_KEY
 from esb_plugins.formats.xml.tree_keys import BUILT_IN, XSI
-from esb_plugins.formats.xml.written_names import (
-    NewNames,
-    OriginNames,
-    encoding_label,
-    format_declaration,
-    split_declarations,
-)
+from esb_plugins.formats.xml.value_prefixes import declare_value_prefixes
+from esb_plugins.formats.xml.written_names import NewNames, OriginNames, encoding_label, split_declarations
 from msgspec import Struct
 
 from esb import EncodeError
 
-_SCHEMA: Final = "http://www.w3.org/2001/XMLSchema"
-_ENVELOPE_1_2: Final = "http://www.w3.org/2003/05/soap-envelope"
-_USUAL_PREFIXES: Final = {"xs": _SCHEMA, "xsd": _SCHEMA}
-"""Only for the values that are certainly names."""
-_NAME_END: Final = re.compile(r""":[^\W\d][\w.-]*+\s*+["'<]""")
-_PREFIX_END: Final = re.compile(r"""["'>]\s*+([^\W\d][\w.-]*+)\Z""")
-_MAX_PREFIX_CHARS: Final = 200
-_NAME: Final = re.compile(r"\s*+([^\W\d][\w.-]*+):[^\W\d][\w.-]*+\s*+")
-_START_TAG: Final = re.compile(r"""(<[^\s/>]++)(?>[^>"']++|"[^"]*+"|'[^']*+')*+""")
-_DECLARED: Final = re.compile(r"\sxmlns:([^\s=]++)")
-
+_MAX_LAYOUT_CHARS: Final = 200_000
+_MAX_PLAIN_DIGITS: Final = 40
+_MAX_PLAIN_INTEGER: Final = 10**_MAX_PLAIN_DIGITS
+_SINGLE_TYPES: Final = frozenset((dict, str, Decimal, int, date))
 _SPECIAL_IN_TEXT: Final = re.compile("[&<>\r\x00-\x08\x0b\x0c\x0e-\x1f\ud800-\udfff\ufffe\uffff]")
 SPECIAL_IN_ATTRIBUTE: Final = re.compile('[&<>"\t\n\r\x00-\x08\x0b\x0c\x0e-\x1f\ud800-\udfff\ufffe\uffff]')
 _ENTITIES: Final = {
@@ -47,88 +35,6 @@ _ENTITIES: Final = {
     "\n": "&#10;",
     "\r": "&#13;",
 }
-
-
-def declare_value_prefixes(root: str, known: Mapping[str, str], original: Callable[[], str] = str) -> str:
-    """Declares the prefixes that the values of a written document use, such as `t` of `xsi:type="t:Company"`. Returns
-    the text of the root element with the prefixes of `known` that its values lack. Raises EncodeError for an unknown
-    prefix in `xsi:type` or a fault code. `original` gives the root that was read: its declarations are known too, and
-    its own faults stay."""
-    if ":" not in root or not _may_lack_prefix(root, known):
-        return root
-    lacking = _Prefixes(root).lacking
-    if not lacking:
-        return root
-    before = _Prefixes(original())
-    declarations = ""
-    for prefix, place in sorted(lacking.items()):
-        uri = before.declared.get(prefix) or known.get(prefix) or (place and _USUAL_PREFIXES.get(prefix))
-        if prefix in before.lacking or not (uri or place):
-            continue
-        if not uri:
-            message = f'the value of {place} has the prefix "{prefix:.60}", which is not under [namespaces]'
-            raise EncodeError(message, code="M224", place=place)
-        declarations += format_declaration(prefix, uri)
-    end = _start_tag(root).end(1)
-    return f"{root[:end]}{declarations}{root[end:]}"
-
-
-def _may_lack_prefix(root: str, known: Mapping[str, str]) -> bool:
-    """A quick search in the text, which spares most documents the parser."""
-    declared = {"", "xml", *_DECLARED.findall(_start_tag(root)[0])}
-    has_names = XSI in root or "faultcode" in root or _ENVELOPE_1_2 in root
-    if not has_names and not any(f"{prefix}:" in root for prefix in known.keys() - declared):
-        return False
-    ends = (found.start() for found in _NAME_END.finditer(root))
-    used = {found[1] for end in ends if (found := _PREFIX_END.search(root, max(end - _MAX_PREFIX_CHARS, 0), end))}
-    return any(has_names or prefix in known for prefix in used - declared)
-
-
-def _start_tag(root: str) -> re.Match[str]:
-    found = _START_TAG.match(root)
-    assert found is not None
-    return found
-
-
-class _Prefixes:
-    """`lacking` has the prefixes that a value uses where they are not declared: with the path of the value if that is
-    certainly a name, else with "". `declared` has the first URI of each prefix, wherever it is declared."""
-
-    def __init__(self, root: str) -> None:
-        self.lacking: dict[str, str] = {}
-        self.declared: dict[str, str] = {}
-        self._scope: list[str | None] = ["xml"]
-        self._path: list[str] = []
-        if root:
-            from xml.parsers import expat
-
-            parser = expat.ParserCreate(namespace_separator=" ")
-            parser.buffer_text = True
-            parser.StartNamespaceDeclHandler, parser.EndNamespaceDeclHandler = self._declare, self._scope.remove
-            parser.StartElementHandler, parser.EndElementHandler = self._start, lambda _: self._path.pop()
-            parser.CharacterDataHandler = self._text
-            try:
-                parser.Parse(root, True)
-            except expat.ExpatError:  # expat knows fewer letters in names than XML has today
-                return
-
-    def _declare(self, prefix: str | None, uri: str) -> None:
-        self._scope.append(prefix)
-        self.declared.setdefault(prefix or "", uri)
-
-    def _start(self, name: str, attributes: dict[str, str]) -> None:
-        self._path.append(name)
-        for key, value in attributes.items():
-            self._use(value, ".@xsi:type", is_name=key == f"{XSI} type")
-
-    def _text(self, text: str) -> None:
-        is_fault = [name.rpartition(" ")[2] for name in self._path[-2:]] == ["Fault", "faultcode"]
-        self._use(text, "", is_name=is_fault or self._path[-1] == f"{_ENVELOPE_1_2} Value")
-
-    def _use(self, value: str, attribute: str, *, is_name: bool) -> None:
-        if (found := _NAME.fullmatch(value)) and found[1] not in self._scope and not self.lacking.get(found[1]):
-            path = ".".join(name.rpartition(" ")[2] for name in self._path) if is_name else ""
-            self.lacking[found[1]] = path and f"body.{path}{attribute}"
 
 
 class WriteOptions(Struct, frozen=True, kw_only=True):
@@ -148,6 +54,48 @@ class WriteOptions(Struct, frozen=True, kw_only=True):
     may_lose_order: bool = False
 
 
+class _Layout(Struct, frozen=True):
+    """The keys of an object by their roles. `attributes` has the key and the name of each attribute. A key that is no
+    string is among them, without a name, and is refused in its turn."""
+
+    attributes: Sequence[tuple[Any, str]]
+    children: Sequence[str]
+    has_text: bool
+    may_declare: bool
+
+
+class _Layouts(dict[tuple[Any, ...], _Layout]):
+    """The layout for the keys of an object. Forgets all when it has too many."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._chars = 0
+
+    def __missing__(self, keys: tuple[Any, ...]) -> _Layout:
+        attributes = []
+        children = []
+        for key in keys:
+            if not isinstance(key, str):
+                attributes.append((key, ""))
+            elif key[:1] == "@":
+                attributes.append((key, key[1:]))
+            elif key not in (TEXT_KEY, MIXED_KEY):
+                children.append(key)
+        has_text = TEXT_KEY in keys or MIXED_KEY in keys
+        may_declare = any(name.startswith("xmlns") for _, name in attributes)
+        layout = _Layout(attributes, children, has_text, may_declare)
+        if all(name for _, name in attributes):
+            self._keep(keys, layout)
+        return layout
+
+    def _keep(self, keys: tuple[str, ...], layout: _Layout) -> None:
+        self[keys] = layout
+        self._chars += sum(map(len, keys))
+        if self._chars > _MAX_LAYOUT_CHARS:
+            self.clear()
+            self._chars = 0
+
+
 class Writer:
     """Writes whole documents. Raises EncodeError with the field path."""
 
@@ -155,6 +103,8 @@ class Writer:
         self._options = options
         self._names = NewNames({**BUILT_IN, **options.namespaces}, options.encoding)
         self._has_long_form = options.empty == "long"
+        self._indentation = " " * options.indent
+        self._layouts = _Layouts()
 
     def origin_names(self, origin: Origin, path: Path = (), parent_namespace: Namespace | None = None) -> OriginNames:
         """The names for writing into a document that was read from XML, below the element at `path`."""
@@ -248,15 +198,13 @@ class Writer:
     ) -> None:
         if value is None and self._options.nulls == "omit":
             return
-        declared = None
-        if is_object := type(value) is dict or (not isinstance(value, str) and isinstance(value, Mapping)):
-            declared, value = split_declarations(value, place)
-        name, declarations, below = names.element(key, place, declared)
+        if not isinstance(value, str) and isinstance(value, Mapping):
+            self._write_object(out, key, dict(value.items()), names, separator, place, depth)
+            return
+        name, declarations, below = names.element(key, place)
         out.append(f"<{name}{declarations}")
         if isinstance(value, str):
-            self._write_end(out, name, escape(value, place) if value else "")
-        elif is_object:
-            self._write_object(out, name, value, below, separator, place, depth)
+            self._write_end(out, name, escape(value, place))
         elif value is None:
             self._write_null(out, name, below, place)
         elif isinstance(value, (list, tuple)):
@@ -282,44 +230,54 @@ class Writer:
         out: list[str],
         name: str,
         tree: Mapping[str, Any],
-        below: NewNames | OriginNames,
+        names: NewNames | OriginNames,
         separator: str,
         place: str,
         depth: int,
     ) -> None:
+        layout = self._layouts[tuple(tree)]
+        if name in names.ready_keys and not layout.may_declare:
+            out.append(f"<{name}")
+        else:
+            declared, tree = split_declarations(tree, place)
+            layout = self._layouts[tuple(tree)]
+            name, declarations, names = names.element(name, place, declared)
+            out.append(f"<{name}{declarations}")
         if depth <= 0:
             raise EncodeError("nested deeper than the option depth allows", code="M214", place=place[:80])
-        children = []
-        for key, value in tree.items():
-            if not isinstance(key, str):
-                raise EncodeError(f"names must be strings, not {key!r}", code="M224", place=place)
-            if key[:1] == "@":
-                if isinstance(value, str) and key[1:] in below.plain_keys and not SPECIAL_IN_ATTRIBUTE.search(value):
-                    out.append(f' {key[1:]}="{value}"')
-                else:
-                    self._write_attribute(out, key, value, below, place)
-            elif (
-                key not in (TEXT_KEY, MIXED_KEY)
-                and not (value is None and self._options.nulls == "omit")
-                and value != []
-            ):
-                children.append((key, value))
-        text = ""
-        if children and MIXED_KEY in tree:
-            text = escape(self._text_before(children, tree.get(TEXT_KEY), place), place)
-        elif TEXT_KEY in tree:
-            if tree[TEXT_KEY] is not None:
-                text = escape(self.format_value(tree[TEXT_KEY], f"{place}.{TEXT_KEY}"), place)
-            elif not children:
-                self._write_null(out, name, below, place)
-                return
-        if not children:
-            self._write_end(out, name, text)
+        for key, attribute in layout.attributes:
+            text = _plain_text(tree[key])
+            if text and attribute in names.ready_keys:
+                out.append(f' {attribute}="{text}"')
+            else:
+                self._write_attribute(out, key, tree[key], names, place)
+        keys = layout.children
+        if keys and (tree[keys[0]] or self._children_of(tree, keys)):
+            text = self._text_of(tree, keys, place) if layout.has_text else ""
+            out.append(f">{text}")
+            inner = separator + self._indentation if separator and not text else ""
+            self._write_children(out, tree, keys, names, inner, place, depth - 1)
+            out.append(f"{separator}</{name}>" if inner else f"</{name}>")
             return
-        out.append(f">{text}")
-        inner = "" if text or not separator else separator + " " * self._options.indent
-        self._write_children(out, children, below, inner, place, depth - 1)
-        out.append(f"{separator if inner else ''}</{name}>")
+        value = tree.get(TEXT_KEY, "")
+        if value is None:
+            self._write_null(out, name, names, place)
+        else:
+            self._write_end(out, name, _plain_text(value) or self._text_of(tree, (), place))
+
+    def _children_of(self, tree: Mapping[str, Any], keys: Sequence[str]) -> list[tuple[str, Any]]:
+        """The fields with these keys that are not left out."""
+        return [(key, tree[key]) for key in keys if not self._is_left_out(tree[key])]
+
+    def _is_left_out(self, value: Any) -> bool:
+        return self._options.nulls == "omit" if value is None else bool(value == [])
+
+    def _text_of(self, tree: Mapping[str, Any], keys: Sequence[str], place: str) -> str:
+        """The escaped text of an object whose children have these keys."""
+        value = tree.get(TEXT_KEY)
+        if keys and MIXED_KEY in tree:
+            return escape(self._text_before(self._children_of(tree, keys), value, place), place)
+        return "" if value is None else escape(self.format_value(value, f"{place}.{TEXT_KEY}"), place)
 
     def _text_before(self, children: list[tuple[str, Any]], text: Any, place: str) -> str:
         """The part of a mixed text that is written before its elements: the text without the texts of the elements.
@@ -342,23 +300,34 @@ class Writer:
     def _write_children(
         self,
         out: list[str],
-        children: list[tuple[str, Any]],
-        below: NewNames | OriginNames,
+        tree: Mapping[str, Any],
+        keys: Sequence[str],
+        names: NewNames | OriginNames,
         separator: str,
         place: str,
         depth: int,
     ) -> None:
-        plain_keys = below.plain_keys
-        for key, value in children:
-            for item in value if isinstance(value, (list, tuple)) else (value,):
-                if isinstance(item, str) and item and key in plain_keys and not _SPECIAL_IN_TEXT.search(item):
-                    out.append(f"{separator}<{key}>{item}</{key}>")  # the fast path, for most elements
-                    continue
+        for key in keys:
+            value = tree[key]
+            if type(value) in _SINGLE_TYPES:
+                value = (value,)
+            elif not isinstance(value, (list, tuple)):
+                value = () if self._is_left_out(value) else (value,)
+            for item in value:
                 if separator:
                     out.append(separator)
-                self._write_element(out, key, item, below, separator, f"{place}.{key}", depth)
+                if type(item) is dict:
+                    self._write_object(out, key, item, names, separator, f"{place}.{key}", depth)
+                    continue
+                text = _plain_text(item) if key in names.ready_keys else ""
+                if text:
+                    out.append(f"<{key}>{text}</{key}>")
+                else:
+                    self._write_element(out, key, item, names, separator, f"{place}.{key}", depth)
 
-    def _write_attribute(self, out: list[str], key: str, value: Any, below: NewNames | OriginNames, place: str) -> None:
+    def _write_attribute(self, out: list[str], key: Any, value: Any, below: NewNames | OriginNames, place: str) -> None:
+        if not isinstance(key, str):
+            raise EncodeError(f"names must be strings, not {key!r}", code="M224", place=place)
         place = f"{place}.{key}"
         if value is None:
             if self._options.nulls == "omit":
@@ -392,6 +361,20 @@ class Writer:
             else:
                 out.append(escape(self.format_value(item, inner), inner))
         out.append(f"</{name}>")
+
+
+def _plain_text(value: Any) -> str:
+    """The text of a value that needs no escape and cannot be refused, so that it needs no place; else ""."""
+    kind = type(value)
+    if kind is Decimal:
+        text = str(value)
+        digits = text.lstrip("-") if value else text  # zero has no sign
+        return text if digits.replace(".", "").isdigit() and len(text) < _MAX_PLAIN_DIGITS else ""
+    if kind is int:
+        return str(value) if abs(value) < _MAX_PLAIN_INTEGER else ""
+    if isinstance(value, str):
+        return value if value.isalnum() or not SPECIAL_IN_ATTRIBUTE.search(value) else ""
+    return date.isoformat(value) if kind is date else ""
 
 
 def _texts_in(value: Any) -> Iterator[str]:

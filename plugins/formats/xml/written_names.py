@@ -16,7 +16,7 @@ _START_CHARACTERS: Final = (
     "\u3001-\ud7ff\uf900-\ufdcf\ufdf0-\ufffd\U00010000-\U000effff"
 )
 _LOCAL_NAME: Final = re.compile(f"[{_START_CHARACTERS}][{_START_CHARACTERS}0-9.\xb7\u0300-\u036f\u203f-\u2040-]*")
-_MAX_PLAIN_KEYS: Final = 4096
+_MAX_VALID_CHARS: Final = 60_000
 _URI: Final = re.compile("[^\x00-\x20\ud800-\udfff\ufffe\uffff]*")
 _RESERVED_URIS: Final = (BUILT_IN["xml"], "http://www.w3.org/2000/xmlns/")
 
@@ -49,17 +49,32 @@ def _can_declare(key: str, uri: Any) -> bool:
     return bool(is_uri and (not colon or (uri and prefix != "xmlns" and _LOCAL_NAME.fullmatch(prefix))))
 
 
+class _ValidKeys:
+    """The keys that are valid names in one encoding, by their prefixes. It takes no more when it is full."""
+
+    def __init__(self) -> None:
+        self.by_prefix: dict[str, set[str]] = {}
+        self._chars = 0
+
+    def add(self, prefix: str, key: str) -> None:
+        if self._chars + len(key) <= _MAX_VALID_CHARS:
+            self._chars += len(key)
+            self.by_prefix.setdefault(prefix, set()).add(key)
+
+
 class NewNames:
     """The names of a new document. A key with a prefix is in the namespace of the prefix, any other in the default one.
 
-    All prefixes that the tree does not declare itself are declared at the root. `plain_keys` are keys that were checked
-    before and are written unchanged.
+    All prefixes that the tree does not declare itself are declared at the root. `ready_keys` can be written as they
+    are: they are valid, and their prefixes are declared.
     """
 
-    def __init__(self, namespaces: Mapping[str, str], encoding: str, plain_keys: set[str] | None = None) -> None:
+    def __init__(self, namespaces: Mapping[str, str], encoding: str, valid: _ValidKeys | None = None) -> None:
         self.namespaces = namespaces
         self.default = namespaces.get("", "")
-        self.plain_keys: set[str] = set() if plain_keys is None else plain_keys
+        self.ready_keys: set[str] = set()
+        self._ready_prefixes: set[str] = set()
+        self._valid = valid or _ValidKeys()
         self._encoding = encoding
         self._used_prefixes: dict[str, str] = {}
         self.declared: Mapping[str, str] = {}
@@ -68,24 +83,32 @@ class NewNames:
         """The names in an element that declares these namespaces."""
         for prefix in filter(None, declared):
             self.split_key(prefix, place)  # the encoding may lack its letters
-        names = NewNames({**self.namespaces, **declared}, self._encoding, self.plain_keys)
+        names = NewNames({**self.namespaces, **declared}, self._encoding, self._valid)
         names._used_prefixes, names.declared = self._used_prefixes, {**self.declared, **declared}
         return names
 
     def for_document(self) -> NewNames:
         """The same names for another document, without the prefixes that this one uses."""
-        return NewNames(self.namespaces, self._encoding, self.plain_keys)
+        return NewNames(self.namespaces, self._encoding, self._valid)
 
     def element(self, key: str, place: str, declared: Mapping[str, str] | None = None) -> tuple[str, str, NewNames]:
         """(name, declarations at this element, names below it). `declared` are the element's own namespaces."""
         if declared:
             name, _, below = self.within(declared, place).element(key, place)
             return name, _declarations(declared), below
-        if key not in self.plain_keys:
+        if key not in self.ready_keys:
             prefix = self.split_key(key, place)[0]
             if prefix and prefix != "xml":
                 self.declare_prefix(prefix, self.namespaces[prefix])
+            self._make_ready(prefix, key)
         return key, "", self
+
+    def _make_ready(self, prefix: str, key: str) -> None:
+        """The first key with a prefix brings all others along, except in declarations, which each element may have."""
+        self.ready_keys.add(key)
+        if not self.declared and prefix not in self._ready_prefixes:
+            self._ready_prefixes.add(prefix)
+            self.ready_keys.update(self._valid.by_prefix.get(prefix, ()))
 
     def attribute(self, key: str, place: str) -> tuple[str, str]:
         """(name, declarations). Without a prefix an attribute is in no namespace."""
@@ -108,20 +131,22 @@ class NewNames:
         """(prefix, local name) of a key. Raises EncodeError for an invalid name, and for an unknown prefix unless
         `is_known`."""
         prefix, colon, local = key.rpartition(":")
+        is_declared = not prefix or is_known or prefix in self.namespaces
+        if is_declared and key in self._valid.by_prefix.get(prefix, ()):
+            return prefix, local
         if "xmlns" in (prefix, key):
             hint = 'give the write step namespaces = { default = "urn:...", PREFIX = "urn:..." }'
             raise EncodeError(f"{key[:60]!r} is no name for an element or attribute; {hint}", code="M224", place=place)
         if not _LOCAL_NAME.fullmatch(local) or (colon and not _LOCAL_NAME.fullmatch(prefix)):
             raise EncodeError(f"{key[:60]!r} is no name for an element or attribute", code="M224", place=place)
-        if prefix and not is_known and prefix not in self.namespaces:
+        if not is_declared:
             message = f'"{key[:60]}": the prefix "{prefix}" is not under [namespaces]'
             raise EncodeError(message, code="M224", place=place)
         try:
             key.encode(self._encoding)
         except UnicodeEncodeError:
             raise EncodeError(f"the name {key[:60]!r} is not in {self._encoding}", code="M225", place=place) from None
-        if not prefix and len(self.plain_keys) < _MAX_PLAIN_KEYS:
-            self.plain_keys.add(key)
+        self._valid.add(prefix, key)
         return prefix, local
 
 
@@ -140,7 +165,7 @@ class OriginNames:
         scope: dict[str, str] | None,
         parent_namespace: Namespace | None,
     ) -> None:
-        self.plain_keys: frozenset[str] = frozenset()
+        self.ready_keys: frozenset[str] = frozenset()
         self._prefixes_here = set() if parent_namespace is None else {parent_namespace.prefix}
         self._origin = origin
         self._new_names = new_names

@@ -1,0 +1,67 @@
+"""The writer prepares names once, and spells plain values directly. Neither changes a result."""
+
+from __future__ import annotations
+
+import cProfile
+import random
+from datetime import UTC, date, datetime
+from decimal import Decimal
+from typing import Any
+
+import pytest
+from esb_plugins.formats.xml import writer
+from esb_plugins.formats.xml.writer import WriteOptions, Writer
+
+from esb import EncodeError
+
+NAMESPACES = {"p": "urn:p", "q": "urn:q", "": "urn:d"}
+KEYS = ["a", "b", "p:a", "q:b", "Größe", "@a", "@p:a", "@xml:lang", "#text"]
+RARE_KEYS = ["@xmlns", "@xmlns:p", "@xmlns:r", "r:a", "#mixed", "a b", "@", "", 1, True]
+NUMBERS = [0, -7, 10**50, 1.5, *map(Decimal, ["1.50", "-0.00", "-2.5", "0", "1E+3", "1E-9"])]
+VALUES = ["x", "", "ä b", "a<&>", '"\n', "q:x", True, None, date(2026, 3, 1), datetime(2026, 3, 1, tzinfo=UTC)]
+RARE_VALUES = ["\0", "\ud800", Decimal("NaN"), Decimal("-Infinity"), Decimal("1." + "0" * 9000), b"x", (), []]
+
+
+def draw_value(chance: random.Random, depth: int) -> Any:
+    if depth == 0 or chance.random() < 0.3:
+        return chance.choice(RARE_VALUES if chance.random() < 0.03 else [*VALUES, *NUMBERS])
+    tree = {}
+    for _ in range(chance.randrange(5)):
+        key = chance.choice(RARE_KEYS if chance.random() < 0.06 else KEYS)
+        if str(key).startswith("@xmlns"):
+            tree[key] = chance.choice(["urn:x", "urn:p", None])
+        elif str(key).startswith(("@", "#")):
+            tree[key] = draw_value(chance, 0)
+        elif chance.random() < 0.3:
+            tree[key] = [draw_value(chance, depth - 1) for _ in range(chance.randrange(3))]
+        else:
+            tree[key] = draw_value(chance, depth - 1)
+    return tree
+
+
+def outcome(one: Writer, tree: Any) -> object:
+    try:
+        return one.write(tree)
+    except EncodeError as error:
+        return error.code, error.place, str(error)
+
+
+@pytest.mark.parametrize("indent", [0, 2])
+@pytest.mark.parametrize("nulls", [None, "omit", "nil", "empty"])
+def test_a_used_writer_agrees_with_a_new_one_that_knows_no_plain_values(
+    indent: int, nulls: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    chance = random.Random(f"{indent}{nulls}")
+    options = WriteOptions(namespaces=NAMESPACES, indent=indent, nulls=nulls)
+    trees = [{"R": draw_value(chance, 3)} for _ in range(80)]
+    used = Writer(options)
+    found = [outcome(used, tree) for tree in trees]
+    monkeypatch.setattr(writer, "_plain_text", lambda value: "")
+    assert found == [outcome(Writer(options), tree) for tree in trees]
+
+
+def test_a_line_with_prefixes_attributes_and_typed_values_takes_few_calls() -> None:
+    line = {"p:ID": 1, "p:Due": date(2026, 3, 1), "q:Price": {"@currency": "EUR", "#text": Decimal("1.50")}}
+    with cProfile.Profile(builtins=False) as profile:
+        Writer(WriteOptions(namespaces=NAMESPACES, indent=2)).write({"R": {"q:Line": [line] * 200}})
+    assert sum(entry.callcount for entry in profile.getstats()) < 10 * 200
