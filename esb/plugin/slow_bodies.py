@@ -6,7 +6,8 @@ import asyncio
 import logging
 import time
 from collections import Counter, deque
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Callable
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from contextvars import ContextVar
 from typing import Final, TypeVar
 
@@ -20,6 +21,10 @@ QUICK_IN_A_ROW = 16
 MAX_THREADS = 2
 """Threads for the slow bodies of one route: a quick body can pass a slow one, and the loop still gets the interpreter
 lock."""
+
+HEAD_START_S = 0.2
+HEAD_START_S_PER_BYTE = 3e-7
+"""A body lets the one before it compute alone for so long: a few times as long as it will need itself."""
 
 R = TypeVar("R")
 _RERUN_LINES: Final[ContextVar[Counter[int] | None]] = ContextVar("rerun_lines", default=None)
@@ -46,15 +51,60 @@ for _subject in ("esb.steps", "esb.routing"):
     logging.getLogger(_subject).addFilter(_is_new_line)
 
 
+class StaggeredThreads:
+    """Limits the threads of a route, and starts another one only when the latest takes long.
+
+    Two threads that compute in Python take the interpreter lock from each other thousands of times a second. Together
+    they need half as much time again as one after the other."""
+
+    def __init__(self, limit: int) -> None:
+        self._free = asyncio.Semaphore(limit)
+        self._next_start = asyncio.Lock()
+        self._latest_started_at = 0.0
+        self._latest_ended = asyncio.Event()
+        self._latest_ended.set()
+
+    @asynccontextmanager
+    async def take(self, head_start_s: float) -> AsyncIterator[None]:
+        """Waits for a free thread, and until the latest work has ended or has run for `head_start_s`."""
+        ended = asyncio.Event()
+        async with self._free:
+            async with self._next_start:
+                await self._wait_for_latest(head_start_s)
+                self._latest_started_at = time.monotonic()
+                self._latest_ended = ended
+            try:
+                yield
+            finally:
+                ended.set()
+
+    async def _wait_for_latest(self, head_start_s: float) -> None:
+        left_s = self._latest_started_at + head_start_s - time.monotonic()
+        if left_s <= 0:
+            return
+        with suppress(TimeoutError):
+            async with asyncio.timeout(left_s):
+                await self._latest_ended.wait()
+
+
 class SlowBodies:
-    """Remembers that a route has slow bodies. Bodies of at least `from_bytes` are planned in threads, each in one of
-    the `turns`. Large bodies have the `large_turns`, which leave half of the threads to other routes."""
+    """Remembers that a route has slow bodies: those of at least `from_bytes` are planned in threads.
+
+    `gains_from_threads`: a step may work without the interpreter lock, as a stylesheet does."""
 
     def __init__(self) -> None:
         self.from_bytes = float("inf")
-        self.turns = asyncio.Semaphore(MAX_THREADS)
-        self.large_turns = asyncio.Semaphore(THREADS_OF_OWNER // 2)
+        self.gains_from_threads = False
+        self._for_small = StaggeredThreads(MAX_THREADS)
+        self._for_large = StaggeredThreads(THREADS_OF_OWNER // 2)  # half of them stay for other routes
         self._quick = 0
+
+    def take_thread(self, size: int, *, is_large: bool) -> AbstractAsyncContextManager[None]:
+        """Waits until a body of this size may be planned in a thread."""
+        threads = self._for_large if is_large else self._for_small
+        if self.gains_from_threads:
+            return threads.take(head_start_s=0.0)
+        return threads.take(head_start_s=HEAD_START_S + size * HEAD_START_S_PER_BYTE)
 
     def add(self, size: int) -> None:
         """Notes that a body of this size has taken long."""

@@ -289,7 +289,7 @@ class Preparer:
         planner, size = item.planner, item.body.size
         arguments = (item.message, item.body, _SOURCE, item.may_refuse, item.incoming.once)
         if planner.route.blocking or (size > THREAD_DECODE_BYTES and not planner.route.ignores_body):
-            async with nullcontext() if planner.blocks else planner.slow.large_turns:
+            async with nullcontext() if planner.blocks else planner.slow.take_thread(size, is_large=True):
                 return await self._run_in_thread(item, planner.plan, *arguments)
         is_given_up = type(item.result) is GivenUp
         if not is_given_up and planner.begins_on_loop(size):
@@ -300,7 +300,7 @@ class Preparer:
         plan = partial(planner.plan, *arguments)
         measured = partial(planner.slow.measure, plan, size, is_given_up)
         try:
-            async with nullcontext() if planner.blocks else planner.slow.turns:
+            async with nullcontext() if planner.blocks else planner.slow.take_thread(size, is_large=False):
                 return await self._run_in_thread(item, run_moved, planner.affinity, measured)
         except GivenUp:
             warn_of_blocked_loop(planner)

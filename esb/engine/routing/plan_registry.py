@@ -83,8 +83,16 @@ def _choose_threads(planners: Mapping[str, Planner], handovers: RouteGraph) -> N
     routes = {name: planner.route for name, planner in planners.items()}
     blocking = handovers.feeding(name for name, route in routes.items() if route.blocking)
     bound = handovers.feeding(name for name, route in routes.items() if _needs_loop(route))
+    opaque = handovers.feeding(name for name, route in routes.items() if _has_opaque_step(route))
     for name, planner in planners.items():
-        planner.blocks, planner.affinity.is_bound = name in blocking, name in bound
+        planner.blocks = name in blocking
+        planner.affinity.is_bound = name in bound
+        planner.slow.gains_from_threads = name in opaque
+
+
+def _has_opaque_step(route: CompiledRoute) -> bool:
+    """Whether a step may leave its work to a library, as a stylesheet or a plugin does."""
+    return any(step.foreign or step.effect.body == "unknown" for step in all_steps(route))
 
 
 def warn_of_blocked_loop(planner: Planner) -> None:

@@ -16,6 +16,7 @@ from msgspec import Struct
 from support.waiting import until
 
 from esb import Component, Incoming, hook
+from esb.plugin import slow_bodies
 from esb.plugin.loop_budget import BUDGET_S
 from esb.plugin.slow_bodies import QUICK_IN_A_ROW
 from esb.testing.harness import Harness, open_harness
@@ -243,3 +244,25 @@ async def test_the_cleanup_of_garbage_is_never_given_up_r18(cause: str) -> None:
         await bus.send("r", body(1))
         await bus.settled()
         assert (delivered(bus), names["events"]) == ([1], ["begun", "ended"])
+
+
+@pytest.mark.parametrize("size", [0, 300_000], ids=["slow bodies", "large bodies"])
+@pytest.mark.parametrize(("route", "together"), [("r", 1), ("plugin", 2), ("to-plugin", 2)])
+async def test_a_route_computes_in_one_thread_unless_a_step_may_work_without_the_interpreter_lock(
+    route: str, together: int, size: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(slow_bodies, "HEAD_START_S", 60.0)
+    async with open_harness(CONFIG, plugins=[Fill()]) as bus:
+        slow = bus.bus.planners.current(route).slow
+        running = []
+        counts = []
+
+        async def plan(number):
+            async with slow.take_thread(size, is_large=bool(size)):
+                running.append(number)
+                await asyncio.sleep(0)
+                counts.append(len(running))
+                running.remove(number)
+
+        await asyncio.gather(plan(1), plan(2))
+    assert max(counts) == together
