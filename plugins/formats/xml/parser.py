@@ -111,9 +111,10 @@ class Parser:
 
     def checked_utf8(self, body: bytes) -> bytes:
         """The document in UTF-8 without BOM and DOCTYPE. Raises DecodeError for entities and too many attributes."""
-        _, body = split_doctype(to_utf8(body, self.encoding))
-        if body.count(b"=") > self._max_attributes:
-            check_attribute_count(body, self._max_attributes)
+        body = to_utf8(body, self.encoding)
+        if ord("!") in body:  # one byte is found much faster than a word
+            _, body = split_doctype(body)
+        check_attribute_count(body, self._max_attributes)
         return body
 
     def doctype(self, body: bytes) -> str:
@@ -253,9 +254,20 @@ def check_attribute_count(body: bytes, limit: int) -> None:
 
 
 def _find_crowded_line(body: bytes, limit: int) -> int | None:
-    """The line of the first element with over `limit` attributes; None when there is none."""
-    match = _crowded_tag_pattern(limit).search(body)
-    return None if match is None else body.count(b"\n", 0, match.start()) + 1
+    """The line of the first element with over `limit` attributes; None when there is none. Such a tag is long and has
+    no second "<", so the search jumps over all tags that are followed closely by another."""
+    min_bytes = len(' a=""') * (limit + 1)
+    last_start = len(body) - min_bytes
+    start = body.find(b"<")
+    while 0 <= start < last_start:
+        near = body.rfind(b"<", start, start + min_bytes)
+        if near > start:
+            start = near
+        elif _crowded_tag_pattern(limit).match(body, start):
+            return body.count(b"\n", 0, start) + 1
+        else:
+            start = body.find(b"<", start + min_bytes)
+    return None
 
 
 @lru_cache(maxsize=16)

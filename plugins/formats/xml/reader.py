@@ -151,31 +151,53 @@ class Reader:
         """The value of an element. `node` has its declared types, `depth` is the number of levels left."""
         items = element.items()
         tree = self._read_attributes(element, items, node) if items else {}
-        if not len(element):
-            return self._read_leaf(element, tree, node)
+        if len(element):
+            return self._read_children(element, tree, node, depth)
+        return self._read_leaf(element, tree, node)
+
+    def _read_children(self, element: Element, tree: dict[str, Any], node: PathNode | None, depth: int) -> Any:
+        """Adds the content of an element with children to the tree of its attributes.
+
+        Most of the time of a read is spent here. So a plain child costs no call of Python, lxml is asked for each fact
+        once, and no iterator is made. The test for spaces equals `has_text`: XML forbids the other spaces of ASCII.
+        """
         if depth <= 0:
             raise self._error(element, f"nested deeper than {self.depth} levels (option depth)", "M214")
-        keys, mixed, repeated = self.elements, False, False
-        if (text := element.text) and text.strip(WHITESPACE):
+        text = element.text
+        if text and not (text.isspace() and text.isascii()):
             tree[TEXT_KEY] = text
-        declared = None if node is None else node.children
-        for child in element:
-            key = keys[child.tag]
-            below = declared.get(key) if declared else None
-            if below is None and not len(child) and not child.keys():
-                value: Any = child.text or ""
+        keys = self.elements
+        is_mixed = may_be_ambiguous = False
+        previous_tag = ""
+        child = element[0]
+        while child is not None:
+            tag = child.tag
+            key = keys[tag]
+            below = None if node is None else node.children.get(key)
+            items = child.items()
+            if len(child):
+                attributes = self._read_attributes(child, items, below) if items else {}
+                value = self._read_children(child, attributes, below, depth - 1)
+            elif items:
+                value = self._read_leaf(child, self._read_attributes(child, items, below), below)
+            elif below is None:
+                value = child.text or ""
             else:
-                value = self.read_element(child, below, depth - 1)
+                value = self._read_leaf(child, {}, below)
             if key not in tree:
                 tree[key] = value
             else:
-                repeated = True
                 _append_repeated(tree, key, value)
-            if (text := child.tail) and text.strip(WHITESPACE):
-                mixed = True
-        if repeated and keys.ambiguous:
+                if tag != previous_tag and key in keys.ambiguous:
+                    may_be_ambiguous = True
+            text = child.tail
+            if text and not (text.isspace() and text.isascii()):
+                is_mixed = True
+            previous_tag = tag
+            child = child.getnext()
+        if may_be_ambiguous:
             self._refuse_ambiguous(element, keys)
-        if mixed:
+        if is_mixed:
             tree[TEXT_KEY] = self._read_whole_text(element)
             tree[MIXED_KEY] = True
         if NIL in tree:
@@ -205,15 +227,16 @@ class Reader:
         if len(items) > self._max_attributes:
             raise too_many_attributes(self._max_attributes, element.sourceline)
         keys = self.attributes
-        tree: dict[str, Any] = {keys[name]: value for name, value in items}
+        tree: dict[str, Any] = {}
+        for tag, value in items:  # in Python 3.11 a comprehension costs a call
+            tree[keys[tag]] = value
         if len(tree) < len(items):
-            named = attribute_keys(element, keys)
-            tree = {named[name]: value for name, value in items}
+            tree = dict(zip(attribute_keys(element, keys).values(), element.values(), strict=True))
         if self.prefixes is not None and (name := element.get(TYPE_TAG)) is not None:
             tree[keys[TYPE_TAG]] = self._type_name(element, name, self.prefixes)
         if NIL in tree and _BOOL.get(tree[NIL].strip(WHITESPACE)) is not True:
             del tree[NIL]
-        if node is not None:
+        if node is not None and node.children:
             for key, value in tree.items():
                 below = node.children.get(key)
                 if below is not None and below.type is not None:
@@ -251,8 +274,8 @@ class Reader:
         if node.type == "decimal" and _DECIMAL.fullmatch(value):
             return Decimal(value)
         if node.type == "int" and _INT.fullmatch(value):
-            number = Decimal(value)
-            return int(number) if -_MAX_INT64 <= number <= _MAX_INT64 else number
+            number = int(value)
+            return number if abs(number) <= _MAX_INT64 else Decimal(value)
         if node.type == "bool" and value in _BOOL:
             return _BOOL[value]
         if node.type == "text" or (node.type == "date" and value):

@@ -40,6 +40,14 @@ _PROLOG: Final = re.compile(
     rb"""(?: standalone=(["'])(?:yes|no)\4)? ?\?>)?[ \t\r\n]*(?=<(?:(?P<prefix>%b):)?(?P<root>%b))"""
     % (_NAME.encode(), _NAME.encode())
 )
+_OTHER_BEGINNING: Final = re.compile(
+    rb"""<(?P<prefix>[\w.-]++:)?+[\w.-]++(?:
+        (?:\s++[\w.:-]++="[^"]*+")*?\s++(?!xmlns:)[\w.-]++:  # an attribute with a prefix, such as xsi:schemaLocation
+        | (?:[^<]*+<){1,8}?(?!(?P=prefix))[\w.-]++:          # another prefix in one of the next tags
+    )""",
+    re.VERBOSE,
+)
+"""Matches at the root of most documents that are not simple, and saves the passes over their text."""
 _INDENT: Final = re.compile(r">[ \t\n]+<")
 _CONTROL_TO_ZERO: Final = bytes(byte >= 32 or byte in b"\t\n\r" for byte in range(256))
 _OTHER_ENTITY: Final = re.compile(r"&(?!(?:lt|gt|quot|apos|amp);)")
@@ -89,14 +97,17 @@ class SimpleReader:
             body = self._parser.checked_utf8(body)
             if (prolog := _PROLOG.match(body)) is None:
                 raise NotSimple
-        text = _simple_text(body[prolog.end() :])
         root = prolog["root"].decode()
+        pattern = self.patterns.get(root)
+        if pattern is None and _OTHER_BEGINNING.match(body, prolog.end()):
+            raise NotSimple
+        text = _simple_text(body[prolog.end() :])
         if prolog["prefix"]:
             prefix = f"{prolog['prefix'].decode()}:"
             text = self._without_namespaces(_without_prefix(text, prefix, root), prefix)
         elif "xmlns" in text[: text.find(">")]:
             text = self._without_namespaces(text, "")
-        if pattern := self.patterns.get(root):
+        if pattern is not None:
             try:
                 tree = pattern.document(text)
             except OtherShape:
@@ -104,7 +115,7 @@ class SimpleReader:
             else:
                 use = next(pattern.uses)
                 return tree if use > CHECKED_FIRST and use % CHECK_EVERY else self._checked(root, tree, original)
-        if "xmlns" in text or root in self._switched_off:
+        if ("!" in text and "<!" in text) or "xmlns" in text or root in self._switched_off:
             raise NotSimple
         tree = self._read(iter([*text.split("<")[1:], _END]), has_entities="&" in text)
         self._chars_to_learning -= len(text)
