@@ -164,10 +164,10 @@ def test_names_of_two_namespaces_in_different_places_cost_no_more(monkeypatch: p
 
     monkeypatch.setattr(Reader, "_refuse_ambiguous", noting)
     codec = xml_codec()
-    body = b'<a xmlns:p="u1"><x/><b>' + b"<p:x/>" * 50_000 + b"</b></a>"
+    body = b'<a xmlns:p="u1"><x/><b>' + b"<p:x/><y/>" * 50_000 + b"</b></a>"
     for _ in range(2):
         assert len(codec.decode(body).tree["a"]["b"]["x"]) == 50_000
-    assert searched == []
+    assert searched == ["b", "b"]
 
 
 def test_attributes_that_differ_only_by_namespace_keep_the_prefix_of_the_document() -> None:
