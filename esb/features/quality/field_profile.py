@@ -7,10 +7,10 @@ import hmac
 import re
 import sqlite3
 from calendar import SATURDAY
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Mapping
 from datetime import UTC, datetime
 from decimal import Decimal
-from itertools import chain
 from typing import Any, Final, NamedTuple
 
 import msgspec
@@ -87,6 +87,10 @@ class Field(Struct, omit_defaults=True):
     reported: float | None = None
     files: int | None = 0
 
+    def has_types_of(self, values: Iterable[Any]) -> bool:
+        """Whether all values have a type that the field has had."""
+        return all(_KINDS.get(kind, "a text") in self.types for kind in set(map(type, values)))
+
     def learn_file(self, texts: set[str], key: bytes) -> None:
         """Takes the values of all parts of a message. A single one may describe the file, as its day or its number
         does, so it is not new until the files have shown that they repeat it."""
@@ -122,22 +126,25 @@ class Baseline(Struct, omit_defaults=True):
 
     def learn(self, tree: Any, key: bytes, now: float) -> None:
         """Adds one message."""
-        self._learn(_places(tree), key, now, is_complete=self.count >= LEARNING_MESSAGES)
+        self._learn(_values_by_place(tree), key, now, is_complete=self.count >= LEARNING_MESSAGES)
 
     def learn_parts(self, trees: Iterable[Any], key: bytes, now: float, *, is_typed: bool) -> None:
         """Adds the parts of one message, which are not compared with each other. Without types an empty text is
         missing, and a text has the kind that it looks like."""
         is_complete = self.count >= LEARNING_MESSAGES
-        parts = [[(place, value if is_typed else as_cell(value)) for place, value in _places(tree)] for tree in trees]
+        read_values = _values_by_place if is_typed else _cells_by_place
+        parts = [read_values(tree) for tree in trees]
         columns = group_pairs(
             (place, str(value))
-            for place, value in chain.from_iterable(parts)
+            for part in parts
+            for place, values in part.items()
+            for value in values
             if value is not None and type(value) not in (dict, list)
         )
         for place in columns.keys() & self.fields.keys():
             self.fields[place].learn_file(set(columns.pop(place)), key)
-        for places in parts:
-            self._learn(places, key, now, is_complete=is_complete)
+        for part in parts:
+            self._learn(part, key, now, is_complete=is_complete)
         for place in columns.keys() & self.fields.keys():  # the fields that this message has added
             self.fields[place].learn_file(set(columns[place]), key)
 
@@ -153,8 +160,7 @@ class Baseline(Struct, omit_defaults=True):
         self.unused = set(unused[:MAX_NEWS])
         self.news = {text: self.news[text] for text in (*used[:MAX_NEWS], *unused[:MAX_NEWS])}
 
-    def _learn(self, places: Iterable[tuple[str, Any]], key: bytes, now: float, *, is_complete: bool) -> None:
-        found = group_pairs(places)
+    def _learn(self, found: Mapping[str, list[Any]], key: bytes, now: float, *, is_complete: bool) -> None:
         for place, values in found.items():
             field = self.fields.get(place)
             if field is None:
@@ -171,6 +177,8 @@ class Baseline(Struct, omit_defaults=True):
         there = [value for value in values if value is not None]
         field.full += bool(there)
         field.late += bool(there)
+        if field.values is None and field.has_types_of(there):
+            return
         seen: set[str] = set()
         for value in there:
             is_cell = type(value) is Cell
@@ -245,15 +253,27 @@ _KINDS: Final[Mapping[type, str]] = {
 }
 
 
-def _places(tree: Any, above: str = "body") -> Iterator[tuple[str, Any]]:
-    """Each field of a tree with its value; the items of a list share one name."""
+def _values_by_place(tree: Any) -> dict[str, list[Any]]:
+    """The values of each field of a tree; the items of a list share one name."""
+    found: dict[str, list[Any]] = defaultdict(list)
+    _collect_values(tree, "body", found)
+    return found
+
+
+def _collect_values(tree: Any, above: str, found: dict[str, list[Any]]) -> None:
     if isinstance(tree, dict):
         for name, value in tree.items():
-            yield f"{above}.{name}", value
-            yield from _places(value, f"{above}.{name}")
+            place = f"{above}.{name}"
+            found[place].append(value)
+            if not isinstance(value, str):
+                _collect_values(value, place, found)
     elif isinstance(tree, list):
         for item in tree:
-            yield from _places(item, f"{above}[]")
+            _collect_values(item, f"{above}[]", found)
+
+
+def _cells_by_place(tree: Any) -> dict[str, list[Any]]:
+    return {place: list(map(as_cell, values)) for place, values in _values_by_place(tree).items()}
 
 
 _decode = msgspec.msgpack.Decoder(Baseline).decode
