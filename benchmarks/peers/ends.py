@@ -18,7 +18,7 @@ from judge import Came
 LOOPBACK = "127.0.0.1"
 START, END = b"\x0b", b"\x1c\r"
 ACK = START + b"MSH|^~\\&|LAB|NORTH|ADMISSION|NORTH|20260301083000||ACK^A08^ACK|%b|P|2.5.1\rMSA|AA|%b\r" + END
-POST = b"POST /orders HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Type: application/json\r\nContent-Length: %d\r\n\r\n%b"
+POST = b"POST /orders HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Type: %b\r\nContent-Length: %d\r\n\r\n%b"
 TAKEN = b"HTTP/1.1 200 OK\r\nContent-Type: text/plain\r\nContent-Length: 5\r\n\r\ntaken"
 RETRY_DELAY_S = 0.1
 FIRST_SPARE_NUMBER = 10_000_000
@@ -145,8 +145,12 @@ class Senders:
         self._spare_numbers = itertools.count(FIRST_SPARE_NUMBER)
 
     def prepare(self, numbers: Iterable[int]) -> list[Request]:
-        bodies = ((number, self._job.given(number)) for number in numbers)
-        return [(number, START + body + END if self._is_mllp else POST % (len(body), body)) for number, body in bodies]
+        return [(number, self._frame(self._job.given(number))) for number in numbers]
+
+    def _frame(self, body: bytes) -> bytes:
+        if self._is_mllp:
+            return START + body + END
+        return POST % (self._job.media_type.encode(), len(body), body)
 
     async def send(self, requests: list[Request]) -> None:
         """Returns when all are taken. Over MLLP a patient has one connection; over HTTP any free one takes the next."""

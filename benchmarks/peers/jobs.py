@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any, Literal
 
+from conversions import CSV_TO_JSON, JSON_TO_XML, XML_TO_JSON, Conversion, read_document
 from load import ORDER
 
 COUNTRIES = ("DE", "AT", "CH", "FR", "IT")
@@ -65,6 +66,8 @@ class Job:
     count: int = field(kw_only=True)
     warm: int = field(kw_only=True)
     senders: int = 0
+    media_type: str = "application/json"
+    """Of the requests over HTTP."""
     like: str = ""
     server: Literal["rabbitmq", "kafka", "postgres"] = "rabbitmq"
 
@@ -151,6 +154,38 @@ def update_for_lab(number: int) -> bytes:
     return UPDATE.format(number=number, patient=patient(number), receiver="LAB", name="EXAMPLE").encode()
 
 
+def over_http(name: str, about: str, conversion: Conversion, media_type: str) -> Job:
+    return Job(
+        name=name,
+        about=f"HTTP to HTTP: {about}",
+        source="http",
+        queues=(),
+        given=conversion.given,
+        place=lambda number: "sink",
+        made=conversion.made,
+        read=read_document,
+        count=1000,
+        warm=200,
+        senders=64,
+        media_type=media_type,
+    )
+
+
+ORDER_TO_JSON = over_http("order_to_json", "an order of 50 lines from XML to JSON", XML_TO_JSON, "application/xml")
+DOCUMENT_JOBS = (
+    ORDER_TO_JSON,
+    over_http("order_to_xml", "that order from JSON to XML", JSON_TO_XML, "application/json"),
+    over_http("wide_csv", "100 rows of 30 columns from CSV to JSON", CSV_TO_JSON, "text/csv"),
+    replace(
+        ORDER_TO_JSON,
+        name="order_from_queue",
+        about="RabbitMQ to RabbitMQ: that order from XML to JSON",
+        source="queue",
+        queues=("converted",),
+        place=lambda number: "converted",
+        senders=0,
+    ),
+)
 FROM_QUEUE = Job(
     "from_queue", "RabbitMQ to RabbitMQ: XML in, routed by content to three queues, JSON out",
     "queue", ("big", "local", "rest"), order, queue_of_order, order_as_json, count=25_000, warm=6000,
@@ -168,6 +203,7 @@ FILE_TO_SQL = Job(
 JOBS = {
     job.name: job
     for job in (
+        *DOCUMENT_JOBS,
         FROM_QUEUE,
         FULL_STORE,
         Job(

@@ -12,7 +12,7 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 from full_store import copy_full_store
-from jobs import FILE_TO_SQL, FULL_STORE, JOBS
+from jobs import DOCUMENT_JOBS, FILE_TO_SQL, FULL_STORE, JOBS
 from support.servers.databases import PASSWORD
 
 HERE = Path(__file__).resolve().parent
@@ -90,6 +90,8 @@ def esb(python: str = sys.executable) -> Product:
     def command(job: str, place: Place) -> list[str]:
         text = (HERE / "routes" / f"{job}.toml").read_text()
         (place.folder / "routes.toml").write_text(with_addresses(text, place))
+        if "include = " in text:
+            shutil.copytree(HERE / "routes" / "documents", place.folder, dirs_exist_ok=True)
         return [str(Path(python).parent / "esb"), "run"]
 
     return Product("esb", "its outbox", "", command, is_ours=True, table_elements=[ID_COLUMN])
@@ -108,12 +110,13 @@ def esb_counting(python: str = sys.executable) -> Product:
 
 
 def esb_with_workers(python: str = sys.executable) -> Product:
-    """This bus as two processes, which share the partitions."""
+    """This bus as two processes, which share the partitions, the queue or the connections."""
 
     def command(job: str, place: Place) -> list[str]:
         return [*esb(python).command(job, place), "--workers", "2"]
 
-    return Product("esb with 2 workers", "its outbox", "", command, ["from_kafka"], is_ours=True, consumers=2)
+    jobs = ["from_kafka", *(job.name for job in DOCUMENT_JOBS)]
+    return Product("esb with 2 workers", "its outbox", "", command, jobs, is_ours=True, consumers=2)
 
 
 def esb_with_store(kept: int, cache: Path) -> Product:
@@ -218,7 +221,7 @@ def camel(which: Callable[[str], str | None] = shutil.which) -> Product:
             job,
         ]
 
-    jobs = [name for name in USUAL_JOBS if name != FILE_TO_SQL.name]
+    jobs = [name for name in USUAL_JOBS if JOBS[name] not in (FILE_TO_SQL, *DOCUMENT_JOBS)]
     slow_jobs = ["from_queue", "from_kafka", "from_file"]
     return Product("Camel", "the broker", " and ".join(absent), command, jobs, slow_jobs, consumers=16)
 
@@ -235,9 +238,10 @@ def bento(program: str = "", which: Callable[[str], str | None] = shutil.which) 
         return [str(found), "-c", str(HERE / "bento" / f"{job}.yaml")]
 
     missing = "" if found else program or "bento"
-    keeps = "the broker; over HTTP its SQLite buffer"
+    keeps = "the broker or the sender; in from_http its SQLite buffer"
     jobs = jobs_with_files(HERE / "bento")
-    return Product("Bento", keeps, missing, command, jobs, slow_jobs=["from_http"], environment=NO_CLOUD)
+    environment = {**NO_CLOUD, "MAPPINGS": str(HERE / "bento" / "mappings")}
+    return Product("Bento", keeps, missing, command, jobs, slow_jobs=["from_http"], environment=environment)
 
 
 def with_map(product: Product) -> Product:

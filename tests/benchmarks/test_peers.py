@@ -68,6 +68,26 @@ def test_an_unacknowledged_arrival_is_no_fault_but_an_unknown_message_is() -> No
     assert verdict(came(1), came(2), came(3), Came("big", "x", b"{}"), Came("big", "x", b"<")) == (0, 0, 0, 2)
 
 
+@pytest.mark.parametrize(
+    ("name", "conversion", "right", "wrong"),
+    [
+        ("order_to_json", "XML_TO_JSON", b'"vat":19', b'"vat":"19"'),
+        ("order_to_xml", "JSON_TO_XML", b"Basics-2", b"Basics-1"),
+        ("order_to_xml", "JSON_TO_XML", b"</cbc:PriceAmount>", b"1</cbc:PriceAmount>"),
+        ("order_to_xml", "JSON_TO_XML", b"&amp;", b"&"),
+        ("wide_csv", "CSV_TO_JSON", b"0-99", b"1-99"),
+    ],
+)
+def test_one_wrong_value_makes_a_document_wrong(name: str, conversion: str, right: bytes, wrong: bytes) -> None:
+    import conversions
+    from jobs import JOBS
+    from judge import Came, judge
+
+    body = getattr(conversions, conversion).write_output(0)
+    assert judge(JOBS[name], [0], [Came("sink", "a", body)]).equal
+    assert judge(JOBS[name], [0], [Came("sink", "a", body.replace(right, wrong, 1))]).wrong == 1
+
+
 def hl7_verdict(*bodies: bytes) -> tuple[int, int, int, int, bool]:
     from jobs import JOBS
     from judge import Came, judge
@@ -157,15 +177,15 @@ def test_a_run_without_kills_claims_no_figure_for_losses() -> None:
 def test_our_own_side_of_a_job_is_a_valid_configuration_with_the_addresses_of_the_run(
     table: Path, tmp_path: Path
 ) -> None:
-    from products import Place, with_addresses
+    from products import Place, esb
 
     servers = {"from_kafka": "127.0.0.1:1234", "file_to_sql": "postgresql://esb@127.0.0.1:1234/postgres"}
     servers |= dict.fromkeys(["lookup", "lookup_direct"], servers["file_to_sql"])
     broker = servers.get(table.stem, "amqp://guest:guest@127.0.0.1:1234/")
     place = Place(tmp_path, broker, 2345, "http://127.0.0.1:3456/in")
-    text = with_addresses(table.read_text(), place)
+    esb().command(table.stem, place)
+    text = (tmp_path / "routes.toml").read_text()
     assert not {"5432", "5672", "8080", "9090", "9092"} & set(text.replace("/", ":").replace('"', ":").split(":"))
-    (tmp_path / "routes.toml").write_text(text)
     load(tmp_path / "routes.toml", load_plugins())
 
 
