@@ -1,5 +1,5 @@
 """Runs commands and buses of the esb that PYTHONPATH names, one after the other in this process. The clients:
-old_programs.py and release_trials.py.
+old_programs.py, release_trials.py and test_documents_of_the_last_release.py.
 
 A request is a marshalled (name of a function, arguments). The script imports only names that every release since 0.3 has.
 """
@@ -10,6 +10,7 @@ import asyncio
 import logging
 import marshal
 import os
+import sqlite3
 import sys
 import time
 import traceback
@@ -131,6 +132,67 @@ async def _read_outcomes(harness: Harness, ids: dict[str, list[str]]) -> dict[st
             values = [value for name, value in sorted(item.values.items())]
             words[item.id[:36]] += [item.body.decode(errors="backslashreplace"), *values]
     return {"": ("refused", "")} | {uid: (" ".join(words[uid]), states[uid].reason) for uid in uids}
+
+
+def trace_bus(file: str, bodies: dict[str, list[bytes]]) -> dict[str, str]:
+    """Sends one message after the other. Gives the whole result of each under `ROUTE-NUMBER`, and the errors of the
+    configuration under `load`."""
+    logging.disable()
+    try:
+        return asyncio.run(_trace_bus(Path(file), bodies))
+    except ConfigError as error:
+        return {"load": f"not loaded: {error}"}
+    finally:
+        logging.disable(logging.NOTSET)
+
+
+async def _trace_bus(file: Path, bodies: dict[str, list[bytes]]) -> dict[str, str]:
+    results = {"load": "loaded"}
+    async with open_harness(file, clock=VirtualClock(TIME_OF_DRY_RUNS)) as harness:
+        for route, messages in bodies.items():
+            for number, body in enumerate(messages):
+                states = await _trace_states(harness, route, body, number)
+                results[f"{route}-{number}"] = " | ".join([*states, *_take_sent(harness), *_take_notices(harness)])
+    return results
+
+
+async def _trace_states(harness: Harness, route: str, body: bytes, number: int) -> list[str]:
+    """Sends a message. Gives the state and the reason of it, of its parts, and of their deliveries."""
+    try:
+        accepted = await harness.send(route, body, once=str(number), about={"name": "input"})
+    except MessageError as error:
+        return [f"refused {error}"]
+    finally:
+        await harness.settled()
+    return await harness.bus.store.read(_read_states_since, accepted.id)
+
+
+def _read_states_since(db: sqlite3.Connection, uid: str) -> list[str]:
+    from esb.engine.store.journeys import list_deliveries
+
+    query = "SELECT id, state, reason FROM message WHERE id >= (SELECT id FROM message WHERE uid = ?) ORDER BY id"
+    states = []
+    for row, state, reason in db.execute(query, [uid]).fetchall():
+        states.append(f"{state} {reason}")
+        states += [f"{delivery.state} {delivery.reason}" for delivery in list_deliveries(db, message=row)]
+    return states
+
+
+def _take_sent(harness: Harness) -> list[str]:
+    """Sorted, because the parts of a split may overtake each other."""
+    sent = []
+    for name, double in harness.targets.items():
+        sent += [repr((name, item.body, item.media, dict(item.headers), dict(item.values))) for item in double.received]
+        double.received.clear()
+    return sorted(sent)
+
+
+def _take_notices(harness: Harness) -> list[str]:
+    """A bus gives each notice once, so it must forget them for the next message."""
+    notices = harness.bus.notices
+    texts = [f"{problem} (information: {made.guess.is_information})" for made, problem in notices.list_open()]
+    notices.clear()
+    return sorted(texts)
 
 
 def find_source() -> str:

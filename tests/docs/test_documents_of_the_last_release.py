@@ -1,0 +1,111 @@
+"""The last release and today's code convert the same documents. Output, errors and notices must be equal, byte for
+byte."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import tempfile
+from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+from pathlib import Path
+from random import Random
+
+import pytest
+from lxml import etree
+from support import document_trials as trials
+from support.document_trials import Draw, Project
+from support.old_programs import Release, running_releases
+from support.paths import SCHEMAS
+from support.releases import LAST_RELEASE
+
+pytestmark = pytest.mark.slow
+
+SAMPLE_SHARE = 0.05
+PUBLIC = [pytest.mark.corpus, pytest.mark.skipif(not SCHEMAS.is_dir(), reason=f"needs {trials.MAPPING}")]
+GENERATORS = [
+    trials.from_xml,
+    trials.absent_fields,
+    trials.mapped_to_xml,
+    trials.unmapped_to_xml,
+    trials.from_csv,
+    trials.dates,
+    trials.numbers,
+    trials.wrong_formats,
+    pytest.param(trials.public_files, marks=PUBLIC),
+    pytest.param(trials.public_maps, marks=PUBLIC),
+    pytest.param(trials.public_schemas, marks=PUBLIC),
+]
+SAMPLED_IN_FORMAT_1 = (trials.unmapped_to_xml, trials.numbers, trials.wrong_formats, trials.public_maps)
+
+Generator = Callable[[Draw], Iterator[Project]]
+
+
+@pytest.fixture(scope="module")
+def releases(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Sequence[Release]]:
+    with running_releases(tmp_path_factory.mktemp("releases")) as start:
+        yield start(LAST_RELEASE), start(None)
+
+
+def write_project(project: Project, format: int, folder: Path) -> None:
+    for source in project.folders:
+        shutil.copytree(source, folder, dirs_exist_ok=True, ignore=shutil.ignore_patterns("*.toml"))
+    (folder / "routes.toml").write_text(f"esb = {format}\n{project.sections}")
+    if project.schema:
+        location = project.schema.relative_to(SCHEMAS)
+        shutil.copytree(SCHEMAS / location.parts[0], folder / "contracts" / location.parts[0])
+        namespace = etree.parse(project.schema).getroot().get("targetNamespace")
+        (folder / "contracts" / "public@1.xsd").write_text(
+            f'<schema xmlns="http://www.w3.org/2001/XMLSchema" targetNamespace="{namespace}">'
+            f'<include schemaLocation="{location}"/></schema>'
+        )
+
+
+def run_project(release: Release, project: Project, folder: Path) -> dict[str, str]:
+    """The errors of the configuration, or else the result of each message."""
+    return release.call("trace_bus", str(folder / "routes.toml"), project.bodies)
+
+
+def describe_difference(place: str, was: str, now: str) -> str:
+    start = max(0, len(os.path.commonprefix([was, now])) - 100)  # noqa: RUF071 (these are no paths)
+    return f"{place}\n  was {was[start : start + 500]}\n  now {now[start : start + 500]}"
+
+
+def assert_same_results(releases: Sequence[Release], generate: Generator, draw: Draw, format: int, root: Path) -> None:
+    """A failure names the folder of the configuration, which then has each message that differs as a file."""
+    differences = []
+    old_results = []
+    for project in generate(draw):
+        folder = Path(tempfile.mkdtemp(dir=root))
+        write_project(project, format, folder)
+        with ThreadPoolExecutor(2) as pool:
+            before, after = pool.map(partial(run_project, project=project, folder=folder), releases)
+        old_results += before.values()
+        bodies = {f"{name}-{at}": body for name, sent in project.bodies.items() for at, body in enumerate(sent)}
+        for label, was in before.items():
+            now = after.get(label, "")
+            if was != now:
+                (folder / label).write_bytes(bodies.get(label, b""))
+                differences.append(describe_difference(str(folder / label), was, now))
+    assert not differences, "\n".join([f"{len(differences)} of {len(old_results)} results differ:", *differences[:20]])
+    if generate is not trials.wrong_formats:
+        assert [result for result in old_results if result.startswith("not loaded")] == []
+        assert any(result.startswith("done") for result in old_results)
+
+
+@pytest.mark.parametrize("generate", GENERATORS)
+def test_a_sample_of_documents_has_the_results_of_the_last_release(
+    releases: Sequence[Release], generate: Generator, tmp_path: Path
+) -> None:
+    format = 1 if generate in SAMPLED_IN_FORMAT_1 else 2
+    assert_same_results(releases, generate, Draw(Random(format), SAMPLE_SHARE), format, tmp_path)
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("format", [1, 2])
+@pytest.mark.parametrize("generate", GENERATORS)
+def test_all_documents_have_the_results_of_the_last_release(
+    releases: Sequence[Release], generate: Generator, format: int, tmp_path: Path
+) -> None:
+    assert_same_results(releases, generate, Draw(Random(format), share=1.0), format, tmp_path)
