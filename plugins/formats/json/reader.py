@@ -31,9 +31,14 @@ _SAFE_DIGITS: Final = 18
 """Every integer with so many digits fits into 64 bits."""
 
 _parse_fast: Final = msgspec.json.Decoder(float_hook=Decimal).decode
-_SPACED_COLONS: Final = (b" :", b"\n:", b"\t:", b"\r:")
+_SPACES_TO_QUOTE: Final = bytes.maketrans(b" \n\t\r", b'""""')
+"""The colon of a key follows a quote or a space. That of a time or a URL does not."""
 _DIGITS_TO_ZERO: Final = bytes.maketrans(b"123456789ED", b"000000000ed")
 _LONG_NUMBER: Final = b"0" * (_SAFE_DIGITS + 1)
+_SAFE_CHARACTERS: Final = 2 * _SAFE_DIGITS + len("-.")
+_VALUE_END: Final = rb"\s*+(?![^,\]}])"
+_LONG_NUMBER_END: Final = re.compile(rb"%b(?<!0%b)0*+(?:\.0++|)%b" % (_LONG_NUMBER, _LONG_NUMBER, _VALUE_END))
+_EXPONENT_END: Final = re.compile(rb"0e[-+]?0++%b" % _VALUE_END)
 _BACKSLASH: Final = ord("\\")
 _EXPONENT: Final = re.compile(rb"[eE](?<=[0-9].)[-+]?[0-9]++\s*+[,\]}]")
 _ESCAPE: Final = re.compile(
@@ -117,22 +122,29 @@ class Reader:
         if is_deeper(body, self._depth):
             raise DecodeError(f"nested deeper than {self._depth} levels (option depth)", code="M214", line=1)
         shape = body.translate(_DIGITS_TO_ZERO)
-        if _LONG_NUMBER in shape or b"0e" in shape or (_BACKSLASH in body and b"\\ud" in shape):
+        has_large_number = (_LONG_NUMBER in shape or b"0e" in shape) and not self._is_only_in_texts(shape)
+        if has_large_number or (_BACKSLASH in body and b"\\ud" in shape):
             tree = self._parse_slowly(body, self._parse_checked, escapes=b"\\ud" in shape)
             return tree, Original(body) if _EXPONENT.search(body) or _has_own_escapes(body) else None
         return self._parse_quickly(body), Original(body) if _BACKSLASH in body and _has_own_escapes(body) else None
 
+    def _is_only_in_texts(self, shape: bytes) -> bool:
+        """Whether no number needs a check, because all long digits and exponents are in texts: an IBAN, a UUID."""
+        if self._max_number < _SAFE_CHARACTERS:
+            return False
+        return not _LONG_NUMBER_END.search(shape) and not _EXPONENT_END.search(shape)
+
     def _parse_quickly(self, body: bytes) -> Any:
         try:
             tree = _parse_fast(body)
-        except (msgspec.DecodeError, UnicodeError, RecursionError):
+        except (msgspec.DecodeError, UnicodeError, RecursionError, ArithmeticError):
             return self._parse_slowly(body, self._parse_checked, escapes=True)
         if self.keep_last:
             return tree
         # The fast parser drops all but the last of equal keys. As many keys as colons: none was dropped.
         colons = count_byte(body, b":")
         keys = _count_keys(tree, colons)
-        if keys == colons or (keys == body.count(b'":') and not any(colon in body for colon in _SPACED_COLONS)):
+        if keys == colons or keys == body.translate(_SPACES_TO_QUOTE).count(b'":'):
             return tree
         return self._parse_slowly(body, self._parse_strict, escapes=False)
 

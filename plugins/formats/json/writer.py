@@ -13,6 +13,7 @@ from typing import Any, Final, Literal, NoReturn
 
 import msgspec
 from esb_plugins.formats.json.nesting import is_deeper
+from esb_plugins.formats.json.usual_trees import UsualTrees
 
 from esb import EncodeError, levels_of, spell_moment
 
@@ -37,6 +38,7 @@ class Writer:
         self._omit_nulls = nulls == "omit"
         self._indent = indent
         self._max_depth = depth
+        self._usual = UsualTrees(omit_nulls=self._omit_nulls)
 
     def write(self, tree: Any, *, plain: bool = False) -> bytes:
         """The same tree gives the same bytes. `plain`: the types of the tree are known to be valid and not checked."""
@@ -50,13 +52,14 @@ class Writer:
         return encoded if self._utf8 else self._to_encoding(encoded)
 
     def _write_utf8(self, tree: Any, plain: bool) -> bytes:
+        is_ready = plain and not self._omit_nulls
         try:
-            levels = 0 if self._omit_nulls else self._max_depth + 1 if plain else levels_of(tree)
-            if not levels:
-                tree = self._to_json_types(tree, "body", self._max_depth)
-            encoded = _encode_json(tree)
+            try:
+                encoded = _encode_json(tree if is_ready else self._usual.convert(tree, self._max_depth))
+            except (TypeError, UnicodeEncodeError):
+                encoded = self._encode_unusual(tree)
             if (
-                (levels > self._max_depth and is_deeper(encoded, self._max_depth))
+                (is_ready and is_deeper(encoded, self._max_depth))
                 or (_N in encoded and b"NaN" in encoded)
                 or (_I in encoded and b"Infinity" in encoded)
             ):
@@ -69,6 +72,12 @@ class Writer:
         if _E in encoded and _EXPONENT.search(encoded):
             encoded = _TEXT_OR_NUMBER.sub(_without_exponent, encoded)
         return msgspec.json.format(encoded, indent=self._indent) if self._indent else encoded
+
+    def _encode_unusual(self, tree: Any) -> bytes:
+        """Encodes any tree, or raises for its first fault. In a plain tree the encoder's own errors come first."""
+        if not self._omit_nulls and levels_of(tree):
+            _encode_json(tree)
+        return _encode_json(self._to_json_types(tree, "body", self._max_depth))
 
     def _to_encoding(self, encoded: bytes) -> bytes:
         """Converts to the encoding of the option. Characters that it lacks become `\\u` escapes."""
