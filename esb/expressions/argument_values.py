@@ -9,7 +9,7 @@ from esb.errors import ExpressionError
 from esb.expressions.conversions import to_int, to_string
 from esb.expressions.file_numbers import decimal_of_file
 from esb.expressions.operators import TypeMismatch
-from esb.expressions.values import Optional, TypeName
+from esb.expressions.values import INT_MAX, Optional, TypeName
 
 NUMBER_OR_TEXT: Final = "string|int|uint|double|decimal"
 """The type of an argument that is a number, or a text that may be written as one."""
@@ -26,6 +26,8 @@ def text_argument(value: Any, function: str, argument: int = 0) -> str:
 
 def count_argument(value: Any, function: str, least: int = 0) -> int:
     """A whole number from `least` on, also from `"5"` or 5.0. Raises ExpressionError."""
+    if type(value) is int and least <= value <= INT_MAX:
+        return value
     number = value if type(value) is int else decimal_of_file(None, value)
     count = to_int(number)
     if count != number or count < least:

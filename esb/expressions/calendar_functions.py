@@ -104,6 +104,8 @@ def _number(value: Any, function: str, argument: int) -> Decimal:
 
 
 def _whole(value: Any, function: str) -> int:
+    if type(value) is int and -_MAX_COUNT < value < _MAX_COUNT:
+        return value
     number = _number(value, function, 1)
     if number != int(number):
         raise UnreadableValue(str(value), f"is not an integer, which {function} needs")

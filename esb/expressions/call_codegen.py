@@ -8,6 +8,7 @@ from collections.abc import Mapping
 from functools import partial
 from typing import Any, Final, Protocol
 
+from esb.errors import ExpressionError
 from esb.expressions import presence_codegen
 from esb.expressions import repetition_codegen as repeated
 from esb.expressions.collection_functions import index_in, zip_fields, zip_lists
@@ -25,19 +26,38 @@ from esb.expressions.text_parts import length
 from esb.expressions.time_functions import GETTERS
 from esb.expressions.value_codegen import or_none, rule_of
 from esb.expressions.value_lists import BY_VALUE, choose_function
-from esb.expressions.values import Optional
+from esb.expressions.values import INT_MAX, INT_MIN, Optional
 from esb.message.absent_list import is_list_of
 from esb.message.element_text import is_attribute
 from esb.message.guesses import is_noting_guesses, note_guess, without_guesses
 from esb.message.item_scope import ONE_ITEM, body_scope
 from esb.message.tree_rules import TREE_RULES
-from esb.message.typed_values import with_mark_of
+from esb.message.typed_values import NumberText, with_mark_of
 
+_WHOLE_PART: Final = r"(?:-(?=[0.,]*+[1-9])|)[0-9]{1,40}+"
+"""Without the minus of a zero, which loses its sign."""
 NAMESPACE: Final[Mapping[str, Any]] = {
     "SMALL_INTS": {str(number): number for number in range(1000)},
-    # Three decimal places can be thousands, and zero loses its sign.
-    "is_plain_decimal": re.compile(r"(?:-(?=[0.]*+[1-9])|)[0-9]{1,40}+(?:\.[0-9][0-9]?+|)").fullmatch,
+    # Three decimal places can be thousands.
+    "is_plain_decimal": re.compile(rf"{_WHOLE_PART}(?:\.[0-9][0-9]?+|\.[0-9]{{4,40}}+|)").fullmatch,
+    "is_comma_decimal": re.compile(rf"{_WHOLE_PART},[0-9]{{1,40}}+").fullmatch,
+    "NumberText": NumberText,
 }
+_USUAL_VALUES: Final[Mapping[Any, Mapping[str, str]]] = {
+    to_int: {
+        "type({x}) is str and {x} in SMALL_INTS": "SMALL_INTS[{x}]",
+        "type({x}) is str and {x}.isdecimal() and {x}.isascii() and len({x}) < 19": "int({x})",
+        f"type({{x}}) is int and {INT_MIN} <= {{x}} <= {INT_MAX}": "{x}",
+    },
+    decimal_of_file: {
+        "type({x}) is str and is_plain_decimal({x})": "Decimal({x})",
+        "type({x}) is Decimal and {x}": "{x}",
+        "isinstance({x}, NumberText) and {x}.mark == ',' and is_comma_decimal({x})": "Decimal({x}.replace(',', '.'))",
+    },
+}
+"""For a conversion: the code of its result, by the condition under which that can neither fail nor guess."""
+_FREE_CHARACTERS: Final = 63
+"""`Meter.charge_size` takes no step for a text up to this length."""
 _CUTTING: Final = frozenset(
     {
         "trim",
@@ -64,23 +84,20 @@ _CUTTING: Final = frozenset(
 
 
 def _compile_conversion(compiler: Compiler, node: Call, function: Function, before: list[str]) -> str | None:
-    """Generates `int(x)` and `decimal(x)` with a fast path for texts of digits only, which most fields of XML and CSV
-    have. That path can neither fail nor guess. None for any other call."""
+    """Generates `int(x)` and `decimal(x)` with a fast path for the usual values. None for any other call."""
     call = function.call_in_scope or function.call
     if call not in (to_int, decimal_of_file) or len(node.arguments) != 1 or _cuts_quotient(node, call):
         return None
     if isinstance(node.arguments[0], Constant) or node.arguments[0].type not in ("dyn", "string"):
         return None
-    name, result = compiler.atom(node.arguments[0]), compiler.new_name()
-    scalar = f"operand_text({name}) if type({name}) is dict else {name}"
-    if call is to_int:
-        short, condition = f"SMALL_INTS[{name}]", f"{name} in SMALL_INTS"
-    else:
-        short, condition = f"Decimal({name})", f"is_plain_decimal({name})"
-    general = f"{compiler.constant(call)}({'' if call is to_int else f'{compiler.scope}, '}{scalar})"
-    compiler.add_under(f"if type({name}) is str and {condition}:", f"{result} = {short}")
+    name = compiler.scalar(node.arguments[0])
+    result = compiler.new_name()
+    for index, (condition, code) in enumerate(_USUAL_VALUES[call].items()):
+        keyword = "elif" if index else "if"
+        compiler.add_under(f"{keyword} {condition.format(x=name)}:", f"{result} = {code.format(x=name)}")
+    general = _call_code(compiler, node, function, before, [name])
     with compiler.indented("else:"):
-        compiler.add_line(f"{result} = {_add_call(compiler, node, function, general, before, [scalar])}")
+        compiler.add_line(f"{result} = {_add_call(compiler, node, function, general, before, [name])}")
     return result
 
 
@@ -108,12 +125,47 @@ def compile_call(compiler: Compiler, node: Call, function: Function | None) -> s
         return converted
     arguments = [_argument(compiler, node, function, index) for index in range(len(node.arguments))]
     before += [compiler.meter()] if function.wants_meter else []
-    called = f"{compiler.constant(_chosen_call(compiler, node, function))}({', '.join([*before, *arguments])})"
-    if function.name in _CUTTING:
-        called = (
-            f"{called} if type({arguments[0]}) is str else {compiler.constant(_with_mark)}({arguments[0]}, {called})"
-        )
+    called = _call_code(compiler, node, function, before, arguments)
     return _add_call(compiler, node, function, called, before, arguments)
+
+
+def _call_code(compiler: Compiler, node: Call, function: Function, before: list[str], arguments: list[str]) -> str:
+    """The code that calls a function. `before` are the arguments that esb adds."""
+    prepared = _prepared_call(node, function)
+    if prepared is not None:
+        return f"{compiler.constant(prepared)}({', '.join([*before, arguments[0]])})"
+    called = f"{compiler.constant(_chosen_call(compiler, node, function))}({', '.join([*before, *arguments])})"
+    if function.call_in_scope is not None:
+        without_scope = f"{compiler.constant(function.call)}({', '.join(arguments)})"
+        return f"{called} if isinstance({arguments[0]}, str) else {without_scope}"
+    if function.name in _CUTTING:
+        marked = f"{compiler.constant(_with_mark)}({arguments[0]}, {called})"
+        return f"{called} if type({arguments[0]}) is str else {marked}"
+    return called
+
+
+def _prepared_call(node: Call, function: Function) -> Any:
+    """The function of the first argument alone, if the others are sound literals such as a format; else None."""
+    literals = list(map(_literal_text, node.arguments[1:]))
+    if function.prepare is None or not literals or None in literals:
+        return None
+    try:
+        return function.prepare(_noted_place(node), *literals)
+    except ExpressionError:
+        return None
+
+
+def _literal_text(node: Any) -> Any:
+    """The value of a literal text, or of a list of them; else None."""
+    if isinstance(node, ListLiteral) and not node.optional:
+        items = list(map(_literal_text, node.items))
+        return None if None in items else items
+    return node.value if isinstance(node, Constant) and type(node.value) is str else None
+
+
+def _noted_place(node: Call) -> str:
+    """The text of a call at which format 1 notes its differences; "" in format 2."""
+    return "" if node.rules is None or is_new(node) else node.rules.text[node.start : node.end][:200]
 
 
 def _add_call(
@@ -121,16 +173,23 @@ def _add_call(
 ) -> str:
     """Adds the lines around the code `called`, and returns its value. `before` are the arguments that esb adds."""
     if not is_new(node) or not function.argument_types or function.call in BY_VALUE:
-        return compiler.assign(f"{compiler.meter()}.charge_size({called})" if function.counts_size else called, node)
+        result = compiler.assign(called, node)
+        _charge_size(compiler, node, function, result)
+        return result
     result = compiler.new_name()
     compiler.add_under("try:", f"{result} = {called}", node)
     given = f"{compiler.constant(function)}, [{', '.join(before)}], [{', '.join(arguments)}]"
     compiler.add_under("except ExpressionError as e:", f"{result} = call_converted({compiler.scope}, e, {given})", node)
-    if function.counts_size:
-        compiler.add_line(f"{compiler.meter()}.charge_size({result})", node)
+    _charge_size(compiler, node, function, result)
     if _tests_text(function) and id(node) in compiler.deciding and not compiler.is_strict:
         compiler.add_under(f"if not {result} and has_no_text({arguments[0]}):", "raise NoValue(0)", node)
     return result
+
+
+def _charge_size(compiler: Compiler, node: Call, function: Function, result: str) -> None:
+    if function.counts_size:
+        condition = f"if type({result}) is not str or len({result}) > {_FREE_CHARACTERS}:"
+        compiler.add_under(condition, f"{compiler.meter()}.charge_size({result})", node)
 
 
 def _with_mark(source: Any, made: Any) -> Any:
@@ -154,8 +213,8 @@ def _chosen_call(compiler: Compiler, node: Call, function: Function) -> Any:
     if call is zip_lists and has_fields_of_one_list(node):
         return zip_fields
     is_warned = bool(node.arguments) and node.arguments[0].type == "timestamp" and node.name in GETTERS
-    if function.call_at_place is not None and node.rules is not None and not is_new(node) and not is_warned:
-        return function.call_at_place(node.rules.text[node.start : node.end][:200])
+    if function.call_at_place is not None and _noted_place(node) and not is_warned:
+        return function.call_at_place(_noted_place(node))
     if node.rules is None or call not in BY_VALUE:
         return call
     return choose_function(rule_of(node), call)

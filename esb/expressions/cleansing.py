@@ -16,6 +16,7 @@ from esb.expressions.operators import TypeMismatch, UnreadableValue
 from esb.expressions.values import describe_value
 
 _SPACES: Final = re.compile(r"\s+")
+_NO_DIGIT: Final = re.compile(r"\D")
 _WORD: Final = re.compile(r"[^\W\d_]+(?:['’][^\W\d_]+)*")
 _DIGIT_GROUPS: Final = r"(?:\d+|\d{{1,3}}(?:{mark}\d{{3}})+)"
 _PHONE_SEPARATORS: Final = re.compile(r"[\s().\-/\u2010-\u2015\u00a0\u202f]+")
@@ -124,7 +125,7 @@ def decimal(value: Any, decimal_mark: Any = None) -> Decimal:
     found = _number_pattern(decimal_mark).fullmatch(text)
     if found is None or (found[1] and found[4]):
         raise UnreadableValue(text, f'is no number with "{decimal_mark}" before its decimal places')
-    whole = re.sub(r"\D", "", found[2])
+    whole = found[2] if found[2].isdigit() else _NO_DIGIT.sub("", found[2])
     return read_decimal(f"{found[1] or found[4]}{whole}.{found[3] or ''}")
 
 

@@ -28,6 +28,7 @@ _DOUBLE: Final = re.compile(
 )
 _DECIMAL: Final = re.compile(r"[ \t\r\n]*[+-]?(?:\d+(?:\.\d*)?|\.\d+)(?:[eE][+-]?\d{1,4})?[ \t\r\n]*", re.ASCII)
 _MAX_DIGITS: Final = 1000
+_LAST_PLACES: Final = tuple(Decimal(1).scaleb(-places) for places in range(101))
 _TRUE: Final = frozenset(("true", "True", "TRUE", "t", "1"))
 _FALSE: Final = frozenset(("false", "False", "FALSE", "f", "0"))
 
@@ -173,7 +174,7 @@ def declare_text(value: Any) -> str:
     """`string(x)`: a text that is compared by its letters, wherever it is copied to."""
     if type(value) is str or type(value) is int:
         return DeclaredText(value)
-    return declared_text(value if isinstance(value, str) else to_string(value))
+    return declared_text(value) if isinstance(value, str) else DeclaredText(to_string(value))
 
 
 def to_bytes(value: Any) -> bytes:
@@ -214,7 +215,8 @@ def _rounding_function(rounding: str) -> Callable[..., Decimal]:
         if type(places) is not int or not 0 <= places <= 100:
             raise ExpressionError("places must be an integer from 0 to 100", code="M254")
         try:
-            made = to_decimal(value).quantize(Decimal(1).scaleb(-places), rounding=rounding, context=_ROUNDING_CONTEXT)
+            number = value if type(value) is Decimal else to_decimal(value)
+            made = number.quantize(_LAST_PLACES[places], rounding, _ROUNDING_CONTEXT)
             return made or made.copy_abs()
         except DecimalException:
             raise ExpressionError("the decimal has over 1000 digits", code="M255") from None

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from datetime import MINYEAR, UTC, date, datetime, timedelta, tzinfo
+from datetime import MAXYEAR, MINYEAR, UTC, date, datetime, timedelta, tzinfo
 from decimal import Decimal
 from typing import Any, Final, TypeVar
 
@@ -13,14 +13,14 @@ from esb.errors import ExpressionError
 from esb.expressions.conversions import to_decimal
 from esb.expressions.operators import TypeMismatch, UnreadableValue
 from esb.expressions.time_arithmetic import checked_timestamp
-from esb.expressions.time_functions import GETTERS, NS_PER_SECOND, parse_zone, read_timestamp
+from esb.expressions.time_functions import GETTERS, NS_PER_SECOND, find_timestamp, parse_zone, read_timestamp
 from esb.expressions.values import NUMBERS, in_zone, timestamp_ns
 from esb.message.config_format import ConfigFormat
 from esb.message.dates.date_format import HOURS, ParsedFormat, parse_format
 from esb.message.dates.faults import find_fault
 from esb.message.dates.names import ENGLISH, LANGUAGES, Language, is_language_tag
-from esb.message.dates.reading import ReadDate, UnknownZone, read_date
-from esb.message.dates.writing import write_date
+from esb.message.dates.reading import DateReader, ReadDate, UnknownZone, date_reader
+from esb.message.dates.writing import date_writer
 from esb.message.days import as_day_or_time, day_in, moment_in, read_day_or_time
 from esb.message.value_rules import letters_of
 
@@ -52,6 +52,7 @@ class DateFunctions:
         self._place = place
         self._has_days = self._format.applies("day")
         self._shows_zone = self._format.applies("time_in_zone")
+        self._first_year = 1950 if self._format.applies("two_digit_year") else 1969
 
     def parse_date(self, value: Any, form: Any, *options: Any) -> date:
         """`date("24.12.2026", "%d.%m.%Y")`: a day, or a timestamp if the format has a time. All formats of a list that
@@ -62,27 +63,22 @@ class DateFunctions:
 
     def parse_timestamp(self, value: Any, form: Any, *options: Any) -> datetime:
         """Like `parse_date`, with the start of the day for a format without a time."""
-        text, forms = _text_of(value, "date()"), self._formats(form, "date()")
-        zone, language = read_options(options, "date()")
-        return _only_result(text, forms, lambda one: self._timestamp_by_format(text, one, zone, language))
+        text = _text_of(value, "date()")
+        return self._timestamp_parser(self._formats(form, "date()"), options)(text)
 
     def parse_day(self, value: Any, form: Any, options: Sequence[Any] = (), function: str = "plainDate()") -> date:
         """The day of a text, by a format or a list of formats."""
-        text, forms = _text_of(value, function), self._formats(form, function)
-        zone, language = read_options(options, function)
-
-        def read(one: ParsedFormat) -> date:
-            moment = self._read(text, one, None if one.zone else zone, language).moment
-            return self._day_of_text(moment, zone) if one.has_time else moment.date()
-
-        return _only_result(text, forms, read)
+        text = _text_of(value, function)
+        return self._day_parser(self._formats(form, function), options, function)(text)
 
     def plain_date(self, value: Any, *options: Any) -> date | str:
         """`plainDate(x)`, `plainDate(x, zone)` or `plainDate(text, format)`: the day of a value."""
         if options and not isinstance(value, date) and is_format(options[0]):
             return self.result_day(self.parse_day(value, options[0], options[1:], "plainDate()"))
-        zone = read_options([] if type(value) is date else options, "plainDate()", 1)[0]
+        zone = read_options(options, "plainDate()", 1)[0] if options and type(value) is not date else None
         read = read_day_argument(value, "plainDate()")
+        if type(read) is date:
+            return self.result_day(read)
         return self.result_day(self._day_of_text(read, zone) if read is not value else day_in(read, zone or self.zone))
 
     def format_date(self, value: Any, form: Any, *options: Any) -> str:
@@ -90,19 +86,36 @@ class DateFunctions:
         read = value if isinstance(value, date) else self._day_or_timestamp(value, "formatDate()")
         if not isinstance(form, str):
             raise TypeMismatch("formatDate()", form, argument=1)
-        parsed, (zone, language) = self._checked(form, is_read=False), read_options(options, "formatDate()")
-        try:
-            return write_date(read, parsed, zone or parsed.zone or self.zone, language)
-        except ValueError as error:
-            raise UnreadableValue(form, f"is not a date format: {error}") from None
+        return self._formatter(self._checked(form, is_read=False), options)(read)
+
+    def prepare_date(self, form: Any, *options: Any) -> Callable[[Any], date]:
+        """`parse_date` with these arguments, as a function of the value. Raises ExpressionError for faulty ones."""
+        forms = _sound_formats(form, is_read=True)
+        if self._has_days and not any(one.has_time for one in forms):
+            return self._day_parser(forms, options, "date()")
+        return self._timestamp_parser(forms, options)
+
+    def prepare_plain_date(self, form: Any, *options: Any) -> Callable[[Any], date | str]:
+        """Like `prepare_date`, for `plain_date` with a format."""
+        parse = self._day_parser(_sound_formats(form, is_read=True), options, "plainDate()")
+
+        def plain_date(value: Any) -> date | str:
+            return self.result_day(parse(value)) if isinstance(value, str) else self.plain_date(value, form, *options)
+
+        return plain_date
+
+    def prepare_format_date(self, form: Any, *options: Any) -> Callable[[Any], str]:
+        """Like `prepare_date`, for `format_date`."""
+        [parsed] = _sound_formats([form], is_read=False)
+        return self._formatter(parsed, options)
 
     def timestamp(self, value: Any, where: Any = None) -> datetime:
         """`timestamp(x)`: of a text of ISO 8601, a day, or seconds since 1970. A day begins in the zone."""
         if isinstance(value, datetime):
             return self.result_time(value) if self._shows_zone else value
-        if isinstance(value, str):
-            with suppress(UnreadableValue):  # most texts are RFC 3339
-                return self.result_time(read_timestamp(value))
+        found = find_timestamp(value) if isinstance(value, str) else None  # most texts are RFC 3339
+        if found is not None:
+            return self.result_time(found)
         zone = read_options([where], "timestamp()", 1)[0] or self.zone
         if is_compact := isinstance(value, (str, *NUMBERS)) and _COMPACT_TIME.fullmatch(digits := letters_of(value)):
             value = digits
@@ -118,7 +131,7 @@ class DateFunctions:
             return self.result_time(read_timestamp(str(value).strip()))
         if isinstance(read, datetime) and read.tzinfo is None:
             _check_unambiguous(moment_in(read, zone), str(value))
-        moment = checked_timestamp(timestamp_ns(moment_in(read, zone)))
+        moment = _in_utc(moment_in(read, zone))
         return in_zone(moment, self.zone, is_written=self._shows_zone)
 
     def getter(self, name: str) -> Callable[..., int]:
@@ -158,9 +171,11 @@ class DateFunctions:
             self._format.note(difference, self._place)
 
     def _day_or_timestamp(self, value: Any, function: str) -> date:
-        if isinstance(value, str) and as_day_or_time(value) is None and not value.strip().isdigit():
-            raise NoDay(value, f'is not a date or time for {function}; date(x, "%d.%m.%Y") reads other forms')
-        read = read_day_argument(value, function)
+        read = as_day_or_time(value)
+        if read is None:
+            if isinstance(value, str) and not value.strip().isdigit():
+                raise NoDay(value, f'is not a date or time for {function}; date(x, "%d.%m.%Y") reads other forms')
+            read = read_day_argument(value, function)
         if not isinstance(read, datetime):
             return read
         return moment_in(read, self.zone) if read.tzinfo is None else self.timestamp(value)
@@ -189,28 +204,78 @@ class DateFunctions:
             self._note("date_format")
         return parse_format(form)
 
-    def _read(self, text: str, form: ParsedFormat, zone: tzinfo | None, language: Language) -> ReadDate:
+    def _formatter(self, form: ParsedFormat, options: Sequence[Any]) -> Callable[[Any], str]:
+        named_zone, language = read_options(options, "formatDate()")
+        zone = named_zone or form.zone or self.zone
+        writer = date_writer(form, language)
+
+        def format_date(value: Any) -> str:
+            read = value if isinstance(value, date) else self._day_or_timestamp(value, "formatDate()")
+            try:
+                return writer.write(read, zone)
+            except ValueError as error:
+                raise UnreadableValue(form.text, f"is not a date format: {error}") from None
+
+        return format_date
+
+    def _day_parser(self, forms: list[ParsedFormat], options: Sequence[Any], function: str) -> Callable[[Any], date]:
+        zone, language = read_options(options, function)
+        return _agreeing(forms, [self._day_by_format(form, zone, language, function) for form in forms], function)
+
+    def _timestamp_parser(self, forms: list[ParsedFormat], options: Sequence[Any]) -> Callable[[Any], datetime]:
+        zone, language = read_options(options, "date()")
+        return _agreeing(forms, [self._timestamp_by_format(form, zone, language) for form in forms], "date()")
+
+    def _day_by_format(
+        self, form: ParsedFormat, zone: tzinfo | None, language: Language, function: str
+    ) -> Callable[[Any], date]:
+        reader = date_reader(form, language, self._first_year)
+
+        def day_of_time(value: Any) -> date:
+            moment = self._read(_text_of(value, function), reader, None if form.zone else zone).moment
+            return self._day_of_text(moment, zone) if form.has_time else moment.date()
+
+        def day(value: Any) -> date:
+            text = value if isinstance(value, str) else _text_of(value, function)
+            try:
+                return reader.read_day(text)
+            except ValueError:
+                raise _misfit(text, form) from None
+
+        may_note_year = self._place and "%y" in form.text
+        return day if reader.has_only_day and not may_note_year else day_of_time
+
+    def _timestamp_by_format(
+        self, form: ParsedFormat, zone: tzinfo | None, language: Language
+    ) -> Callable[[Any], datetime]:
+        reader = date_reader(form, language, self._first_year)
+        has_hour = not form.letters.isdisjoint(HOURS)
+
+        def timestamp(value: Any) -> datetime:
+            text = _text_of(value, "date()")
+            read = self._read(text, reader, zone)
+            moment = moment_in(read.moment, zone or self.zone)
+            if has_hour:
+                _check_unambiguous(moment, text)
+            return in_zone(_in_utc(moment, read.nanosecond), self.zone, is_written=self._shows_zone)
+
+        return timestamp
+
+    def _read(self, text: str, reader: DateReader, zone: tzinfo | None) -> ReadDate:
         """The moment has an offset if the text has one, or its format while no zone is named."""
-        first_year = 1950 if self._format.applies("two_digit_year") else 1969
+        form = reader.form
         try:
-            read = read_date(text, form, zone or self.zone, language, first_year)
+            read = reader.read(text, zone or self.zone)
         except UnknownZone as error:
             reason = f"has the zone {error}, which {zone or self.zone} does not have at that time"
             raise AmbiguousTime(text, f"{reason}; name its time zone as the third argument") from None
         except ValueError:
-            raise UnreadableValue(text, f'is not a date of the form "{form.text:.40}"') from None
+            raise _misfit(text, form) from None
         if read.moment.year >= 2050 and "%y" in form.text:
             self._note("two_digit_year")
         if form.zone is None or zone is not None:
             return read
-        return read._replace(moment=read.moment.replace(tzinfo=form.zone))
-
-    def _timestamp_by_format(self, text: str, form: ParsedFormat, zone: tzinfo | None, language: Language) -> datetime:
-        read, nanosecond = self._read(text, form, zone, language)
-        moment = moment_in(read, zone or self.zone)
-        if not form.letters.isdisjoint(HOURS):
-            _check_unambiguous(moment, text)
-        return in_zone(checked_timestamp(timestamp_ns(moment) + nanosecond), self.zone, is_written=self._shows_zone)
+        return ReadDate(moment_in(read.moment, form.zone), read.nanosecond)
 
     def _day_of_text(self, read: date, zone: tzinfo | None) -> date:
         day = day_in(read, zone or self.zone)
@@ -252,7 +317,7 @@ def read_day_argument(value: Any, function: str, argument: int = 0) -> date:
         return value
     if isinstance(value, str):
         try:
-            return read_day_or_time(value)
+            return as_day_or_time(value) or read_day_or_time(value)
         except ValueError:
             reason = 'is not a date of the form "%Y-%m-%d"; date(x, "%d.%m.%Y") reads other forms'
             raise UnreadableValue(value, reason) from None
@@ -278,14 +343,38 @@ def _text_of(value: Any, function: str) -> str:
     raise TypeMismatch(function, value)
 
 
-def _only_result(text: str, forms: Sequence[ParsedFormat], read: Callable[[ParsedFormat], T]) -> T:
+def _sound_formats(form: Any, *, is_read: bool) -> list[ParsedFormat]:
+    """A format, or a list of them. Raises ExpressionError for a fault, also in format 1, which notes it for a value."""
+    forms = form if isinstance(form, list) else [form]
+    if not all(isinstance(one, str) and find_fault(one, is_read=is_read) is None for one in forms):
+        raise ExpressionError("the date format has a fault", code="M460")
+    return list(map(parse_format, forms))
+
+
+def _misfit(text: str, form: ParsedFormat) -> UnreadableValue:
+    return UnreadableValue(text, f'is not a date of the form "{form.text:.40}"')
+
+
+def _in_utc(moment: datetime, nanosecond: int = 0) -> datetime:
+    """The timestamp of a time with an offset. Raises ExpressionError outside the years 1 to 9999."""
+    if nanosecond or not MINYEAR < moment.year < MAXYEAR:
+        return checked_timestamp(timestamp_ns(moment) + nanosecond)
+    return moment.astimezone(UTC)
+
+
+def _agreeing(forms: list[ParsedFormat], parsers: list[Callable[[Any], T]], function: str) -> Callable[[Any], T]:
+    """One parser for those of a list of formats."""
+    if len(parsers) == 1:
+        return parsers[0]
+    return lambda value: _only_result(_text_of(value, function), forms, parsers)
+
+
+def _only_result(text: str, forms: list[ParsedFormat], parsers: list[Callable[[Any], T]]) -> T:
     """Returns the result that all fitting formats agree on. Raises ExpressionError."""
-    if len(forms) == 1:
-        return read(forms[0])
     found: dict[T, ParsedFormat] = {}
-    for form in forms:
+    for index, parse in enumerate(parsers):
         try:
-            found.setdefault(read(form), form)
+            found.setdefault(parse(text), forms[index])
         except AmbiguousTime:
             raise
         except UnreadableValue:
@@ -300,7 +389,7 @@ def _only_result(text: str, forms: Sequence[ParsedFormat], read: Callable[[Parse
 
 def _check_unambiguous(local: datetime, text: str) -> None:
     """Raises AmbiguousTime unless a local time is exactly one moment in its zone."""
-    offsets = [local.replace(fold=fold).utcoffset() for fold in (0, 1)]
+    offsets = [local.utcoffset(), local.replace(fold=1).utcoffset()]
     if offsets[0] == offsets[1]:
         return
     exists = local.astimezone(UTC).astimezone(local.tzinfo).replace(tzinfo=None) == local.replace(tzinfo=None)

@@ -30,6 +30,11 @@ from esb.redaction import Secrets
 _DAY: Final = "day|timestamp|string"
 _COUNT: Final = "int|decimal|double|string"
 """A whole number in any spelling."""
+_WITH_FORMAT: Final[Mapping[str, Callable[..., Any]]] = {
+    "date": DateFunctions.prepare_date,
+    "plainDate": DateFunctions.prepare_plain_date,
+    "formatDate": DateFunctions.prepare_format_date,
+}
 
 VARIABLES: Final = frozenset(
     ("body", "raw", "header", "source", "part", "parent", "message", "now", "today", "var", "item", "local")
@@ -56,7 +61,11 @@ def time_functions(zone: tzinfo, format: ConfigFormat, holidays: Holidays) -> di
         def at_place(place: str) -> Any:
             return method(DateFunctions(zone, format, place))
 
-        return Function(name, method(dates), tuple(types.split()), result, least, call_at_place=at_place)
+        def prepare(place: str, *literals: Any) -> Any:
+            return _WITH_FORMAT[name](DateFunctions(zone, format, place), *literals)
+
+        function = Function(name, method(dates), tuple(types.split()), result, least, call_at_place=at_place)
+        return replace(function, prepare=prepare) if name in _WITH_FORMAT else function
 
     def getter(name: str) -> Function:
         return noting(name, lambda of: of.getter(name), "timestamp|day|duration|string string", "int", 1)

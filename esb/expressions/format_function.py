@@ -7,7 +7,10 @@ import re
 from collections.abc import Iterator, Mapping
 from datetime import date, timedelta
 from decimal import ROUND_HALF_EVEN, ROUND_HALF_UP, Decimal, localcontext
+from functools import lru_cache
 from typing import Any, Final
+
+from msgspec import Struct
 
 from esb.errors import ExpressionError, MissingField
 from esb.expressions.conversions import to_decimal, to_string, write_decimal, write_double
@@ -30,6 +33,20 @@ _ARGUMENT_TYPES: Final = {
     "x": "an integer, a string or bytes",
     "X": "an integer, a string or bytes",
 }
+_SHORT_EXPONENT: Final = re.compile(r"e([+-])(\d)$")
+_MAX_KEPT_CHARACTERS: Final = 500
+"""The clauses of a longer text are not kept: it can come from a message."""
+
+
+class _Clause(Struct, frozen=True):
+    """A clause such as `%05d`, with the text `before` it. One without a `verb` has only that text, or a `fault`."""
+
+    before: str
+    verb: str = ""
+    flags: str = ""
+    width: int = 0
+    precision: int = 6
+    fault: str = ""
 
 
 def format_text(scope: Any, value: Any, arguments: Any) -> str:
@@ -49,37 +66,63 @@ def _fill(scope: Any, value: Any, arguments: Any, *, by_value: bool) -> str:
         raise TypeMismatch("format()", arguments, argument=1)
     made: list[str] = []
     remaining = iter(arguments)
-    place = size = 0
-    for clause in _CLAUSE.finditer(value):
-        made += (value[place : clause.start()], _format_clause(scope, clause, remaining, by_value))
-        place = clause.end()
-        size += len(made[-1])
+    size = 0
+    for clause in _kept_clauses(value) if len(value) <= _MAX_KEPT_CHARACTERS else _clauses(value):
+        if clause.fault:
+            raise ExpressionError(clause.fault, code="M259")
+        text = _format_clause(scope, clause, remaining, by_value) if clause.verb else ""
+        made += (clause.before, text)
+        size += len(text)
         if size > MAX_LENGTH:
             raise text_too_long("format()")
-    return "".join([*made, value[place:]])
+    return "".join(made)
 
 
-def _format_clause(scope: Any, clause: re.Match[str], remaining: Iterator[Any], by_value: bool) -> str:
-    percent, flags, width, precision, verb = clause.groups()
+@lru_cache(1000)
+def _kept_clauses(text: str) -> tuple[_Clause, ...]:
+    return tuple(_clauses(text))
+
+
+def _clauses(text: str) -> Iterator[_Clause]:
+    place = 0
+    for found in _CLAUSE.finditer(text):
+        yield _read_clause(text[place : found.start()], found)
+        place = found.end()
+    yield _Clause(text[place:])
+
+
+def _read_clause(before: str, found: re.Match[str]) -> _Clause:
+    percent, flags, width, precision, verb = found.groups()
     if percent:
-        return "%"
+        return _Clause(before, "%")
     if verb not in _ARGUMENT_TYPES and verb != "s":
-        raise ExpressionError(f'format() knows no "{clause[0][:20]}", but %s %d %f %.2f %e %b %o %x %X %%', code="M259")
+        return _Clause(before, fault=f'format() knows no "{found[0][:20]}", but %s %d %f %.2f %e %b %o %x %X %%')
     if precision is not None and (verb not in "fe" or len(precision) > 3):
-        raise ExpressionError(f'format(): "{clause[0][:20]}"; digits go with %f and %e, up to 999', code="M259")
+        return _Clause(before, fault=f'format(): "{found[0][:20]}"; digits go with %f and %e, up to 999')
     if len(width) > 3:
-        raise ExpressionError(f'format(): "{clause[0][:20]}"; a width goes up to 999, padLeft() further', code="M259")
+        return _Clause(before, fault=f'format(): "{found[0][:20]}"; a width goes up to 999, padLeft() further')
+    return _Clause(before, verb, flags, width=int(width or 0), precision=int(precision or 6))
+
+
+def _format_clause(scope: Any, clause: _Clause, remaining: Iterator[Any], by_value: bool) -> str:
+    verb = clause.verb
+    if verb == "%":
+        return "%"
     try:
         value = element_text(next(remaining))
     except StopIteration:
         raise ExpressionError("format() has more % than values in its list", code="M258") from None
-    if verb == "s":
+    if (verb == "s" and type(value) is str) or (verb == "d" and type(value) is int):
+        text = str(value)
+    elif verb == "s":
         text = "" if by_value and not isinstance(value, str) and _is_empty(value) else to_display_text(value)
     elif by_value and verb in "dfe" and _is_empty(value):
         raise MissingField(f"format(): %{verb} got a field without a value; write default(x, 0) to supply one")
     else:
-        text = _format_value(verb, _as_number(scope, value, verb, by_value), int(precision or 6), by_value)
-    return _with_width(text, flags, int(width or 0), is_number=verb != "s") if flags or width else text
+        text = _format_value(verb, _as_number(scope, value, verb, by_value), clause.precision, by_value)
+    return (
+        _with_width(text, clause.flags, clause.width, is_number=verb != "s") if clause.flags or clause.width else text
+    )
 
 
 def _is_empty(value: Any) -> bool:
@@ -126,7 +169,8 @@ def _format_fraction(value: int | float | Decimal, form: str, rounding: str) -> 
         return format(float(value), form)
     write_decimal(value)
     with localcontext(rounding=rounding):
-        return re.sub(r"e([+-])(\d)$", r"e\g<1>0\2", format(value, form))
+        text = format(value, form)
+    return _SHORT_EXPONENT.sub(r"e\g<1>0\2", text) if "e" in text else text
 
 
 def to_display_text(value: Any) -> str:

@@ -46,9 +46,12 @@ class Function(Struct, frozen=True):
     variadic: bool = False
     """Allows more arguments than types."""
     call_in_scope: Callable[..., Any] | None = None
-    """The same function for values that are not constant, with the scope as the first argument."""
+    """The same function for a text that is not constant, with the scope as the first argument."""
     call_at_place: Callable[[str], Callable[..., Any]] | None = None
     """Gives the same function for a text of the configuration. In format 1 it notes the differences that it meets."""
+    prepare: Callable[..., Callable[..., Any]] | None = None
+    """Gives the same function for literals behind the first argument, which it no longer takes. It gets the text of
+    `call_at_place` and the literals. After an ExpressionError the function itself is called, to report the fault."""
     wants_meter: bool = False
     """Whether the step meter is passed before the arguments, after the scope."""
     has_key: bool = False

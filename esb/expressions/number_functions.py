@@ -13,7 +13,7 @@ from msgspec import Struct
 
 from esb.errors import ExpressionError
 from esb.expressions.argument_values import NUMBER_OR_TEXT, text_argument
-from esb.expressions.conversions import round_half_up
+from esb.expressions.conversions import round_half_up, to_decimal
 from esb.expressions.file_numbers import decimal_of_file
 from esb.expressions.functions import Function
 from esb.expressions.operators import EXACT_CONTEXT, TypeMismatch, UnreadableValue, checked_int
@@ -115,21 +115,41 @@ def _match_pattern(part: str, text: str) -> re.Match[str]:
 
 def format_number(scope: Any, value: Any, pattern: Any, mark: Any = ".", separator: Any = None) -> str:
     """`formatNumber(x, "#,##0.00", ",")`: rounds as `round` does. `separator` stands between the thousands."""
+    return _number_formatter(pattern, mark, separator)(scope, value)
+
+
+def _number_formatter(pattern: Any, mark: Any = ".", separator: Any = None) -> Callable[[Any, Any], str]:
+    """`format_number` with these arguments, as a function of the scope and the value. Raises ExpressionError."""
     form = parse_pattern(text_argument(pattern, "formatNumber", 1))
     _check_mark(mark)
     between = {".": ",", ",": "."}[mark] if separator is None else text_argument(separator, "formatNumber", 3)
     if between == mark or len(between) > 1:
         raise ExpressionError("formatNumber() separates thousands by one character, not the decimal mark", code="M258")
-    number = decimal_of_file(scope, _number(scope, value, "formatNumber"))
-    if "%" in "".join(form.positive):
-        number = number.scaleb(2, EXACT_CONTEXT)
-    rounded = round_half_up(number, form.most_places)
-    whole, _, fraction = f"{rounded.copy_abs():f}".partition(".")
-    whole, fraction = whole.zfill(form.whole_digits), fraction.rstrip("0").ljust(form.least_places, "0")
+    is_percent = "%" in "".join(form.positive)
+    digits = _python_format(form)
+
+    def write(scope: Any, value: Any) -> str:
+        number = value if type(value) is Decimal else to_decimal(_number(scope, value, "formatNumber"))
+        if is_percent:
+            number = number.scaleb(2, EXACT_CONTEXT)
+        rounded = round_half_up(number, form.most_places)
+        whole, _, fraction = format(rounded.copy_abs(), digits).partition(".")
+        if form.least_places < form.most_places:
+            fraction = fraction.rstrip("0").ljust(form.least_places, "0")
+        prefix, suffix = form.negative if rounded < 0 else form.positive
+        return f"{prefix}{whole.replace(',', between)}{mark if fraction else ''}{fraction}{suffix}"
+
+    return write
+
+
+def _python_format(form: NumberPattern) -> str:
+    """The format for the digits of a rounded number. Its width counts the separators and the fraction too."""
+    width = max(form.whole_digits, 1)
     if form.has_groups:
-        whole = between.join(whole[max(end - 3, 0) : end] for end in range(len(whole) % 3 or 3, len(whole) + 1, 3))
-    prefix, suffix = form.negative if rounded < 0 else form.positive
-    return f"{prefix}{whole}{mark if fraction else ''}{fraction}{suffix}"
+        width += (width - 1) // 3
+    if form.most_places:
+        width += 1 + form.most_places
+    return f"0{width},f" if form.has_groups else f"0{width}f"
 
 
 def _check_mark(mark: Any) -> None:
@@ -155,6 +175,7 @@ FUNCTIONS: Final = (
         2,
         exact_literals=True,
         wants_scope=True,
+        prepare=lambda place, *literals: _number_formatter(*literals),
         literal_checks={1: parse_pattern, 2: _check_mark},
     ),
 )

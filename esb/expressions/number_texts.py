@@ -53,10 +53,14 @@ def check_digits(scope: Any, node: Any, names: Names, value: Any, maker_of_ids: 
     """Reports a number, or a list with one, whose text may not be the wanted one. Raises ExpressionError for 4711.0 in
     a function that is a `maker_of_ids`, because a wrong ID cannot be taken back. `place` is the template of a
     placeholder."""
-    numbers = [item for item in (value if type(value) is list else (value,)) if isinstance(item, (int, Decimal))]
-    if numbers:
+    has_number = has_point_zero = False
+    for item in value if type(value) is list else (value,):
+        if type(item) is not str and isinstance(item, (int, Decimal)):
+            has_number = True
+            has_point_zero |= type(item) is Decimal and str(item).endswith(".0")
+    if has_number:
         check_lost_letters(scope, names, place)
-    if not any(type(number) is Decimal and str(number).endswith(".0") for number in numbers):
+    if not has_point_zero:
         return
     if (field := declared_field(scope, names)) is not None and not field.reading.has_numbers:
         return

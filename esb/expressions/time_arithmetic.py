@@ -46,7 +46,7 @@ def day_out_of_range() -> ExpressionError:
 def days_later(day: date, count: int) -> date:
     """The day `count` days later. Raises ExpressionError."""
     try:
-        return day + timedelta(days=count)
+        return day + timedelta(count)
     except OverflowError:
         raise day_out_of_range() from None
 

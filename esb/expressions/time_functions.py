@@ -18,6 +18,10 @@ from esb.message.scalar_format import spell_moment
 _TIMESTAMP: Final = re.compile(
     r"(\d{4,5}-\d\d-\d\d)[Tt ](\d\d:\d\d:\d\d)(?:\.(\d{1,9}))?([Zz]|[+-]\d\d:\d\d)", re.ASCII
 )
+_USUAL_TIMESTAMP: Final = re.compile(
+    r"[12]\d{3}-\d\d-\d\d[T ]\d\d:\d\d:\d\d(?:\.\d{1,6})?(?:Z|[+-][01]\d:[0-5]\d)", re.ASCII
+)
+"""The timestamps that Python reads exactly, and that are in range in each zone."""
 _DURATION_PART: Final = re.compile(r"(\d+(?:\.\d*)?|\.\d+)(h|ms|us|µs|μs|ns|m|s)", re.ASCII)
 _UNIT_NS: Final = {
     "h": 3600 * 10**9,
@@ -38,6 +42,16 @@ _ISO_DURATION: Final = re.compile(
 _MONTHS_OR_YEARS: Final = re.compile(r"P(?:\d+Y|\d+M)|\d+ ?(?:y|mo|M)")
 _DAYS_OR_WEEKS: Final = re.compile(r"(\d{1,9}) ?([dw])", re.IGNORECASE)
 NS_PER_SECOND: Final = 10**9
+
+
+def find_timestamp(text: str) -> datetime | None:
+    """Like `read_timestamp`, with None for any other text. Raises ExpressionError for a year out of range."""
+    try:
+        if _USUAL_TIMESTAMP.fullmatch(text):
+            return datetime.fromisoformat(text).astimezone(UTC)
+        return read_timestamp(text) if _TIMESTAMP.fullmatch(text) else None
+    except (ValueError, UnreadableValue):
+        return None
 
 
 def read_timestamp(text: str) -> datetime:

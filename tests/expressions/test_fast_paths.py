@@ -10,6 +10,7 @@ from support.expression_scope import ENVIRONMENT, value
 
 from esb.errors import ExpressionError
 from esb.message.item_scope import BodyScope
+from esb.message.typed_values import TypedText
 
 DICE = random.Random(19)
 VALUES = [
@@ -33,11 +34,12 @@ def outcome(text: str, scope: Scope) -> str:
 @pytest.mark.parametrize("mark", ["", ".", ",", "?"])
 @pytest.mark.parametrize("name", ["int", "decimal"])
 @pytest.mark.slow
-def test_a_text_is_converted_like_the_text_of_an_element_with_attributes(name: str, mark: str) -> None:
+def test_a_text_is_converted_like_one_of_another_class(name: str, mark: str) -> None:
     for item in VALUES:
-        bare, element = Scope(body=item), Scope(body=item if type(item) is dict else {"@a": "", "#text": item})
-        bare.decimal_mark = element.decimal_mark = mark
-        assert outcome(f"{name}(body)", bare) == outcome(f"{name}(body)", element), item
+        plain = Scope(body=item)
+        other = Scope(body=TypedText(item) if type(item) is str else item)
+        plain.decimal_mark = other.decimal_mark = mark
+        assert outcome(f"{name}(body)", plain) == outcome(f"{name}(body)", other), item
 
 
 @pytest.mark.parametrize("sign", ["<", "<=", ">", ">="])

@@ -42,17 +42,14 @@ class Part(Struct, frozen=True):
 
 
 class ParsedFormat(Struct, frozen=True, cache_hash=True):
-    """`letters` are those of its directives. `zone` is the one that its literal text names, as in `%H:%MZ`."""
+    """`letters` are those of its directives. `zone` is the one that its literal text names, as in `%H:%MZ`.
+    `has_time`: it has more than a day."""
 
     text: str
     parts: tuple[Part, ...]
     letters: frozenset[str]
     zone: tzinfo | None
-
-    @property
-    def has_time(self) -> bool:
-        """Whether it has more than a day."""
-        return not self.letters.isdisjoint(_TIMES)
+    has_time: bool
 
 
 @lru_cache(1000)
@@ -61,7 +58,8 @@ def parse_format(text: str) -> ParsedFormat:
     parts = _split(text)
     letters = frozenset(part.letter for part in parts if part.letter)
     has_own_zone = not letters.isdisjoint(("z", ":z", "Z", "s")) or letters.isdisjoint(HOURS)
-    return ParsedFormat(text, parts, letters, None if has_own_zone else _literal_zone(parts))
+    zone = None if has_own_zone else _literal_zone(parts)
+    return ParsedFormat(text, parts, letters, zone, has_time=not letters.isdisjoint(_TIMES))
 
 
 def _split(text: str) -> tuple[Part, ...]:

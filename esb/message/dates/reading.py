@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Mapping
-from datetime import UTC, date, datetime, timedelta, timezone, tzinfo
+from datetime import UTC, date, datetime, time, timedelta, timezone, tzinfo
 from functools import lru_cache
-from typing import Final, NamedTuple
+from typing import Final
 from zoneinfo import ZoneInfo
+
+from msgspec import Struct
 
 from esb.message.dates.date_format import FRACTIONS, ParsedFormat, Part, fraction_digits, read_offset
 from esb.message.dates.names import ENGLISH, Language, month_numbers, weekday_numbers
@@ -25,42 +27,103 @@ _PATTERNS: Final = {
 READABLE: Final = frozenset((*_SAME_AS, *_WIDTHS, *_PATTERNS, "a", "b"))
 """The letters of the directives that can be read."""
 _UTC_NAMES: Final = ("UTC", "GMT", "UT", "Z")
+_NEVER: Final = "(?!)"
 
 
 class UnknownZone(ValueError):
     """The name that `%Z` has read does not tell the offset."""
 
 
-class ReadDate(NamedTuple):
+class ReadDate(Struct, frozen=True):
     """`moment` has an offset if the text has one. `nanosecond` is the rest below its microsecond."""
 
     moment: datetime
     nanosecond: int = 0
 
 
+class DateReader:
+    """Reads texts by one format. `%y` reads the hundred years from `first_year`. An unreadable format fits no text."""
+
+    def __init__(self, form: ParsedFormat, language: Language, first_year: int) -> None:
+        pattern = re.compile(_pattern(form, language), re.IGNORECASE)
+        self.form: Final = form
+        self._match = pattern.fullmatch
+        self._language = language
+        self._months = month_numbers(language)
+        self._first_year = _first_year(form) or first_year
+        self._year_group = pattern.groupindex.get("Y")
+        self._month_group = None if "b" in pattern.groupindex else pattern.groupindex.get("m")
+        self._day_group = pattern.groupindex.get("d")
+        self._fields = frozenset(pattern.groupindex)
+        self._is_counted = not self._fields.isdisjoint("jUWGV")
+        self._has_half_days = not self._fields.isdisjoint("Ip")
+        self._has_zone = not self._fields.isdisjoint("zZ")
+        self.has_only_day: Final = not form.has_time and not self._has_zone
+
+    def read_day(self, text: str) -> date:
+        """The day of a text, for a format that `has_only_day`. Raises ValueError."""
+        found = self._match(text) or self._match_stripped(text)
+        return self._day(found)
+
+    def read(self, text: str, zone: tzinfo) -> ReadDate:
+        """The time of a text. `zone` gives the meaning of a name such as CET. Raises ValueError."""
+        found = self._match(text) or self._match_stripped(text)
+        microsecond = nanosecond = 0
+        if "f" in self._fields:
+            digits = found["f"].ljust(9, "0")
+            microsecond = int(digits[:6])
+            nanosecond = int(digits[6:])
+        if "s" in self._fields:
+            return ReadDate(_since_1970(int(found["s"]), microsecond), nanosecond)
+        moment = self._local_time(found, microsecond)
+        if self._has_zone:
+            where = read_offset(found["z"]) if "z" in self._fields else _named_zone(found["Z"], moment, zone)
+            moment = moment.replace(tzinfo=where)
+        return ReadDate(moment, nanosecond)
+
+    def _match_stripped(self, text: str) -> re.Match[str]:
+        found = self._match(text.strip())
+        if found is None:
+            raise ValueError(text)
+        return found
+
+    def _day(self, found: re.Match[str]) -> date:
+        year = int(found[self._year_group]) if self._year_group else self._short_year(found)
+        try:
+            counted = _counted_day(found.groupdict(), year, self._language) if self._is_counted else None
+            if counted is not None:
+                return counted
+            month = int(found[self._month_group]) if self._month_group else self._named_month(found)
+        except (OverflowError, KeyError):
+            raise ValueError(found.string) from None
+        return date(year, month, int(found[self._day_group]) if self._day_group else 1)
+
+    def _short_year(self, found: re.Match[str]) -> int:
+        return self._first_year + (int(found["y"]) - self._first_year) % 100 if "y" in self._fields else 1900
+
+    def _named_month(self, found: re.Match[str]) -> int:
+        return self._months[found["b"].lower()] if "b" in self._fields else 1
+
+    def _local_time(self, found: re.Match[str], microsecond: int) -> datetime:
+        hour = int(found["H"]) if "H" in self._fields else 0
+        if self._has_half_days:
+            hour = _hour(found.groupdict())
+        minute = int(found["M"]) if "M" in self._fields else 0
+        second = int(found["S"]) if "S" in self._fields else 0
+        return datetime.combine(self._day(found), time(hour, minute, second, microsecond))
+
+
+@lru_cache(1000)
+def date_reader(form: ParsedFormat, language: Language = ENGLISH, first_year: int = 1950) -> DateReader:
+    """The reader of a format."""
+    return DateReader(form, language, first_year)
+
+
 def read_date(
     text: str, form: ParsedFormat, zone: tzinfo, language: Language = ENGLISH, first_year: int = 1950
 ) -> ReadDate:
-    """`zone` gives the meaning of a name such as CET. `%y` reads the hundred years from `first_year`. Raises
-    ValueError."""
-    pattern = _pattern(form, language)
-    found = pattern.fullmatch(text) or pattern.fullmatch(text.strip())
-    if found is None:
-        raise ValueError(text)
-    fields = found.groupdict()
-    digits = fields.get("f", "").ljust(9, "0")
-    try:
-        if "s" in fields:
-            return ReadDate(_EPOCH + timedelta(0, int(fields["s"]), int(digits[:6])), int(digits[6:]))
-        day = _day(fields, language, _first_year(form) or first_year if "y" in fields else 0)
-        clock = _hour(fields), int(fields.get("M", 0)), int(fields.get("S", 0)), int(digits[:6])
-    except (OverflowError, KeyError):
-        raise ValueError(text) from None
-    moment = datetime(day.year, day.month, day.day, *clock)
-    if "z" in fields or "Z" in fields:
-        where = read_offset(fields["z"]) if "z" in fields else _named_zone(fields["Z"], moment, zone)
-        moment = moment.replace(tzinfo=where)
-    return ReadDate(moment, int(digits[6:]))
+    """Reads one text with a DateReader. Raises ValueError."""
+    return date_reader(form, language, first_year).read(text, zone)
 
 
 def meaning_of(part: Part) -> str:
@@ -68,14 +131,13 @@ def meaning_of(part: Part) -> str:
     return _SAME_AS.get(part.letter, part.letter)
 
 
-@lru_cache(1000)
-def _pattern(form: ParsedFormat, language: Language) -> re.Pattern[str]:
+def _pattern(form: ParsedFormat, language: Language) -> str:
     meanings = [meaning_of(part) for part in form.parts if part.letter]
     if not form.letters <= READABLE or len(set(meanings)) < len(meanings):
-        raise ValueError(form.text)
+        return _NEVER
     parts = (Part(""), *form.parts, Part(""))
     around = zip(parts, form.parts, parts[2:], strict=False)
-    return re.compile("".join(_part_pattern(*three, language) for three in around), re.IGNORECASE)
+    return "".join(_part_pattern(*three, language) for three in around)
 
 
 def _part_pattern(before: Part, part: Part, after: Part, language: Language) -> str:
@@ -108,14 +170,11 @@ def _first_year(form: ParsedFormat) -> int:
     return next((int(part.width) for part in form.parts if part.letter == "y" and len(part.width) == 4), 0)
 
 
-def _day(fields: Mapping[str, str], language: Language, first_year: int) -> date:
-    year = int(fields.get("Y", 1900))
-    if "y" in fields and "Y" not in fields:
-        year = first_year + (int(fields["y"]) - first_year) % 100
-    if not fields.keys().isdisjoint("jUWGV") and (counted := _counted_day(fields, year, language)) is not None:
-        return counted
-    month = month_numbers(language)[fields["b"].lower()] if "b" in fields else int(fields.get("m", 1))
-    return date(year, month, int(fields.get("d", 1)))
+def _since_1970(seconds: int, microsecond: int) -> datetime:
+    try:
+        return _EPOCH + timedelta(0, seconds, microsecond)
+    except OverflowError:
+        raise ValueError(seconds) from None
 
 
 def _counted_day(fields: Mapping[str, str], year: int, language: Language) -> date | None:
