@@ -22,7 +22,7 @@ from esb.expressions import (
     comparison_codegen,
     invariants,
     operators,
-    presence_codegen,
+    path_codegen,
     repetitions,
     selector_codegen,
     selectors,
@@ -55,8 +55,7 @@ from esb.expressions.syntax_tree import (
 from esb.expressions.value_arithmetic import CEL_FUNCTIONS, negate_value
 from esb.expressions.value_comparisons import truth_of
 from esb.expressions.values import NONE, DoubleLiteral, Optional
-from esb.message.element_text import TEXT_KEY, operand_text
-from esb.message.positions import is_position
+from esb.message.element_text import operand_text
 from esb.message.value_rules import has_no_value, key_of
 
 CODE_FILE_NAME: Final = "<expression>"
@@ -137,6 +136,7 @@ class ExpressionCompiler:
         self._indent = 1
         self._blocks = 0
         self._count = 0
+        self._exit_block: int | None = None
 
     def program_source(self, tree: Any, first_bit: int | None = None) -> str:
         """The source of a module whose `run(s)` evaluates the expression. With `first_bit` it returns a pair: the
@@ -263,6 +263,22 @@ class ExpressionCompiler:
             self._lines += [Line(line.text[1:]) for line in inner]
 
     @contextmanager
+    def skipped_if_absent(self) -> Iterator[None]:
+        """Lets an absent field skip the rest of the lines within, since an error takes twenty times as long. The caller
+        must still handle that error: only plain cases skip."""
+        outer = self._exit_block
+        with self.indented("while True:", block=True):
+            self._exit_block = self._blocks
+            yield
+            self.add_line("break")
+        self._exit_block = outer
+
+    @property
+    def can_skip(self) -> bool:
+        """Whether the next line is within `skipped_if_absent`, with no loop or handler of errors in between."""
+        return self._exit_block == self._blocks
+
+    @contextmanager
     def bound(self, names: Mapping[str, str], scope: str = "") -> Iterator[None]:
         """Maps variables to Python names for the lines within. `scope` replaces the scope that is passed to functions
         with `wants_scope`; variables of a macro are in no scope."""
@@ -307,8 +323,7 @@ class ExpressionCompiler:
             case Name():
                 return self._name(node)
             case Select() | Index():
-                found = self._select(node) if isinstance(node, Select) else self._index(node)
-                return presence_codegen.only_with_value(self, node, found) if node.type == "optional_type" else found
+                return path_codegen.compile_step(self, node)
             case Call():
                 return self._call(node)
             case ListLiteral():
@@ -329,13 +344,14 @@ class ExpressionCompiler:
     def _nested_function(self, node: Any) -> str:
         """Moves a part that is nested too deeply into its own function."""
         name = self.new_name("p")
-        outer = self._lines, self._indent, self._blocks
+        outer = self._lines, self._indent, self._blocks, self._exit_block
+        self._exit_block = None
         self._lines, self._indent, self._blocks = [], 1, 0
         result = self.value(node)
         self.add_line(f"return {result}")
-        parameters = ", ".join(["s", self.meter(), *dict.fromkeys(self.locals.values())])
+        parameters = ", ".join(dict.fromkeys(["s", self.scope, self.meter(), *self.locals.values()]))
         self._add_function(f"def {name}({parameters}):")
-        self._lines, self._indent, self._blocks = outer
+        self._lines, self._indent, self._blocks, self._exit_block = outer
         return self.assign(f"{name}({parameters})", node)
 
     def _constant(self, value: Any) -> str:
@@ -365,55 +381,7 @@ class ExpressionCompiler:
 
     def owner(self, node: Select) -> str:
         """A name or a literal for the value that has the field."""
-        operand = self.atom(node.operand)
-        if not is_position(node.field):
-            return operand
-        return self.assign(f"position_owner({self.scope}, {operand})", node.operand)
-
-    def _select(self, node: Select) -> str:
-        if node.optional:
-            found = self.assign(
-                f"get_optional_field({self._optional_owner(node, self.owner(node))}, {node.field!r})", node
-            )
-            repeated.refuse_several(self, node.operand, repr(node.field), f"{found} is NONE")
-            return found
-        if node.field == TEXT_KEY:
-            return self.assign(f"get_item({self.atom(node.operand)}, {TEXT_KEY!r})", node)
-        fields: list[str] = []
-        base: Any = node
-        while isinstance(base, Select) and not base.optional:
-            fields.insert(0, f"[{base.field!r}]")
-            if is_position(base.field):
-                start = self.owner(base)
-                return self.assign(start + "".join(fields), node, start)
-            base = base.operand
-        whole = isinstance(base, Name) and base.name not in self.locals
-        start = f"s[{base.name!r}]" if whole else self.named(base)
-        return self.assign(start + "".join(fields), node, "" if whole else start)
-
-    def _optional_owner(self, node: Select | Index, owner: str) -> str:
-        """Null and an empty element lack every field."""
-        return f"NONE if has_no_value({owner}) else {owner}" if is_new(node) else owner
-
-    def _index(self, node: Index) -> str:
-        if node.index.type in ("int", "uint") and repeated.can_repeat(self, node.operand):
-            operand, index = repeated.listed(self, node.operand, kind="index"), self.scalar(node.index)
-        else:
-            operand, index = self.named(node.operand), self.scalar(node.index)
-            if node.index.type == "dyn":
-                operand = repeated.listed_name(self, node.operand, operand, f"type({index}) is int", kind="index")
-        index = presence_codegen.spelt_key(self, node, operand, index)
-        if node.optional:
-            found = self.assign(f"get_optional_item({self._optional_owner(node, operand)}, {index})", node)
-            repeated.refuse_several(self, node.operand, index, f"{found} is NONE")
-            return found
-        if isinstance(node.index, Constant) and type(node.index.value) is int and node.index.value >= 0:
-            quick = f"{operand}[{index}] if type({operand}) is list else get_item({operand}, {index})"
-            return self.assign(quick, node, operand)
-        if isinstance(node.index, Constant) and type(node.index.value) is str and node.index.value != TEXT_KEY:
-            is_there = f"type({operand}) is dict and {index} in {operand}"
-            return self.assign(f"{operand}[{index}] if {is_there} else get_item({operand}, {index})", node, operand)
-        return self.assign(f"get_item({operand}, {index})", node, operand)
+        return path_codegen.compile_owner(self, node)
 
     def _list(self, node: ListLiteral) -> str:
         items = f"[{', '.join([self.atom(item) for item in node.items])}]"

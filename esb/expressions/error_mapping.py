@@ -8,7 +8,7 @@ from contextlib import suppress
 from datetime import date
 from functools import reduce
 from operator import getitem
-from types import TracebackType
+from types import FrameType, TracebackType
 from typing import Any
 
 from esb.errors import ExpressionError, MessageError, MissingField, Problem, counted
@@ -153,9 +153,10 @@ class ErrorMapper:
         return found
 
     def _map(self, error: Exception, scope: Mapping[str, Any]) -> ExpressionError:
-        line, local = self._failed_line(error.__traceback__)
+        line, frame = self._failed_line(error.__traceback__)
         node = line.node
         if isinstance(error, (KeyError, TypeError, IndexError)) and isinstance(node, (Select, Index, Name)):
+            local = frame.f_locals if frame is not None and line.base else {}  # it copies all variables
             return self._path_error(node, line.base, local, scope, error)
         if isinstance(error, KeyAbsent):
             return self._missing_field(node, error.owner, error.key)
@@ -186,14 +187,16 @@ class ErrorMapper:
     def _error(self, message: str, offset: int, code: str = "M250", place: str = "") -> ExpressionError:
         return ExpressionError(message, code=code, text=self._text, offset=offset, place=place)
 
-    def _failed_line(self, trace: TracebackType | None) -> tuple[Line, Mapping[str, Any]]:
-        """Returns the innermost line of this expression in the traceback, and its local variables."""
-        line, local = Line(""), {}
+    def _failed_line(self, trace: TracebackType | None) -> tuple[Line, FrameType | None]:
+        """Returns the innermost line of this expression in the traceback, and its frame."""
+        line = Line("")
+        frame = None
         while trace is not None:
             if id(trace.tb_frame.f_globals) == self._namespace_id and self._lines[trace.tb_lineno - 1].node is not None:
-                line, local = self._lines[trace.tb_lineno - 1], trace.tb_frame.f_locals
+                line = self._lines[trace.tb_lineno - 1]
+                frame = trace.tb_frame
             trace = trace.tb_next
-        return line, local
+        return line, frame
 
     # -- fields
 

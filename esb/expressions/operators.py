@@ -33,6 +33,7 @@ EXACT_CONTEXT: Final = Context(prec=1000, rounding=ROUND_HALF_EVEN, Emin=-9999, 
 """Sums, differences and products of decimals are exact. Over 1000 digits are an error."""
 DIVISION_CONTEXT: Final = Context(prec=34, rounding=ROUND_HALF_EVEN, Emin=-9999, Emax=9999, traps=_TRAPS)
 """Quotients have 34 digits, like decimal128."""
+EXACT_TYPES: Final = frozenset((int, Decimal))
 MAX_LENGTH: Final = 50_000_000
 """Length limit of a text or a list that an expression creates."""
 
@@ -136,11 +137,13 @@ _DECIMAL_FUNCTIONS: Final[Mapping[str, Callable[[Decimal, Decimal], Decimal]]] =
 
 
 def calculate_decimal(left: Any, right: Any, operator: str) -> Decimal:
-    one, other = exact_decimals(left, right, operator)
-    if operator in "/%" and not other:
+    """Calculates with two numbers, of which one is a decimal. Raises ExpressionError."""
+    if type(left) not in EXACT_TYPES or type(right) not in EXACT_TYPES:
+        left, right = exact_decimals(left, right, operator)
+    if not right and operator in "/%":
         raise ExpressionError(f"{operator} by zero", code="M257")
     try:
-        return (result := _DECIMAL_FUNCTIONS[operator](one, other)) or result.copy_abs()  # zero has no sign
+        return (result := _DECIMAL_FUNCTIONS[operator](left, right)) or result.copy_abs()  # zero has no sign
     except DecimalException:
         raise ExpressionError(f"the decimal of {operator} has over 1000 digits", code="M255") from None
 

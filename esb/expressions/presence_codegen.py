@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import AbstractContextManager
 from typing import Any, Protocol
 
 from esb.expressions import no_value, value_codegen
@@ -24,6 +25,8 @@ class Compiler(value_codegen.Compiler, Protocol):
     """The ids of the optionals that keep an empty value."""
 
     def owner(self, node: Select) -> str: ...
+
+    def skipped_if_absent(self) -> AbstractContextManager[None]: ...
 
 
 def compile_has(compiler: Compiler, node: Macro) -> str:
@@ -66,15 +69,13 @@ def _is_header(node: Any) -> bool:
     return isinstance(node, Select) and isinstance(node.operand, Name) and node.type == "string" and not node.optional
 
 
-def _unless_missing(compiler: Compiler, node: Any, convert: Callable[[str], str], missing: str) -> str:
-    """Returns a name for the converted value of an operand, or for `missing`."""
-    result = compiler.new_name("r")
-    with compiler.guarded() as fails:
-        compiler.add_line(f"{result} = {convert(_found_value(compiler, node))}")
+def _unless_missing(compiler: Compiler, node: Any, missing: str) -> str:
+    """Returns a name for the value of an operand, or for `missing`."""
+    result = compiler.assign(missing, None)
+    with compiler.guarded() as fails, compiler.skipped_if_absent():
+        compiler.add_line(f"{result} = {_found_value(compiler, node)}")
     if fails:
-        with compiler.indented("except Exception as e:"):
-            compiler.add_line("raise_unless_missing(e, s)", node)
-            compiler.add_line(f"{result} = {missing}")
+        compiler.add_under("except Exception as e:", "raise_unless_missing(e, s)", node)
     return result
 
 
@@ -84,8 +85,10 @@ def _is_null(value: Any) -> bool:
 
 def compile_default(compiler: Compiler, node: Macro) -> str:
     """Returns the value of `default(x, other)`."""
-    other, may_be_optional = node.arguments[0], node.operand.type in ("dyn", "optional_type")
-    result = _unless_missing(compiler, node.operand, "unwrap_optional({})".format if may_be_optional else str, "None")
+    other = node.arguments[0]
+    result = _unless_missing(compiler, node.operand, "None")
+    if node.operand.type in ("dyn", "optional_type"):
+        compiler.add_line(f"if type({result}) is Optional: {result} = unwrap_optional({result})")
     lacks: Callable[..., Any] = _is_null
     if node.rules is not None and node.operand.rules is not None:
         new = no_value.has_no_text if other.type in _SINGLE_TYPES else has_no_value
@@ -126,7 +129,8 @@ def _unless_same(lacks: Callable[[Any], bool], other: Any) -> Callable[[Any], bo
 
 def compile_optional(compiler: Compiler, node: Macro) -> str:
     """Returns the value of `optional(x)`."""
-    result = _unless_missing(compiler, node.operand, "wrap_optional({})".format, "NONE")
+    result = _unless_missing(compiler, node.operand, "NONE")
+    compiler.add_line(f"if type({result}) is not Optional: {result} = Optional(True, {result})")
     if _is_header(node.operand):
         compiler.add_line(f"if {result}.value is None: {result} = NONE")
     return only_with_value(compiler, node, result)
@@ -160,5 +164,5 @@ def compile_presence(compiler: Compiler, node: Macro) -> str:
         return compiler.assign(
             f'"absent" if {found} is None else {compiler.constant(no_value.presence)}({found})', None
         )
-    found = _unless_missing(compiler, node.operand, str, "NONE")
+    found = _unless_missing(compiler, node.operand, "NONE")
     return compiler.assign(f"{compiler.constant(no_value.presence)}({found})", None)

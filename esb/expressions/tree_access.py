@@ -16,6 +16,9 @@ from esb.message.positions import numbered_parts
 from esb.message.tree_rules import TREE_RULES
 from esb.redaction import shown
 
+MAP_TYPES: Final = (dict, Mapping)
+"""For `isinstance`, which takes five times as long to find that a dict is a Mapping."""
+
 
 class KeyAbsent(Exception):
     """The list or map `owner` has no such item or key."""
@@ -38,7 +41,7 @@ class NotBool(ExpressionError):
 
 def get_item(operand: Any, key: Any) -> Any:
     """`operand[key]`. Raises KeyAbsent or TypeMismatch."""
-    if isinstance(operand, Mapping):
+    if isinstance(operand, MAP_TYPES):
         if isinstance(key, str) and hasattr(operand, "__missing__"):
             return operand[key]
         if not isinstance(key, (str, bool, int, float, Decimal)) and type(operand) is not KeyedMap:
@@ -60,6 +63,18 @@ def get_item(operand: Any, key: Any) -> Any:
     if is_bare_element(operand, key):
         return get_item({TEXT_KEY: operand}, key)
     raise TypeMismatch("[]", operand)
+
+
+def lacks_path(scope: Any, value: Any, fields: tuple[str, ...]) -> bool:
+    """Whether reading these fields would certainly raise MissingField."""
+    for field in fields:
+        if type(value) is not dict:
+            return value is None or (isinstance(value, str) and (not value or is_attribute(field)))
+        if field not in value:
+            rules = TREE_RULES[body_scope(scope).format]
+            return rules.messages not in value  # a body of several messages may be refused
+        value = value[field]
+    return False
 
 
 def is_bare_element(operand: Any, key: Any) -> bool:
@@ -85,7 +100,7 @@ def list_index(key: Any) -> int:
 
 def get_optional_field(operand: Any, field: str) -> Optional:
     """`operand.?field`: none when the field is absent."""
-    if isinstance(operand, Mapping):
+    if isinstance(operand, MAP_TYPES):
         note_cut_text(operand, field)
         return Optional(True, operand[field]) if field in operand else NONE
     if type(operand) is Optional:
@@ -102,7 +117,7 @@ def get_optional_item(operand: Any, key: Any) -> Optional:
     if isinstance(operand, (list, tuple)):
         place = list_index(key)
         return Optional(True, operand[place]) if 0 <= place < len(operand) else NONE
-    if isinstance(operand, Mapping):
+    if isinstance(operand, MAP_TYPES):
         found = find(operand, key)
         note_cut_text(operand, key)
         return NONE if found is ABSENT else Optional(True, found)
@@ -113,7 +128,7 @@ def get_optional_item(operand: Any, key: Any) -> Optional:
 
 def has_field(operand: Any, field: str) -> bool:
     """`has(operand.field)`."""
-    if isinstance(operand, Mapping):
+    if isinstance(operand, MAP_TYPES):
         return field in operand
     if type(operand) is Optional:
         return operand.has_value and has_field(operand.value, field)
@@ -130,7 +145,7 @@ def loop_items(operand: Any, meter: Meter) -> Any:
         meter.charge(len(operand))
         return operand
     operand = element_text(operand)  # a loop over one element would see the names of its attributes
-    if isinstance(operand, Mapping):
+    if isinstance(operand, MAP_TYPES):
         meter.charge(len(operand))
         return list(operand)
     raise TypeMismatch("loop", operand)
@@ -141,7 +156,7 @@ def loop_pairs(operand: Any, meter: Meter) -> Iterable[tuple[Any, Any]]:
     if isinstance(operand, (list, tuple)):
         meter.charge(len(operand))
         return enumerate(operand)
-    if isinstance(operand, Mapping):
+    if isinstance(operand, MAP_TYPES):
         meter.charge(len(operand))
         return list(operand.items())
     raise TypeMismatch("loop", operand)
@@ -250,6 +265,7 @@ def raise_unknown_function(name: str) -> NoReturn:
 
 FUNCTIONS: Final = (
     get_item,
+    lacks_path,
     get_optional_field,
     get_optional_item,
     has_field,
@@ -258,7 +274,6 @@ FUNCTIONS: Final = (
     require_bool,
     require_optional,
     unwrap_optional,
-    wrap_optional,
     build_list,
     build_map,
     raise_unknown_function,

@@ -29,7 +29,6 @@ CEL_FUNCTIONS: Final = {
     "/": operators.divide,
     "%": operators.modulo,
 }
-_EXACT: Final = (int, Decimal)
 _OF_INTS: Final = {"+": add_ints, "-": sub, "*": mul}
 
 
@@ -46,7 +45,7 @@ def _calculation(operator: str) -> Calculation:
                 return result
             if operator != "%":
                 left = Decimal(left)
-        elif type(left) in _EXACT and type(right) in _EXACT:
+        elif type(left) in operators.EXACT_TYPES and type(right) in operators.EXACT_TYPES:
             return operators.calculate_decimal(left, right, operator)
         elif operator in "+-" and isinstance(left, (date, timedelta)):
             time = calculate_times(operator, left, right, zone_of_scope(scope))

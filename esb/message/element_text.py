@@ -14,9 +14,7 @@ TEXT_KEY: Final = "#text"
 
 def element_text(value: Any) -> Any:
     """The `#text` of an XML element with attributes, or with elements within its text. Any other value is unchanged."""
-    if type(value) is dict and TEXT_KEY in value and ("#mixed" in value or _has_no_children(value)):
-        return value[TEXT_KEY]
-    return value
+    return operand_text(value) if type(value) is dict and TEXT_KEY in value else value
 
 
 def operand_text(value: Any) -> Any:
@@ -24,16 +22,20 @@ def operand_text(value: Any) -> Any:
 
     For comparisons and functions. Keys and cells do not use it: `<Id value="7"/>` must not be written as nothing.
     """
-    if type(value) is dict and value and _has_no_children(value):
-        return value.get(TEXT_KEY, "")
-    return element_text(value)
+    if type(value) is not dict or not value:
+        return value
+    for key in value:
+        if key != TEXT_KEY and not (isinstance(key, str) and key and key[0] == "@"):
+            return value.get(TEXT_KEY, value) if "#mixed" in value else value
+    return value.get(TEXT_KEY, "")
 
 
 def note_cut_text(element: Any, key: Any) -> None:
     """Gives a notice if `key` reads the `#text` of an element such as `Do <b>not</b>`. Only a text behind a child shows
     that the children are a part of the text, so this one ends before them."""
-    is_first_part = key == TEXT_KEY and type(element) is dict and key in element and "#mixed" not in element
-    if is_first_part and any(value for name, value in element.items() if name != key and not is_attribute(name)):
+    if key != TEXT_KEY or type(element) is not dict or key not in element or operand_text(element) is not element:
+        return
+    if any(value for name, value in element.items() if name != key and not is_attribute(name)):
         remedy = 'before the read, set a header to xpath("string(PATH)") for all, or to xpath("PATH/text()")'
         note_guess("the #text of an element ends before its first child", remedy, is_notice=True)
 
@@ -59,7 +61,3 @@ def _with_element_texts(value: Any) -> Any:
 def is_attribute(key: Any) -> bool:
     """Whether a key of a tree names an attribute."""
     return isinstance(key, str) and key.startswith("@")
-
-
-def _has_no_children(element: dict[Any, Any]) -> bool:
-    return all(key == TEXT_KEY or is_attribute(key) for key in element)

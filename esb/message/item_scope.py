@@ -61,9 +61,10 @@ class FileScope(BodyScope):
 
 
 class InnerScope(dict[str, Any]):
-    """Adds variables to the scope `base`, and has its attributes."""
+    """Adds variables to the scope `base`, and has its attributes. `outermost` is the result of `body_scope`."""
 
-    __slots__ = ("base",)
+    __slots__ = ("base", "outermost")
+    outermost: BodyScope
     base: Mapping[str, Any]
 
     def __getattr__(self, name: str) -> Any:
@@ -77,7 +78,7 @@ def body_scope(scope: object) -> BodyScope:
     """The outermost scope. Plugins may evaluate an expression with any mapping."""
     if isinstance(scope, BodyScope):
         return scope
-    return body_scope(scope.base) if isinstance(scope, InnerScope) else _PLAIN
+    return scope.outermost if isinstance(scope, InnerScope) else _PLAIN
 
 
 class ItemScope(InnerScope):
@@ -91,8 +92,9 @@ class ItemScope(InnerScope):
     origins: Mapping[str, tuple[str, ...]]
 
     def __init__(self, outer: Mapping[str, Any], item: Any, item_names: tuple[str, ...] = ()) -> None:
-        super().__init__(item=item)
+        self["item"] = item
         self.base = outer
+        self.outermost = body_scope(outer)
         self.item_names = item_names
 
     def __missing__(self, name: str) -> Any:

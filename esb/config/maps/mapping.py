@@ -9,11 +9,12 @@ from typing import Any, Final
 
 from msgspec import Struct
 
+from esb.config.maps.new_tree import TreeWriter, copy_fields, set_field
 from esb.config.maps.scopes import (
+    EachList,
     NamedScope,
     check_empty_list,
     each_use,
-    item_scopes,
     note_list,
     program_in,
     value_origin,
@@ -28,24 +29,21 @@ from esb.expressions.invariants import ITEM_VARIABLES, InvariantParts, keep_resu
 from esb.expressions.program import EvaluateFunction, build_function, root_of
 from esb.expressions.repetition_codegen import item_origin, known_origins
 from esb.expressions.syntax_tree import Call, Constant, Index, Macro, MapLiteral, Name, Select
-from esb.expressions.tree_access import unwrap_optional
-from esb.expressions.values import Optional, Uint, describe_value
+from esb.expressions.tree_access import KeyAbsent
 from esb.message.element_text import element_text, is_attribute
 from esb.message.item_scope import ItemScope
-from esb.message.value_rules import has_no_value
 
 log = logging.getLogger("esb.steps")
 InnerMap = Callable[[], "CompiledMap"]
-_CEL_TYPES: Final = frozenset({Optional, Uint})
-"""Types of the expression engine that a plain tree cannot contain."""
-_MAYBE_CEL_TYPES: Final = ("dyn", "optional_type", "uint")
+_NO_LIST_ERRORS: Final = (KeyError, TypeError, KeyAbsent, LazyMissingField)
+"""The errors of generated code for a list that may only be absent."""
 _PLAIN_FUNCTIONS: Final = ("int", "decimal", "string")
 """Functions that always return a plain value."""
 _MAX_INLINE_DEPTH: Final = 3
 """Inner maps that are compiled into the function of the outer one. Python allows 20 nested blocks."""
 
 
-class Field(Struct, frozen=True):
+class Field(Struct, frozen=True, dict=True):
     """One entry of a map (see `MapEntry`): a constant `value`, or the result of `program`. With `inner` that result is
     a list, and each element, or each group with the keys `by`, is mapped. `place` names the field in errors. `maker` is
     the map that has made the items of the value, here or in a named value."""
@@ -59,6 +57,13 @@ class Field(Struct, frozen=True):
     by: tuple[Program, ...] = ()
     maker: InnerMap | None = None
 
+    @cached_property
+    def each(self) -> EachList:
+        """The list of a field with `inner`."""
+        assert self.program is not None
+        assert self.inner is not None
+        return EachList(self.program, self.inner().programs, self.by)
+
     def evaluate(self, scope: Mapping[str, Any], *, by_field: bool = False) -> Any:
         """The value of this field. Raises ExpressionError; an inner map names its field only with `by_field`."""
         if self.program is None:
@@ -66,7 +71,7 @@ class Field(Struct, frozen=True):
         if self.inner is None:
             return program_in(self.program, scope).evaluate(scope)
         mapping = self.inner()
-        scopes = item_scopes(self.program, scope, mapping.programs, self.by)
+        scopes = self.each.scopes(scope)
         if by_field:
             return [_apply_to_item(mapping, item, self.program) for item in scopes]
         return list(map(mapping.prepare(), scopes))
@@ -84,7 +89,7 @@ class Field(Struct, frozen=True):
 
     def put(self, tree: dict[str, Any], value: Any) -> None:
         """Sets the value of this field in the new tree. Raises ExpressionError."""
-        (_copy_fields if self.role == "copy" else _set_field)(tree, self.path, value, self.place)
+        (copy_fields if self.role == "copy" else set_field)(tree, self.path, value, self.place)
 
     @property
     def origin(self) -> tuple[str, ...]:
@@ -107,8 +112,9 @@ class Field(Struct, frozen=True):
         """The value of this field with texts in the place of XML elements."""
         if self.maker is None or type(value) is not list:
             return _texts_of(value)
+        maker = self.maker()
         for item in value:
-            self.maker().drop_attributes(item, warn=warn)
+            maker.drop_attributes(item, warn=warn)
         return value
 
     def is_plain(self, within: frozenset[str]) -> bool:
@@ -136,6 +142,7 @@ class CompiledMap:
         ]
         self._copies = [field for field in fields if field.role == "copy"]
         self._written = parents | {field.path for field in fields}
+        self._expression_texts = "\0".join(program.text for program in self.programs if program)
         self._warned: set[str] = set()
         self._functions = functions
         self._budget = budget
@@ -230,7 +237,7 @@ class CompiledMap:
     def _warn_of_attributes(self, field: Field, values: list[Any]) -> None:
         """Logs the first attribute that a field leaves out and that no other field takes."""
         for key in (key for value in values if element_text(value) is not value for key in value):
-            if is_attribute(key) and not any(key in program.text for program in self.programs if program):
+            if is_attribute(key) and key not in self._expression_texts:
                 self._warned.add(field.place)
                 hint = "write attributes = true or false in the map step"
                 log.warning("%s leaves out the attribute %.80s; %s", field.place, key, hint)
@@ -241,13 +248,7 @@ class CompiledMap:
         call."""
         if self._function is None:
             compiler = ExpressionCompiler(self._functions)
-            compiler.namespace |= {
-                "OWN": _CEL_TYPES,
-                "put": _set_field,
-                "copy": _copy_fields,
-                "listed": _require_list,
-                "Inner": ItemScope,
-            }
+            compiler.namespace |= {"listed": _require_list, "Inner": ItemScope, "NO_LIST": _NO_LIST_ERRORS}
             if self._named:
                 compiler.add_line(f"s = {compiler.constant(self._with_named_values)}(s)")
             self.write_lines(compiler, "d")
@@ -258,12 +259,15 @@ class CompiledMap:
 
     def write_lines(self, writer: ExpressionCompiler, tree: str) -> None:
         """Writes the code that makes the new tree in the variable `tree`."""
-        writer.add_line(f"{tree} = {{}}")
-        started: set[tuple[str, ...]] = set()
+        target = TreeWriter(writer, tree)
         for field in self._fields:
             writer.changing = ITEM_VARIABLES if self._is_for_items else frozenset()
-            _write_field(field, writer, tree, new=started.isdisjoint((field.path[:1], ())))
-            started.add(field.path[:1])
+            value = _write_value(field, writer)
+            if field.role == "copy":
+                target.copy_fields(field.path, value, field.place)
+            else:
+                kind = "" if field.program is None or field.inner else field.program.type
+                target.set_field(field.path, value, field.place, kind)
 
 
 class MappedList:
@@ -312,42 +316,45 @@ def _rooted(paths: Collection[str], roots: Mapping[str, Collection[str]]) -> set
     return {one + path[len(root_of(path)) :] for path in paths for one in roots.get(root_of(path), (root_of(path),))}
 
 
-def _write_field(field: Field, writer: ExpressionCompiler, tree: str, *, new: bool) -> None:
-    """Writes the lines that set one field. `new`: no earlier field has set anything at the beginning of its path."""
+def _write_value(field: Field, writer: ExpressionCompiler) -> str:
+    """Writes the lines that compute one field. Returns the name of its value."""
     if field.program is None:
-        kind, value = "", writer.constant(field.value)
-    elif field.inner is None:
-        kind, value = field.program.type, writer.metered_value(field.program.tree)
-    elif field.by or not field.inner().can_inline():
-        kind, value = "", writer.assign(f"{writer.constant(field.evaluate)}(s)", None)
-    else:
-        kind, value = "", _write_each(field.program, field.inner, writer, writer.metered_value(field.program.tree))
-    call = f"{'copy' if field.role == 'copy' else 'put'}({tree}, {field.path!r}, {value}, {field.place!r})"
-    if field.role == "copy" or (len(field.path) > 1 and not new):
-        writer.add_line(call)
-        return
-    written = value
-    for key in field.path[:0:-1]:
-        value = f"{{{key!r}: {value}}}"
-    if kind in _MAYBE_CEL_TYPES:
-        writer.add_line(f"if type({written}) in OWN: {call}")
-        writer.add_line(f"else: {tree}[{field.path[0]!r}] = {value}")
-    else:
-        writer.add_line(f"{tree}[{field.path[0]!r}] = {value}")
+        return writer.constant(field.value)
+    if field.inner is None:
+        return writer.metered_value(field.program.tree)
+    general = f"{writer.constant(field.evaluate)}({writer.scope})"
+    if field.by or not field.inner().can_inline():
+        return writer.assign(general, None)
+    result = writer.new_name("l")
+    items = _write_items(field.program, field.inner(), writer)
+    writer.add_under(f"if {items} is None:", f"{result} = {general}")
+    with writer.indented("else:"):
+        writer.add_line(f"{result} = {_write_loop(field.program, field.inner(), writer, items)}")
+    return result
 
 
-def _write_each(program: Program, inner: InnerMap, writer: ExpressionCompiler, elements: str) -> str:
-    """Writes the loop that maps each list element, with the element as `item`. Returns the name of the new list."""
-    result, item, one = writer.new_name("l"), writer.new_name("i"), writer.new_name("d")
-    known = known_origins(writer)
-    names = writer.origins[item] = item_origin(program.tree, known)
-    scope = f"Inner({writer.scope}, {item}, full_names(s, {names!r}))"
-    use = writer.constant(each_use(program, inner().programs, known))
-    elements = f"{elements} if type({elements}) is list else listed(as_list(s, {elements}, {use}))"
-    writer.add_line(f"{result} = []")
-    with writer.indented(f"for {item} in ({elements}):", block=True), writer.bound({"item": item}, scope):
-        inner().write_lines(writer, one)
-        writer.add_line(f"{result}.append({one})")
+def _write_items(program: Program, inner: CompiledMap, writer: ExpressionCompiler) -> str:
+    """Writes the lines that find the list of an `each`. Returns its name; it is None where `EachList` must decide."""
+    items = writer.assign("None", None)
+    use = writer.constant(each_use(program, inner.programs, known_origins(writer)))
+    with writer.indented("try:", block=True), writer.skipped_if_absent():
+        value = writer.metered_value(program.tree)
+        writer.add_line(f"{items} = {value} if type({value}) is list else listed(as_list(s, {value}, {use}))")
+    writer.add_under("except NO_LIST:", "running.part = None")
+    return items
+
+
+def _write_loop(program: Program, inner: CompiledMap, writer: ExpressionCompiler, items: str) -> str:
+    """Writes the loop that maps each item. All items use one scope in turn. Returns the name of the new list."""
+    item = writer.new_name("i")
+    tree = writer.new_name("d")
+    names = writer.origins[item] = item_origin(program.tree, known_origins(writer))
+    scope = writer.assign(f"Inner({writer.scope}, None, full_names(s, {names!r}))", None)
+    result = writer.assign("[]", None)
+    with writer.indented(f"for {item} in {items}:", block=True), writer.bound({"item": item}, scope):
+        writer.add_line(f"{scope}['item'] = {item}")
+        inner.write_lines(writer, tree)
+        writer.add_line(f"{result}.append({tree})")
     writer.add_line(f"if not {result}: {writer.constant(partial(check_empty_list, program))}({writer.scope})")
     if path := watched_path(program):
         writer.add_line(f"{writer.constant(partial(note_list, path))}({writer.scope}, {result})")
@@ -392,39 +399,6 @@ def _object_at(tree: Any, path: tuple[str, ...]) -> dict[str, Any]:
     for key in path:
         tree = tree.get(key) if type(tree) is dict else None
     return tree if type(tree) is dict else {}
-
-
-def _set_field(tree: dict[str, Any], path: tuple[str, ...], value: Any, place: str) -> None:
-    """Sets a field; an optional without a value leaves it out."""
-    if type(value) is Optional:
-        if not value.has_value:
-            return
-        value = value.value
-    elif type(value) is Uint:
-        value = int(value)
-    _own_object(tree, path[:-1], place)[path[-1]] = value
-
-
-def _copy_fields(tree: dict[str, Any], path: tuple[str, ...], value: Any, place: str) -> None:
-    """Sets all fields of the value in the object at the path. No value has no fields."""
-    value = unwrap_optional(value)
-    if isinstance(value, Mapping):
-        _own_object(tree, path, place).update(value)
-    elif not has_no_value(value):
-        raise ExpressionError(f"{place} needs an object, and this is {describe_value(value)}", code="M254", place=place)
-
-
-def _own_object(tree: dict[str, Any], path: tuple[str, ...], place: str) -> dict[str, Any]:
-    """The object at a path. Its parents are copied, since an earlier field may have taken them from the
-    message."""
-    for key in path:
-        inner = tree.get(key, {})
-        if not isinstance(inner, dict):
-            raise ExpressionError(f"{place} cannot be set: {key} is not a map", code="M282", place=place)
-        inner = dict(inner)
-        tree[key] = inner
-        tree = inner
-    return tree
 
 
 def _with_place(error: ExpressionError, place: str) -> ExpressionError:

@@ -37,6 +37,7 @@ class NamedScope(InnerScope):
     def __init__(self, outer: Scope, name: str, compute: Callable[[Scope], Any], names: Names) -> None:
         self._outer = outer
         self.base = outer.base if isinstance(outer, NamedScope) else outer
+        self.outermost = body_scope(outer)
         self._name = name
         self._compute = compute
         self._failure: Failure | None = None
@@ -67,19 +68,54 @@ def value_origin(tree: Any) -> Names:
     return items[:-1] if items[-1:] == (ONE_ITEM,) else ()
 
 
-def item_scopes(
-    program: Program, scope: Scope, users: Sequence[Program | None], by: Sequence[Program] = ()
-) -> list[ItemScope]:
-    """A scope for each item of the list of an `each`, or for each group with the keys `by`. `users` are the expressions
-    over the items. Raises ExpressionError, also for a key that no item has."""
-    names, memo = full_names(scope, item_origin(program.tree, {})), memo_of(scope)
-    outer_names = getattr(scope, "item_names", None)
-    outer = scope.get("body") if outer_names is None else scope["item"]
-    origins = {**getattr(scope, "origins", {}), "outer": ("body",) if outer_names is None else outer_names}
-    scopes = [ItemScope(scope, item, names) for item in _items(program, scope, [*users, *by])]
-    for index, inner in enumerate(scopes):
-        inner["index"], inner["outer"], inner.memo, inner.origins = index, outer, memo, origins
-    return _grouped(scopes, by, {**origins, "group": names[:-1]}) if by else scopes
+class EachList:
+    """The list of an `each`, with the facts that are the same for all messages. `users` are the expressions over the
+    items, and `by` has the keys of groups."""
+
+    def __init__(self, program: Program, users: Sequence[Program | None], by: Sequence[Program] = ()) -> None:
+        self._program = program
+        self._use = each_use(program, [*users, *by], {})
+        self._by = by
+        self._item_origin = item_origin(program.tree, {})
+        self._watched_path = watched_path(program)
+
+    def scopes(self, scope: Scope) -> list[ItemScope]:
+        """A scope for each item or group. Raises ExpressionError, also for a key that no item has."""
+        items = self._items(scope)
+        if not items:
+            return []
+        names = full_names(scope, self._item_origin)
+        memo = memo_of(scope)
+        outer_names = getattr(scope, "item_names", None)
+        outer = scope.get("body") if outer_names is None else scope["item"]
+        origins = {**getattr(scope, "origins", {}), "outer": ("body",) if outer_names is None else outer_names}
+        scopes = [ItemScope(scope, item, names) for item in items]
+        for index, inner in enumerate(scopes):
+            inner["index"] = index
+            inner["outer"] = outer
+            inner.memo = memo
+            inner.origins = origins
+        return _grouped(scopes, self._by, {**origins, "group": names[:-1]}) if self._by else scopes
+
+    def _items(self, scope: Scope) -> list[Any]:
+        value = _evaluate_list(self._program, scope)
+        if value == []:
+            check_empty_list(self._program, scope)
+        elif type(value) is not list:
+            value = as_list(scope, value, self._use)
+        if self._watched_path:
+            note_list(self._watched_path, scope, value)
+        if value is None:
+            return []
+        if not isinstance(value, list):
+            raise _no_list_error(self._program.text)
+        return value
+
+
+def _no_list_error(text: str) -> ExpressionError:
+    path = text.removeprefix("body.")
+    paths = "..." if path == text or "(" in path else f'"{path}"'
+    return ExpressionError(f"each needs a list; declare it with arrays = [{paths}] at the read", text=text)
 
 
 def _grouped(scopes: Sequence[ItemScope], by: Sequence[Program], origins: Mapping[str, Names]) -> list[ItemScope]:
@@ -126,23 +162,6 @@ def _are_only_in_first_rows(values: Sequence[Any], keys: Sequence[str]) -> bool:
     filled = list(compress(keys, has_key))
     gaps = sum(above and not below for above, below in pairwise(has_key))
     return has_key[0] and gaps > 1 and len(set(filled)) == len(filled)
-
-
-def _items(program: Program, scope: Scope, users: Sequence[Program | None]) -> list[Any]:
-    value = _evaluate_list(program, scope)
-    if value == []:
-        check_empty_list(program, scope)
-    elif type(value) is not list:
-        value = as_list(scope, value, each_use(program, users, {}))
-    if path_of_list := watched_path(program):
-        note_list(path_of_list, scope, value)
-    if value is None:
-        return []
-    if not isinstance(value, list):
-        path = program.text.removeprefix("body.")
-        paths = "..." if path == program.text or "(" in path else f'"{path}"'
-        raise ExpressionError(f"each needs a list; declare it with arrays = [{paths}] at the read", text=program.text)
-    return value
 
 
 def watched_path(program: Program) -> Names:

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import cached_property
 from typing import Any, Final, Literal
 
 from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.config.map_fields import item_variables
-from esb.config.maps.scopes import item_scopes, program_in
+from esb.config.maps.scopes import EachList, program_in
 from esb.errors import ExpressionError, MessageError, OptionError, Problem
 from esb.expressions import Environment, ExpressionProblems, Program
 from esb.expressions.body_reads import BODY, ReadCollector, Variables
@@ -46,7 +47,7 @@ class Placeholder(Struct, frozen=True):
     write: ValueWriter
 
 
-class Block(Struct, frozen=True):
+class Block(Struct, frozen=True, dict=True):
     """`each` or `if`. `otherwise` is for an empty list, or a false condition. `users` are the programs within."""
 
     kind: str
@@ -55,6 +56,11 @@ class Block(Struct, frozen=True):
     otherwise: Sequence[Node]
     separator: str
     users: Sequence[Program]
+
+    @cached_property
+    def each(self) -> EachList:
+        """The list of an `each`."""
+        return EachList(self.program, self.users)
 
 
 Node = str | Placeholder | Block
@@ -207,7 +213,7 @@ def _fill_node(node: Placeholder | Block, scope: Mapping[str, Any]) -> str:
             text = f"{{{program.text:.60}}} {error}"
             raise ExpressionError(text, code="M262", text=program.text, place=program.text[:80]) from None
     if node.kind == "each":
-        items = item_scopes(program, scope, node.users)
+        items = node.each.scopes(scope)
         texts = (_fill(node.nodes, item) for item in items)
         if not items:
             return _fill(node.otherwise, scope)

@@ -14,7 +14,7 @@ from esb.clock import SystemClock
 from esb.config.map_fields import Each
 from esb.config.maps.compiler import MapCompiler
 from esb.config.maps.mapping import CompiledMap, Field, MappedList
-from esb.config.maps.scopes import NamedScope, Scope, item_scopes
+from esb.config.maps.scopes import NamedScope, Scope
 from esb.config.model import Config
 from esb.engine.routing.component_services import BusServices, ScopedMapping
 from esb.engine.routing.purpose import MissedRow
@@ -127,7 +127,7 @@ class FieldWalk:
         if field.inner is None or field.program is None:
             return field.evaluate(scope)
         inner, made = field.inner(), []
-        for index, one in enumerate(item_scopes(field.program, scope, inner.programs, field.by)):
+        for index, one in enumerate(field.each.scopes(scope)):
             name = next((name for name in reversed(one.item_names) if name and name != ONE_ITEM), field.path[-1])
             item = Item(index + 1, f"group of {name}" if field.by else name, one["item"])
             made.append(self.apply(inner, one, (*items, item), (*path, index)))

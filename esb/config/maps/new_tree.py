@@ -1,0 +1,99 @@
+"""Sets the fields of the tree that a map makes: by functions, or by generated lines with the same effect."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, Final
+
+from esb.errors import ExpressionError
+from esb.expressions.codegen import ExpressionCompiler
+from esb.expressions.tree_access import unwrap_optional
+from esb.expressions.values import Optional, Uint, describe_value
+from esb.message.value_rules import has_no_value
+
+_CEL_TYPES: Final = frozenset({Optional, Uint})
+"""Types of the expression engine that a plain tree cannot contain."""
+
+
+class TreeWriter:
+    """Writes the lines that fill a new tree in the variable `tree`. A `value` is the name of a variable."""
+
+    def __init__(self, compiler: ExpressionCompiler, tree: str) -> None:
+        self._compiler = compiler
+        self._tree = tree
+        self._assigned: set[tuple[str, ...]] = set()
+        """The paths of the earlier fields. Their values may be objects of the message, which must not change."""
+        self._parents: set[tuple[str, ...]] = set()
+        compiler.namespace |= {"CEL_TYPES": _CEL_TYPES, "set_field": set_field, "copy_fields": copy_fields}
+        compiler.add_line(f"{tree} = {{}}")
+
+    def copy_fields(self, path: tuple[str, ...], value: str, place: str) -> None:
+        """Writes the line that copies all fields of a value."""
+        self._compiler.add_line(f"copy_fields({self._tree}, {path!r}, {value}, {place!r})")
+        self._record(path)
+
+    def set_field(self, path: tuple[str, ...], value: str, place: str, kind: str) -> None:
+        """Writes the lines that set one field. `kind` is the static type of the value."""
+        add_line = self._compiler.add_line
+        general = f"set_field({self._tree}, {path!r}, {value}, {place!r})"
+        if len(path) > 1 and not self._assigned.isdisjoint(_parents_of(path)):
+            add_line(general)
+        elif kind == "optional_type":
+            assignment = self._assignment(path, f"{value}.value")
+            add_line(f"if type({value}) is Optional and {value}.has_value: {assignment}")
+            add_line(f"elif {value} is not NONE: {general}")
+        elif kind in ("dyn", "uint"):
+            add_line(f"if type({value}) in CEL_TYPES: {general}")
+            add_line(f"else: {self._assignment(path, value)}")
+        else:
+            add_line(self._assignment(path, value))
+        self._record(path)
+
+    def _assignment(self, path: tuple[str, ...], value: str) -> str:
+        """New parents are literals. The parent of an earlier field is absent if that field was left out."""
+        while len(path) > 1 and path[:-1] not in self._parents:
+            value = f"{{{path[-1]!r}: {value}}}"
+            path = path[:-1]
+        parents = "".join(f".setdefault({key!r}, {{}})" for key in path[:-1])
+        return f"{self._tree}{parents}[{path[-1]!r}] = {value}"
+
+    def _record(self, path: tuple[str, ...]) -> None:
+        self._assigned.add(path)
+        self._parents.update(_parents_of(path))
+
+
+def _parents_of(path: tuple[str, ...]) -> list[tuple[str, ...]]:
+    return [path[:end] for end in range(len(path))]
+
+
+def set_field(tree: dict[str, Any], path: tuple[str, ...], value: Any, place: str) -> None:
+    """Sets a field; an optional without a value leaves it out."""
+    if type(value) is Optional:
+        if not value.has_value:
+            return
+        value = value.value
+    elif type(value) is Uint:
+        value = int(value)
+    _own_object(tree, path[:-1], place)[path[-1]] = value
+
+
+def copy_fields(tree: dict[str, Any], path: tuple[str, ...], value: Any, place: str) -> None:
+    """Sets all fields of the value in the object at the path. No value has no fields."""
+    value = unwrap_optional(value)
+    if isinstance(value, Mapping):
+        _own_object(tree, path, place).update(value)
+    elif not has_no_value(value):
+        raise ExpressionError(f"{place} needs an object, and this is {describe_value(value)}", code="M254", place=place)
+
+
+def _own_object(tree: dict[str, Any], path: tuple[str, ...], place: str) -> dict[str, Any]:
+    """The object at a path. Its parents are copied, since an earlier field may have taken them from the
+    message."""
+    for key in path:
+        inner = tree.get(key, {})
+        if not isinstance(inner, dict):
+            raise ExpressionError(f"{place} cannot be set: {key} is not a map", code="M282", place=place)
+        inner = dict(inner)
+        tree[key] = inner
+        tree = inner
+    return tree
