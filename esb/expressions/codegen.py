@@ -136,7 +136,7 @@ class ExpressionCompiler:
         self._indent = 1
         self._blocks = 0
         self._count = 0
-        self._exit_block: int | None = None
+        self._skip: path_codegen.Skip | None = None
 
     def program_source(self, tree: Any, first_bit: int | None = None) -> str:
         """The source of a module whose `run(s)` evaluates the expression. With `first_bit` it returns a pair: the
@@ -263,20 +263,23 @@ class ExpressionCompiler:
             self._lines += [Line(line.text[1:]) for line in inner]
 
     @contextmanager
-    def skipped_if_absent(self) -> Iterator[None]:
-        """Lets an absent field skip the rest of the lines within, since an error takes twenty times as long. The caller
-        must still handle that error: only plain cases skip."""
-        outer = self._exit_block
+    def skipped_if_absent(self, handle: Callable[[str], None] | None = None) -> Iterator[None]:
+        """Lets an absent field skip the rest of the lines within, since raising takes ten times as long. `handle` adds
+        the line that takes the code of its error. The caller must still catch that error: only plain cases skip."""
+        if handle is not None and not (self.locals or self.changing):
+            yield  # outside of loops the tests of all present fields would cost more
+            return
+        outer = self._skip
         with self.indented("while True:", block=True):
-            self._exit_block = self._blocks
+            self._skip = path_codegen.Skip(self._blocks, handle)
             yield
             self.add_line("break")
-        self._exit_block = outer
+        self._skip = outer
 
     @property
-    def can_skip(self) -> bool:
-        """Whether the next line is within `skipped_if_absent`, with no loop or handler of errors in between."""
-        return self._exit_block == self._blocks
+    def skip(self) -> path_codegen.Skip | None:
+        """The `skipped_if_absent` around the next line, unless a loop or a handler of errors is in between."""
+        return self._skip if self._skip is not None and self._skip.blocks == self._blocks else None
 
     @contextmanager
     def bound(self, names: Mapping[str, str], scope: str = "") -> Iterator[None]:
@@ -344,14 +347,14 @@ class ExpressionCompiler:
     def _nested_function(self, node: Any) -> str:
         """Moves a part that is nested too deeply into its own function."""
         name = self.new_name("p")
-        outer = self._lines, self._indent, self._blocks, self._exit_block
-        self._exit_block = None
+        outer = self._lines, self._indent, self._blocks, self._skip
+        self._skip = None
         self._lines, self._indent, self._blocks = [], 1, 0
         result = self.value(node)
         self.add_line(f"return {result}")
         parameters = ", ".join(dict.fromkeys(["s", self.scope, self.meter(), *self.locals.values()]))
         self._add_function(f"def {name}({parameters}):")
-        self._lines, self._indent, self._blocks, self._exit_block = outer
+        self._lines, self._indent, self._blocks, self._skip = outer
         return self.assign(f"{name}({parameters})", node)
 
     def _constant(self, value: Any) -> str:

@@ -17,6 +17,7 @@ from esb.expressions.functions import Function
 from esb.expressions.list_advice import ListAdvice
 from esb.expressions.no_value import NoValue
 from esb.expressions.operators import InexactMismatch, TypeMismatch, UnreadableValue
+from esb.expressions.path_codegen import field_chain
 from esb.expressions.repetitions import several_messages
 from esb.expressions.suggestions import did_you_mean, is_money
 from esb.expressions.syntax_tree import Call, Index, Macro, Name, Select, Selector, children
@@ -26,7 +27,6 @@ from esb.message.element_text import element_text
 from esb.message.item_scope import body_scope
 from esb.message.masking import Mask
 from esb.message.message import MessageScope
-from esb.message.positions import is_position
 from esb.message.tree_rules import TREE_RULES
 from esb.message.value_equality import UnclearValue
 from esb.redaction import HIDDEN, quoted
@@ -204,12 +204,9 @@ class ErrorMapper:
         self, node: Any, base: str, local: Mapping[str, Any], scope: Mapping[str, Any], error: Exception
     ) -> ExpressionError:
         """Reads a chain of fields again, up to the one that fails, and returns its error."""
-        steps: list[Any] = []
-        while isinstance(node, Select) and not node.optional:
-            steps.insert(0, node)
-            node = node.operand
-            if is_position(steps[0].field):  # the generated code begins a new chain there
-                break
+        steps = field_chain(node)
+        if steps:
+            node = steps[0].operand
         if isinstance(node, Name) and not base:
             try:
                 value = scope[node.name]
@@ -219,6 +216,10 @@ class ErrorMapper:
             value = local.get(base)
         if not steps:
             return self._missing_field(node, value, getattr(getattr(node, "index", None), "value", None))
+        return self.fields_error(steps, value) or self._error(f"{type(error).__name__}: {error}", node.start)
+
+    def fields_error(self, steps: Sequence[Select], value: Any) -> ExpressionError | None:
+        """The error of reading a chain of fields from a value; None if all are there."""
         for step in steps:
             try:
                 value = value[step.field]
@@ -226,7 +227,7 @@ class ErrorMapper:
                 return self._missing_field(step, value, step.field)
             except TypeError:
                 return self._no_fields_error(step, value)
-        return self._error(f"{type(error).__name__}: {error}", node.start)
+        return None
 
     def _missing_field(self, node: Any, owner: Any, key: Any) -> MissingField:
         offset = self._field_offset(node) if isinstance(node, (Select, Index)) else node.start

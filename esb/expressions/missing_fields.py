@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+from itertools import repeat
 from typing import Any
 
 from esb.errors import ExpressionError, MissingField
 from esb.expressions.operators import ORDER_FUNCTIONS
-from esb.expressions.syntax_tree import Call, walk
+from esb.expressions.syntax_tree import Call, Constant, Name, children
 from esb.expressions.tree_access import KeyAbsent
 from esb.message.guesses import WORK
 from esb.message.item_scope import body_scope
@@ -55,5 +56,8 @@ def _owner_and_name(error: ExpressionError) -> tuple[Any, Any]:
 
 def _is_ordered(node: Any, offset: int) -> bool:
     """Whether the part at this offset is within `<`, `<=`, `>` or `>=`."""
-    calls = (part for part in walk(node) if isinstance(part, Call))
-    return any(call.name in ORDER_FUNCTIONS and call.start <= offset < call.end for call in calls)
+    if node is None or isinstance(node, (Name, Constant)):
+        return False
+    if isinstance(node, Call) and node.name in ORDER_FUNCTIONS and node.start <= offset < node.end:
+        return True
+    return any(map(_is_ordered, children(node), repeat(offset)))

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any, Protocol
+
+from msgspec import Struct
 
 from esb.expressions import presence_codegen
 from esb.expressions import repetition_codegen as repeated
@@ -11,11 +14,18 @@ from esb.message.element_text import TEXT_KEY
 from esb.message.positions import is_position
 
 
+class Skip(Struct, frozen=True):
+    """Lines that an absent field leaves by `break`. `blocks` is their depth; for `handle` see `skipped_if_absent`."""
+
+    blocks: int
+    handle: Callable[[str], None] | None
+
+
 class Compiler(presence_codegen.Compiler, Protocol):
     """The members of ExpressionCompiler that this module uses."""
 
     @property
-    def can_skip(self) -> bool: ...
+    def skip(self) -> Skip | None: ...
 
 
 def compile_step(compiler: Compiler, node: Select | Index) -> str:
@@ -41,32 +51,45 @@ def _select(compiler: Compiler, node: Select) -> str:
         return found
     if node.field == TEXT_KEY:
         return compiler.assign(f"get_item({compiler.atom(node.operand)}, {TEXT_KEY!r})", node)
-    fields: tuple[str, ...] = ()
-    base: Any = node
-    while isinstance(base, Select) and not base.optional:
-        fields = (base.field, *fields)
-        if is_position(base.field):
-            return _read_fields(compiler, node, compile_owner(compiler, base), fields)
-        base = base.operand
+    steps = field_chain(node)
+    base = steps[0].operand
+    if is_position(steps[0].field):
+        return _read_fields(compiler, compile_owner(compiler, steps[0]), steps)
     if not isinstance(base, Name) or base.name in compiler.locals:
-        return _read_fields(compiler, node, compiler.named(base), fields)
-    if compiler.can_skip:
-        return _read_fields(compiler, node, compiler.assign(f"s[{base.name!r}]", node), fields)
-    return compiler.assign(_subscripted("s", (base.name, *fields)), node)
+        return _read_fields(compiler, compiler.named(base), steps)
+    variable = f"s[{base.name!r}]"
+    if compiler.skip is not None:
+        return _read_fields(compiler, compiler.assign(variable, node), steps)
+    return compiler.assign(_subscripted(variable, steps), node)
 
 
-def _read_fields(compiler: Compiler, node: Select, start: str, fields: tuple[str, ...]) -> str:
+def field_chain(node: Any) -> list[Select]:
+    """The last fields of a path, which one line reads. A number begins a new chain."""
+    steps: list[Select] = []
+    while isinstance(node, Select) and not node.optional:
+        steps.insert(0, node)
+        if is_position(node.field):
+            break
+        node = node.operand
+    return steps
+
+
+def _read_fields(compiler: Compiler, start: str, steps: list[Select]) -> str:
     """Reads a chain of fields from the variable `start`."""
-    if compiler.can_skip:
+    if compiler.skip is not None:
+        fields = tuple(step.field for step in steps)
         lacks = f"lacks_path(s, {start}, {fields!r})"
         if len(fields) == 1:
             lacks = f"(type({start}) is not dict or {fields[0]!r} not in {start}) and {lacks}"
-        compiler.add_line(f"if {lacks}: break")
-    return compiler.assign(_subscripted(start, fields), node, start)
+        with compiler.indented(f"if {lacks}:"):
+            if compiler.skip.handle is not None:
+                compiler.skip.handle(f"fields_error({compiler.constant(steps)}, {start})")
+            compiler.add_line("break")
+    return compiler.assign(_subscripted(start, steps), steps[-1], start)
 
 
-def _subscripted(start: str, fields: tuple[str, ...]) -> str:
-    return start + "".join(f"[{field!r}]" for field in fields)
+def _subscripted(start: str, steps: list[Select]) -> str:
+    return start + "".join(f"[{step.field!r}]" for step in steps)
 
 
 def _optional_owner(node: Select | Index, owner: str) -> str:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from contextlib import AbstractContextManager
 from typing import Any, Protocol
 
 from esb.expressions import no_value, value_codegen
@@ -25,8 +24,6 @@ class Compiler(value_codegen.Compiler, Protocol):
     """The ids of the optionals that keep an empty value."""
 
     def owner(self, node: Select) -> str: ...
-
-    def skipped_if_absent(self) -> AbstractContextManager[None]: ...
 
 
 def compile_has(compiler: Compiler, node: Macro) -> str:

@@ -165,6 +165,7 @@ def build_function(
     namespace = compiler.namespace
     errors = ErrorMapper(text, compiler.module_lines, namespace, tree, compiler.functions)
     namespace |= {"budget": budget, "raise_unless_missing": errors.raise_unless_missing, "map_error": errors.map_error}
+    namespace["fields_error"] = errors.fields_error
     run = load_function(source, namespace)
     return errors, partial(run_with_parts, run) if compiler.names_parts else run
 

@@ -4,7 +4,7 @@ used; `repetitions` decides with that and the rules of the format."""
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import AbstractContextManager
 from functools import partial
 from typing import Any, Final, Protocol
@@ -87,6 +87,8 @@ class Compiler(Protocol):
     def add_under(self, head: str, text: str, node: Any = None) -> None: ...
 
     def guarded(self) -> AbstractContextManager[list[Any]]: ...
+
+    def skipped_if_absent(self, handle: Callable[[str], None] | None = None) -> AbstractContextManager[None]: ...
 
 
 # -- where a value comes from
@@ -256,10 +258,15 @@ def listed(compiler: Compiler, node: Any, *, may_be_absent: bool = True, **use: 
     if not (may_be_absent and is_path) or (is_handled and use["kind"] != "index"):
         return listed_name(compiler, node, compiler.atom(node), **use)
     name, place = compiler.new_name(), _list_use(compiler, node, use)
-    with compiler.guarded():
-        compiler.add_line(f"{name} = {compiler.value(node)}")
     offset = 0 if is_named else node.operand.end
-    compiler.add_under("except Exception as e:", f"{name} = absent_list(s, map_error(e, s), {place}, {offset})", node)
+
+    def handle(error: str) -> None:
+        compiler.add_line(f"{name} = absent_list(s, {error}, {place}, {offset})", node)
+
+    with compiler.guarded(), compiler.skipped_if_absent(handle):
+        compiler.add_line(f"{name} = {compiler.value(node)}")
+    with compiler.indented("except Exception as e:"):
+        handle("map_error(e, s)")
     compiler.add_under(f"if type({name}) is not list:", f"{name} = as_list(s, {name}, {place})", node)
     return name
 

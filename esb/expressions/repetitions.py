@@ -16,7 +16,7 @@ from esb.expressions.values import Optional
 from esb.message.absent_list import find_similar_name, is_list_of
 from esb.message.element_text import TEXT_KEY, element_text, is_attribute, operand_text
 from esb.message.guesses import is_noting_guesses, note_guess
-from esb.message.item_scope import ONE_ITEM, body_scope, declared_field, full_names
+from esb.message.item_scope import ONE_ITEM, body_scope, declared_field, full_names, without_indexes
 from esb.message.positions import is_position
 from esb.message.tree_rules import TREE_RULES, TreeRules
 from esb.message.typed_values import may_repeat, with_repeat
@@ -83,7 +83,7 @@ def as_list(scope: Any, value: Any, use: ListUse) -> Any:
     names = full_names(scope, use.names)
     if len(names) < 2 or names[-1] == ONE_ITEM or isinstance(value, (list, tuple, bytes)):
         return value
-    names = tuple(name for name in names if name != ONE_ITEM)
+    names = without_indexes(names)
     if value is None:
         return [] if use.kind in ("loop", "pairs", "list") else value
     if value == {} or (use.may_be_default and isinstance(value, str) and not value.strip()):
@@ -219,6 +219,8 @@ def _is_one_segment(use: ListUse) -> bool:
 
 
 def _is_one_element(scope: Any, value: Any, use: ListUse, names: tuple[str, ...], repeats: bool | None) -> bool:
+    if use.kind in ("list", "index") or (use.kind == "loop" and use.fields):
+        return names[-1] != TEXT_KEY
     is_item = repeats is None and is_list_of(names[-2], names[-1])
     is_text = type(value) is not dict or element_text(value) is not value
     is_root = len(names) == 2 and scope["part"] is None and len(scope["body"]) == 1
@@ -236,7 +238,7 @@ def _is_one_element(scope: Any, value: Any, use: ListUse, names: tuple[str, ...]
         case "pairs":
             is_indexed = is_item and use.uses_key and not (use.as_key or use.as_text)
             return type(value) is not dict or is_indexed or _is_one_object(value, use)
-        case "loop" if not (is_text or use.fields):
+        case "loop" if not is_text:
             if use.as_key or use.as_text or is_root or (not is_item and use.only_copies):
                 return False
             if not is_item:
@@ -273,7 +275,7 @@ def absent_list(scope: Any, error: ExpressionError, use: ListUse, offset: int) -
     owner = error.owner  # type: ignore[attr-defined]  # a missing field has both
     if name == rules.messages and rules.is_one_message(owner):
         return [owner]
-    names = tuple(one for one in full_names(scope, use.names) if one != ONE_ITEM)
+    names = without_indexes(full_names(scope, use.names))
     if use.kind == "index" or KEEPS_MISSING in scope or len(names) < 2 or not _is_empty_list(rules, names, use):
         raise error
     similar = "" if is_position(name) else find_similar_name(name, owner, names[-2])

@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Any, Protocol
 
+from esb.expressions import invariants, path_codegen
 from esb.expressions import repetition_codegen as repeated
-from esb.expressions.invariants import Compiler
 from esb.expressions.selectors import EVERY, ends_with_selector, is_plural, split_path
 from esb.expressions.syntax_tree import Select
+
+
+class Compiler(invariants.Compiler, path_codegen.Compiler, Protocol):
+    """The members of ExpressionCompiler that this module uses."""
 
 
 def compile_path(compiler: Compiler, node: Any) -> str | None:
@@ -17,7 +21,10 @@ def compile_path(compiler: Compiler, node: Any) -> str | None:
         return _matches(compiler, node, [], is_required=compiler.missing_depth == compiler.loop_depth)
     if not ends_with_selector(node):
         return None
-    return compiler.assign(f"only_match({_matches(compiler, node, [])}, {repeated.spelling(node)!r})", node)
+    matches = _matches(compiler, node, [])
+    if compiler.skip is not None and compiler.skip.handle is None:
+        compiler.add_line(f"if not {matches}: break")
+    return compiler.assign(f"only_match({matches}, {repeated.spelling(node)!r})", node)
 
 
 def compile_list(compiler: Compiler, node: Any, *, may_be_absent: bool) -> str:

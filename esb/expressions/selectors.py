@@ -3,7 +3,7 @@ follows their steps through a message."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from itertools import chain
 from operator import is_
 from typing import Any, Final, NamedTuple
@@ -127,20 +127,22 @@ def follow_path(scope: Any, meter: Meter, start: Any, steps: Sequence[Any]) -> l
             lists = [value if type(value) is list else [value] for value in values]
             values = [items[index] for items in lists if 0 <= (index := list_index(step)) < len(items)]
     repeats = steps and isinstance(steps[-1], str) and (rules.xml or rules.numbered)
-    return list(_items(values, numbered=False)) if repeats else values
+    return _items(values, numbered=False) if repeats else values
 
 
-def _items(values: Sequence[Any], *, numbered: bool) -> Iterator[Any]:
+def _items(values: Sequence[Any], *, numbered: bool) -> list[Any]:
     """The items of each value. A single value is a list of one."""
+    items: list[Any] = []
     for value in values:
         if isinstance(value, (list, tuple)):
-            yield from value
+            items += value
         elif value is not None and not (numbered and value == ""):
-            yield value
+            items.append(value)
+    return items
 
 
 def _charged_items(meter: Meter, values: Sequence[Any], *, numbered: bool) -> list[Any]:
-    items = list(_items(values, numbered=numbered))
+    items = _items(values, numbered=numbered)
     meter.charge(len(items))
     return items
 
@@ -150,12 +152,19 @@ def _chosen(scope: Any, items: Sequence[Any], choice: PathChoice, *, numbered: b
     return [item for item in items if choice.matches_value(item, zone, numbered=numbered)]
 
 
-def _fields(scope: Any, values: Sequence[Any], name: str, *, is_list: bool) -> list[Any]:
+def _owners(scope: Any, values: Sequence[Any], name: str) -> Sequence[Any]:
+    """The objects in which a name is looked up. Raises TypeMismatch for a body that is not read."""
+    if {dict}.issuperset(map(type, values)):
+        return values
     owners = [position_owner(scope, value) for value in values] if is_position(name) else values
     owners = [{TEXT_KEY: one} if is_bare_element(one, name) else one for one in _items(owners, numbered=False)]
-    if any(type(owner) is bytes for owner in owners):
+    if bytes in map(type, owners):
         raise TypeMismatch("[]", b"")
-    maps = [owner for owner in owners if isinstance(owner, Mapping)]
+    return [owner for owner in owners if isinstance(owner, Mapping)]
+
+
+def _fields(scope: Any, values: Sequence[Any], name: str, *, is_list: bool) -> list[Any]:
+    maps = _owners(scope, values, name)
     for owner in maps if name == TEXT_KEY else ():
         note_cut_text(owner, name)
     found = [owner[name] for owner in maps if name in owner]

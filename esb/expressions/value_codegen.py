@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Mapping
+from contextlib import nullcontext
 from typing import Any, Final, Protocol
 
 from esb.expressions import comparison_codegen, operators
@@ -91,14 +92,19 @@ def or_none(
     if not _passes_no_value(node) or (notes is None and not may_be_absent):
         return read()
     name = compiler.new_name()
-    with compiler.guarded() as fails:
+
+    def handle(error: str) -> None:
+        if may_be_absent:
+            compiler.add_line(f"{name} = none_if_absent({error}, s, {compiler.constant(test)})", node)
+        else:
+            compiler.add_line(f"raise {compiler.constant(notes)}.note_if_absent({error})", node)
+
+    skipping = compiler.skipped_if_absent(handle) if may_be_absent else nullcontext()
+    with compiler.guarded() as fails, skipping:
         compiler.add_line(f"{name} = {read()}")
     if fails:
         with compiler.indented("except Exception as e:"):
-            if may_be_absent:
-                compiler.add_line(f"{name} = none_if_absent(map_error(e, s), s, {compiler.constant(test)})", node)
-            else:
-                compiler.add_line(f"raise {compiler.constant(notes)}.note_if_absent(map_error(e, s))", node)
+            handle("map_error(e, s)")
     return name
 
 

@@ -12,6 +12,7 @@ from esb.errors import MessageError
 from esb.message.element_text import is_attribute
 
 _MAX_COMPARED_NAMES: Final = 1000
+_MAX_CACHED_CHARACTERS: Final = 2000
 _MIN_SIMILARITY: Final = 0.8
 """Allows one wrong letter in a name of five."""
 
@@ -21,15 +22,36 @@ def find_similar_name(name: str, owner: Any, owner_name: str = "") -> str:
     child of an owner that is named like a list, such as `Item` in `Lines`."""
     if not isinstance(owner, dict):
         return ""
-    wanted, fields = _letters(name), list(islice(owner.items(), _MAX_COMPARED_NAMES))
-    for key, value in fields:
-        found = _letters(str(key))
-        if value and (found == wanted or (isinstance(value, (list, dict)) and _is_typo(found, wanted))):
-            return str(key)
-    children = [(key, value) for key, value in fields if not is_attribute(key) and key != "links"]
-    holders = [key for key, value in children if value and isinstance(value, (list, dict))]
-    is_wrapper = is_list_of(owner_name, name) or (len(children) == 1 and is_list_of(owner_name, str(children[0][0])))
-    return str(holders[0]) if is_wrapper and len(holders) == 1 else ""
+    keys = tuple(map(str, islice(owner, _MAX_COMPARED_NAMES)))
+    is_small = len(name) + len(owner_name) + len(" ".join(keys)) <= _MAX_CACHED_CHARACTERS
+    candidates, is_wrapper = (_cached_candidates if is_small else _candidates)(name, keys, owner_name)
+    if not candidates and not is_wrapper:
+        return ""
+    fields = dict(zip(keys, owner.values(), strict=False))
+    holders = [key for key, value in fields.items() if value and isinstance(value, (list, dict))]
+    wanted = _letters(name)
+    for key in candidates:
+        found = _letters(key)
+        if (fields[key] and found == wanted) or (key in holders and _is_typo(found, wanted)):
+            return key
+    children = list(filter(_is_child, holders))
+    return children[0] if is_wrapper and len(children) == 1 else ""
+
+
+def _candidates(name: str, keys: tuple[str, ...], owner_name: str) -> tuple[list[str], bool]:
+    """The keys that may resemble a name, and whether their owner is named like a list."""
+    wanted = _letters(name)
+    similar = [key for key in keys if _may_resemble(_letters(key), wanted)]
+    children = list(filter(_is_child, keys))
+    return similar, is_list_of(owner_name, name) or (len(children) == 1 and is_list_of(owner_name, children[0]))
+
+
+_cached_candidates: Final = lru_cache(256)(_candidates)
+"""Most items of a list have the same keys."""
+
+
+def _is_child(key: str) -> bool:
+    return not is_attribute(key) and key != "links"
 
 
 @lru_cache(4096)
@@ -73,6 +95,14 @@ def _find_rows(tree: Any, place: str) -> str:
 
 def _letters(name: str) -> str:
     return name.rpartition(":")[2].casefold().replace("_", "").replace("-", "")
+
+
+def _may_resemble(found: str, wanted: str) -> bool:
+    """A quick test that equal names and all typing errors pass."""
+    if abs(len(found) - len(wanted)) > 1:
+        return False
+    shared = sum(letter in wanted for letter in found)
+    return not found or 2 * shared / (len(found) + len(wanted)) >= _MIN_SIMILARITY
 
 
 def _is_typo(found: str, wanted: str) -> bool:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from datetime import UTC, tzinfo
+from functools import lru_cache
 from typing import Any, Final
 
 from esb.message.tree_types import TreeTypes
@@ -112,6 +113,12 @@ def full_names(scope: Any, names: tuple[str, ...]) -> tuple[str, ...]:
         above = getattr(scope, "origins", {}).get(names[0], names[:1])
         return (*above, *names[1:]) if above else ()
     return (*(getattr(scope, "item_names", ()) or ("", ONE_ITEM)), *names[1:])
+
+
+@lru_cache(1024)
+def without_indexes(names: tuple[str, ...]) -> tuple[str, ...]:
+    """The names of a path without `ONE_ITEM`."""
+    return tuple(name for name in names if name != ONE_ITEM)
 
 
 def declared_field(scope: Any, names: tuple[str, ...]) -> TreeTypes | None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from datetime import UTC, tzinfo
 from decimal import Decimal
@@ -101,21 +101,20 @@ class PathChoice(Struct, frozen=True):
 
     def compared(self, item: Any, *, numbered: bool = False) -> list[Any]:
         """The values that are compared in an item."""
-        return list(_values(item, self.field, numbered))
+        return _values(item, self.field, numbered)
 
 
-def _values(value: Any, names: tuple[str, ...], numbered: bool) -> Iterator[Any]:
-    if type(value) is list:
-        for item in value or [None]:
-            yield from _values(item, names, numbered)
-    elif names:
+def _values(value: Any, names: tuple[str, ...], numbered: bool) -> list[Any]:
+    while names and type(value) is not list:
         owner = numbered_parts(value) if numbered else value
         owner = owner if type(owner) is dict else {TEXT_KEY: owner}
-        yield from _values(owner.get(names[0]), names[1:], numbered)
-    elif numbered and type(value) is dict:
-        yield from _values(value.get("1"), (), numbered)
-    else:
-        yield operand_text(value)
+        value = owner.get(names[0])
+        names = names[1:]
+    if type(value) is list:
+        return [found for item in value or [None] for found in _values(item, names, numbered)]
+    if type(value) is not dict:
+        return [value]
+    return _values(value.get("1"), (), numbered) if numbered else [operand_text(value)]
 
 
 def _is_equal(found: Any, wanted: str) -> bool:

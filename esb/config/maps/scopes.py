@@ -12,6 +12,7 @@ from esb.expressions.error_mapping import LazyMissingField
 from esb.expressions.invariants import Failure, memo_of
 from esb.expressions.key_functions import defaults_in, note_empty_keys
 from esb.expressions.missing_fields import check_missing, note_missing
+from esb.expressions.path_codegen import field_chain
 from esb.expressions.repetition_codegen import Names, fields_of_variable, item_origin, list_use, origin
 from esb.expressions.repetitions import ListUse, as_list, refuse_member
 from esb.expressions.selectors import split_path
@@ -20,8 +21,8 @@ from esb.expressions.syntax_tree import Constant, Index, Name, Select
 from esb.expressions.tree_access import unwrap_optional
 from esb.message.absent_list import find_similar_name
 from esb.message.guesses import WORK, note_guess
-from esb.message.item_scope import ONE_ITEM, InnerScope, ItemScope, body_scope, full_names
-from esb.message.missing_names import refuse_other_case
+from esb.message.item_scope import ONE_ITEM, InnerScope, ItemScope, body_scope, full_names, without_indexes
+from esb.message.missing_names import find_other_case, refuse_other_case
 from esb.message.tree_rules import TREE_RULES
 from esb.message.value_rules import guessed_key, has_no_value
 
@@ -77,6 +78,7 @@ class EachList:
         self._use = each_use(program, [*users, *by], {})
         self._by = by
         self._item_origin = item_origin(program.tree, {})
+        self._item_fields = _fields_below_item(program.tree)
         self._watched_path = watched_path(program)
 
     def scopes(self, scope: Scope) -> list[ItemScope]:
@@ -98,7 +100,7 @@ class EachList:
         return _grouped(scopes, self._by, {**origins, "group": names[:-1]}) if self._by else scopes
 
     def _items(self, scope: Scope) -> list[Any]:
-        value = _evaluate_list(self._program, scope)
+        value = self._evaluate(scope)
         if value == []:
             check_empty_list(self._program, scope)
         elif type(value) is not list:
@@ -110,6 +112,32 @@ class EachList:
         if not isinstance(value, list):
             raise _no_list_error(self._program.text)
         return value
+
+    def _evaluate(self, scope: Scope) -> Any:
+        """The result of `_evaluate_list`. Many items lack an optional list, so the plain case raises no error."""
+        owner = scope.get("item") if self._item_fields else None
+        for name in self._item_fields[:-1]:
+            owner = owner.get(name) if type(owner) is dict else None
+        if type(owner) is not dict or not self._is_plainly_absent(scope, owner):
+            return _evaluate_list(self._program, scope)
+        if owner:
+            note_missing(scope, self._item_fields[-1])
+        return None
+
+    def _is_plainly_absent(self, scope: Scope, owner: dict[str, Any]) -> bool:
+        name = self._item_fields[-1]
+        rules = TREE_RULES[body_scope(scope).format]
+        if name in owner or rules.numbered or rules.of_message is not None:
+            return False
+        owner_name = full_names(scope, ("item", *self._item_fields))[-2]
+        return not find_similar_name(name, owner, owner_name) and not find_other_case(owner, name)
+
+
+def _fields_below_item(tree: Any) -> Names:
+    """The fields of a path such as `item.a.b`; none for any other expression."""
+    steps = field_chain(tree)
+    is_of_item = steps and isinstance(steps[0].operand, Name) and steps[0].operand.name == "item"
+    return tuple(step.field for step in steps) if is_of_item else ()
 
 
 def _no_list_error(text: str) -> ExpressionError:
@@ -225,7 +253,7 @@ def _owner_of_absent_list(tree: Any, error: LazyMissingField, scope: Scope) -> N
     head = split_path(tree)[0]
     node = head if error.offset < head.end else tree
     if isinstance(node, Name):
-        names = tuple(name for name in full_names(scope, origin(node, {})) if name != ONE_ITEM)
+        names = without_indexes(full_names(scope, origin(node, {})))
         return names[:-1] if node.named and names[-1:] == (error.field,) else None
     is_path = isinstance(node, Select) or (isinstance(node, Index) and isinstance(node.index, Constant))
     return full_names(scope, origin(node.operand, {})) if is_path and error.offset >= node.operand.end else None

@@ -78,7 +78,7 @@ class Lookup(Struct, frozen=True, dict=True):
         of the message."""
         found: Key | None
         found = written = self.key_of(key)
-        if type(key) is not str:
+        if type(key) is not str and (typed_from == "texts" or written not in self.rows):
             found = written = choose_key(written, self._sent_keys(key, written), self.rows, typed_from)
         if written not in self.rows and (found := self._find_by_value(key, written, decimal_mark)) is None:
             if default is not _MISSING:
@@ -182,6 +182,11 @@ def lookup_function(lookups: Mapping[str, Lookup]) -> Callable[..., Any]:
         table = lookups.get(name) if isinstance(name, str) else None
         if table is None or more:
             raise ExpressionError(f'lookup(): write lookup("NAME", key, default); names are {_names(lookups)}')
+        if type(key) is str and not table.has_empty_key:
+            written = (key.strip(),)
+            if written in table.rows:  # the usual case, which needs no rule
+                table.on_hit(written)
+                return table.rows[written]
         if isinstance(key, str) and key.isalnum():
             return table.find(key, default)
         return table.find(key, default, mark_of_scope(scope), body_scope(scope).typed_from)

@@ -33,6 +33,7 @@ FORMS = (
     "optional({}.map(x, [x.a, default(x.b, {})]))",
     "default({}[0].a, {})",
     "has({}.a)",
+    "optional({}[a=x].b)",
     '{} != "x"',
     "{} > 2",
     "{}.map(x, x.a)",
@@ -74,7 +75,8 @@ def test_skipping_for_an_absent_field_has_the_outcome_of_its_error(
     version: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     random = Random(version)
-    texts = [form.format(draw_path(random), draw_path(random)) for form in FORMS * 8]
+    texts = [form.format(draw_path(random), draw_path(random)) for form in FORMS * 5]
+    texts += [f"[body].map(one, {text.replace('body', 'one')})" for text in texts]
     classes = [scope_class(format) for format in ("json", "xml", "hl7")]
     scopes = [make(body=draw_tree(random, 3), part=None) for make in classes * 15]
 
@@ -84,7 +86,7 @@ def test_skipping_for_an_absent_field_has_the_outcome_of_its_error(
         return [outcome(mapping.apply, scope) for mapping in maps for scope in scopes]
 
     skipped = outcomes()
-    monkeypatch.setattr(ExpressionCompiler, "can_skip", False)
+    monkeypatch.setattr(ExpressionCompiler, "skip", None)
     assert skipped == outcomes()
 
 
@@ -120,6 +122,20 @@ def test_lists_within_lists_are_mapped_as_field_by_field(version: int, format: s
     for _ in range(300):
         scope = make(body=draw_tree(random, 3), part=None)
         assert outcome(mapping.apply, scope) == outcome(mapping.apply_by_field, scope)
+
+
+@pytest.mark.parametrize("format", ["json", "xml", "hl7"])
+def test_an_absent_list_of_an_item_has_the_outcome_of_any_absent_list(format: str) -> None:
+    random = Random(4)
+    make = scope_class(format)
+    environment = Environment(format=ConfigFormat(2))
+    of_item = compiled(environment, one={"all": {"each": "item.b.a", "map": "part"}}, part={"n": "1"})
+    of_body = compiled(environment, one={"all": {"each": "body.b.a", "map": "part"}}, part={"n": "1"})
+    for _ in range(100):
+        tree = {"b": draw_tree(random, 2)}
+        tree["b"].pop("a", None)
+        scope = make(body=tree, item=tree)
+        assert outcome(of_item.apply, scope)[0].replace("item.", "body.") == outcome(of_body.apply, scope)[0]
 
 
 def test_an_item_without_its_list_does_not_make_the_map_run_again(monkeypatch: pytest.MonkeyPatch) -> None:
