@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from datetime import date, timedelta
 from decimal import Decimal
+from itertools import repeat
 from typing import Any, Final, Literal
 
 from esb_plugins.formats.scalars import scalar_text
@@ -23,7 +24,6 @@ from esb import EncodeError
 _MAX_LAYOUT_CHARS: Final = 200_000
 _MAX_PLAIN_DIGITS: Final = 40
 _MAX_PLAIN_INTEGER: Final = 10**_MAX_PLAIN_DIGITS
-_SINGLE_TYPES: Final = frozenset((dict, str, Decimal, int, date))
 _SPECIAL_IN_TEXT: Final = re.compile("[&<>\r\x00-\x08\x0b\x0c\x0e-\x1f\ud800-\udfff\ufffe\uffff]")
 SPECIAL_IN_ATTRIBUTE: Final = re.compile('[&<>"\t\n\r\x00-\x08\x0b\x0c\x0e-\x1f\ud800-\udfff\ufffe\uffff]')
 _ENTITIES: Final = {
@@ -62,6 +62,7 @@ class _Layout(Struct, frozen=True):
     children: Sequence[str]
     has_text: bool
     may_declare: bool
+    has_only_children: bool
 
 
 class _Layouts(dict[tuple[Any, ...], _Layout]):
@@ -83,7 +84,7 @@ class _Layouts(dict[tuple[Any, ...], _Layout]):
                 children.append(key)
         has_text = TEXT_KEY in keys or MIXED_KEY in keys
         may_declare = any(name.startswith("xmlns") for _, name in attributes)
-        layout = _Layout(attributes, children, has_text, may_declare)
+        layout = _Layout(attributes, children, has_text, may_declare, has_only_children=0 < len(children) == len(keys))
         if all(name for _, name in attributes):
             self._keep(keys, layout)
         return layout
@@ -199,7 +200,8 @@ class Writer:
         if value is None and self._options.nulls == "omit":
             return
         if not isinstance(value, str) and isinstance(value, Mapping):
-            self._write_object(out, key, dict(value.items()), names, separator, place, depth)
+            tree = dict(value.items())
+            self._write_object(out, key, tree, self._layouts[tuple(tree)], names, separator, place, depth)
             return
         name, declarations, below = names.element(key, place)
         out.append(f"<{name}{declarations}")
@@ -230,12 +232,12 @@ class Writer:
         out: list[str],
         name: str,
         tree: Mapping[str, Any],
+        layout: _Layout,
         names: NewNames | OriginNames,
         separator: str,
         place: str,
         depth: int,
     ) -> None:
-        layout = self._layouts[tuple(tree)]
         if name in names.ready_keys and not layout.may_declare:
             out.append(f"<{name}")
         else:
@@ -251,32 +253,32 @@ class Writer:
                 out.append(f' {attribute}="{text}"')
             else:
                 self._write_attribute(out, key, tree[key], names, place)
-        keys = layout.children
-        if keys and (tree[keys[0]] or self._children_of(tree, keys)):
-            text = self._text_of(tree, keys, place) if layout.has_text else ""
+        children = self._children_of(tree, layout.children) if layout.children else None
+        if children:
+            text = self._text_of(tree, children, place) if layout.has_text else ""
             out.append(f">{text}")
             inner = separator + self._indentation if separator and not text else ""
-            self._write_children(out, tree, keys, names, inner, place, depth - 1)
+            self._write_children(out, children, names, inner, place, depth - 1)
             out.append(f"{separator}</{name}>" if inner else f"</{name}>")
             return
         value = tree.get(TEXT_KEY, "")
         if value is None:
             self._write_null(out, name, names, place)
         else:
-            self._write_end(out, name, _plain_text(value) or self._text_of(tree, (), place))
+            self._write_end(out, name, _plain_text(value) or self._text_of(tree, [], place))
 
     def _children_of(self, tree: Mapping[str, Any], keys: Sequence[str]) -> list[tuple[str, Any]]:
         """The fields with these keys that are not left out."""
-        return [(key, tree[key]) for key in keys if not self._is_left_out(tree[key])]
+        return [(key, tree[key]) for key in keys if tree[key] or not self._is_left_out(tree[key])]
 
     def _is_left_out(self, value: Any) -> bool:
         return self._options.nulls == "omit" if value is None else bool(value == [])
 
-    def _text_of(self, tree: Mapping[str, Any], keys: Sequence[str], place: str) -> str:
-        """The escaped text of an object whose children have these keys."""
+    def _text_of(self, tree: Mapping[str, Any], children: list[tuple[str, Any]], place: str) -> str:
+        """The escaped text of an object with these children."""
         value = tree.get(TEXT_KEY)
-        if keys and MIXED_KEY in tree:
-            return escape(self._text_before(self._children_of(tree, keys), value, place), place)
+        if children and MIXED_KEY in tree:
+            return escape(self._text_before(children, value, place), place)
         return "" if value is None else escape(self.format_value(value, f"{place}.{TEXT_KEY}"), place)
 
     def _text_before(self, children: list[tuple[str, Any]], text: Any, place: str) -> str:
@@ -300,30 +302,35 @@ class Writer:
     def _write_children(
         self,
         out: list[str],
-        tree: Mapping[str, Any],
-        keys: Sequence[str],
+        children: Iterable[tuple[str, Any]],
         names: NewNames | OriginNames,
         separator: str,
         place: str,
         depth: int,
+        are_items: bool = False,
     ) -> None:
-        for key in keys:
-            value = tree[key]
-            if type(value) in _SINGLE_TYPES:
-                value = (value,)
-            elif not isinstance(value, (list, tuple)):
-                value = () if self._is_left_out(value) else (value,)
-            for item in value:
-                if separator:
-                    out.append(separator)
-                if type(item) is dict:
-                    self._write_object(out, key, item, names, separator, f"{place}.{key}", depth)
-                    continue
-                text = _plain_text(item) if key in names.ready_keys else ""
-                if text:
-                    out.append(f"<{key}>{text}</{key}>")
+        """Writes the fields of an object, or the items of one field."""
+        ready_keys = names.ready_keys
+        for key, value in children:
+            if type(value) is dict:
+                layout = self._layouts[tuple(value)]
+                if layout.has_only_children and key in ready_keys and depth > 0 and value[layout.children[0]]:
+                    out.append(f"{separator}<{key}>")
+                    inner = separator and separator + self._indentation
+                    self._write_children(out, value.items(), names, inner, f"{place}.{key}", depth - 1)
+                    out.append(f"{separator}</{key}>")
                 else:
-                    self._write_element(out, key, item, names, separator, f"{place}.{key}", depth)
+                    out.append(separator)
+                    self._write_object(out, key, value, layout, names, separator, f"{place}.{key}", depth)
+                continue
+            text = _plain_text(value)
+            if text and key in ready_keys:
+                out.append(f"{separator}<{key}>{text}</{key}>")
+            elif isinstance(value, (list, tuple)) and not are_items:
+                self._write_children(out, zip(repeat(key), value), names, separator, place, depth, are_items=True)
+            elif are_items or not self._is_left_out(value):
+                out.append(separator)
+                self._write_element(out, key, value, names, separator, f"{place}.{key}", depth)
 
     def _write_attribute(self, out: list[str], key: Any, value: Any, below: NewNames | OriginNames, place: str) -> None:
         if not isinstance(key, str):
@@ -368,13 +375,13 @@ def _plain_text(value: Any) -> str:
     kind = type(value)
     if kind is Decimal:
         text = str(value)
-        digits = text.lstrip("-") if value else text  # zero has no sign
-        return text if digits.replace(".", "").isdigit() and len(text) < _MAX_PLAIN_DIGITS else ""
+        has_exponent = "E" in text or "e" in text
+        return text if value and value.is_finite() and not has_exponent and len(text) < _MAX_PLAIN_DIGITS else ""
     if kind is int:
-        return str(value) if abs(value) < _MAX_PLAIN_INTEGER else ""
-    if isinstance(value, str):
-        return value if value.isalnum() or not SPECIAL_IN_ATTRIBUTE.search(value) else ""
-    return date.isoformat(value) if kind is date else ""
+        return f"{value}" if abs(value) < _MAX_PLAIN_INTEGER else ""
+    if kind is date:
+        return date.isoformat(value)
+    return value if isinstance(value, str) and (value.isalnum() or not SPECIAL_IN_ATTRIBUTE.search(value)) else ""
 
 
 def _texts_in(value: Any) -> Iterator[str]:
