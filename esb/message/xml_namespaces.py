@@ -7,9 +7,9 @@ such names change: any other namespace was chosen by somebody, and is left to a 
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from itertools import count
-from typing import Final
+from typing import Final, Literal
 
 from msgspec import Struct
 
@@ -29,6 +29,35 @@ Scope = Mapping[str | None, Sequence[str]]
 """The namespaces that each prefix has had on the way to an element. None is the default namespace."""
 
 
+class Naming(Struct, frozen=True):
+    """The arguments of `ElementOrder.apply` that say how a document gets its names."""
+
+    declared_as: str
+    namespaces: Literal["keep", "inner", "all"]
+    is_new: bool
+
+
+class NewPrefixes:
+    """The prefixes that the root of one document must declare besides its own. `usual` are those of the schemas."""
+
+    def __init__(self, usual: Mapping[str, str], document: bytes) -> None:
+        self.added: dict[str, str] = {}
+        self._usual = usual
+        self._document = document
+
+    def add(self, uri: str) -> str:
+        """Returns the prefix of a namespace: the schema's own if that is free, else a numbered one."""
+        if uri not in self.added:
+            usual = "xsi" if uri == _XSI else self._usual.get(uri, "ns")
+            prefixes = (f"{usual}{number or ''}" for number in count())
+            free = (prefix for prefix in prefixes if f"xmlns:{prefix}=".encode() not in self._document)
+            self.added[uri] = next(prefix for prefix in free if prefix not in self.added.values())
+        return self.added[uri]
+
+    def declarations(self) -> bytes:
+        return "".join(_declaration(f":{prefix}", uri) for uri, prefix in self.added.items()).encode()
+
+
 class _Open(Struct):
     """An open element. `given` is its namespace in the document, and `wanted` that in the schema. The default namespace
     below it is `read` in the document, and `default` in the result. `renaming` has the old and the new name, if its end
@@ -43,17 +72,19 @@ class _Open(Struct):
 
 
 class Renamer:
-    """Collects the `edits` of one document in UTF-8, while a parser walks it. With `names_root` a root without a
-    namespace gets one. A root in any other namespace than the schema's leaves the document as it is."""
+    """Collects the `edits` of one document in UTF-8, while a parser walks it. `new_prefix` names a namespace
+    that has no prefix yet. A root in another namespace than the schema's leaves the document as it is."""
 
-    def __init__(self, contents: SchemaContents, shape: Shape, document: bytes, names_root: bool, is_new: bool) -> None:
+    def __init__(
+        self, contents: SchemaContents, shape: Shape, document: bytes, naming: Naming, new_prefix: Callable[[str], str]
+    ) -> None:
         self.edits: list[tuple[int, int, bytes]] = []
         self._contents = contents
         self._document = document
-        self._names_root = names_root
-        self._is_new = is_new
+        self._names_root = naming.namespaces == "all"
+        self._is_new = naming.is_new
         self._open = [_Open(shape)]
-        self._added: dict[str, str] = {}
+        self._new_prefix = new_prefix
         self._end_of_root_name = 0
         self._is_active = True
 
@@ -82,9 +113,8 @@ class Renamer:
         if (renaming := self._open.pop().renaming) is not None:
             self.edits.append((at + 2, at + 2 + len(renaming[0]), renaming[1]))
 
-    def edited(self) -> bytes:
-        """The document with the edits. Its root declares the new prefixes."""
-        declared = "".join(_declaration(f":{prefix}", uri) for uri, prefix in self._added.items()).encode()
+    def edited(self, declared: bytes = b"") -> bytes:
+        """The document with the edits, and with these declarations at its root."""
         pieces, done = [], 0
         for start, end, text in sorted([*self.edits, (self._end_of_root_name, self._end_of_root_name, declared)]):
             pieces += [self._document[done:start], text]
@@ -163,14 +193,9 @@ class Renamer:
         element.renaming = None if rest.endswith("/") else (found[1], name.encode())
 
     def _prefix_of(self, uri: str, scope: Scope) -> str:
-        """A prefix with its colon: one of the document, else the schema's own if that is free, else a numbered one."""
+        """A prefix with its colon: one of the document, else a new one."""
         known = next((prefix for prefix, uris in scope.items() if prefix and uri in uris[-1:]), "")
-        if uri and not known and uri not in self._added:
-            usual = "xsi" if uri == _XSI else self._contents.prefixes.get(uri, "ns")
-            prefixes = (f"{usual}{number or ''}" for number in count())
-            free = (prefix for prefix in prefixes if f"xmlns:{prefix}=".encode() not in self._document)
-            self._added[uri] = next(prefix for prefix in free if prefix not in self._added.values())
-        return f"{known or self._added[uri]}:" if uri else ""
+        return f"{known or self._new_prefix(uri)}:" if uri else ""
 
 
 def start_tag(document: bytes, at: int) -> re.Match[bytes]:

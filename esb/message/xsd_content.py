@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
+from functools import cached_property
 from math import inf
 from typing import Any, Final
 
-from esb.message.xsd_particles import ANY, Particle
+from esb.message.xsd_particles import ANY, Particle, arrange, ranks_of
 
 _XS: Final = "{http://www.w3.org/2001/XMLSchema}"
 MAX_NESTED_GROUPS: Final = 100
@@ -30,6 +31,20 @@ class Content:
         if tag in self.declarations:
             return tag
         return ANY if ANY in self.particle.names else self._by_local_name.get(local_name(tag), "")
+
+    def order_of(self, tags: Sequence[str]) -> list[int]:
+        """The positions of children with these tags in the right order, unknown ones last. Raises UnclearOrder."""
+        named = [(self.name_of(tag), at) for at, tag in enumerate(tags)]
+        known = arrange(self.particle, [child for child in named if child[0]])
+        return [at for _, at in known] + [at for name, at in named if not name]
+
+    def rank_of(self, tag: str) -> int | None:
+        """The number by which `order_of` sorts a child; None if its position depends on the other children."""
+        return self._ranks.get(self.name_of(tag))
+
+    @cached_property
+    def _ranks(self) -> dict[str, int]:
+        return ranks_of(self.particle)
 
 
 class SchemaContents:

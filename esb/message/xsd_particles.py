@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from math import ceil, inf
 from typing import Final, Literal
 
@@ -73,6 +73,32 @@ def arrange(particle: Particle, children: list[Child]) -> list[Child]:
         return [child for part, share in shares for child in _arrange_repeated(part, share)]
     rounds = _rounds(particle, children) if particle.most > 1 else [children]
     return [child for one in rounds for child in _arrange_once(particle, one)]
+
+
+def ranks_of(particle: Particle) -> dict[str, int]:
+    """The numbers by which `arrange` sorts children, if all have one. A name has none if it is in a repeated group or
+    in several places."""
+    parts = list(_parts_in_turn(particle))
+    if len(parts) > 1 and any(_has_all(part) for part in parts):
+        return {}
+    places = Counter(name for part in parts for name in part.names)
+    ranks: dict[str, int] = {}
+    for rank, part in enumerate(parts):
+        if part.is_one_element or part.kind == "all":
+            ranks |= {name: rank for name in part.names if places[name] == 1}
+    return ranks
+
+
+def _parts_in_turn(particle: Particle) -> Iterator[Particle]:
+    if particle.is_one_element or particle.kind == "all" or particle.most > 1:
+        yield particle
+        return
+    for part in particle.parts:
+        yield from _parts_in_turn(part)
+
+
+def _has_all(particle: Particle) -> bool:
+    return particle.kind == "all" or any(map(_has_all, particle.parts))
 
 
 def _arrange_repeated(part: Particle, children: list[Child]) -> list[Child]:

@@ -40,6 +40,8 @@ class Contract(Protocol):
 
     def check(self, message: Message, formats: bool, /) -> Sequence[Problem]: ...
 
+    def has_misplaced_element(self, document: bytes, /) -> bool: ...
+
 
 class CheckOptions(Struct, frozen=True, forbid_unknown_fields=True):
     """`contract` is `NAME@VERSION`: the file `contracts/NAME@VERSION` with `.json .xsd .sch .xslt .avsc .proto` or
@@ -65,13 +67,30 @@ class Check:
         self._formats = formats
         self._target = target
         self._codecs = codecs
+        self._has_ordered_last = False
 
     def apply(self, message: Message) -> Sequence[Message]:
-        problems = self.contract.check(self._body_to_check(message), self._formats)
-        if problems and self._target and (ordered := self._in_order(message)) is not message:
-            message, problems = ordered, self.contract.check(ordered, self._formats)
-        self._reject_invalid(self.contract.name, problems, message)
-        return (message,)
+        is_misplaced = self._is_misplaced(message)
+        problems = () if is_misplaced else self._problems_of(message)
+        ordered = self._in_order(message) if self._target and (is_misplaced or problems) else message
+        self._has_ordered_last = ordered is not message
+        if is_misplaced or ordered is not message:
+            try:
+                problems = self._problems_of(ordered)
+            except MessageError:
+                self._problems_of(message)  # an error of the parser names a column of the document as it was written
+                raise
+        self._reject_invalid(self.contract.name, problems, ordered)
+        return (ordered,)
+
+    def _problems_of(self, message: Message) -> Sequence[Problem]:
+        return self.contract.check(self._body_to_check(message), self._formats)
+
+    def _is_misplaced(self, message: Message) -> bool:
+        """Whether the XML certainly fails as it is, which spares it a whole check. For valid XML this look would be a
+        second check, so it is taken only if the last message had to be ordered."""
+        body = message.body
+        return self._has_ordered_last and type(body) is bytes and self.contract.has_misplaced_element(body)
 
     def _in_order(self, message: Message) -> Message:
         """The XML that the route has made or changed, with the contract's order and namespaces. A sender's stays."""

@@ -78,6 +78,11 @@ class Contract:
             message = message.with_(body=message.untyped_body())  # a shape must not make a wrong value pass
         return self._checker.check(message, formats)
 
+    def has_misplaced_element(self, document: bytes) -> bool:
+        """Whether a short look shows that XML breaks an XML Schema by its names or their order."""
+        look = getattr(self._checker, "has_misplaced_element", None)
+        return look is not None and bool(look(document))
+
 
 CompiledSchemas = dict[tuple[Path, str, str], Contract]
 """The contracts that one configuration has compiled, by folder, name and, for Schematron, time zone."""

@@ -165,3 +165,6 @@ class VersionedContract(Contract):
             return []
         newest = self.versions[0].contract.name
         return [Problem("M372", f"{version.contract.name} ended on {version.sunset}; send {newest}", place="body")]
+
+    def has_misplaced_element(self, document: bytes) -> bool:
+        return all(version.contract.has_misplaced_element(document) for version in self.versions)

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from codecs import BOM_UTF16_BE, BOM_UTF16_LE
 from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import Path
 from threading import Lock
-from typing import Any
+from typing import Any, Final
 
 from lxml import etree
 
@@ -23,6 +24,9 @@ from esb.message.xml_threads import prepare_lxml
 from esb.redaction import is_hidden_name, one_line
 
 prepare_lxml()
+_CHUNK_BYTES: Final = 512
+_MISPLACED: Final = ("SCHEMAV_CVC_ELT_1", "SCHEMAV_ELEMENT_CONTENT")
+"""The validator's names for an unknown root, and for an unexpected or missing element."""
 
 
 def xsd_contract(name: str, file: Path) -> Contract:
@@ -83,6 +87,21 @@ class XsdChecker:
             log = list(self._schema.error_log)  # type: ignore[call-overload]  # the stubs do not know it is iterable
         prefixes = {name: uri for node in root.iter(etree.Element) for name, uri in node.nsmap.items() if name}
         return [_xsd_problem(entry, root, prefixes, self._shape) for entry in log]
+
+    def has_misplaced_element(self, document: bytes) -> bool:
+        """Whether the first fault is the name or the place of an element. Reads only up to that fault."""
+        if b"<!DOCTYPE" in document or b"\0" in document:  # only `parse_xml` refuses entities, also in UTF-16
+            return False
+        parser: Any = etree.XMLParser(schema=self._schema, resolve_entities=False, no_network=True)
+        with suppress(etree.XMLSyntaxError):
+            for begin in range(0, len(document), _CHUNK_BYTES):
+                parser.feed(document[begin : begin + _CHUNK_BYTES])
+                if parser.feed_error_log:
+                    break
+        faults = [entry.type_name for entry in parser.feed_error_log]
+        with suppress(etree.XMLSyntaxError):
+            parser.close()
+        return bool(faults) and faults[0] in _MISPLACED
 
 
 def xml_root(message: Message) -> etree._Element:

@@ -30,6 +30,7 @@ MAX_FINDINGS: Final = 3
 MAX_COMPILATIONS: Final = 30
 """After so many failures only the declarations that the operations need are kept."""
 CHUNK_BYTES: Final = 65_536
+_BRIEF_CHUNK_BYTES: Final = 2048
 _ALL: Final = "esb:all"
 _SUBJECT: Final = re.compile(r"Element '(?:\{[^}]*\})?([^']+)'(?:, attribute '(?:\{[^}]*\})?([^']+)')?")
 _VALUES: Final = (
@@ -153,10 +154,12 @@ class Schemas:
     def knows_type(self, tag: str) -> bool:
         return not self._failure and ("type", tag) not in self._broken
 
-    def check(self, payload: Payload, shape: Shape) -> None:
-        """Raises Invalid unless the element of this literal request or response fits its schema."""
+    def check(self, payload: Payload, shape: Shape, *, is_brief: bool = False) -> None:
+        """Raises Invalid unless the element of this literal request or response fits its schema. With `is_brief` it
+        stops soon after the first finding."""
         declared = self._declared(shape)
-        findings = self._findings(payload.xml if shape.parts is None else _renamed(payload.xml, declared))
+        xml = payload.xml if shape.parts is None else _renamed(payload.xml, declared)
+        findings = self._findings(xml, _BRIEF_CHUNK_BYTES if is_brief else CHUNK_BYTES)
         raise_findings([item.replace(declared, shape.tag) for item in findings])
 
     def in_order(self, payload: Payload, shape: Shape) -> Payload:
@@ -170,14 +173,14 @@ class Schemas:
         """Raises Invalid unless each child of the element `values` of the namespace RPC fits its xsi:type."""
         raise_findings([item.replace(f"{{{RPC}:value}}", "") for item in self._findings(values)])
 
-    def _findings(self, xml: bytes) -> list[str]:
+    def _findings(self, xml: bytes, chunk_bytes: int = CHUNK_BYTES) -> list[str]:
         """The first findings. The check runs within a parser, so that it can stop there: the check of a tree does not
         stop, needs quadratic time for many findings, and shares its log among threads."""
         parser: Any = etree.XMLParser(schema=self.compiled, huge_tree=True, no_network=True)
         fault = ""
         try:
-            for begin in range(0, len(xml), CHUNK_BYTES):
-                parser.feed(xml[begin : begin + CHUNK_BYTES])
+            for begin in range(0, len(xml), chunk_bytes):
+                parser.feed(xml[begin : begin + chunk_bytes])
                 if parser.feed_error_log.filter_from_errors():
                     break
             parser.close()

@@ -33,7 +33,7 @@ class Bodies:
         """Whether the schema of this request or response is known."""
         return self._schemas is not None and bool(shape.tag) and not self.obstacle(shape)
 
-    def check(self, payload: Payload, shape: Shape) -> None:
+    def check(self, payload: Payload, shape: Shape, *, is_brief: bool = False) -> None:
         """Raises Invalid unless the payload is the element of this request or response, and fits its schema."""
         if payload.tag != shape.tag:
             found, wanted = one_line(payload.tag, 200) or "empty", shape.tag or "empty"
@@ -43,7 +43,7 @@ class Bodies:
         if self._schemas is None or not shape.tag or self.obstacle(shape):
             return
         if not shape.encoding:
-            self._schemas.check(payload, shape)
+            self._schemas.check(payload, shape, is_brief=is_brief)
             return
         try:
             self._encoding.check(payload, shape, self._schemas)
@@ -53,7 +53,7 @@ class Bodies:
     def checked_in_order(self, payload: Payload, shape: Shape) -> Payload:
         """Like `check`, for a body that goes out. Returns it in the order of its schema."""
         try:
-            self.check(payload, shape)
+            self.check(payload, shape, is_brief=True)
         except Invalid:
             payload = self.in_order(payload, shape)
             self.check(payload, shape)

@@ -1,0 +1,271 @@
+"""Names and orders an XML document by the tags of earlier documents, with one lookup for each tag.
+
+The new spelling of a tag depends only on the start tags around it. So `Renamer` and `Sorter` are asked once for each
+place, with a document of only these tags. The prefix of a new namespace depends on the whole document; a mark stands
+for it until the end.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Iterable, Sequence
+from itertools import count
+from typing import Final
+
+from msgspec import Struct
+
+from esb.errors import MessageError
+from esb.message.guesses import WORK, Guess, Work, call_with, ignore_guess, noting_guesses
+from esb.message.shapes.shape import Shape
+from esb.message.xml_namespaces import Naming, NewPrefixes, Renamer, start_tag
+from esb.message.xml_pieces import UnusualDocument, split_document
+from esb.message.xml_sorter import NO_TEXT, Sorter
+from esb.message.xsd_content import Content, SchemaContents
+from esb.message.xsd_particles import UnclearOrder
+
+_MAX_KEPT_BYTES: Final = 4_000_000
+_ENTRY_BYTES: Final = 300
+_MAX_NEW_PLACES: Final = 200
+"""For one document. The next one goes on with the others."""
+_MAX_PATH_BYTES: Final = 4000
+_MAX_ORDERS: Final = 1000
+_MAX_KEPT_CHILDREN: Final = 100
+_MAX_DEPTH: Final = 40
+_MAX_NEXT_TAGS: Final = 24
+"""Tags with the values of their attributes are kept up to this number: enough for codes, while ids never repeat."""
+_BLANK: Final = b'"\t"'
+"""Stands for the value of an attribute in the form of a tag."""
+_FORM: Final = re.compile(rb"""([^\s/"']++)(?>\s++[^\s="']++="[^"]*+")*+\s*+/?""")
+_DECIDING_ATTRIBUTE: Final = re.compile(rb"(?:\sxmlns(?::[^\s=]*+)?|[\s:]type)=\Z")
+
+
+class _Place(Struct, eq=False):
+    """An element below certain start tags, or the document itself. `path` has the forms of these tags and its own.
+    `start` and `end` are its new tags; `start` has `%b` for each value. `uris` need new prefixes."""
+
+    parent: _Place | None = None
+    path: tuple[bytes, ...] = ()
+    start: bytes = b""
+    end: bytes = b""
+    uris: Sequence[str] = ()
+    tag: str = ""
+    content: Content | None = None
+    rank: int | None = None
+    children: dict[bytes, _Place] = {}
+    after_start: dict[bytes, _Step] = {}
+    after_end: dict[bytes, _Step] = {}
+
+
+class _Step(Struct, eq=False):
+    """A tag behind a certain other tag. `place` is its element, and `inside` the element that is open behind it: the
+    same one, or its parent. `is_in_turn`: it certainly needs no move before the preceding element."""
+
+    written: bytes
+    place: _Place
+    inside: _Place
+    following: dict[bytes, _Step]
+    is_in_turn: bool = True
+
+
+class KnownTags:
+    """The tags that documents of one schema have had. It may be used by several threads."""
+
+    def __init__(self, contents: SchemaContents, shape: Shape) -> None:
+        self._contents = contents
+        self._shape = shape
+        self._documents: dict[Naming, _Place] = {}
+        self._orders: dict[tuple[_Place, ...], list[int]] = {}
+        self._marks: dict[str, str] = {}
+        self._mark_numbers = count()
+        self._place_count = 0
+        self._kept_bytes = 0
+
+    @property
+    def is_full(self) -> bool:
+        return self._kept_bytes > _MAX_KEPT_BYTES
+
+    def apply(self, document: bytes, naming: Naming) -> bytes:
+        """The document in UTF-8 with the order and the namespaces of the schema. Raises UnusualDocument."""
+        pieces = split_document(document)
+        steps = self._walk(pieces[1::2], naming)
+        pieces[1::2] = [step.written for step in steps]
+        distinct = dict.fromkeys(steps)
+        unsorted = {step.place.parent for step in distinct if not step.is_in_turn}
+        if unsorted:
+            self._sort(pieces, steps, unsorted)
+        uris = dict.fromkeys([uri for step in distinct for uri in step.place.uris])
+        return self._with_prefixes(b"".join(pieces), uris, document, root_offset=len(pieces[0]))
+
+    def _walk(self, tags: Iterable[bytes], naming: Naming) -> list[_Step]:
+        document = self._documents.setdefault(naming, _Place())
+        most_places = self._place_count + _MAX_NEW_PLACES
+        step = _Step(b"", document, document, document.after_start)
+        steps = []
+        for tag in tags:
+            step = step.following.get(tag) or self._new_step(step, tag, naming, most_places)
+            steps.append(step)
+        if step.inside is not document:
+            raise UnusualDocument
+        return steps
+
+    def _new_step(self, last: _Step, tag: bytes, naming: Naming, most_places: int) -> _Step:
+        if self._place_count >= most_places or self.is_full:
+            raise UnusualDocument
+        step = _end_step(last.inside, tag) if tag.startswith(b"/") else self._start_step(last, tag, naming)
+        if len(last.following) < _MAX_NEXT_TAGS or b'"' not in tag:
+            last.following[tag] = step
+            self._kept_bytes += _ENTRY_BYTES + len(tag) + len(step.written)
+        return step
+
+    def _start_step(self, last: _Step, tag: bytes, naming: Naming) -> _Step:
+        parent = last.inside
+        is_first = last.place is parent
+        if parent.parent is None and not is_first:
+            raise UnusualDocument
+        form, values = _split_values(tag)
+        place = parent.children.get(form) or self._add_place(parent, form, naming)
+        is_in_turn = is_first or parent.content is None or _are_in_turn(last.place, place)
+        if place.end:
+            return _Step(place.start % values, place, place, place.after_start, is_in_turn)
+        return _Step(place.start % values, place, parent, place.after_end, is_in_turn)
+
+    def _add_place(self, parent: _Place, form: bytes, naming: Naming) -> _Place:
+        from xml.parsers import expat
+
+        try:
+            with noting_guesses(_refuse_guess):  # it must not hold the message either
+                place = call_with(WORK, Work(ignore_guess), self._find_place, parent, form, naming)
+        except (expat.ExpatError, MessageError):
+            raise UnusualDocument from None
+        self._place_count += 1
+        self._kept_bytes += 3 * _ENTRY_BYTES + len(form) + len(place.start)
+        return parent.children.setdefault(form, place)
+
+    def _find_place(self, parent: _Place, form: bytes, naming: Naming) -> _Place:
+        """Renames and sorts a document with only this element and those around it."""
+        path = (*parent.path, form)
+        document = _document_of(path)
+        uris: list[str] = []
+
+        def mark_of(uri: str) -> str:
+            uris.append(uri)
+            return self._marks.setdefault(uri, f"\0{next(self._mark_numbers)}\1")
+
+        renamer = Renamer(self._contents, self._shape, document, naming, mark_of)
+        before = Sorter(self._contents, document, naming.declared_as, None if naming.namespaces == "keep" else renamer)
+        before.run()
+        marked = renamer.edited()
+        after = Sorter(self._contents, self._with_prefixes(marked, uris, document), naming.declared_as)
+        after.run()
+        element = after.last
+        if before.has_undeclared_prefix or before.last.tag != element.tag or before.last.content is not element.content:
+            raise UnusualDocument
+        tags = marked.split(b"<")[len(path) :]
+        return _Place(
+            parent=parent,
+            path=path,
+            start=b"<" + tags[0].replace(b"%", b"%%").replace(_BLANK, b'"%b"'),
+            end=b"" if form.endswith(b"/") else b"<" + tags[1],
+            uris=tuple(dict.fromkeys(uris)),
+            tag=element.tag,
+            content=element.content,
+            rank=None if parent.content is None else parent.content.rank_of(element.tag),
+        )
+
+    def _with_prefixes(self, marked: bytes, uris: Iterable[str], original: bytes, root_offset: int = 0) -> bytes:
+        """Replaces the marks of these namespaces by prefixes, which the root declares."""
+        prefixes = NewPrefixes(self._contents.prefixes, original)
+        for uri in uris:
+            marked = marked.replace(self._marks[uri].encode(), prefixes.add(uri).encode())
+        end = start_tag(marked, root_offset).end(1)
+        return marked[:end] + prefixes.declarations() + marked[end:]
+
+    def _sort(self, pieces: list[bytes], steps: Sequence[_Step], parents: Collection[_Place | None]) -> None:
+        """Sorts the children of the elements at these places. Each is sorted at its end, so inner ones come first."""
+        opened: list[tuple[list[int], list[_Place]]] = []
+        for at, step in enumerate(steps):
+            place = step.place
+            if place is step.inside:
+                if place in parents:
+                    opened.append(([2 * at + 2], []))
+                continue
+            if place in parents:
+                gaps, children = opened.pop()
+                _move(pieces, gaps, self._order_of(place, tuple(children)))
+            if step.inside in parents:
+                gaps, children = opened[-1]
+                gaps.append(2 * at + 2)
+                children.append(place)
+
+    def _order_of(self, parent: _Place, children: tuple[_Place, ...]) -> list[int]:
+        order = self._orders.get(children)
+        if order is None:
+            order = _find_order(parent, children)
+            if len(children) <= _MAX_KEPT_CHILDREN and len(self._orders) < _MAX_ORDERS:
+                self._orders[children] = order
+        return order
+
+
+def _find_order(parent: _Place, children: Sequence[_Place]) -> list[int]:
+    ranks = [child.rank for child in children if child.rank is not None]
+    if len(ranks) == len(children):
+        return sorted(range(len(ranks)), key=ranks.__getitem__)
+    assert parent.content is not None
+    try:
+        return parent.content.order_of([child.tag for child in children])
+    except UnclearOrder:
+        raise UnusualDocument from None
+
+
+def _move(pieces: list[bytes], gaps: Sequence[int], order: Iterable[int]) -> None:
+    """Moves the children of an element, unless they are within a text. `gaps` are the positions of the texts around
+    them in `pieces`. A child takes along the white space and the comments before it."""
+    if NO_TEXT.fullmatch(b"".join([pieces[gap] for gap in gaps])):
+        moved: list[bytes] = []
+        for child in order:
+            moved += pieces[gaps[child] : gaps[child + 1]]
+        pieces[gaps[0] : gaps[-1]] = moved
+
+
+def _are_in_turn(earlier: _Place, later: _Place) -> bool:
+    return earlier.rank is not None and later.rank is not None and earlier.rank <= later.rank
+
+
+def _end_step(place: _Place, tag: bytes) -> _Step:
+    if place.parent is None or tag[1:] != _name_of(place.path[-1]):
+        raise UnusualDocument
+    return _Step(place.end, place, place.parent, place.after_end)
+
+
+def _split_values(tag: bytes) -> tuple[bytes, tuple[bytes, ...]]:
+    """The form of a start tag, and the values that are blank in it. Values that decide on names or types stay."""
+    parts = tag.split(b'"')
+    if len(parts) % 2 == 0 or _BLANK in tag:
+        raise UnusualDocument
+    values = []
+    for at in range(1, len(parts), 2):
+        if not _DECIDING_ATTRIBUTE.search(parts[at - 1]):
+            values.append(parts[at])
+            parts[at] = _BLANK[1:-1]
+    return b'"'.join(parts), tuple(values)
+
+
+def _name_of(form: bytes) -> bytes:
+    found = _FORM.fullmatch(form)
+    if found is None:
+        raise UnusualDocument
+    return found[1]
+
+
+def _document_of(path: Sequence[bytes]) -> bytes:
+    if len(path) > _MAX_DEPTH or sum(map(len, path)) > _MAX_PATH_BYTES:
+        raise UnusualDocument
+    document = b""
+    for form in reversed(path):
+        name = _name_of(form)
+        document = b"<%b>" % form if form.endswith(b"/") else b"<%b>%b</%b>" % (form, document, name)
+    return document
+
+
+def _refuse_guess(guess: Guess) -> None:
+    raise UnusualDocument
