@@ -172,6 +172,7 @@ class Bus:
         store.listeners.on_stored, store.listeners.on_delayed = relay.on_stored, relay.schedule
         store.listeners.on_answer = self.staged.request_reply.wake
         store.listeners.on_responses = self.staged.context.planning_wakeup.set
+        store.writer.save_plans = self.staged.request_reply.kept_plans.save
         store.listeners.on_turns = self.staged.context.wake_for
         store.listeners.on_reply = lambda uid, answer: self.pending_replies.resolve(uid, decode_reply(answer))
         store.set_slots(slots.on_settled, slots.on_dead, slots.prune)
@@ -285,6 +286,7 @@ class Bus:
         await self.store.maintenance.run(
             retention_by_name(config), config.defaults.retain.space, source_id_lifetimes(config)
         )
+        self.store.kept.prune()
         if self.store.writer.has_turns:  # a pruned message may have blocked its key
             await self.store.write(self._turn_sweep)
 

@@ -29,6 +29,7 @@ from esb.engine.store.records import (
     NewBody,
     NewMessage,
 )
+from esb.engine.store.staged.stages import OpenMessage
 from esb.errors import Invalid
 from esb.message.message import Message
 
@@ -60,6 +61,8 @@ class Unplanned(Struct):
     """The time that has counted against the limit of a part."""
     restore: Callable[[], Message] | None = None
     """Computes `message` again, for one that continues behind a staged step."""
+    row: OpenMessage | None = None
+    """The row of a message that continues behind a step with requests, with all its answers."""
 
 
 class PlanRecorder:

@@ -18,14 +18,17 @@ from esb.config.loader import load
 from esb.config.locations import encode_config, lacks_included_companions, restore_config
 from esb.config.model import Config
 from esb.config.route_graph import DIRECT_EDGES, RouteGraph
+from esb.config.sections.part_keys import has_order
 from esb.config.sections.unavailable import with_inner_steps
-from esb.engine.routing.compiled_route import CompiledRoute, RouteCompiler, all_steps
+from esb.engine.routing.compiled_route import CompiledRoute, CompiledStep, RouteCompiler, all_steps
 from esb.engine.routing.component_services import BusServices
 from esb.engine.routing.doubts import DoubtWarnings
 from esb.engine.routing.planner import Planner
 from esb.engine.routing.short_read import with_short_read
+from esb.engine.routing.work_keeper import WorkKeeper
 from esb.engine.running_config import RunningConfig
 from esb.engine.store.config_changes import save_definition
+from esb.engine.store.kept_work import KeptWork
 from esb.engine.store.outbox import engine_queries
 from esb.engine.store.store import Store
 from esb.errors import ConfigError, EsbError, Problem
@@ -105,9 +108,29 @@ def warn_of_blocked_loop(planner: Planner) -> None:
         )
 
 
+def _add_keepers(planners: Mapping[str, Planner], handovers: RouteGraph, cache: KeptWork) -> None:
+    outward = handovers.feeding(name for name, planner in planners.items() if _sees_outside(planner.route))
+    for name, planner in planners.items():
+        if _can_keep_work(planner.route):
+            planner.keeper = WorkKeeper(planner.route, cache, sees_outside=name in outward)
+
+
+def _sees_outside(route: CompiledRoute) -> bool:
+    """Whether a step is code of others or a program, which may read files, other systems or the clock."""
+    return any(step.foreign or step.spec.component.blocking for step in _steps_with_taps(route))
+
+
+def _can_keep_work(route: CompiledRoute) -> bool:
+    return has_order(route.spec) or (not route.is_unstored and any(step.kind == "remote" for step in route.steps))
+
+
 def _needs_loop(route: CompiledRoute) -> bool:
+    return any(step.needs_loop for step in _steps_with_taps(route))
+
+
+def _steps_with_taps(route: CompiledRoute) -> list[CompiledStep]:
     tapped = (step for target in route.taps.values() for step in with_inner_steps(target.steps))
-    return any(step.needs_loop for step in (*all_steps(route), *tapped))
+    return [*all_steps(route), *tapped]
 
 
 class PlanRegistry:
@@ -132,6 +155,7 @@ class PlanRegistry:
         for planner in planners.values():
             planner.steps.watch.lists.use_evidence(services.documents)
             warn_of_blocked_loop(planner)
+        _add_keepers(planners, RouteGraph(config.routes, ("handover",)), self._store.kept)
         return planners
 
     async def store_config(self, config: Config) -> None:
@@ -146,6 +170,7 @@ class PlanRegistry:
 
     def activate(self, config: Config, registry: Registry, planners: RoutePlanners) -> None:
         """Makes this the running configuration, which accepts new messages."""
+        self._store.kept.clear()
         if self._planners:
             self.add_older(self._config, self._planners)
         self._config, self._registry, self._planners = config, registry, planners

@@ -5,12 +5,13 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import sqlite3
 import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack
 from contextvars import copy_context
 from functools import partial
-from typing import Any
+from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
@@ -18,6 +19,8 @@ from esb.config.model import ReplySpec
 from esb.engine.routing.log_extras import about_message
 from esb.engine.routing.planner import Planner
 from esb.engine.routing.reply_correlation import PendingReplies, immediate_reply, limit_deliveries, limit_made_messages
+from esb.engine.routing.work_keeper import inputs_of
+from esb.engine.staged.kept_plans import KeptPlans
 from esb.engine.staged.known_sequences import KnownSequences
 from esb.engine.staged.parallel_requests import ParallelRequests
 from esb.engine.staged.request_protocol import StepRequests
@@ -29,13 +32,14 @@ from esb.engine.staged.resume import (
     read_body,
     restore,
     step_index,
+    to_progress,
 )
 from esb.engine.staged.sequential_requests import SequentialRequests
 from esb.engine.staged.stage_context import StageContext, failure_reason, is_poison, is_temporary
 from esb.engine.staged.stage_loop import StageLoop, process_isolated
 from esb.engine.store.outbox.accounting import ENDED_STATES
 from esb.engine.store.outbox.facts import PLAN_AGAIN, PLAN_IN_TURN, Stage
-from esb.engine.store.records import StoredDelivery, has_unplanned
+from esb.engine.store.records import NewMessage, StoredDelivery, has_unplanned
 from esb.engine.store.staged import step_requests
 from esb.engine.store.staged.open_messages import asking_messages
 from esb.engine.store.staged.sequential_requests import SequenceState
@@ -44,6 +48,7 @@ from esb.engine.store.staged.step_requests import NOT_RELEASED, RequestState, Re
 from esb.errors import StoreError
 from esb.message.causes import Cause
 from esb.message.guesses import WORK
+from esb.message.message import Message
 from esb.plugin.thread_shares import threads_of
 
 log = logging.getLogger("esb.routing")
@@ -56,6 +61,16 @@ MAX_LOOP_BYTES = 32_768
 """A request in memory that is larger, with its replies, is planned in a thread."""
 CLOCK_CHECK_S = 60.0
 """Interval of checks whether an operator has confirmed a jump of the clock."""
+
+
+class Page(NamedTuple):
+    """The rows whose time is over, those that wait for no reply, and their messages. Only an empty page has the
+    `next_deadline` of a request."""
+
+    overdue: set[int]
+    ready: Sequence[int]
+    messages: Sequence[OpenMessage] = ()
+    next_deadline: float | None = None
 
 
 class RequestReply:
@@ -85,6 +100,7 @@ class RequestReply:
         self._failed_rows: set[int] = set()  # the store or a disk could not take their progress
         self._is_resumed = False
         self.cache = self._parallel.cache
+        self.kept_plans = KeptPlans(context, reply_specs, self._notify)
 
     def on_outcome(self, row: StoredDelivery) -> None:
         """The outcome of a request is on disk."""
@@ -132,22 +148,24 @@ class RequestReply:
             now, is_unconfirmed = self._context.clock.now(), self._store.maintenance.is_clock_unconfirmed
             answered = sorted(self._answered_rows)[:PAGE_MESSAGES]
             self._answered_rows.difference_update(answered)
-            overdue = set() if is_unconfirmed else await self._read_overdue(now, seen)
-            ready = await self._store.read(step_requests.read_ready, after, PAGE_MESSAGES)
-            if not (answered or overdue or ready):
-                if is_unconfirmed:
-                    return now + CLOCK_CHECK_S
-                return await self._store.read(step_requests.next_overdue, now)
-            after = ready[-1] if ready else after
-            seen |= overdue  # a message whose route this machine cannot run stays overdue
-            await self._process_rows([*{*answered, *overdue, *ready}])
+            page = await self._store.read(self._read_page, answered, after, seen, None if is_unconfirmed else now)
+            if not (answered or page.overdue or page.ready):
+                return now + CLOCK_CHECK_S if is_unconfirmed else page.next_deadline
+            after = page.ready[-1] if page.ready else after
+            seen |= page.overdue  # a message whose route this machine cannot run stays overdue
+            await self._process_page(page.messages)
 
-    async def _read_overdue(self, now: float, seen: set[int]) -> set[int]:
-        """The messages whose time is over."""
-        return {*await self._store.read(step_requests.read_overdue, now, PAGE_MESSAGES + len(seen))} - seen
-
-    async def _process_rows(self, numbers: Sequence[int]) -> None:
-        await self._process_page(await self._store.read(asking_messages, numbers, self._store.bodies.file))
+    def _read_page(
+        self, db: sqlite3.Connection, answered: Sequence[int], after: int, seen: set[int], now: float | None
+    ) -> Page:
+        """Reads the next messages in one call of the store's thread. Without `now` none is overdue."""
+        late = [] if now is None else step_requests.read_overdue(db, now, PAGE_MESSAGES + len(seen))
+        overdue = set(late) - seen
+        ready = step_requests.read_ready(db, after, PAGE_MESSAGES)
+        rows = [*{*answered, *overdue, *ready}]
+        if rows:
+            return Page(overdue, ready, messages=asking_messages(db, rows, self._store.bodies.file))
+        return Page(overdue, ready, next_deadline=None if now is None else step_requests.next_overdue(db, now))
 
     async def _process_page(self, rows: Sequence[OpenMessage]) -> None:
         """Processes one page. A message that was being processed at a crash is processed alone, so that it cannot
@@ -205,10 +223,28 @@ class RequestReply:
         guard = self._context.watchdog.guard_in_thread
         for (planner, row), state in zip(found, states, strict=True):
             started = time.monotonic()
-            planned.append(guard(f"route {row.route}", row.size, self._plan_turn, planner, row, state, {}))
+            planned.append(guard(f"route {row.route}", row.size, self._plan_stored, planner, row, state))
             if is_slow(planner, row) or time.monotonic() - started > MAX_SHARED_S:
                 break
         return planned
+
+    def _plan_stored(self, planner: Planner, row: OpenMessage, state: StepState) -> RequestTurn | None:
+        """Plans a turn with the work that the cache has. A message that stays at its step is kept for its next turn."""
+        cache = self._store.kept
+        kept = cache.take(row.row)
+        if kept is not None and not cache.is_valid(kept, inputs_of(row)):
+            kept = None
+        restored: dict[str, Resumed] = {}
+        match kept and kept.result:
+            case NewMessage() as plan:
+                return RequestTurn(to_progress(row, plan))
+            case Message() as message:
+                stop = step_index(row.stage)
+                restored[row.stage] = Resumed(planner, row, message, stop, decisions_of(row), json=self._context.json)
+        turn = self._plan_turn(planner, row, state, restored)
+        if planner.keeper is not None and (turn is None or turn.progress.stage == row.stage):
+            cache.update({row.row: kept or planner.keeper.keep_message(row, restored[row.stage].message)})
+        return turn
 
     async def plan_unstored(
         self, planner: Planner, row: OpenMessage, state: RequestState | SequenceState, restored: dict[str, Resumed]

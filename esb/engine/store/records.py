@@ -8,6 +8,7 @@ from typing import Any, Literal
 from msgspec import Struct
 from msgspec.structs import replace
 
+from esb.engine.store.kept_work import Kept
 from esb.engine.store.outbox.facts import PLAN_IN_TURN, TURN_PREFIX, is_request
 from esb.message.causes import Cause
 from esb.message.exchange import Exchange
@@ -160,6 +161,14 @@ class NewMessage(Struct, frozen=True, kw_only=True):
     must_be_stored: bool = False
     turn: Turn | None = None
     original: Original | None = None
+    kept: Kept | None = None  # work for the cache; it is not stored
+
+    @property
+    def waits_with_plan(self) -> bool:
+        """Whether the plan is finished, and has effects that must wait for the message's turn."""
+        if self.turn is None or self.stage:
+            return False
+        return bool(self.deliveries or self.answer or any(made.made != "tap" for made in self.made_messages))
 
     def ended(self, state: MessageState, reason: str, cause: Cause = "") -> NewMessage:
         """The message in this state, without anything that its plan causes."""
@@ -181,7 +190,7 @@ class NewMessage(Struct, frozen=True, kw_only=True):
             return self
         if self.stage:
             return replace(self, stage=TURN_PREFIX + self.stage)
-        if self.deliveries or self.answer or any(made.made != "tap" for made in self.made_messages):
+        if self.waits_with_plan:
             return replace(self.ended("open", ""), stage=TURN_PREFIX + PLAN_IN_TURN, turn=self.turn)
         return self
 

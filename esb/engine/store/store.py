@@ -139,6 +139,8 @@ class Store:
         """The rows of deliveries that must not be sent, although a lane may have read them."""
         self._parts = parts
         self.writer = parts.writer
+        self.kept = parts.writer.kept
+        """The planning work that stored messages need again."""
         self.readers = parts.readers
         self.numbers = parts.numbers
         self.unsaved = UnsavedMessages(parts.numbers, parts.writer.enqueue_settlements)
@@ -191,6 +193,10 @@ class Store:
             self.bodies.mark_referenced(transaction.named_files)
         if transaction.removed_files:
             self.bodies.remove(transaction.removed_files)
+        if transaction.may_end_any_turn:  # an erasure: the cache may have its messages
+            self.kept.clear()
+        for call in transaction.after_commit:
+            call()
 
     def _notify_stored(self, item: Draft) -> None:
         if item.acceptance is not None and isinstance(item.outcome, Stored):

@@ -84,6 +84,7 @@ class WriteQueue:
         self._hold: asyncio.TimerHandle | None = None
         self._accepted_at: deque[float] = deque(maxlen=BUSY_DRAFTS)
         self._followers_until = 0.0
+        self._turns_until = 0.0
         self._ended_lines: set[tuple[str, str | None]] = set()  # the targets and order keys in `_delivered`
 
     def add_draft(self, item: Draft) -> None:
@@ -122,7 +123,9 @@ class WriteQueue:
         self._end_hold()
 
     def _is_busy(self) -> bool:
-        return len(self._accepted_at) == BUSY_DRAFTS and self._loop.time() - self._accepted_at[0] < HOLD_S
+        now = self._loop.time()
+        has_many = len(self._accepted_at) == BUSY_DRAFTS and now - self._accepted_at[0] < HOLD_S
+        return has_many and now >= self._turns_until
 
     def _has_followers(self) -> bool:
         return self._loop.time() < self._followers_until
@@ -187,6 +190,11 @@ class WriteQueue:
         self._followers_until = self._loop.time() + FOLLOWERS_S
         if self._ended_lines:
             self._end_hold()
+
+    def note_turns(self) -> None:
+        """Notes that messages wait for their turns. Any outcome may end one, so none is held."""
+        self._turns_until = self._loop.time() + FOLLOWERS_S
+        self._end_hold()
 
     def take_jobs(self) -> list[Job[Any]]:
         jobs, self._jobs = self._jobs, []

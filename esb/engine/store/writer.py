@@ -15,11 +15,12 @@ from typing import Any, TypeVar
 
 from esb.clock import Clock
 from esb.engine.store.journal_chain import OperatorAction
+from esb.engine.store.kept_work import KeptWork
 from esb.engine.store.notice_table import Occurrence, save_occurrences
 from esb.engine.store.outbox import engine_queries, idempotency, lifecycle, positions, reentry, turns
 from esb.engine.store.outbox.lifecycle import ConcurrentChange
 from esb.engine.store.outbox.rows import Draft, draft_acceptance
-from esb.engine.store.outbox.transaction import Transaction
+from esb.engine.store.outbox.transaction import SavePlans, Transaction
 from esb.engine.store.records import Settlement, SettlementResult, Stored
 from esb.engine.store.sqlite.connection import Connection
 from esb.engine.store.sqlite.disk_reserve import DiskReserve
@@ -68,6 +69,8 @@ class Writer:
         self.on_settled: Sequence[lifecycle.OnSettled] = ()
         self.on_dead: Sequence[lifecycle.OnSettled] = ()
         self.senders: replies.Senders = replies.NO_SENDERS
+        self.kept = KeptWork(clock)
+        self.save_plans: SavePlans | None = None
         self.has_turns: bool | None = None
         """Whether a route with `order_by` has used the store. None until the first transaction."""
         self.unsaved_notices: list[Occurrence] = []
@@ -188,6 +191,8 @@ class Writer:
                 for outcomes in batch.settlements
                 for item in outcomes.items
             ]
+        if not batch.is_isolated:  # the plan of another message may be the reason why the batch has failed
+            transaction.save_plans = self.save_plans
         if self.has_turns is not False:
             ended = (*batch.delivered, *batch.settlements)
             transaction.advanced += [item.delivery.message for outcomes in ended for item in outcomes.items]
@@ -216,6 +221,8 @@ class Writer:
     def _note_commit(self, transaction: Transaction) -> None:
         if transaction.has_followers:
             self._queue.note_followers()
+        if transaction.has_passed_turn:
+            self._queue.note_turns()
         self.on_commit(transaction)
 
     def _resolve_draft(self, item: Draft) -> None:
@@ -274,6 +281,9 @@ class Writer:
                 raise
             raise CommitUnknown(error) from error
         del self.unsaved_notices[: len(notices)]
+        if transaction.kept:
+            self.kept.update(transaction.kept)
+            transaction.kept.clear()
         return transaction, made
 
     async def _commit_one_by_one(self, batch: Batch) -> None:
@@ -348,6 +358,7 @@ class Writer:
     async def _reopen(self, error: sqlite3.Error) -> bool:
         if self._connection_error is not None and self._loop.time() < self._reopen_at:
             return False
+        self.kept.clear()
         log.critical("the connection to the database failed (%s): it is opened again", error)
         try:
             await self._connection.reopen()

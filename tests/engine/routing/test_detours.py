@@ -70,6 +70,7 @@ class Detour(NamedTuple):
     after: str = ""
     keys: str = ""
     is_next: bool = False
+    has_cache: bool = True
 
     @property
     def keeps_times(self) -> bool:
@@ -90,6 +91,13 @@ DETOURS = {
     **{f"{name} before": Detour(before=step) for name, step in STOPS.items() if name != "gather"},
     **{f"{name} after": Detour(after=step) for name, step in FORMS.items()},
     **{f"next route, {name}": Detour(after=step, is_next=True) for name, step in FORMS.items()},
+}
+CACHED = {name: it for name, it in DETOURS.items() if it.keys or "API" in it.before + it.after or "fetch_body" in name}
+UNCACHED = {
+    f"{name}, no cache": pytest.param(
+        it._replace(has_cache=False), marks=[pytest.mark.soak] if it.is_next or it.before else []
+    )
+    for name, it in CACHED.items()
 }
 
 
@@ -140,12 +148,14 @@ def test_every_step_that_stops_a_message_is_a_detour():
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("detour", DETOURS.values(), ids=DETOURS)
+@pytest.mark.parametrize("detour", (DETOURS | UNCACHED).values(), ids=DETOURS | UNCACHED)
 async def test_each_rule_gives_the_result_of_the_plain_route(detour, caplog):
     caplog.set_level(logging.INFO, "esb.steps")
     rules = {name: rule for name, rule in RULES.items() if detour.keeps_times or name not in ("delay", "expire")}
     text = HEAD + LOOKUP + "".join(routes_of(name, rule.step, detour, rule.keys) for name, rule in rules.items())
     async with open_harness(text, files=FILES) as bus:
+        if not detour.has_cache:
+            bus.bus.store.kept.max_bytes = 0
         uids = {}
         for name in [*rules, "once"]:
             bus.targets[f"{name}-api"].answer(*[Reply(body=b'{"a": 1}')] * 3)
@@ -168,6 +178,18 @@ async def test_each_rule_gives_the_result_of_the_plain_route(detour, caplog):
         assert {name: await dry_run(bus, name, uids[name]) for name in rules} == planned
         assert marks(bus, "side") == ["sent"]
         assert caplog.text.count("seen a") == 1
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("detour", CACHED.values(), ids=CACHED)
+async def test_a_turn_or_a_request_runs_no_step_again(detour, monkeypatch):
+    monkeypatch.delattr("esb.engine.staged.request_reply.restore")
+    monkeypatch.delattr("esb.engine.staged.request_reply.plan_in_turn")
+    async with open_harness(HEAD + routes_of("r", RULES["set"].step, detour)) as bus:
+        bus.targets["r-api"].answer(*[Reply(body=b'{"a": 1}')] * 3)
+        await bus.send("r", BODY, headers=SENT)
+        await bus.settled()
+        assert marks(bus, "r") == ["sent!"]
 
 
 @pytest.mark.slow

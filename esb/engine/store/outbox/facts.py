@@ -78,6 +78,12 @@ IS_ASKING: Final = "stage >= 'remote:' AND stage < 'remote;'"
 ASKING_STEP: Final = "CAST(substr(m.stage, length('remote:') + 1) AS INTEGER)"
 """The index of that step, for the message `m`."""
 
+
+def may_have_asked(stage: str) -> bool:
+    """Whether a message at this stage is in front of a step with requests."""
+    return Stage.parse(stage).kind == "remote" and stage != PLAN_IN_TURN
+
+
 _SLIP_PREFIX: Final = "slip:"
 
 

@@ -14,6 +14,7 @@ from typing import Any, NamedTuple, TypeVar
 import msgspec
 from msgspec import Struct
 
+from esb.engine.store.kept_work import Kept
 from esb.engine.store.outbox.facts import IS_TO_RECIPIENT, is_slip
 from esb.engine.store.outbox.file_names import fold_text, received_name
 from esb.engine.store.records import (
@@ -129,6 +130,7 @@ class Draft(Struct, eq=False):
     reply_notices: list[ReplyNotice] | None = None
     turns: list[tuple[int, Turn]] | None = None  # with the numbers of their messages
     originals: tuple[tuple[int, Original], ...] = ()  # with the numbers of their corrections
+    kept: list[tuple[int, Kept]] | None = None  # with the numbers of their messages
     is_ordered: bool = False
     former_order_keys: list[tuple[int, str]] | None = None  # with the numbers of their deliveries
     after: asyncio.Future[Stored] | None = None  # of an earlier draft: when that is not stored, this one is refused
@@ -160,6 +162,8 @@ def add_messages(
         if new.turn is not None:
             draft.turns = _extended(draft.turns, [(row, new.turn)])
             new = new.before_turn()
+        if new.kept is not None and new.stage:
+            draft.kept = _extended(draft.kept, [(row, new.kept)])
         body = add_body(draft, new.body, numbers, sha256)
         left, worst = add_deliveries(draft, new, new.deliveries, row, body, new.body, numbers, now)
         if new.stage:

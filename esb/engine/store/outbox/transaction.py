@@ -12,6 +12,7 @@ from typing import Any
 import msgspec
 
 from esb.engine.store.encryption.sealing import key_forms
+from esb.engine.store.kept_work import Kept
 from esb.engine.store.outbox import repairs
 from esb.engine.store.outbox.accounting import HOUR_S, ORIGIN_ENTRIES, WAITING_STATES, AccountingEntries, hour_of
 from esb.engine.store.outbox.facts import is_slip
@@ -63,6 +64,7 @@ class Transaction:
     __slots__ = (
         "absent_uids",
         "advanced",
+        "after_commit",
         "answered_messages",
         "begun_stages",
         "clock_unconfirmed",
@@ -73,6 +75,8 @@ class Transaction:
         "has_followers",
         "has_new_events",
         "has_new_responses",
+        "has_passed_turn",
+        "kept",
         "last_rows",
         "may_end_any_turn",
         "named_files",
@@ -84,6 +88,7 @@ class Transaction:
         "removed_files",
         "repaired",
         "reply_notices",
+        "save_plans",
         "sender_replies",
         "uid_filter",
     )
@@ -139,6 +144,13 @@ class Transaction:
         """Whether other messages than these may have ended."""
         self.begun_stages: set[str] = set()
         """The stages of messages whose turn has come."""
+        self.has_passed_turn = False
+        """Whether a message has waited for a turn that has ended now."""
+        self.kept: dict[int, Kept | None] = {}
+        """The changes that the commit makes to the cache of planning work."""
+        self.save_plans: SavePlans | None = None
+        self.after_commit: list[Callable[[], None]] = []
+        """Functions for the event loop, when the transaction is on disk."""
         self.repaired: list[int] = []
         """New deliveries of old messages, for `NewerValues.hold_outdated`."""
 
@@ -159,6 +171,8 @@ class Transaction:
             messages += item.messages
             deliveries += item.deliveries
             self.originals += item.originals
+            if item.kept:
+                self.kept.update(item.kept)
             if item.file_names or item.business_keys or item.body_files or item.reply_notices or item.turns:
                 self.new_turns += item.turns or ()
                 file_names += item.file_names
@@ -238,6 +252,8 @@ class Transaction:
         return read_deliveries(self.db, numbers)
 
 
+SavePlans = Callable[[Transaction, Sequence[int]], int]
+"""Saves the kept plans of messages whose turn has come, and returns how many had one."""
 RunTransaction = Callable[[Callable[[Transaction], Any]], Awaitable[Any]]
 """Runs a function in a transaction of its own, and gives its result."""
 

@@ -1,6 +1,6 @@
 """Order by key on a route: only the first message of a key runs. The others wait at the stage `turn:NEXT`, and have no
 deliveries yet. A turn ends when the message and all that was made of it have ended. The same transaction gives the next
-message its stage NEXT."""
+message its stage NEXT, or at once the deliveries of its kept plan."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from collections.abc import Iterable, Sequence
 import msgspec
 
 from esb.engine.store.encryption.sealing import index_of
-from esb.engine.store.outbox.facts import TURN_PREFIX
+from esb.engine.store.outbox.facts import PLAN_IN_TURN, TURN_PREFIX
 from esb.engine.store.outbox.rows import AWAITS_PARTS, HELD_STATES
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import Turn
@@ -62,9 +62,18 @@ def advance(transaction: Transaction) -> None:
     if transaction.may_end_any_turn:
         lines += db.execute("SELECT DISTINCT line, key FROM turn")
     elif transaction.advanced:
-        lines += db.execute(_LINES_OF, (msgspec.json.encode(transaction.advanced),))
-    for line in dict.fromkeys(lines):
-        _advance_line(transaction, line)
+        lines += _lines_of(db, transaction.advanced)
+    begun = _advance_lines(transaction, lines)
+    if PLAN_IN_TURN in begun and transaction.save_plans is not None:
+        saved = transaction.save_plans(transaction, begun[PLAN_IN_TURN])
+        if saved == len(begun[PLAN_IN_TURN]):
+            del begun[PLAN_IN_TURN]
+    transaction.begun_stages.update(begun)
+
+
+def advance_behind(transaction: Transaction, rows: Sequence[int]) -> None:
+    """Ends the turns of these messages if their kept plans have left nothing to wait for."""
+    transaction.begun_stages.update(_advance_lines(transaction, _lines_of(transaction.db, rows)))
 
 
 class Sweep:
@@ -88,16 +97,32 @@ def _join(db: sqlite3.Connection, new: Sequence[tuple[int, Turn]]) -> list[Line]
     return lines
 
 
-def _advance_line(transaction: Transaction, line: Line) -> None:
+def _lines_of(db: sqlite3.Connection, rows: Sequence[int]) -> list[Line]:
+    return db.execute(_LINES_OF, (msgspec.json.encode(rows),)).fetchall()
+
+
+def _advance_lines(transaction: Transaction, lines: Iterable[Line]) -> dict[str, list[int]]:
+    """Returns the rows of the messages that begin, by their stage."""
+    begun: dict[str, list[int]] = {}
+    for line in dict.fromkeys(lines):
+        _advance_line(transaction, line, begun)
+    return begun
+
+
+def _advance_line(transaction: Transaction, line: Line, begun: dict[str, list[int]]) -> None:
+    """Ends the turns that are over. Adds the row of a message that begins to `begun`, by its stage."""
     db = transaction.db
+    has_ended = False
     while (first := read_first(db, line)) is not None:
         row, mode, stage = first
         if stage.startswith(TURN_PREFIX):
             db.execute(_BEGIN, (row,))
-            transaction.begun_stages.add(stage.removeprefix(TURN_PREFIX))
+            begun.setdefault(stage.removeprefix(TURN_PREFIX), []).append(row)
+            transaction.has_passed_turn |= has_ended
         if stage or (mode != "split" and is_unfinished(db, row, blocks=mode == "block")):
             return
         db.execute("DELETE FROM turn WHERE message = ?", (row,))
+        has_ended = True
 
 
 def read_first(db: sqlite3.Connection, line: Line) -> tuple[int, str, str] | None:

@@ -19,7 +19,7 @@ from esb.engine.store.outbox import (
     unsaved_counts,
 )
 from esb.engine.store.outbox.accounting import WAITING_STATES
-from esb.engine.store.outbox.facts import PLAN_IN_TURN, Stage, is_request
+from esb.engine.store.outbox.facts import PLAN_IN_TURN, Stage, is_request, may_have_asked
 from esb.engine.store.outbox.rows import (
     END_SEVERITY,
     HAS_RECIPIENTS,
@@ -110,7 +110,7 @@ def commit_progress(
     found = transaction.db.execute(_PARENTS, (_ids([progress.message.row for progress in changes]),))
     parents = {row: Parent(*cells) for row, *cells in marking_damage(found)}
     request_states: dict[int, list[str]] = {}
-    remote = [progress.message.row for progress in changes if Stage.parse(progress.message.stage).kind == "remote"]
+    remote = [progress.message.row for progress in changes if may_have_asked(progress.message.stage)]
     for row, state in transaction.db.execute(_ASKED, (_ids(remote),)) if remote else ():
         request_states.setdefault(row, []).append(state)
     served = {row for (row,) in transaction.db.execute(_SERVED, (_ids(remote),))} if remote else ()
@@ -133,6 +133,8 @@ def commit_progress(
     transaction.advanced += parents
     transaction.new_turns += [(it.progress.message.row, it.progress.turn) for it in chunks if it.progress.turn]
     for progress in changes:
+        if progress.stage != progress.message.stage:
+            transaction.kept[progress.message.row] = progress.kept
         part_keys.follow_broken_split(transaction, progress)
         if progress.delivered:
             unsaved_counts.count_unsaved(transaction, progress.delivered)

@@ -10,7 +10,7 @@ import msgspec
 from msgspec.structs import replace
 
 from esb.engine.store.outbox.accounting import IS_PROBE
-from esb.engine.store.outbox.facts import IS_NOT_IN_TURN, PLAN_AGAIN, Stage, StageKind, is_at_step
+from esb.engine.store.outbox.facts import IS_NOT_IN_TURN, PLAN_AGAIN, Stage, StageKind, is_at_step, may_have_asked
 from esb.engine.store.outbox.rows import HAS_RECIPIENTS, Row, marking_damage, part_line, unpack_texts, unpack_values
 from esb.engine.store.sqlite import body_table
 from esb.engine.store.sqlite.body_file import BodyFile
@@ -73,7 +73,8 @@ def asking_messages(db: sqlite3.Connection, rows: Sequence[int], file: Callable[
     """The messages among these that wait at a step with requests, with the answers of earlier steps, in order."""
     found = map(_TO_PLAN.read, reversed(_select_to_plan(db, _BY_ROWS, msgspec.json.encode(rows).decode())))
     asking = [row for row in found if Stage.parse(row.stage).kind == "remote"]
-    answers = read_answers(db, [row.id for row in asking], only_earlier=True)
+    at_steps = [row.id for row in asking if may_have_asked(row.stage)]
+    answers = read_answers(db, at_steps, only_earlier=True) if at_steps else {}
     return [_open_message(row, answers.get(row.id, {}), file) for row in asking]
 
 

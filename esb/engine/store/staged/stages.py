@@ -7,6 +7,7 @@ from typing import Any
 
 from msgspec import Struct
 
+from esb.engine.store.kept_work import Kept
 from esb.engine.store.records import (
     Acceptance,
     BusinessKeys,
@@ -195,3 +196,5 @@ class Progress(Struct, frozen=True, kw_only=True):
     answer: Answer | None = None
     turn: Turn | None = None
     """The turn that a message needs which was planned again."""
+    kept: Kept | None = None
+    """The work that it needs again at its new stage."""

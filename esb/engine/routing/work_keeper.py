@@ -1,0 +1,133 @@
+"""Gives the plans and trees of a route to the cache of its store, with their inputs and their size in memory."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any, Final
+
+import msgspec
+from msgspec.structs import replace
+
+from esb.engine.routing.compiled_route import CompiledRoute, all_steps
+from esb.engine.routing.plan_record import Unplanned
+from esb.engine.routing.purpose import PURPOSE
+from esb.engine.store.kept_work import MAX_BYTES, Kept, KeptWork
+from esb.engine.store.outbox.facts import PLAN_IN_TURN, Stage
+from esb.engine.store.records import NewMessage
+from esb.engine.store.sqlite.body_files import MAX_INLINE_BYTES
+from esb.engine.store.staged.stages import OpenMessage, as_stored
+from esb.message.message import Decoded, Message
+from esb.message.tree import copy_tree
+
+_FROM_BYTES: Final = ("source", "route")
+"""The origins of messages whose planning begins with nothing but their row."""
+_RECORD_BYTES: Final = 500
+_BYTES_BY_SIGN: Final = {b"{": 190, b"[": 90, b",": 110}
+"""The memory of a map, a list and a value, by their signs in JSON. A walk through a tree takes ten times as long."""
+_DOCUMENT_PER_TREE: Final = 2
+_DOCUMENT_PER_BYTE: Final = 8
+"""The `memory` of a codec cannot be measured. These factors cover the largest one, a parsed XML document."""
+
+_to_json = msgspec.json.Encoder(enc_hook=repr).encode
+
+
+class WorkKeeper:
+    """Keeps the work of one route. With `sees_outside` its messages pass a step that may read the results of earlier
+    messages, so that work from before a turn is of no use."""
+
+    def __init__(self, route: CompiledRoute, cache: KeptWork, *, sees_outside: bool) -> None:
+        self._sees_outside = sees_outside
+        self._cache = cache
+        self._has_foreign_steps = any(step.foreign for step in all_steps(route))
+
+    def with_work(self, item: Unplanned, new: NewMessage) -> NewMessage:
+        """The plan with the work that its message needs again after the commit."""
+        if not PURPOSE.get().counts or (item.key is not None and item.context.decisions.doubts):
+            return new  # a notice from before `once` gets the id of its message only when the steps run again
+        if new.turn is not None and self._sees_outside:
+            return new
+        if new.waits_with_plan and new.made in (*_FROM_BYTES, "part"):
+            row = replace(as_stored(new, None), stage=PLAN_IN_TURN)
+            kept = self._cache.reserve(replace(new, turn=None), inputs_of(row), _plan_bytes(new))
+            return replace(new, kept=kept)
+        if Stage.parse(new.stage).kind != "remote":
+            return new
+        if item.row is not None:
+            row = replace(item.row, stage=new.stage, trace=new.trace)
+        elif new.made in _FROM_BYTES and not item.context.first_step:
+            row = as_stored(new, None)
+        else:
+            return new
+        return replace(new, kept=self.keep_message(row, item.messages[0]))
+
+    def keep_message(self, row: OpenMessage, message: Message) -> Kept | None:
+        """An entry for a message in front of the step of its row. None: the cache is full."""
+        if not self._cache.has_room(row.size * _DOCUMENT_PER_BYTE):
+            return None
+        if self._has_foreign_steps:  # such a step may fill the same map for each message
+            try:
+                message = replace(message, **_copy_trees(message))
+            except (TypeError, RecursionError):
+                return None
+        answers = sum(len(one.body) + _RECORD_BYTES for step in row.answers.values() for one in step.values())
+        return self._cache.reserve(message, inputs_of(row), _message_bytes(message) + answers)
+
+
+def _copy_trees(message: Message) -> dict[str, Any]:
+    """Copies of the trees that steps have made, by field."""
+    read = None if message.origin is None else message.origin.tree
+    trees = {"body": message.body, "tree": message.tree, "local": message.local}
+    return {name: copy_tree(tree) for name, tree in trees.items() if tree is not read}
+
+
+def inputs_of(row: OpenMessage) -> object:
+    """The values that decide the result of the steps before the stage of a row. A body in a file is left out: only a
+    release changes it, and that replaces the work."""
+    return (
+        (row.uid, row.made, row.route, row.config_hash, row.stage, row.accepted_at, row.caller),
+        (row.headers, row.source, row.media, row.size),
+        row.body if row.size <= MAX_INLINE_BYTES else None,
+        None if row.made in _FROM_BYTES else (row.trace, row.part, row.last),
+        {step: list(answers.items()) for step, answers in row.answers.items() if answers},
+    )
+
+
+def _plan_bytes(new: NewMessage) -> int:
+    values: list[object] = [new.body.data, new.headers, new.source, new.trace, new.keys]
+    for item in new.deliveries:
+        values += (item.values, item.headers, item.body and item.body.data)
+    if new.answer is not None:
+        values.append(new.answer.body)
+    records = _RECORD_BYTES * (1 + len(new.deliveries))
+    return records + _estimate_bytes(values) + sum(map(_plan_bytes, new.made_messages))
+
+
+def _message_bytes(message: Message) -> int:
+    origin = message.origin
+    values = [message.raw, message.body, message.tree, message.local, message.parent, message.headers, message.source]
+    if origin is None:
+        return _estimate_bytes(values)
+    size = _estimate_bytes([origin.tree])
+    if origin.memory is not None:
+        size += max(size * _DOCUMENT_PER_TREE, len(message.raw) * _DOCUMENT_PER_BYTE)
+    if isinstance(origin, Decoded):
+        values.append(origin.untyped)
+    return size + _estimate_bytes(value for value in values if value is not origin.tree)
+
+
+def _estimate_bytes(values: Iterable[object]) -> int:
+    """The memory of these bodies and trees. A tree that JSON cannot hold counts as too large."""
+    size = 0
+    trees = []
+    for value in values:
+        if isinstance(value, bytes):
+            size += len(value)
+        elif value is not None:
+            trees.append(value)
+    try:
+        text = _to_json(trees)
+    except (TypeError, ValueError, RecursionError, msgspec.EncodeError):
+        return MAX_BYTES
+    has_wide_letters = b"\xf0" in text  # one emoji gives each letter of its text four bytes
+    size += len(text) * (5 if has_wide_letters else 2)
+    return size + sum(text.count(sign) * each for sign, each in _BYTES_BY_SIGN.items())

@@ -1,0 +1,92 @@
+"""The cache of planning work that stored messages need again: a plan until its turn, and a tree until its reply.
+
+Work is used once, and only if the row still has the inputs that it was made of. Without it the steps run again. A full
+cache takes nothing new, because the oldest messages of a backlog go on first.
+"""
+
+from __future__ import annotations
+
+import threading
+import weakref
+from collections import deque
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Final
+
+from esb.clock import Clock
+
+MAX_BYTES: Final = 48_000_000
+ENTRY_BYTES: Final = 4000
+"""The memory of an entry without its bodies and trees. So the cache has at most 12,000 entries."""
+MAX_AGE_S: Final = 300.0
+"""Older work makes room: its message is stuck, or was discarded."""
+
+
+@dataclass(eq=False, repr=False)
+class Kept:
+    """The result of some planning. It travels with the plan until its message has a row."""
+
+    result: object
+    inputs: object
+    generation: int
+    expires: float
+
+
+class KeptWork:
+    """The work of one store, by the row of its message. Any thread may use it."""
+
+    def __init__(self, clock: Clock) -> None:
+        self.max_bytes = MAX_BYTES
+        self._clock = clock
+        self._entries: dict[int, Kept] = {}
+        self._generation = 0
+        self._used_bytes = 0
+        self._changes: deque[int] = deque()  # a finalizer may run anywhere, so it must not take the lock
+        self._lock = threading.Lock()
+
+    def count_bytes(self) -> int:
+        """The memory of all work, also of messages that are not committed yet."""
+        with self._lock:
+            while self._changes:
+                self._used_bytes += self._changes.popleft()
+            return self._used_bytes
+
+    def has_room(self, size: int) -> bool:
+        return self.count_bytes() + size + ENTRY_BYTES <= self.max_bytes
+
+    def reserve(self, result: object, inputs: object, size: int) -> Kept | None:
+        """An entry that takes room for as long as it exists. None: the cache is full."""
+        if not self.has_room(size):
+            return None
+        kept = Kept(result, inputs, self._generation, self._clock.now() + MAX_AGE_S)
+        weakref.finalize(kept, self._changes.append, -size - ENTRY_BYTES)
+        self._changes.append(size + ENTRY_BYTES)
+        return kept
+
+    def update(self, changes: Mapping[int, Kept | None]) -> None:
+        """Replaces the work of these rows."""
+        for row, kept in changes.items():
+            if kept is None:
+                self._entries.pop(row, None)
+            else:
+                self._entries[row] = kept
+
+    def take(self, row: int) -> Kept | None:
+        """Removes the work of a row, and returns it."""
+        return self._entries.pop(row, None)
+
+    def is_valid(self, kept: Kept, inputs: object) -> bool:
+        """Whether the steps would give this result for these inputs."""
+        return self._is_current(kept) and kept.inputs == inputs
+
+    def _is_current(self, kept: Kept) -> bool:
+        return kept.generation == self._generation and self._clock.now() < kept.expires
+
+    def clear(self) -> None:
+        """Forgets all work, also of messages that are not committed yet."""
+        self._generation += 1
+        self._entries.clear()
+
+    def prune(self) -> None:
+        """Forgets the work that is too old."""
+        self.update({row: None for row, kept in self._entries.copy().items() if not self._is_current(kept)})
