@@ -63,6 +63,8 @@ NEVER_ABSORBED: Final = (BudgetExceeded, StepTimeout, MemoryError)
 """Errors that && and || never absorb."""
 _MAX_BLOCKS: Final = 10
 """Nested blocks in one function. Python allows 20. A deeper part becomes its own function."""
+_MAX_OPERAND_BLOCKS: Final = 14
+"""The same limit for paths and calls, which have blocks for their absent operands."""
 _OF_FORMAT_2: Final = (
     call_converted,
     choose_error,
@@ -266,8 +268,9 @@ class ExpressionCompiler:
     def skipped_if_absent(self, handle: Callable[[str], None] | None = None) -> Iterator[None]:
         """Lets an absent field skip the rest of the lines within, since raising takes ten times as long. `handle` adds
         the line that takes the code of its error. The caller must still catch that error: only plain cases skip."""
-        if handle is not None and not (self.locals or self.changing):
-            yield  # outside of loops the tests of all present fields would cost more
+        is_worthwhile = handle is None or self.locals or self.changing  # else the tests of present fields cost more
+        if not is_worthwhile or self._blocks > _MAX_BLOCKS // 2:
+            yield
             return
         outer = self._skip
         with self.indented("while True:", block=True):
@@ -318,6 +321,8 @@ class ExpressionCompiler:
         return invariants.compile_once(self, node, variables, compute)
 
     def _value(self, node: Any) -> str:
+        if self._blocks >= _MAX_OPERAND_BLOCKS and isinstance(node, (Select, Index, Call)):
+            return self._nested_function(node)
         if isinstance(node, (Select, Index)) and (path := selector_codegen.compile_path(self, node)):
             return path
         match node:

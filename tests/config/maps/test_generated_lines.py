@@ -153,3 +153,12 @@ def test_an_item_without_its_list_does_not_make_the_map_run_again(monkeypatch: p
 def test_an_expected_absence_raises_no_error(text: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(ErrorMapper, "map_error", None)
     assert Environment().compile(text).evaluate({"body": {"a": {}}}) == 1
+
+
+@pytest.mark.parametrize("depth", [10, 17, 30])
+def test_a_path_through_many_lists_stays_within_the_nested_blocks_of_python(depth: int) -> None:
+    tree: Any = 7
+    for _ in range(depth):
+        tree = {"a": [tree]}
+    text = f"body.map(one, default(one{'.a[0]' * depth}, 0))"
+    assert Environment().compile(text).evaluate({"body": [tree, {"a": [{}]}]}) == [7, 0]
