@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 from support.days import BERLIN, environment_in
-from support.formatted_values import date_format, formatted_call, iso_value, moment, number_value
+from support.formatted_values import DAYS, damaged, date_format, formatted_call, iso_value, moment, number_value
 
 from esb.errors import ExpressionError
 from esb.expressions import Environment, call_codegen
@@ -86,16 +86,25 @@ def test_a_literal_format_is_not_looked_up_for_a_value(text: str, body: str, ver
     assert [cache.cache_info() for cache in caches] == before
 
 
-def test_a_day_is_written_and_read_like_its_midnight() -> None:
+def test_a_day_is_written_like_its_midnight() -> None:
     dice = Random(4)
     for _ in range(200):
         form = parse_format(date_format(dice))
         midnight = moment(dice).replace(hour=0, minute=0, second=0, microsecond=0)
         text = write_date(midnight.date(), form, BERLIN)
         assert text + "AM" == write_date(midnight, parse_format(form.text + "%p"), BERLIN)
-        reader = date_reader(form)
+
+
+def test_a_day_is_read_like_its_midnight() -> None:
+    dice = Random(7)
+    for form in map(parse_format, DAYS * 50):
+        text = str(damaged(dice, write_date(moment(dice), form, BERLIN)))
+        day = general = None
         with suppress(ValueError):
-            assert not reader.has_only_day or reader.read_day(text) == reader.read(text, BERLIN).moment.date()
+            day = date_reader(form).read_day(text)
+        with suppress(ValueError):
+            general = date_reader(form).read(text, BERLIN).moment.date()
+        assert day == general or form.has_time, text
 
 
 def test_a_usual_timestamp_is_read_like_any_other() -> None:

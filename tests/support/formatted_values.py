@@ -16,6 +16,7 @@ from esb.message.typed_values import declared_text, with_decimal_mark
 
 DAYS = [
     *("%d.%m.%Y", "%m.%d.%Y", "%Y%m%d", "%F", "%D", "%-d.%-m.%y", "%e %b %1930y", "%A, %d. %B %Y", "%^b %Y", "%Y"),
+    *("%e.%m.%Y", "%-m/%-d/%Y"),
     *("%Y%j", "%G-W%V-%u", "%Y %U %a", "%F %W", "%_d/%m/%y%%", "%F %b", "%d.%m.", "%d.%M.%Y", "%F %d", "%q", ""),
 ]
 TIMES = [" %R", "T%TZ", "%H%M%S", " %I:%M %p", " %-H %P", " %T.%N%:z", " %T.%L%z", " %R %Z", "%z", " %p", " %s%3f"]

@@ -29,7 +29,7 @@ def draw_tree(dice: Random, depth: int = 4) -> Any:
         case 2:
             return [draw_tree(dice, depth - 1) for _ in range(dice.randrange(4))]
         case 3:
-            return [{"a": draw_tree(dice, 0), dice.choice([*"b" * 60, 1]): 2} for _ in range(5)]
+            return [dice.choice([{"a": 1}, [2], "b"])] * 8 + [draw_tree(dice, depth - 1)]
     return dice.choice(dice.choices([USUAL, CONVERTED, RARE, FAULTY], [30, 4, 1, 2])[0])
 
 

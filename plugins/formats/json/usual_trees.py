@@ -14,9 +14,11 @@ from esb import spell_moment
 
 _ENCODED_TYPES: Final[frozenset[type]] = frozenset({str, int, bool, NoneType, Decimal, date})
 """The encoder writes these as they are, and the subclasses of `str` too."""
-_ALL_DICTS: Final = frozenset({dict}).issuperset
-_MIN_ROWS: Final = 4
-"""Fewer rows are checked faster one by one."""
+_CONTAINERS: Final = frozenset({dict, list})
+_MIN_ITEMS: Final = 8
+"""Fewer items are checked faster one by one."""
+_MAX_LEVEL_VALUES: Final = 1_000_000
+"""The values that are checked at once. The levels of a tree that contains itself grow without end."""
 
 
 class UsualTrees:
@@ -27,8 +29,10 @@ class UsualTrees:
 
     def convert(self, value: Any, depth: int) -> Any:
         """The value for the encoder. Raises TypeError for an unusual one, and for more than `depth` levels."""
-        if depth <= 0 or type(value) is not dict:
-            return self._convert_list(value, depth) if depth > 0 and type(value) is list else _convert_single(value)
+        if type(value) not in _CONTAINERS or depth <= 0:
+            return _convert_single(value)
+        if type(value) is list:
+            return self._convert_list(value, depth)
         "".join(value)  # raises for a key that is not a text, faster than a type check for each key
         made = value
         member_types = self._member_types
@@ -47,7 +51,7 @@ class UsualTrees:
         return made
 
     def _convert_list(self, items: list[Any], depth: int) -> list[Any]:
-        if len(items) >= _MIN_ROWS and depth > 1 and self._are_finished_rows(items):
+        if len(items) >= _MIN_ITEMS and self._are_finished(items, depth):
             return items
         made = items
         for index, item in enumerate(items):
@@ -58,15 +62,21 @@ class UsualTrees:
                 made[index] = converted
         return made
 
-    def _are_finished_rows(self, items: list[Any]) -> bool:
-        """Whether all items are objects of single values that need no change."""
-        if not _ALL_DICTS(map(type, items)) or not self._are_finished(set(map(type, items[0].values()))):
-            return False
-        "".join(chain.from_iterable(items))
-        return self._are_finished(set(map(type, chain.from_iterable(map(dict.values, items)))))
-
-    def _are_finished(self, types: set[type]) -> bool:
-        return types <= self._member_types or all(issubclass(kind, str) for kind in types - self._member_types)
+    def _are_finished(self, values: list[Any], depth: int) -> bool:
+        """Whether the items of a list certainly need no change. It checks all values of a level at once."""
+        for _ in range(depth):
+            others = set(map(type, values)) - self._member_types
+            if not others <= _CONTAINERS and not all(issubclass(kind, str) for kind in others - _CONTAINERS):
+                return False
+            if others.isdisjoint(_CONTAINERS):
+                return True
+            objects = [value for value in values if type(value) is dict] if dict in others else []
+            lists = [value for value in values if type(value) is list] if list in others else []
+            if sum(map(len, objects + lists)) > _MAX_LEVEL_VALUES:
+                return False
+            "".join(chain.from_iterable(objects))
+            values = [*chain.from_iterable(map(dict.values, objects)), *chain.from_iterable(lists)]
+        return False
 
 
 def _convert_single(value: Any) -> Any:
