@@ -175,6 +175,21 @@ class CopyingDatabase(Protocol):
     async def copy(self, table: str, columns: Sequence[str], rows: Sequence[Values], /) -> None: ...
 
 
+@runtime_checkable
+class BatchingDatabase(Database, Protocol):
+    """A connection that gets the results for many rows in few round trips."""
+
+    async def fetch_each(self, query: str, rows: Sequence[Values], /) -> Sequence[Values]:
+        """Runs a query for each row of parameters. Each row of the result begins with the index of its parameters."""
+        ...
+
+    async def insert_all(
+        self, table: str, columns: Sequence[str], rows: Sequence[Values], returned: Sequence[str], /
+    ) -> Sequence[Values]:
+        """Inserts rows in their order, and gives their values in the columns `returned`, if there are any."""
+        ...
+
+
 def bad_value(message: str) -> Rejected:
     """The refusal of a row for its values, and not for a fault of the configuration."""
     refusal = Rejected(message)

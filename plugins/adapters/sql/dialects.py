@@ -13,6 +13,18 @@ _PG_REFERENCED: Final = f"""SELECT DISTINCT head.attname::text FROM pg_constrain
 WHERE head.attrelid = confrelid AND head.attnum = ANY(confkey) AND line.attrelid = conrelid
 AND line.attnum = ANY(conkey) AND line.attname::text = {PARAMETER} AND conrelid = {_PG_TABLE}
 AND confrelid = {_PG_TABLE}"""
+_PG_FACTS: Final = f"""WITH RECURSIVE own (id) AS (SELECT {_PG_TABLE}::oid),
+family (id) AS (SELECT id FROM own UNION SELECT inhrelid FROM pg_inherits JOIN family ON inhparent = id)
+SELECT 'logic', '', '' FROM pg_class c WHERE c.oid = ANY(ARRAY(SELECT id FROM family))
+AND (relkind NOT IN ('r', 'p') OR relhasrules OR relrowsecurity
+  OR EXISTS (SELECT FROM pg_trigger WHERE tgrelid = c.oid AND NOT tgisinternal))
+UNION SELECT 'link', attname::text, relname::text FROM own, pg_constraint, pg_attribute, pg_class c
+WHERE conrelid = id AND attrelid = id AND attnum = ANY(conkey) AND c.oid = confrelid
+UNION SELECT 'null', attname::text, '' FROM own, pg_attribute, pg_type t
+WHERE attrelid = id AND t.oid = atttypid AND NOT attnotnull AND NOT atthasdef AND typdefault IS NULL
+UNION SELECT 'counter', attname::text, '' FROM own, pg_attribute
+LEFT JOIN pg_attrdef ON adrelid = attrelid AND adnum = attnum
+WHERE attrelid = id AND (attidentity <> '' OR nullif(pg_get_expr(adbin, adrelid), 'now()') LIKE '%(%')"""
 POSTGRESQL: Final = Dialect(
     '"',
     lock=" FOR UPDATE",
@@ -35,6 +47,7 @@ AND confdeltype IN ('c', 'n', 'd') AND confrelid = {_PG_TABLE}""",
     writer_lock=f"SELECT pg_advisory_xact_lock(hashtext('esb ' || {PARAMETER}))",
     primary_key=_PG_PRIMARY_KEY,
     referenced=_PG_REFERENCED,
+    table_facts=_PG_FACTS,
 )
 
 OF_TABLE: Final = f"WHERE table_schema = coalesce(nullif({PARAMETER}, ''), database()) AND table_name = {PARAMETER}"
@@ -44,6 +57,14 @@ _PRIMARY_KEY: Final = f"SELECT column_name FROM {_KEYS} AND constraint_name = 'P
 _REFERENCED: Final = f"""SELECT DISTINCT referenced_column_name FROM (
   SELECT *, max(column_name = {PARAMETER}) OVER (PARTITION BY constraint_name) AS has_column FROM {_KEYS}
 ) AS found {OF_TABLE.replace("table_", "referenced_table_")} AND has_column"""
+_FACTS: Final = f"""SELECT 'logic', '', '' FROM information_schema.triggers
+{OF_TABLE.replace("table_schema", "event_object_schema").replace("table_name", "event_object_table")}
+UNION SELECT 'logic', '', '' FROM information_schema.tables {OF_TABLE} AND table_type <> 'BASE TABLE'
+UNION SELECT 'link', column_name, referenced_table_name FROM {_KEYS} AND referenced_table_name IS NOT NULL
+UNION SELECT 'null', column_name, '' FROM information_schema.columns {OF_TABLE}
+AND column_default = 'NULL' AND extra = ''
+UNION SELECT 'counter', column_name, '' FROM information_schema.columns {OF_TABLE}
+AND (extra LIKE '%auto_increment%' OR nullif(column_default, 'current_timestamp()') LIKE '%(%')"""
 MARIADB: Final = Dialect(
     "`",
     lock=" FOR UPDATE",
@@ -60,6 +81,7 @@ AND referenced_table_name = {PARAMETER} AND delete_rule NOT IN ('NO ACTION', 'RE
     is_null="{} <=> NULL",  # IS NULL is also true for the date 0000-00-00
     primary_key=_PRIMARY_KEY,
     referenced=_REFERENCED,
+    table_facts=_FACTS,
 )
 WITHOUT_TRANSACTIONS: Final = f"""SELECT concat('has no transactions: change its engine ', engine, ' to InnoDB')
 FROM information_schema.tables {OF_TABLE}

@@ -2,67 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Sequence
 from typing import Any
 
 from esb_plugins.adapters.sql.cascades import Cascade, read_cascades
-from esb_plugins.adapters.sql.database import Database, Values
+from esb_plugins.adapters.sql.database import BatchingDatabase, Database, Values
+from esb_plugins.adapters.sql.line_tables import LineTable
 from esb_plugins.adapters.sql.options import SqlTarget
 from esb_plugins.adapters.sql.row_writers import BoundRow, Fields, TableWriter, Writer, open_table_writer, open_writer
+from esb_plugins.adapters.sql.shared_statements import MIN_SHARED_HEADS, SharedStatements, runs_of_distinct_heads
 from esb_plugins.adapters.sql.table_changes import delete_rows, require_known_table
-from msgspec import Struct
 from msgspec.structs import replace
 
 from esb import DatabaseZones, Rejected, Unavailable
-
-
-class LineTable(Struct, frozen=True):
-    """The table for the lines in `field`. Its `column` gets the value of the head's column `head_column`.
-    `unreadable` are the cascades into other tables of lines whose rows the user may not compare."""
-
-    field: str
-    table: str
-    column: str
-    head_column: str
-    writer: TableWriter
-    cascades: Sequence[Cascade]
-    unreadable: Sequence[Cascade]
-
-    def bind(self, head: Fields) -> list[BoundRow] | None:
-        """The lines, still without the id of their head; None if the head lacks the field. XML gives an object for one
-        line, and an empty text for an empty element."""
-        if self.field not in head:
-            return None
-        value, bound = head[self.field], []
-        for number, line in enumerate(value if isinstance(value, list) else [] if value in (None, "") else [value], 1):
-            with self.naming(number):
-                if not isinstance(line, dict):
-                    raise Rejected("it is not an object")
-                bound += self.writer.bind([line], [""])
-        return bound
-
-    async def write(self, lines: Sequence[BoundRow], head_id: Any, *, singly: bool) -> None:
-        """With `singly` each line has its own statement, so that a refusal names its line."""
-        if lines and head_id is None:
-            raise Rejected(f"the head has no value in {self.head_column}, to which its lines refer")
-        rows: list[BoundRow] = [
-            (names, [head_id if name == self.column else value for name, value in zip(names, values, strict=True)])
-            for names, values in lines
-        ]
-        if not singly:
-            await self.writer.write(rows)
-        for number, row in enumerate(rows if singly else (), 1):
-            with self.naming(number):
-                await self.writer.write([row])
-
-    @contextmanager
-    def naming(self, number: int) -> Iterator[None]:
-        """Adds the position of a line to its refusal."""
-        try:
-            yield
-        except Rejected as error:
-            raise error.with_message(f"item {number} of {self.field}: {error}") from error
 
 
 class LineWriter:
@@ -73,6 +25,7 @@ class LineWriter:
         self._database = database
         self._head = head
         self._tables = tables
+        self._shared = SharedStatements(database, head, tables) if isinstance(database, BatchingDatabase) else None
         self.refuses_repeats = head.refuses_repeats
 
     def bind(self, rows: Sequence[Fields], row_ids: Sequence[str]) -> list[BoundRow]:
@@ -80,6 +33,16 @@ class LineWriter:
         return [((), [head, *(table.bind(row) for table in self._tables)]) for head, row in heads]
 
     async def write(self, rows: Sequence[BoundRow], *, is_last_try: bool = False) -> str:
+        """The last try writes one head after the other, so it alone decides that one is refused, and why."""
+        shared = None if is_last_try or len(rows) < MIN_SHARED_HEADS else self._shared
+        if shared is None or not await shared.is_safe():
+            await self._write_singly(rows, is_last_try=is_last_try)
+            return ""
+        for run in runs_of_distinct_heads(rows, self._head):
+            await (shared.write(run) if len(run) >= MIN_SHARED_HEADS else self._write_singly(run))
+        return ""
+
+    async def _write_singly(self, rows: Sequence[BoundRow], *, is_last_try: bool = False) -> None:
         columns = [table.head_column for table in self._tables]
         for _, (head, *lists) in rows:
             ids = await self._head.write_returning(head, columns, is_last_try=is_last_try)
@@ -87,7 +50,6 @@ class LineWriter:
                 await self._delete_lines(lists, ids)
             for table, lines, head_id in zip(self._tables, lists, ids, strict=True):
                 await table.write(lines or (), head_id, singly=is_last_try)
-        return ""
 
     async def _delete_lines(self, lists: Sequence[Sequence[BoundRow] | None], ids: Values) -> None:
         """Raises Rejected if old lines must stay. All tables are checked first, because one deletion may reach the
@@ -97,7 +59,7 @@ class LineWriter:
             for cascade in table.cascades:
                 await self._require_no_loss(table, head_id, cascade, renewed)
         for table, lines, head_id in zip(self._tables, lists, ids, strict=True):
-            deleted = await delete_rows(self._database, self._lines_of_head(table), [head_id])
+            deleted = await delete_rows(self._database, table.lines_of_head, [head_id])
             # XML without lines lacks the field, but so does a message that changes only the head.
             if deleted and lines is None:
                 raise Rejected(f"the row has no field {table.field}, but its head has lines; [] deletes them")
@@ -110,14 +72,10 @@ class LineWriter:
         if other is not None and (other.head_column != table.head_column or cascade in table.unreadable):
             return  # their columns do not show whether two lines have the same head
         same_head = [] if other is None else [(other.column, table.column)]
-        if await cascade.changes_rows(self._database, self._lines_of_head(table), [head_id], same_head):
+        if await cascade.changes_rows(self._database, table.lines_of_head, [head_id], same_head):
             changed = "lines of another head" if same_head else f"{cascade.table}, also for the lines that stay"
             remedy = f"write {table.table} by a target of its own, with upsert and replace"
             raise Rejected(f"ON DELETE of a foreign key would change {changed}; {remedy}")
-
-    def _lines_of_head(self, table: LineTable) -> str:
-        has_head = table.writer.refers_to(table.column, self._head, table.head_column)
-        return f"{self._database.dialect.path(table.table)} WHERE {has_head}"
 
 
 async def open_line_writer(options: SqlTarget, database: Database, zones: DatabaseZones) -> Writer:
@@ -126,11 +84,13 @@ async def open_line_writer(options: SqlTarget, database: Database, zones: Databa
         return await open_writer(options, database, zones)
     head = await open_table_writer(replace(options, ignore=(*options.ignore, *options.lines)), database, zones)
     await require_known_table(database, str(options.table))
-    tables = [await _open_table(options, database, zones, field) for field in options.lines]
+    tables = [await _open_table(options, database, zones, head, field) for field in options.lines]
     return LineWriter(options, database, head, tables)
 
 
-async def _open_table(options: SqlTarget, database: Database, zones: DatabaseZones, field: str) -> LineTable:
+async def _open_table(
+    options: SqlTarget, database: Database, zones: DatabaseZones, head_writer: TableWriter, field: str
+) -> LineTable:
     table, _, column = options.lines[field].rpartition(".")
     ignore = tuple(name.removeprefix(f"{field}.") for name in options.ignore if name.startswith((f"{field}.", "*")))
     of_lines = SqlTarget(sql=options.sql, table=table, id_column=column, ignore=ignore)
@@ -149,4 +109,14 @@ async def _open_table(options: SqlTarget, database: Database, zones: DatabaseZon
     replaced = [place.rpartition(".")[0] for place in options.lines.values() if options.upsert]
     into_lines = [it for it in cascades if not it.is_own and any(map(it.is_of, replaced))]
     unreadable = [it for it in into_lines if not await it.is_readable(database, table)]
-    return LineTable(field, table, column, found.values[0][0], writer, cascades=cascades, unreadable=unreadable)
+    head_column = found.values[0][0]
+    return LineTable(
+        field=field,
+        table=table,
+        column=column,
+        head_column=head_column,
+        lines_of_head=f"{dialect.path(table)} WHERE {writer.refers_to(column, head_writer, head_column)}",
+        writer=writer,
+        cascades=cascades,
+        unreadable=unreadable,
+    )

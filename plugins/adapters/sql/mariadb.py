@@ -10,7 +10,7 @@ from contextlib import AbstractContextManager, contextmanager
 from datetime import UTC, datetime, timedelta, timezone, tzinfo
 from decimal import Decimal
 from itertools import chain
-from types import SimpleNamespace
+from types import NoneType, SimpleNamespace
 from typing import Any, Final
 
 import asyncmy
@@ -25,7 +25,7 @@ from esb_plugins.adapters.sql.database import ConnectionLost, NoResult, Rows, Tr
 from esb_plugins.adapters.sql.dialects import MARIADB, OF_TABLE, WITHOUT_TRANSACTIONS
 from esb_plugins.adapters.sql.row_bodies import clock_time
 from esb_plugins.adapters.sql.statement_columns import change_of
-from esb_plugins.adapters.sql.statements import PARAMETER, without_end
+from esb_plugins.adapters.sql.statements import MAX_PARAMETERS, PARAMETER, parameters, without_end
 from msgspec.structs import replace
 
 from esb import DeliveryError, Unavailable, keep_alive
@@ -63,6 +63,8 @@ _ZERO: Final = (0, "the column would store its next number for 0; write null for
 _NULL: Final = (None, "the column would store the present time for null; leave the field out for that")
 
 MAX_STATEMENTS: Final = 100
+MAX_JOINED_QUERIES: Final = 32
+"""The server opens the table once for each query of a UNION."""
 MAX_PACKET_BYTES: Final = 16 * 2**20
 """The default of the server's max_allowed_packet."""
 _COM_RESET_CONNECTION: Final = 0x1F
@@ -248,6 +250,33 @@ class Mariadb:
             for row in rows:
                 await self._run(sql, row)
 
+    async def fetch_each(self, query: str, rows: Sequence[Values]) -> Sequence[Values]:
+        """A list after IN would not say which value has found a row, and may scan rows that others have locked."""
+        numbered = f"(SELECT CAST({PARAMETER} AS SIGNED), {query.removeprefix('SELECT ')})"
+        indexed = [(index, *row) for index, row in enumerate(rows)]
+        found: list[Values] = []
+        for begin in range(0, len(rows), MAX_JOINED_QUERIES):
+            part = indexed[begin : begin + MAX_JOINED_QUERIES]
+            found += await self._run_joined(" UNION ALL ".join([numbered] * len(part)), part)
+        return found
+
+    async def insert_all(
+        self, table: str, columns: Sequence[str], rows: Sequence[Values], returned: Sequence[str]
+    ) -> Sequence[Values]:
+        """The server returns each row when it has written it. A bulk returns none, and refuses mixed types."""
+        ending = f" RETURNING {self.dialect.names(returned)}" if returned else ""
+        size = max(MAX_PARAMETERS // len(columns), 1)
+        found: list[Values] = []
+        for begin in range(0, len(rows), size):
+            part = rows[begin : begin + size]
+            further = f", ({parameters(len(columns))})" * (len(part) - 1)
+            found += await self._run_joined(self.dialect.insert(table, columns) + further + ending, part)
+        return found
+
+    async def _run_joined(self, sql: str, rows: Sequence[Values]) -> Sequence[Values]:
+        result = await self._run(sql, list(chain.from_iterable(rows)))
+        return rows_of(result, len(result.rows), self._zone).values if result.description else ()
+
     async def columns(self, table: str) -> Sequence[Column]:
         schema, _, name = table.rpartition(".")
         self._max_packet = (await self._run("SELECT @@max_allowed_packet", ())).rows[0][0]
@@ -317,6 +346,7 @@ class Mariadb:
         await self._renew_zone()
         if datetime in map(type, chain.from_iterable(rows)):
             rows = [_parameters(row, self._zone) for row in rows]
+        sql, rows = _for_bulk(sql, rows)
         with _errors():
             try:
                 await (await self._prepare(sql)).execute_bulk(rows)
@@ -401,6 +431,21 @@ def _error_of(error: Any) -> DeliveryError:
     has_foreign_letter = number in _MIXED_COLLATIONS and "COERCIBLE" in message
     is_refused_by_procedure = number == _SIGNAL and state.startswith(("42", "HY"))
     return error_of("22000" if has_foreign_letter or is_refused_by_procedure else state, message)
+
+
+def _for_bulk(sql: str, rows: Sequence[Values]) -> tuple[str, Sequence[Values]]:
+    """The driver needs one type for each parameter. So one that is always null becomes NULL in the statement, and whole
+    numbers among decimals become decimals."""
+    text, *followers = sql.split(PARAMETER)
+    columns: list[Values] = []
+    for values, follower in zip(zip(*rows, strict=True), followers, strict=False):
+        types = set(map(type, values)) - {NoneType}
+        text += (PARAMETER if types else "NULL") + follower
+        if types == {int, Decimal}:
+            columns.append([None if value is None else Decimal(value) for value in values])
+        elif types:
+            columns.append(values)
+    return (text, list(zip(*columns, strict=True))) if columns else (sql, rows)
 
 
 def _parameters(values: Values, zone: timezone) -> Values:

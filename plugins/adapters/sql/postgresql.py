@@ -107,9 +107,24 @@ class Postgresql:
         return int(count) if count.isdigit() else -1
 
     async def execute_many(self, sql: str, rows: Sequence[Values]) -> None:
-        texts = zip(*map(literals, zip(*rows, strict=True)), strict=True)
         async with self._session():
-            await self._connection.executemany((await self._prepare(sql))[0], list(texts))
+            await self._connection.executemany((await self._prepare(sql))[0], _texts(rows))
+
+    async def fetch_each(self, query: str, rows: Sequence[Values]) -> Sequence[Values]:
+        sql = f"SELECT {PARAMETER}::integer, {query.removeprefix('SELECT ')}"
+        return await self._fetch_many(sql, [(index, *row) for index, row in enumerate(rows)])
+
+    async def insert_all(
+        self, table: str, columns: Sequence[str], rows: Sequence[Values], returned: Sequence[str]
+    ) -> Sequence[Values]:
+        if returned:
+            return await self._fetch_many(self.dialect.insert_returning(table, columns, returned), rows)
+        await self.execute_many(self.dialect.insert(table, columns), rows)
+        return ()
+
+    async def _fetch_many(self, sql: str, rows: Sequence[Values]) -> Sequence[Values]:
+        async with self._session():
+            return plain_rows(await self._connection.fetchmany((await self._prepare(sql))[0], _texts(rows)))
 
     async def can_copy(self, table: str, columns: Sequence[str]) -> bool:
         """Asked once in a transaction: after its first write the table is locked against a change of its rules."""
@@ -280,6 +295,10 @@ async def _open(login: dict[str, Any], *, is_pooled: bool) -> Postgresql:
         connection.terminate()
         raise
     return Postgresql(connection, is_pooled=is_pooled)
+
+
+def _texts(rows: Sequence[Values]) -> list[Values]:
+    return list(zip(*map(literals, zip(*rows, strict=True)), strict=True))
 
 
 def _copied_texts(values: Values) -> Sequence[str]:

@@ -180,21 +180,19 @@ class TableWriter:
     def __init__(self, options: SqlTarget, database: Database, columns: Sequence[Column]) -> None:
         self._options = options
         self._database = database
-        self._table = str(options.table)
+        self.table = str(options.table)
         self._columns = {column.name: column for column in columns}
         folded = [column.name.lower() for column in columns]
         self._folded = {name: column for name, column in zip(folded, columns, strict=True) if folded.count(name) == 1}
         self._layouts: dict[tuple[str, ...], Layout] = {}
         self._required = {column.name for column in columns if column.is_required}
         self._checked = [column for column in columns if column.check]
-        self._key = [self.column_name(name) for name in names_of(options.upsert)]
+        self.key = [self.column_name(name) for name in names_of(options.upsert)]
         self._scope = [self.column_name(name) for name in scope_of(options)]
-        self._copier = database if isinstance(database, CopyingDatabase) and not self._key else None
+        self._copier = database if isinstance(database, CopyingDatabase) and not self.key else None
         has_id = options.id_column is not None and options.id_table is None
         self._id_column = self.column_name(str(options.id_column)) if has_id else None
-        self.refuses_repeats = not self._key and any(
-            item.is_unique and item.name == self._id_column for item in columns
-        )
+        self.refuses_repeats = not self.key and any(item.is_unique and item.name == self._id_column for item in columns)
 
     def bind(self, rows: Sequence[Fields], row_ids: Sequence[str]) -> list[BoundRow]:
         """Converts rows with the same fields column by column, which is much faster than row by row."""
@@ -206,10 +204,10 @@ class TableWriter:
             }
             if self._id_column is not None:
                 columns[self._id_column] = row_ids[len(bound) : len(bound) + len(alike)]
-            for name in self._key:
+            for name in self.key:
                 if name not in columns or None in columns[name]:
                     raise bad_value(f"the row has no value for its key {name}")
-                note_empty_key(columns[name], remedy=_GIVE_KEY.format(name), overwrites=len(self._key) == 1)
+                note_empty_key(columns[name], remedy=_GIVE_KEY.format(name), overwrites=len(self.key) == 1)
             for name in self._scope:
                 if name not in columns or None in columns[name] or "" in columns[name]:
                     raise bad_value(f"the row has no value for {name}, which chooses the rows that are replaced")
@@ -222,20 +220,20 @@ class TableWriter:
         dialect = self._database.dialect
         for names, group in groupby(rows, key=itemgetter(0)):
             alike = list(map(itemgetter(1), group))
-            await self._check(names, alike)
-            if self._key and (is_last_try or not dialect.merges or not self._required.issubset(names)):
-                upsert = Upsert(self._database, self._table, names, [self._columns[name] for name in self._key])
+            await self.check(names, alike)
+            if self.key and (is_last_try or not dialect.merges or not self._required.issubset(names)):
+                upsert = Upsert(self._database, self.table, names, [self._columns[name] for name in self.key])
                 await (upsert.write_singly(alike) if is_last_try or dialect.merges else upsert.write_sets(alike))
-            elif self._copier and len(alike) >= MIN_COPIED_ROWS and await self._copier.can_copy(self._table, names):
-                await self._copier.copy(self._table, names, alike)
+            elif self._copier and len(alike) >= MIN_COPIED_ROWS and await self._copier.can_copy(self.table, names):
+                await self._copier.copy(self.table, names, alike)
             else:
-                await self._database.execute_many(dialect.insert(self._table, names, self._key), alike)
+                await self._database.execute_many(dialect.insert(self.table, names, self.key), alike)
         return ""
 
     def of_columns(self, names: Sequence[str], table: str | None = None) -> TableWriter:
         """A writer that takes only these columns of a row, and needs a value for each."""
         needed = tuple(dict.fromkeys(map(self.column_name, names)))
-        options = replace(self._options, table=table or self._table, upsert=(), replace=needed, ignore=("*",))
+        options = replace(self._options, table=table or self.table, upsert=(), replace=needed, ignore=("*",))
         return TableWriter(options, self._database, [self._columns[name] for name in needed])
 
     def find_column(self, kind: Kind) -> str | None:
@@ -253,21 +251,36 @@ class TableWriter:
 
     async def write_returning(self, row: BoundRow, columns: Sequence[str], *, is_last_try: bool) -> Values:
         """Writes one row, and returns its values in these columns. The row stays locked."""
-        (names, values), dialect = row, self._database.dialect
-        if self._key:
+        names, values = row
+        if self.key:
             await self.write([row], is_last_try=is_last_try)
-            has_key, values = self.has_values(self._key), [values[names.index(name)] for name in self._key]
-            sql = f"SELECT {dialect.names(columns)} FROM {dialect.path(self._table)} WHERE {has_key}{dialect.lock}"
+            values = self.key_of(row)
+            sql = self.locking_query(columns)
         else:
-            await self._check(names, [values])
-            sql = dialect.insert_returning(self._table, names, columns)
-        if len(found := (await self._database.fetch(sql, values, 2)).values) != 1:
-            raise Rejected(f"the table {self._table} has not exactly one row for this head")
+            await self.check(names, [values])
+            sql = self._database.dialect.insert_returning(self.table, names, columns)
+        return self.require_one((await self._database.fetch(sql, values, 2)).values)
+
+    def key_of(self, row: BoundRow) -> Values:
+        names, values = row
+        return [values[names.index(name)] for name in self.key]
+
+    def locking_query(self, columns: Sequence[str]) -> str:
+        """The query that takes a key, locks its row, and gives these columns."""
+        dialect = self._database.dialect
+        has_key = self.has_values(self.key)
+        return f"SELECT {dialect.names(columns)} FROM {dialect.path(self.table)} WHERE {has_key}{dialect.lock}"
+
+    def require_one(self, found: Sequence[Values]) -> Values:
+        """The ids of a head. Raises Rejected unless the database has given one exact row."""
+        if len(found) != 1:
+            raise Rejected(f"the table {self.table} has not exactly one row for this head")
         if any(type(value) is float and abs(value) >= FLOAT_ID_LIMIT for value in found[0]):
             raise Rejected("the driver reads the id of the head as a float, and rounds it; give its column a precision")
         return found[0]
 
-    async def _check(self, names: Sequence[str], rows: Sequence[Values]) -> None:
+    async def check(self, names: Sequence[str], rows: Sequence[Values]) -> None:
+        """Raises Rejected if the database says that a column would change one of the values."""
         for column in self._checked:
             if column.name in names:
                 given = list(map(itemgetter(names.index(column.name)), rows))
@@ -280,7 +293,7 @@ class TableWriter:
                 continue
             column = self._columns.get(field) or self._folded.get(field.lower())
             if column is None:
-                _refuse_unused(field, f"the table {self._table} has no column", self._options)
+                _refuse_unused(field, f"the table {self.table} has no column", self._options)
             elif column.name in places or column.name == self._id_column:
                 raise Rejected(f"the field {field!r:.80} is a second value for the column {column.name}")
             else:
@@ -296,7 +309,7 @@ class TableWriter:
         """The column that an option names. Raises Unavailable."""
         column = self._columns.get(name) or self._folded.get(name.lower())
         if column is None:
-            raise Unavailable(f"the table {self._table} has no column {name}")
+            raise Unavailable(f"the table {self.table} has no column {name}")
         return column.name
 
 

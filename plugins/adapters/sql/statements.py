@@ -107,6 +107,8 @@ class Dialect(Struct, frozen=True):
     referenced: str = ""
     obstacle: str = ""
     """Like `self_reference`. It gives the reason why `replace` and `lines` are not safe in this table."""
+    table_facts: str = ""
+    """Like `self_reference`, but it may take the table several times. It gives the fields of each `TableFact`."""
     nests_queries: bool = True
     """A query in FROM may have WITH and ORDER BY."""
     compares_rows: bool = True

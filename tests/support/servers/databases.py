@@ -88,7 +88,8 @@ def stopped_postgresql(
 def mariadb_server(tls: Pair | None = None, *, is_small: bool = True) -> Iterator[Server]:
     """The server is not strict and has a time zone of its own, as many old ones do."""
     port = free_port()
-    setup = f"CREATE DATABASE shop CHARSET utf8mb4;\nGRANT ALL ON *.* TO esb@'127.0.0.1' IDENTIFIED BY '{PASSWORD}';\n"
+    setup = "CREATE DATABASE shop CHARSET utf8mb4;\n"
+    setup += f"GRANT ALL ON *.* TO esb@'127.0.0.1' IDENTIFIED BY '{PASSWORD}' WITH GRANT OPTION;\n"
     with _folder("mysql", tls, setup=setup) as (folder, user):
         common = ["--no-defaults", f"--datadir={folder}/data", f"--tmpdir={folder}", "--skip-name-resolve"]
         common += ["--innodb-log-file-size=4M", "--innodb-buffer-pool-size=16M"] if is_small else []
