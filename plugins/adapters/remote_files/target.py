@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import unicodedata
 from collections.abc import AsyncIterator
 from contextlib import suppress
 from posixpath import dirname, join
-from typing import Final
+from typing import Final, Literal
 from weakref import WeakValueDictionary
 
 from esb_plugins.adapters.remote_files.address import resolve
@@ -70,6 +71,18 @@ class Receipts:
                     await session.remove(self._old.pop())
 
 
+class NameLocks:
+    """A lock for each name in use. Names share it if a server of Windows or macOS takes them for the same."""
+
+    def __init__(self) -> None:
+        self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
+
+    def lock_for(self, name: str) -> asyncio.Lock:
+        folded = unicodedata.normalize("NFD", name).upper().casefold()
+        key = "/".join(level.rstrip(". ") for level in folded.split("/"))
+        return self._locks.setdefault(key, asyncio.Lock())
+
+
 class RemoteTarget:
     """A repeated delivery continues its file, or finds its own complete file and succeeds. When all bytes were sent and
     the file is gone, the receiver may have it: the delivery is parked."""
@@ -82,8 +95,10 @@ class RemoteTarget:
         self._context = context
         self._receipts = Receipts(options.receipts, context) if isinstance(options.receipts, str) else None
         self._log = context.logger("remote_files")
-        self._naming = asyncio.Lock()
-        self._writing: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
+        self._wanted_names = NameLocks()
+        """Deliveries that want one name take turns."""
+        self._tried_names = NameLocks()
+        """Held from the test of a name until its file exists: `a-2.csv` may be wanted, or be the second `a.csv`."""
         self._sent: dict[str, str] = {}
         """The name for each token whose last byte was sent, until its delivery succeeds or is parked."""
         self._unfinished: dict[str, str] = {}
@@ -172,11 +187,12 @@ class RemoteTarget:
         if self._options.exists == "replace":
             await self._rename(session, upload, upload.name)
             return upload.name
-        async with self._naming:  # the rename of FTP would replace the file that another delivery has just named
+        async with self._wanted_names.lock_for(upload.name):
             async for name in self._names(session, upload, "none"):
-                if await self._size(session, join(upload.folder, name)) is None:
-                    await self._rename(session, upload, name)
-                    return name
+                async with self._tried_names.lock_for(name):  # some servers rename over an existing file
+                    if await self._size(session, join(upload.folder, name)) is None:
+                        await self._rename(session, upload, name)
+                        return name
         return await self._settle_existing(session, upload)
 
     async def _verify_part(self, session: Session, upload: Upload) -> None:
@@ -221,14 +237,11 @@ class RemoteTarget:
 
     async def _write_in_place(self, session: Session, upload: Upload) -> str:
         """The server has confirmed the whole file under its name, so a file that is gone afterwards is delivered."""
-        async with self._writing.setdefault(upload.name, asyncio.Lock()):
+        async with self._wanted_names.lock_for(upload.name):
             is_repeat = upload.delivery.maybe_sent or upload.token in self._sent
             name = await self._find_written(session, upload) if is_repeat else None
             if name is None:
-                name, is_written = await self._choose_name(session, upload)
-                if not is_written:
-                    await self._remove_marker(session, upload)
-                    await self._write_named(session, upload, name)
+                name = await self._write_under_free_name(session, upload)
             elif self._receipts is None or await self._receipts.has(session, upload):
                 return name
         if self._receipts is not None:
@@ -236,6 +249,7 @@ class RemoteTarget:
         return name
 
     async def _write_named(self, session: Session, upload: Upload, name: str) -> None:
+        await self._remove_marker(session, upload)
         path = join(upload.folder, name)
         try:
             await upload.write(session, path)
@@ -248,23 +262,33 @@ class RemoteTarget:
             raise
         self._unfinished.pop(name, None)
 
-    async def _choose_name(self, session: Session, upload: Upload) -> tuple[str, bool]:
-        """A name that is free or has an incomplete upload of this delivery, and whether it has the whole body already.
-        Raises Rejected."""
+    async def _write_under_free_name(self, session: Session, upload: Upload) -> str:
+        """Returns the name that has the body. Raises Rejected."""
         if self._options.exists == "replace":
-            return upload.name, False
+            await self._write_named(session, upload, upload.name)
+            return upload.name
         is_repeat = upload.delivery.maybe_sent or upload.token in self._unfinished.values()
         async for name in self._names(session, upload, "all" if is_repeat else "none"):
-            path = join(upload.folder, name)
-            size = await self._size(session, path)
-            if size is None or self._unfinished.get(name) == upload.token:
-                return name, False
-            with suppress(Refused):  # many such servers do not allow reading
-                if upload.delivery.maybe_sent and await upload.is_begun_at(session, path, size):
-                    return name, False
-                if self._options.exists == "error" and await upload.is_at(session, path, size):
-                    return name, True
+            async with self._tried_names.lock_for(name):
+                state = await self._state_of(session, upload, name)
+                if state == "free":
+                    await self._write_named(session, upload, name)
+                if state != "taken":
+                    return name
         raise _exists(upload)
+
+    async def _state_of(self, session: Session, upload: Upload, name: str) -> Literal["free", "written", "taken"]:
+        """A name with an incomplete upload of this delivery is free, and one with its whole body is written."""
+        path = join(upload.folder, name)
+        size = await self._size(session, path)
+        if size is None or self._unfinished.get(name) == upload.token:
+            return "free"
+        with suppress(Refused):  # many such servers do not allow reading
+            if upload.delivery.maybe_sent and await upload.is_begun_at(session, path, size):
+                return "free"
+            if self._options.exists == "error" and await upload.is_at(session, path, size):
+                return "written"
+        return "taken"
 
     async def _find_written(self, session: Session, upload: Upload) -> str | None:
         """The name under which an earlier attempt has completed the file. Raises Vanished."""
