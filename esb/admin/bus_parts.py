@@ -15,6 +15,7 @@ from esb.admin.control_bus import create_control_bus
 from esb.admin.held.older_files import OlderFileDoubts
 from esb.admin.held.outdated_watch import watch_held
 from esb.admin.monitoring.backlog_trend import BacklogTrend
+from esb.admin.monitoring.concurrency_limits import ConcurrencyLimits
 from esb.admin.monitoring.lag_meter import SourceLags
 from esb.admin.monitoring.scheduled_probes import ProbeResults, run_probes
 from esb.admin.monitoring.system_view import DiskSampler
@@ -31,6 +32,8 @@ async def open_parts(bus: Bus) -> AsyncIterator[None]:
     bus.maintenance.add("the size of the store", DiskSampler(store, clock, bus.config.data_folder).sample)
     trend = bus.parts.add(BacklogTrend(store, clock, lambda: bus.outbound.lanes))
     bus.maintenance.add("the trend of the backlog", trend.sample)
+    limits = bus.parts.add(ConcurrencyLimits(bus))
+    bus.maintenance.add("the load of targets", limits.sample)
     bus.maintenance.add("the lag of sources", lags.ask_due)
     bus.delivery_doubts.find_stored = OlderFileDoubts(bus).find
     if not bus.is_test:

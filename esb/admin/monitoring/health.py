@@ -9,6 +9,7 @@ from esb.admin.changes.approvals import ChangeState
 from esb.admin.changes.unapplied_files import describe_unapplied
 from esb.admin.control_bus import ControlBus
 from esb.admin.monitoring.client_certificates import certificate_information, certificate_problems
+from esb.admin.monitoring.concurrency_limits import ConcurrencyLimits
 from esb.admin.monitoring.notice_entries import notice_information, notice_problems
 from esb.admin.monitoring.source_problems import list_hanging_polls, list_source_information, list_source_problems
 from esb.admin.monitoring.subscription_lag import overdue_problems
@@ -95,6 +96,7 @@ async def list_information(control: ControlBus) -> list[InformationJson]:
         *await notice_information(control),
         *await list_source_information(control),
         *await certificate_information(control),
+        *(() if control.bus is None else control.bus.parts[ConcurrencyLimits].list_information()),
         *[item for part in call_hook(esb_status) for item in await part.information(control)],
     ]
 

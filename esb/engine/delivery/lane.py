@@ -21,6 +21,7 @@ from esb.engine.delivery.failure_policy import LaneSettings
 from esb.engine.delivery.flow_control import FlowControl, TokenBucket
 from esb.engine.delivery.grouping import Batch, Grouping
 from esb.engine.delivery.lane_context import DeliveryQueue, LaneContext
+from esb.engine.delivery.lane_load import LaneLoad
 from esb.engine.delivery.outcomes import OutcomeWriter
 from esb.engine.delivery.sender import Result, SendWrapper
 from esb.engine.delivery.target_limits import UnlimitedSlots
@@ -84,7 +85,7 @@ class Lane:
         self._is_pooled = spec.component.pooled
         self._suspended_retries = TokenBucket(SUSPENDED_RETRIES_PER_S, None, context.clock)
         self._suspects = asyncio.Lock()
-        self._under_way = 0
+        self.load = LaneLoad(grouping.queue)
         self._draining = False
         self._idle = asyncio.Event()
         outcomes.on_idle = self._notify_if_idle
@@ -160,13 +161,13 @@ class Lane:
             await self.flow.login.wait_for_turn(self.flow, self._context.clock)
 
     async def _run_workers(self) -> None:
-        workers = max(1, self._grouping.open())
+        self.load.workers = max(1, self._grouping.open())
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self.queue.run(), name=f"window {self.name}")
             tasks.create_task(self._apply_opening_hours(), name=f"hours {self.name}")
             tasks.create_task(self.outcomes.outage.run(), name=f"outage {self.name}")
             tasks.create_task(self.outcomes.outage.release_untried(), name=f"deferred {self.name}")
-            for number in range(workers):
+            for number in range(self.load.workers):
                 tasks.create_task(self._work(), name=f"lane {self.name} {number}")
             await self._close_during_pauses()
 
@@ -267,7 +268,7 @@ class Lane:
 
     async def _ask_first(self, question: Question, rows: Sequence[StoredDelivery], task: asyncio.Task[Any]) -> None:
         """Sends nothing. A delivery that has not arrived comes back from the store."""
-        self._under_way += 1
+        self.load.under_way += 1
         try:
             record = await question.ask(rows, task)
         except BaseException:
@@ -276,7 +277,7 @@ class Lane:
         else:
             record()
         finally:
-            self._under_way -= 1
+            self.load.under_way -= 1
             self._notify_if_idle()
 
     async def _try_alone(self, batch: Batch, task: asyncio.Task[Any]) -> None:
@@ -299,9 +300,11 @@ class Lane:
     async def _try_in_turn(self, batch: Batch, task: asyncio.Task[Any]) -> None:
         """One attempt, when the target's concurrency, rate limit and login let it through."""
         slot: int | None = None
+        self.load.wanting_slot += 1
         try:
             try:
                 slot = await self._slots.acquire()
+                self.load.holding_slot += 1
                 await self._rate_limit.acquire()
                 if self.settings.expiry_suspended and batch.rows[0].attempts:
                     await self._suspended_retries.acquire()
@@ -315,7 +318,9 @@ class Lane:
             await self._attempt(batch, task)
         finally:
             self.flow.login.end_turn(task)
+            self.load.wanting_slot -= 1
             if slot is not None:
+                self.load.holding_slot -= 1
                 self._slots.release(slot)
 
     async def _take_login_turn(self, row: StoredDelivery, task: asyncio.Task[Any]) -> bool:
@@ -348,7 +353,7 @@ class Lane:
         except StoreError as error:
             self._grouping.failed(batch, NotAttempted(describe(error)), started, outcomes)
             return
-        self._under_way += 1
+        self.load.under_way += 1
         try:
             results = await send(batch, task)
         except asyncio.CancelledError:
@@ -368,7 +373,7 @@ class Lane:
                     batch.rows, results, partial(outcomes.answered, batch.rows, results, started)
                 )
         finally:
-            self._under_way -= 1
+            self.load.under_way -= 1
             if self._draining or self.flow.switch.is_off:
                 self._notify_if_idle()
 
@@ -380,9 +385,11 @@ class Lane:
             withdraw=partial(self.outcomes.withdraw, batch.rows),
         )
         token = POOLED_ATTEMPT.set(attempt)
+        self.load.pooled[task] = attempt
         try:
             return await self._grouping.send(batch, task)
         finally:
+            del self.load.pooled[task]
             POOLED_ATTEMPT.reset(token)
 
     async def _send_watched(self, batch: Batch, task: asyncio.Task[Any]) -> Sequence[Result]:
@@ -433,7 +440,7 @@ class Lane:
 
     async def send_for_group(self, row: StoredDelivery, task: asyncio.Task[Any]) -> Receipt | None:
         """Sends a delivery of a group, or the question of another target, within the rate limit of this target."""
-        self._under_way += 1
+        self.load.under_way += 1
         before = WORK.get()
         try:
             WORK.set(self.connection.work)
@@ -444,13 +451,13 @@ class Lane:
                 return await self._grouping.sender.send(row, task)
         finally:
             WORK.set(before)
-            self._under_way -= 1
+            self.load.under_way -= 1
             self._notify_if_idle()
 
     @property
     def is_idle(self) -> bool:
         """Whether nothing is under way and every outcome is on disk."""
-        return self._under_way == 0 and self.outcomes.is_idle
+        return self.load.under_way == 0 and self.outcomes.is_idle
 
     def _notify_if_idle(self) -> None:
         if (self._draining or self.flow.switch.is_off) and self.is_idle:

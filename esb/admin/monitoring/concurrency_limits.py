@@ -1,0 +1,104 @@
+"""Finds the targets whose `concurrency` lets their backlog grow, for the information of the status."""
+
+from __future__ import annotations
+
+import time
+from collections import Counter, deque
+from collections.abc import Mapping
+from contextlib import suppress
+from itertools import takewhile
+from pathlib import Path
+from typing import Final
+
+from msgspec import Struct
+
+from esb.admin.monitoring.backlog_trend import MAX_SAMPLES
+from esb.admin.monitoring.traffic_meter import TrafficMeter
+from esb.admin.serializers import InformationJson
+from esb.config.model import TargetSpec
+from esb.engine.bus import Bus
+from esb.engine.delivery.lane import Lane
+
+MIN_SAMPLES: Final = 3
+MAX_BUSY_SHARE: Final = 0.8
+"""A process that is busy for more of its time would gain little by more attempts at once."""
+MAX_FAILED_SHARE: Final = 0.05
+_SCHEDULER_TIMES: Final = Path("/proc/thread-self/schedstat")
+
+
+class Sample(Struct, frozen=True):
+    """`backlogs` has only the targets that were at their limit."""
+
+    at: float
+    busy_s: float
+    backlogs: Mapping[str, int]
+
+
+def read_busy_s() -> float:
+    """The time in which this process has run. On Linux it includes the waits of this thread for a processor."""
+    with suppress(OSError, ValueError, IndexError):
+        return time.process_time() + int(_SCHEDULER_TIMES.read_text().split()[1]) / 1e9
+    return time.process_time()
+
+
+class ConcurrencyLimits:
+    """A job of the maintenance. Each worker judges its own backlog, and the status joins equal entries."""
+
+    def __init__(self, bus: Bus) -> None:
+        self._bus = bus
+        self._samples: deque[Sample] = deque(maxlen=MAX_SAMPLES)
+
+    async def sample(self) -> None:
+        """Remembers the backlogs of the targets that are at their limit now."""
+        lanes = self._bus.outbound.lanes
+        waiting = self._bus.store.backlog.count_waiting()
+        backlogs = {name: count for name, count in waiting.items() if name in lanes and _is_at_limit(lanes[name])}
+        self._samples.append(Sample(self._bus.clock.now(), read_busy_s() if backlogs else 0.0, backlogs))
+
+    def list_information(self) -> list[InformationJson]:
+        lanes = self._bus.outbound.lanes.values()
+        growing = [lane for lane in lanes if self._grows_at_limit(lane.name) and _is_at_limit(lane)]
+        return [_describe(lane.spec) for lane in growing if self._succeeds(lane.name)]
+
+    def _grows_at_limit(self, target: str) -> bool:
+        """Whether the backlog has grown lately and in the last minute, while the process had time to spare."""
+        samples = list(takewhile(lambda sample: target in sample.backlogs, reversed(self._samples)))
+        if len(samples) < MIN_SAMPLES:
+            return False
+        newest = samples[0]
+        recent = samples[MIN_SAMPLES - 1]
+        has_grown = newest.backlogs[target] > max(recent.backlogs[target], samples[-1].backlogs[target])
+        return has_grown and newest.busy_s - recent.busy_s < MAX_BUSY_SHARE * (newest.at - recent.at)
+
+    def _succeeds(self, target: str) -> bool:
+        counts: Counter[str] = Counter()
+        for (event, _, name), count in self._bus.parts[TrafficMeter].last_minute().items():
+            if name == target:
+                counts[event] += count
+        return counts["failed"] < MAX_FAILED_SHARE * counts["delivered"]
+
+
+def _is_at_limit(lane: Lane) -> bool:
+    spec = lane.spec
+    if lane.flow.current_pause is not None or _may_queue_inside(spec):
+        return False
+    # Other workers may hold all slots, and wait for the rate or for a connection.
+    is_unclear = not lane.load.under_way and (spec.limit is not None or spec.component.pooled)
+    return not is_unclear and lane.load.is_saturated()
+
+
+def _may_queue_inside(spec: TargetSpec) -> bool:
+    """Whether further attempts may only wait for a member, a file or a connection, which the lane does not see."""
+    connections = getattr(spec.options, "connections", None)
+    has_few_connections = isinstance(connections, int) and connections <= spec.concurrency
+    return bool(spec.members) or spec.sends_all_ready or has_few_connections or spec.component.name == "serial"
+
+
+def _describe(spec: TargetSpec) -> InformationJson:
+    return {
+        "component": f"target.{spec.name}",
+        "title": f"The backlog of target {spec.name} grows",
+        "reason": f"concurrency = {spec.concurrency} limits it; "
+        f"if the partner takes more at once, raise concurrency in [target.{spec.name}]",
+        "command": "esb docs throttler",
+    }
