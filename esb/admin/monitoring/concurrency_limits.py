@@ -91,7 +91,7 @@ def _may_queue_inside(spec: TargetSpec) -> bool:
     """Whether further attempts may only wait for a member, a file or a connection, which the lane does not see."""
     connections = getattr(spec.options, "connections", None)
     has_few_connections = isinstance(connections, int) and connections <= spec.concurrency
-    return bool(spec.members) or spec.sends_all_ready or has_few_connections or spec.component.name == "serial"
+    return bool(spec.members) or spec.sends_all_ready or has_few_connections
 
 
 def _describe(spec: TargetSpec) -> InformationJson:

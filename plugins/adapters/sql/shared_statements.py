@@ -128,9 +128,9 @@ def runs_of_distinct_heads(rows: Sequence[BoundRow], head: TableWriter) -> Itera
     """Cuts the rows where a key may come again. The ids of the heads show the spellings that this misses."""
     begin = 0
     keys: set[tuple[str, ...]] = set()
-    for place, (_, values) in enumerate(rows if head.key else ()):
+    for place, (_, values) in enumerate(rows):
         key = tuple(str(value).rstrip().casefold() for value in head.key_of(values[0]))
-        if key in keys:
+        if head.key and key in keys:
             yield rows[begin:place]
             begin = place
             keys.clear()
