@@ -95,6 +95,7 @@ __all__ = [
     "GuessedRows",
     "HeadedCodec",
     "HeaderFilter",
+    "HeaderRule",
     "HeaderTemplate",
     "HeaderType",
     "Headers",

@@ -12,6 +12,7 @@ from msgspec import Struct
 
 from esb.message.content_type import ContentType
 from esb.message.delivery_guesses import call_before_sending
+from esb.message.encoding import marked_encoding
 from esb.message.guesses import note_guess
 from esb.message.message import Delivery
 
@@ -72,6 +73,8 @@ class BodyLines(Struct, frozen=True):
 
     def fits(self, begin: bytes) -> bool:
         """Whether these lines are known to be CSV with the header of the file that has this beginning."""
+        if begin and marked_encoding(begin).removeprefix("utf-8") != marked_encoding(self.data).removeprefix("utf-8"):
+            return False
         return self.is_certain and (not begin or _find_header(begin)[1] == _find_header(self.data)[1])
 
     def behind(self, begin: bytes, *, is_mixed: bool = False) -> bytes:

@@ -218,7 +218,7 @@ class CsvReader:
         records = []
         for line, text in last:
             with suppress(csv.Error):
-                records.append(CsvRecord(next(_open_parser([text], self._dialect)), text, line))
+                records.append(CsvRecord(next(open_parser([text], self._dialect)), text, line))
         return records
 
     def __iter__(self) -> Iterator[CsvRecord]:
@@ -266,7 +266,7 @@ class CsvReader:
         lines = list(islice(self._decoded_lines, BLOCK_LINES))
         self._next_block_line = self.line + len(lines)
         try:
-            cells = list(_open_parser(lines, self._dialect)) if self._are_ordinary(lines) else []
+            cells = list(open_parser(lines, self._dialect)) if self._are_ordinary(lines) else []
         except csv.Error:
             return None
         if len(cells) != len(lines):
@@ -291,13 +291,13 @@ class CsvReader:
         """Skips spaces after delimiters in this record, the last one that was read, and in all others after it."""
         self._dialect = self._dialect._replace(skip_spaces=True)
         try:
-            cells = next(_open_parser(io.StringIO(record.text, newline=""), self._dialect))
+            cells = next(open_parser(io.StringIO(record.text, newline=""), self._dialect))
         except csv.Error as error:
             raise DecodeError(f"wrong quoting on line {record.line}: {error}", code="M210", line=record.line) from None
         return CsvRecord(cells, record.text, record.line)
 
     def _open_parser(self) -> Iterator[list[str]]:
-        return _open_parser(self._feed_parser(), self._dialect)
+        return open_parser(self._feed_parser(), self._dialect)
 
     def _feed_parser(self) -> Iterator[str]:
         """Yields physical lines to the parser, and saves the lines of the current record."""
@@ -383,7 +383,8 @@ def _raise_later(error: DecodeError) -> Iterator[str]:
     raise error
 
 
-def _open_parser(lines: Iterable[str], dialect: CsvDialect) -> Iterator[list[str]]:
+def open_parser(lines: Iterable[str], dialect: CsvDialect) -> Iterator[list[str]]:
+    """Yields the cells of each record. Raises csv.Error for wrong quotes."""
     return csv.reader(
         (_double_lone_escapes(line, dialect) for line in lines) if dialect.escape else lines,
         delimiter=dialect.delimiter,

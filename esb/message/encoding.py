@@ -77,6 +77,11 @@ def refuse_other_format(start: bytes) -> None:
         raise DecodeError(f"this is {_KINDS[found.lastindex - 1][1]}", code="M210", offset=0)
 
 
+def marked_encoding(start: bytes) -> str:
+    """The encoding of the byte order mark with which a file begins; "" without one."""
+    return next((name for mark, name in _BYTE_ORDER_MARKS.items() if start.startswith(mark)), "")
+
+
 class LineEncoding:
     """Checks the encoding of a file line by line, so that a wrong byte rejects one row and not the rest of the file.
     Its chunks pass through `watch`; `find_fault` judges each line."""

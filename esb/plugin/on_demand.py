@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from functools import cache
 from importlib import import_module
 from types import ModuleType
@@ -61,7 +61,9 @@ def wsdl_reader() -> ModuleType:
     return import_module(f"esb_plugins.{import_module('esb_plugins').WSDL_READER}")
 
 
-def table_reader(suffix: str) -> Callable[[bytes, str, str, int, int | None], Iterator[tuple[int, list[Any]]]] | None:
+def table_reader(
+    suffix: str,
+) -> Callable[[bytes, str, str, int, int | None, Collection[str]], Iterator[tuple[int, list[Any]]]] | None:
     """The reader in `esb_plugins.TABLE_READERS` for a table of the configuration; None when there is none. It gets the
     content, a sheet, a range, the largest size and the most rows, and yields the header and the rows with their lines.
     It raises ImportError without its library, DecodeError and OptionError."""

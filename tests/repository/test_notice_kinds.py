@@ -75,6 +75,8 @@ CAUSES = {
     "`enrich` or `ask`": ["a list only when it repeats"],
     "a batch of HL7": ["without BTS"],
     'with `short = "pad"`': ["a short last line"],
+    "a narrow line": ["a title above the header"],
+    "a row above": ["a line above the header"],
     "a line of totals": [
         "looks like totals",
         "the declared columns",

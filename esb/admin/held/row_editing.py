@@ -14,13 +14,15 @@ from msgspec import Struct
 from esb.admin.request_parsing import BadRequest
 from esb.config.model import Config
 from esb.message.column_names import spell_columns
+from esb.message.header_rule import HeaderRule
 
 MAX_FIELDS: Final = 300
 _LINE_END: Final = re.compile(r"\r\n|\r|\n")
 
 
 class CsvForm(TypedDict):
-    """`columns` are those of a file without a header. `above` counts the lines before the header of a whole file."""
+    """`columns` are those of a file without a header. `above` counts the lines before the header of a whole file.
+    Without a `delimiter` the header shows it."""
 
     delimiter: str
     quote: str
@@ -86,7 +88,7 @@ def read_csv_form(config: Config, route: str) -> CsvForm | None:
     if read is None or "delimited" not in read.codec_traits or (options := read.options.codec_options).get("escape"):
         return None
     return {
-        "delimiter": options.get("delimiter", ",") or ",",
+        "delimiter": options.get("delimiter") or ("" if options.get("header", True) else ","),
         "quote": options.get("quote", '"'),
         "columns": [] if options.get("header", True) else list(options.get("columns", ())),
         "above": options.get("skip_first", 0) + options.get("head", 0),
@@ -95,6 +97,10 @@ def read_csv_form(config: Config, route: str) -> CsvForm | None:
 
 def find_bad_row(text: str, form: CsvForm, reason: str) -> BadRow | None:
     """The only row of a text, or the row in the line that the reason names. None where that is not certain."""
+    if not form["delimiter"]:
+        first = _LINE_END.split(text, maxsplit=1)[0]
+        is_clear = "," not in first and not form["above"]
+        form = {**form, "delimiter": HeaderRule().find_in_text(first, by_width=is_clear).delimiter}
     records, heads = list(_split_records(text, form)), 0 if form["columns"] else 1
     if len(records) > heads + 1:
         records = [item for item in records if item.line > form["above"]]
@@ -103,7 +109,7 @@ def find_bad_row(text: str, form: CsvForm, reason: str) -> BadRow | None:
     if record is None or text.startswith("sep="):
         return None
     columns = form["columns"] or [_unquote(cell, form).strip() for cell in records[0].cells]
-    if len(columns) < 2 or max(len(columns), len(record.cells)) > MAX_FIELDS:
+    if len(columns) < 2 or not any(columns[1:]) or max(len(columns), len(record.cells)) > MAX_FIELDS:
         return None
     return BadRow(text, form, columns, record, len(rows) == 1)
 

@@ -6,7 +6,6 @@ the traces that a spreadsheet or its user leaves in a table of the configuration
 
 from __future__ import annotations
 
-import codecs
 import re
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from decimal import Decimal
@@ -22,6 +21,7 @@ from esb.message.column_names import spell_columns
 from esb.message.csv_reader import CsvDialect, CsvReader, CsvRecord
 from esb.message.encoding import as_declared, refuse_other_format
 from esb.message.encoding_advice import advise_encoding
+from esb.message.header_rule import HeaderRule
 from esb.message.scalar_format import spell_number
 from esb.message.typed_values import DEFAULT_POINT, ComposedText, declared_text, with_decimal_mark
 from esb.message.value_rules import key_of
@@ -44,7 +44,6 @@ _DELIMITERS: Final = (";", "\t", "|", ",")
 """Delimiters that are suggested, in this order. The comma is the last one, because names can contain it."""
 
 
-_WIDE_MARKS: Final = (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
 _HEADER_BYTES: Final = 65_536
 _CHUNK_BYTES: Final = 1_000_000
 
@@ -112,7 +111,7 @@ class FileForm(Struct, frozen=True, kw_only=True):
 
 class CsvFile:
     """The columns and rows of one file. Reports problems at their cell. Raises DecodeError when the file cannot be
-    decoded. `wanted` are the columns that its section names: they show the delimiter, and are found in any letter
+    decoded. `wanted` are the columns that its section names: they show the header, and are found in any letter
     case. `data` is read in place of the file. Reading stops after `max_rows`.
 
     Ignored, because spreadsheets write them: a first line `sep=;`, rows of delimiters only, and columns at the end
@@ -150,14 +149,16 @@ class CsvFile:
             message = f"the file has more than {MAX_LINES:,} lines or {MAX_BYTES // 1_000_000} MB"
             self.report_fault(CsvRecord([], "", 1), 0, "E351", message, "ask a target for such data, with enrich")
         elif (read := table_reader(path.suffix)) is not None and data.startswith(b"PK"):
-            self._read_workbook(read(data, form.sheet, form.range, MAX_BYTES, max_rows))
+            self._read_workbook(read(data, form.sheet, form.range, MAX_BYTES, max_rows, wanted))
         else:
             refuse_other_format(data)
             if form.sheet or form.range:
                 raise OptionError("sheet", "sheet and range are only for a workbook", "leave them out")
             data = _to_utf8(data, form.encoding)
-            self.delimiter = form.delimiter or find_delimiter(data[:_HEADER_BYTES], wanted)
-            self._read(data)
+            start = data[:_HEADER_BYTES].decode(errors="replace")
+            found = HeaderRule(wanted).find_in_text(start, form.delimiter, by_width=True)
+            self.delimiter = found.delimiter
+            self._read(data, found.title_lines)
         self.columns = tuple(spell_columns(self.columns, wanted))
 
     @property
@@ -177,8 +178,10 @@ class CsvFile:
             cells = list(map(self._spell_cell, values))
             if self.columns:
                 self.rows.append(CsvRecord(cells, ";".join(cells), line))
-            else:
+            elif cells:
                 self.columns = tuple(cells)
+            else:
+                self._warn_about_title(line)
 
     def _spell_cell(self, value: Any) -> str:
         if value is None or isinstance(value, str):
@@ -201,7 +204,7 @@ class CsvFile:
         """The decimal mark that the text of a cell carries."""
         return self._mark_of(text) or (DEFAULT_POINT if self.delimiter == "," else "?")
 
-    def _read(self, data: bytes) -> None:
+    def _read(self, data: bytes, title_lines: int) -> None:
         """Reads the header, and every row that is as long as the header."""
         # Everything is decoded before the first problem is reported: wrong bytes make all others meaningless.
         text = b"".join(as_declared([data], "utf-8"))
@@ -215,7 +218,9 @@ class CsvFile:
                 break
             if record.is_blank(self.delimiter) or self._is_separator_line(record):
                 continue
-            if not self.columns:
+            if record.line <= title_lines:
+                self._warn_about_title(record.line)
+            elif not self.columns:
                 self._read_header(record)
                 if not all(self.columns):  # a title: each row would be reported too
                     break
@@ -231,6 +236,12 @@ class CsvFile:
             hint = f'put quotes around a cell that contains "{self.delimiter}", or remove the empty cells at the end'
             message = "the row is longer than others or the header, so its cells may be shifted"
             self.report_fault(self._widths[max(self._widths)], 0, "W955", message, hint, severity="warning")
+
+    def _warn_about_title(self, line: int) -> None:
+        if not self._max_rows:  # a warning would refuse an upload
+            message = "the line is passed over as a title"
+            hint = "remove it, or move it below the header if it is a row"
+            self.report_fault(CsvRecord([], "", line), 0, "W955", message, hint, severity="warning")
 
     def _warn_about_late_quotes(self) -> None:
         find = self._dialect.find_late_quote
@@ -321,10 +332,7 @@ class CsvFile:
 
 def _to_utf8(data: bytes, encoding: str | None) -> bytes:
     """The text of a file as UTF-8. A byte order mark counts more than the option: the next user may save otherwise."""
-    if data.startswith(codecs.BOM_UTF8):
-        encoding = None
-    elif data.startswith(_WIDE_MARKS):
-        encoding = "utf-16"
+    encoding = HeaderRule.find_encoding(data) or encoding
     if encoding not in (None, "utf-8"):
         try:
             data = b"".join(as_declared([data], str(encoding))).decode(str(encoding)).encode()
@@ -333,22 +341,6 @@ def _to_utf8(data: bytes, encoding: str | None) -> bytes:
     if b"\0" in data:  # UTF-16, some of which would decode as UTF-8
         raise DecodeError("a NUL character", code="M213", line=data.count(b"\n", 0, data.index(b"\0")) + 1)
     return data
-
-
-def find_delimiter(start: bytes, wanted: Collection[str]) -> str:
-    """The delimiter with which the header has most of the wanted columns, or else most cells. A comma comes first."""
-    text = start.decode("utf-8-sig", "replace").replace("\0", "").encode()
-
-    def rank(delimiter: str) -> tuple[int, int]:
-        for record in CsvReader([text], CsvDialect(delimiter, skip_spaces=True)):
-            if record.fault:
-                break
-            if not record.is_blank(delimiter) and not record.is_separator_line(delimiter):
-                found = len(set(spell_columns([cell.strip() for cell in record.cells], wanted)).intersection(wanted))
-                return found, 0 if wanted and found == len(set(wanted)) else len(record.cells)
-        return 0, 0
-
-    return max((",", *_DELIMITERS[:-1]), key=rank)
 
 
 def read_csv_file(

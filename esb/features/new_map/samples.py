@@ -13,13 +13,13 @@ from typing import Any, Final
 from lxml import etree
 from msgspec import Struct
 
-from esb.config.sections.csv_file import find_delimiter
 from esb.errors import EsbError
 from esb.expressions.file_numbers import Mark
 from esb.features.new_map.names import local_name
 from esb.features.new_map.schema_kinds import describe_unreadable, find_schema_kind, parse_xml
 from esb.features.new_map.values import ABSENT, PLAIN_NUMBER, find_decimal_mark, has_value, is_number, leaves_of
 from esb.message.encoding_advice import is_plausible
+from esb.message.header_rule import HeaderRule
 from esb.message.shapes.shape import UNKNOWN_SHAPE, Shape
 from esb.plugin.codecs import Codec
 
@@ -173,8 +173,8 @@ def find_options(samples: Sequence[Sample], is_wanted: bool) -> dict[str, Any]:
     match samples[0].format:
         case "csv":
             encoding = next(filter(None, map(_find_encoding, samples)), "")
-            start = samples[0].content[:65_536].decode(encoding or "utf-8", "replace").encode()
-            delimiter = find_delimiter(start, ())
+            start = samples[0].content[:65_536].decode(encoding or "utf-8", "replace")
+            delimiter = HeaderRule().find_in_text(start, by_width=True).delimiter
             return ({"delimiter": delimiter} if delimiter != "," else {}) | ({"encoding": encoding} if encoding else {})
         case "hl7":
             has_orders = any(re.search(rb"[\r\n](OBR|ORC)\|", sample.content) for sample in samples)

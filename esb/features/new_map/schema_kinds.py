@@ -9,8 +9,8 @@ from typing import Any, Final, Literal
 
 from lxml import etree
 
-from esb.config.sections.csv_file import find_delimiter
 from esb.message.csv_reader import CsvDialect, CsvReader
+from esb.message.header_rule import HeaderRule
 
 SchemaKind = Literal["", "XML Schema", "WSDL", "JSON Schema", "OpenAPI document", "CSV header"]
 
@@ -78,7 +78,7 @@ def read_header(content: bytes) -> list[str]:
     text = _decode(content[:_MAX_HEADER_BYTES]).encode()
     if len(content) > _MAX_HEADER_BYTES or b"\0" in text or text.startswith((b"[", b"MSH|")):
         return []
-    delimiter = find_delimiter(text, ())
+    delimiter = HeaderRule().find_in_text(text.decode(), by_width=True).delimiter
     records = CsvReader([text], CsvDialect(delimiter, skip_spaces=True))
     rows = [row for row in records if not row.is_blank(delimiter) and not row.is_separator_line(delimiter)]
     columns = [name.strip() for name in rows[0].cells[: rows[0].named_width()]] if len(rows) == 1 else []

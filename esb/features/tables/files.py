@@ -44,7 +44,9 @@ def rewrite_table(own: CsvFile, rows: Sequence[Sequence[str]]) -> bytes:
     if own.is_workbook:
         with refusing_as_decode_error():
             writer = table_writer(WORKBOOK_SUFFIX)
-            data = bytes(writer.rewrite_table(own.data, own.form.sheet, own.form.range, old, filled, own.decimal_mark))
+            data: bytes = writer.rewrite_table(
+                own.data, own.form.sheet, own.form.range, old=old, new=filled, mark=own.decimal_mark, named=own.columns
+            )
     else:
         data = _rewrite_text(own, filled)
     written = read_table(own.name, data, own.form, own.decimal_mark, own.columns)

@@ -13,6 +13,7 @@ from decimal import Decimal
 from typing import Any, Final, Literal
 from zoneinfo import ZoneInfo
 
+from esb_plugins.formats.csv.file_form import find_form, find_mark, find_part_form
 from esb_plugins.formats.csv.read_options import ReadOptions
 from esb_plugins.formats.csv.returned_rows import find_returned_form
 from esb_plugins.formats.csv.row_reader import BadRow, Row, RowReader
@@ -53,8 +54,9 @@ class Options(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     """How CSV is read and written."""
 
     format: Literal["csv"] = "csv"
-    delimiter: str = ","
-    """`delimiter`, `quote` and `escape` are single characters; "" is none."""
+    delimiter: str | None = None
+    """`delimiter`, `quote` and `escape` are single characters; "" is none. Without `delimiter` a read takes that of
+    the header, and a write a comma."""
     quote: str = '"'
     escape: str = ""
     lone_escape: Literal["keep", "drop"] | None = None
@@ -62,8 +64,8 @@ class Options(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     spaces: Literal["header", "keep", "skip"] = "header"
     """Whether spaces after a delimiter belong to the cell. With "header" they do, unless the header has them after each
     delimiter."""
-    encoding: Encoding = Encoding("utf-8")
-    """A UTF-8 BOM is accepted."""
+    encoding: Encoding | None = None
+    """By default UTF-8, or for a read the encoding of a byte order mark."""
     header: bool | Literal["once", "each"] = True
     """Whether the first line has the column names. A target that joins bodies writes that line once. With "once" it
     also refuses other columns, and with "each" it repeats the line."""
@@ -72,8 +74,8 @@ class Options(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     their order."""
     row_names: str = ""
     """Reading: the name of a first column that the header does not name."""
-    skip_first: int = 0
-    """Reading: the number of lines that are skipped first."""
+    skip_first: int | None = None
+    """Reading: the number of lines that are skipped first; by default those of a title."""
     head: int = 0
     """Reading: the number of records after the skipped lines that go to `source.head`."""
     foot: int | None = None
@@ -122,8 +124,10 @@ class CsvCodec:
     def __init__(
         self, options: Options, count: Program | None, sums: Mapping[str, Program], zone: tzinfo | None = None
     ) -> None:
+        delimiter = options.delimiter or ","
+        encoding = options.encoding or Encoding("utf-8")
         dialect = CsvDialect(
-            options.delimiter,
+            delimiter,
             options.quote,
             options.escape,
             options.spaces == "skip",
@@ -131,48 +135,30 @@ class CsvCodec:
             options.null,
         )
         self._options = options
-        self._format = replace(options, foot=options.foot or None, formula=options.formula or "text")
+        self._format = replace(
+            options,
+            delimiter=delimiter,
+            encoding=encoding,
+            skip_first=options.skip_first or 0,
+            foot=options.foot or None,
+            formula=options.formula or "text",
+        )
         self._count_total = count
         self._sum_totals = sums
         self._has_totals = count is not None or bool(sums)
         self.whole = self._has_totals or bool(options.foot)
-        self.encoding: str = options.encoding
+        self.encoding: str = encoding
         self.columns = tuple(options.columns)
-        self.decimal_mark = options.decimal or ("" if options.delimiter == "," else "?")
+        self.decimal_mark = options.decimal or ("" if delimiter == "," else "?")
         has_other_lines = options.skip_first or options.head or options.comment
         self.joining = "rows" if not options.header else "" if has_other_lines else "header"
         self.media_type = "text/csv; header=present" if options.header == "once" else "text/csv"
-        self._read_options = ReadOptions(
-            dialect=dialect,
-            encoding=options.encoding,
-            header=bool(options.header),
-            columns=tuple(options.columns),
-            named=frozenset([*options.columns, *options.types, *options.sum, options.row_names]),
-            row_names=options.row_names,
-            has_totals=self._has_totals,
-            skip_first=options.skip_first,
-            head=options.head,
-            foot=options.foot,
-            comment=options.comment,
-            skip_blank=options.blank == "skip",
-            pad=options.short == "pad",
-            null=options.null,
-            decimal=options.decimal,
-            mark=self.decimal_mark,
-            types=options.types,
-            booleans={"1": True, "0": False, options.true.lower(): True, options.false.lower(): False},
-            dates=() if options.dates is None else (options.dates,),
-            max_row=int(options.max_row),
-            sums=tuple(options.sum),
-            keeps_spaces=options.spaces == "keep",
-            spaces_as_header=options.spaces == "header",
-            text_formulas=options.formula != "keep",
-        )
-        self.typed_value = self._read_options.typed_value
+        self._read_options = _read_options(options, dialect, self.decimal_mark)
+        self.typed_value = self._read_options.typed_by_mark
         self._writer = Writer(
             WriteOptions(
                 dialect=dialect,
-                encoding=options.encoding,
+                encoding=encoding,
                 header=bool(options.header),
                 columns=tuple(options.columns),
                 newline=options.newline,
@@ -190,7 +176,7 @@ class CsvCodec:
 
     def with_columns(self, named: frozenset[str], /) -> CsvCodec:
         codec = copy(self)
-        codec._read_options = replace(self._read_options, named=self._read_options.named | named)
+        codec._read_options = self._read_options.with_names(named)
         return codec
 
     def decode(self, body: bytes, /) -> Decoded:
@@ -205,7 +191,7 @@ class CsvCodec:
 
     def decode_part(self, raw: bytes, /) -> Decoded:
         """The row of one part, which consists of the header and the text of the row."""
-        reader = RowReader(self._read_options, [raw], is_part=True)
+        reader = RowReader(find_part_form(raw, self._read_options), [raw], is_part=True)
         rows = [_checked(row).values for row in reader.rows()]
         if len(rows) != 1:
             raise DecodeError(f"a part is one row, not {len(rows)}", code="M217", line=1)
@@ -229,6 +215,15 @@ class CsvCodec:
     def keeps(self, codec: object) -> bool:
         """Whether this codec writes the format that `codec` reads, so that unchanged bytes can be sent as they are."""
         return isinstance(codec, CsvCodec) and codec._format == self._format
+
+    def has_other_form(self, raw: bytes, /) -> bool:
+        """Whether a body or a part was read in a form that it has shown itself, and that no write has."""
+        options = self._read_options
+        return find_form(raw, options) != options or find_part_form(raw, options) != options
+
+    def find_mark(self, raw: bytes, /) -> str:
+        """The `decimal_mark` for one body or part, which may have shown another delimiter."""
+        return find_mark(raw, self._read_options)
 
     def is_returned(self, head: bytes, /) -> bool:
         return find_returned_form(head, self._read_options) is not None
@@ -264,6 +259,37 @@ class CsvCodec:
         for column, program in self._sum_totals.items():
             expected = program.evaluate(message)
             _check_total(f'the sum of "{column}"', expected, reader.sums[column], f"sum.{column}", hint)
+
+
+def _read_options(options: Options, dialect: CsvDialect, mark: str) -> ReadOptions:
+    return ReadOptions(
+        dialect=dialect,
+        encoding=options.encoding or "utf-8",
+        header=bool(options.header),
+        columns=tuple(options.columns),
+        finds_delimiter=bool(options.header) and options.delimiter is None,
+        finds_encoding=options.encoding is None,
+        finds_title=bool(options.header) and options.skip_first is None and not (options.head or options.row_names),
+        row_names=options.row_names,
+        has_totals=options.count is not None or bool(options.sum),
+        skip_first=options.skip_first or 0,
+        head=options.head,
+        foot=options.foot,
+        comment=options.comment,
+        skip_blank=options.blank == "skip",
+        pad=options.short == "pad",
+        null=options.null,
+        decimal=options.decimal,
+        mark=mark,
+        types=options.types,
+        booleans={"1": True, "0": False, options.true.lower(): True, options.false.lower(): False},
+        dates=() if options.dates is None else (options.dates,),
+        max_row=int(options.max_row),
+        sums=tuple(options.sum),
+        keeps_spaces=options.spaces == "keep",
+        spaces_as_header=options.spaces == "header",
+        text_formulas=options.formula != "keep",
+    ).with_names([*options.columns, *options.types, *options.sum, options.row_names])
 
 
 def _check_total(name: str, expected: Any, actual: int | Decimal, place: str, hint: str = "") -> None:
@@ -308,9 +334,10 @@ def open_codec(options: Options, context: Context) -> AbstractAsyncContextManage
 
 
 def _check_characters(options: Options) -> None:
-    if len(options.delimiter) != 1 or options.delimiter in "\r\n\0":
+    delimiter = "," if options.delimiter is None else options.delimiter
+    if len(delimiter) != 1 or delimiter in "\r\n\0":
         raise OptionError("delimiter", f"{options.delimiter!r} is not one character", 'write ";" or "\\t"')
-    seen = {options.delimiter}
+    seen = {delimiter}
     for name, mark in (("quote", options.quote), ("escape", options.escape)):
         if len(mark) > 1 or mark in ("\r", "\n", "\0", " "):
             raise OptionError(name, f"{mark!r} must be one character or empty")

@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final
 
 from msgspec import Struct
+from msgspec.structs import replace
 
-from esb import CsvDialect, FieldType, Mark, typed_value
+from esb import CsvDialect, FieldType, HeaderRule, Mark, decimal_mark_of, typed_value
 
+SAMPLE_BYTES: Final = 65_536
+"""The beginning of a file, which shows its form."""
 SAMPLE_ROWS: Final = 20
 """Records that are compared with the header before the first row is read."""
 
@@ -22,6 +25,11 @@ class ReadOptions(Struct, frozen=True, kw_only=True):
     columns: tuple[str, ...] = ()
     named: frozenset[str] = frozenset()
     """The columns that are found in any letter case."""
+    rule: HeaderRule = HeaderRule()
+    finds_delimiter: bool = False
+    finds_encoding: bool = False
+    finds_title: bool = False
+    """The `rule` finds each of the three where no option gives it."""
     row_names: str = ""
     skip_first: int = 0
     head: int = 0
@@ -42,6 +50,22 @@ class ReadOptions(Struct, frozen=True, kw_only=True):
     spaces_as_header: bool = False
     keeps_spaces: bool = False
     dates: tuple[str, ...] = ()
+
+    def with_names(self, named: Iterable[str]) -> ReadOptions:
+        """The options with more named columns."""
+        names = self.named.union(filter(None, named))
+        return replace(self, named=names, rule=HeaderRule(names))
+
+    def with_delimiter(self, delimiter: str) -> ReadOptions:
+        """The options with a delimiter that was found in place of the comma. It says nothing about the decimal mark."""
+        if delimiter == self.dialect.delimiter:
+            return self
+        return replace(self, dialect=self.dialect._replace(delimiter=delimiter), mark=self.decimal or "?")
+
+    def typed_by_mark(self, text: str, kind: FieldType, dates: Sequence[str] = ()) -> Any:
+        """Like `typed_value`, for a cell that has left its reader. Only its mark tells of a found delimiter."""
+        options = self.with_delimiter(";") if decimal_mark_of(text) == "?" else self
+        return options.typed_value(text, kind, dates)
 
     def typed_value(self, text: str, kind: FieldType, dates: Sequence[str] = ()) -> Any:
         """The value of a cell as this type. Raises ValueError."""

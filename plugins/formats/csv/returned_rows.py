@@ -6,28 +6,26 @@ and the foot of the first file are missing. A spreadsheet can have changed the d
 
 from __future__ import annotations
 
-import codecs
 import re
 from collections.abc import Sequence
 from itertools import islice
 from typing import Final
 
-from esb_plugins.formats.csv.read_options import SAMPLE_ROWS, ReadOptions
+from esb_plugins.formats.csv.read_options import SAMPLE_BYTES, SAMPLE_ROWS, ReadOptions
 from msgspec.structs import replace
 
-from esb import CsvDialect, CsvReader, CsvRecord
+from esb import CsvDialect, CsvReader, CsvRecord, HeaderRule
 
-SAMPLE_BYTES: Final = 65_536
 _ADDED_NAMES: Final = re.compile(r"line(_\d+|)\nreason\1", re.IGNORECASE)
 _HEADER_END: Final = re.compile(r'([^\w" ]) ?"?line(?:_\d+)?"?\1 ?"?reason', re.IGNORECASE)
 _ROW_END: Final = re.compile(r'([^\w" ])"?(\d+)"?\1.{0,2000}?\bline \2\b')
 _NUMBER_WITH_MARK: Final = re.compile(r"[+-]?[\d.,]*([.,])\d+")
-_BYTE_ORDER_MARKS: Final = {codecs.BOM_UTF8: "utf-8", codecs.BOM_UTF16_LE: "utf-16", codecs.BOM_UTF16_BE: "utf-16"}
+_THOUSANDS: Final = re.compile(r"(?<![\w.,])[1-9]\d{0,2}\.\d{3}(?![\w.,])")
 
 
 def find_returned_form(start: bytes, options: ReadOptions) -> ReadOptions | None:
     """The options that read a returned file with this beginning; None for any other file."""
-    encoding = next((name for mark, name in _BYTE_ORDER_MARKS.items() if start.startswith(mark)), options.encoding)
+    encoding = HeaderRule.find_encoding(start) or options.encoding
     text = start[:SAMPLE_BYTES].decode(encoding, "replace").replace("\0", "")
     if b"line" not in text.encode(errors="replace").lower():  # `str.lower` is slow beyond ASCII
         return None
@@ -42,6 +40,14 @@ def find_returned_form(start: bytes, options: ReadOptions) -> ReadOptions | None
     else:
         is_returned = bool(first) and _is_returned_row(first[0], len(options.columns))
     return replace(options, dialect=dialect, encoding=encoding, skip_first=0, head=0) if is_returned else None
+
+
+def keeps_delimiter(start: bytes, returned: ReadOptions) -> bool:
+    """Whether returned rows stay in their delimiter. Their first file may have had it too, and between commas its
+    `1.250` would no longer be ambiguous."""
+    if not returned.finds_delimiter or returned.decimal == ".":
+        return False
+    return len(start) >= SAMPLE_BYTES or _THOUSANDS.search(start.decode(returned.encoding, "replace")) is not None
 
 
 def _is_returned_row(record: CsvRecord, width: int) -> bool:

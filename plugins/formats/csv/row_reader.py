@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain, islice, repeat
 from typing import Any, Final
 
-from esb_plugins.formats.csv import header, returned_rows
+from esb_plugins.formats.csv import file_form, header, returned_rows
 from esb_plugins.formats.csv.cell_values import CellValues
 from esb_plugins.formats.csv.read_options import SAMPLE_ROWS, ReadOptions
 from esb_plugins.formats.total_lines import LineWatch
@@ -57,14 +57,18 @@ class RowReader:
     def __init__(
         self, options: ReadOptions, chunks: Iterable[bytes], *, is_part: bool = False, by_line: bool = False
     ) -> None:
+        returned = None
+        if not is_part:
+            start, chunks = file_form.peek_bytes(chunks)
+            returned = returned_rows.find_returned_form(start, options)
+            if returned is None:
+                options = file_form.find_form(start, options)
+            elif returned_rows.keeps_delimiter(start, returned):
+                options = options.with_delimiter(returned.dialect.delimiter)
         self._options = options
         self._is_part = is_part
         self._dialect = options.dialect
         self._mark = options.mark
-        returned = None
-        if not is_part:
-            start, chunks = _peek_bytes(chunks)
-            returned = returned_rows.find_returned_form(start, options)
         self._saved = saved = returned or options
         self._added_at = len(options.columns) if returned and not options.header else 0
         self._last_returned_line = 0
@@ -130,12 +134,16 @@ class RowReader:
                 yield from self._rows_of_records(ready, watch)
         watch.finish()
         self._note_long_rows()
-        self.foot = [_checked_cells(record) for record in waiting]
+        self.foot = [self._cells_for_source(record) for record in waiting]
         if waiting and not options.has_totals:
             if last is None:
                 header.check_foot_is_no_row(waiting[0], len(self.columns))
             else:
                 header.check_foot_is_unlike_row(waiting[0], last)
+
+    def _cells_for_source(self, record: CsvRecord) -> list[str]:
+        file_form.check_numbers(record, self._options)
+        return _checked_cells(record)
 
     def _start_watch(self) -> LineWatch:
         """A part and returned rows were checked with their file."""
@@ -220,7 +228,7 @@ class RowReader:
             self._above = self._reader.skip_lines(options.skip_first)
             records = _without_separator_line(records, options.dialect.delimiter)
             for record in islice(records, options.head):
-                self.head.append(_checked_cells(record))
+                self.head.append(self._cells_for_source(record))
                 self._above.append(record)
         yield from self._without_blanks(records)
 
@@ -251,13 +259,17 @@ class RowReader:
             self._set_columns(record)
             return records
         first, records = _peek(records, SAMPLE_ROWS)
+        has_title = options.finds_title and options.skip_first > 0
         self._added_at = returned_rows.find_added_columns(record, options.columns, first)
         if self._added_at:
             record = self._restore(record)
             first, records = _peek(map(self._restore, records), SAMPLE_ROWS)
-        elif not (options.columns or options.types or options.sums):
+        elif not (options.columns or options.types or options.sums or has_title):
             header.check_header_is_no_row(record, self._above, first)
         self._set_columns(record, () if self._added_at else first)
+        if has_title:
+            titles = [title.cells for title in self._above if not title.text.startswith(options.comment or "sep=")]
+            options.rule.note_titles(titles, len(self.columns), f"skip_first = {options.skip_first}")
         self._sampled_count = 0 if self._added_at else max(len(first) - 1, 0)  # the last one may have an open quote
         has_regular_header = not options.row_names and not self._unnamed_count
         self._has_row_names = has_regular_header and header.has_row_names(len(self.columns), first)
@@ -315,6 +327,8 @@ class RowReader:
         header.check_names(names, record, first, options, skips_spaces=self._dialect != options.dialect)
         self.columns = names
         self.header_text = record.text
+        if options.finds_delimiter and self._dialect.delimiter != "," and not self._is_part:
+            self.header_text = file_form.part_header(record.text, _names_of(record, self._dialect), options)
 
     def _check_delimiter(self, names: Sequence[str], record: CsvRecord) -> None:
         """Raises DecodeError when the header is one cell that contains another usual delimiter. Every row would be one
@@ -429,15 +443,6 @@ def _checked_cells(record: CsvRecord) -> list[str]:
     if record.fault:
         raise _record_error(record)
     return record.cells
-
-
-def _peek_bytes(chunks: Iterable[bytes]) -> tuple[bytes, Iterator[bytes]]:
-    """The beginning of a stream, and the whole stream."""
-    stream, first, size = iter(chunks), [], 0
-    while size < returned_rows.SAMPLE_BYTES and (chunk := next(stream, None)) is not None:
-        first.append(chunk)
-        size += len(chunk)
-    return b"".join(first), chain(first, stream)
 
 
 def _peek(records: Iterator[CsvRecord], most: int) -> tuple[list[CsvRecord], Iterator[CsvRecord]]:

@@ -6,7 +6,7 @@ meaning, and `writer` writes.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from contextlib import AbstractAsyncContextManager, nullcontext
 from io import BytesIO
 from itertools import islice
@@ -45,17 +45,19 @@ def open_codec(options: Options, context: Context) -> AbstractAsyncContextManage
 
 
 def read_table(
-    content: bytes, sheet: str, cells: str, max_size: int, max_rows: int | None = None
+    content: bytes, sheet: str, cells: str, max_size: int, max_rows: int | None = None, named: Collection[str] = ()
 ) -> Iterator[tuple[int, list[Any]]]:
-    """Yields the header and the rows of a table of the configuration, each with its line. Raises DecodeError, and
-    OptionError for a wrong name of the sheet or range of cells."""
+    """Yields the header and the rows of a table of the configuration, each with its line. A title comes without cells.
+    Raises DecodeError, and OptionError for a wrong name of the sheet or range of cells."""
     from esb_plugins.formats.xlsx.codec import limited_rows
     from esb_plugins.formats.xlsx.table import open_table
 
     options = Options(sheet=sheet, range=cells)
     check_options(options)
-    with open_table(content, options) as table:
+    with open_table(content, options, named=named) as table:
         rows = list(islice(limited_rows(table, max_size), max_rows))
+    for line in table.title_lines:
+        yield line, []
     yield table.header_line, list(table.names.values())
     for row in rows:
         if row.error is not None:

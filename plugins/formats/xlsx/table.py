@@ -21,7 +21,7 @@ from esb_plugins.formats.xlsx.workbook import Cells, Line, Workbook, is_filled
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb import DecodeError, spell_columns, with_decimal_mark
+from esb import DecodeError, HeaderRule, spell_columns, with_decimal_mark
 
 SAMPLE_ROWS: Final = 30
 """The first rows, among which the header is looked for and with which it is compared."""
@@ -39,10 +39,21 @@ def filled_columns(cells: Cells) -> list[int]:
     return sorted(column for column, value in cells.items() if is_filled(value))
 
 
-def find_header(first: Sequence[Line], columns: Sequence[str]) -> int:
-    """The index of the header: the first row, or the row with the declared columns if those above it are narrower."""
-    widths = (len(filled_columns(cells)) for _, cells in first)
-    return next((index for index, width in enumerate(widths) if width >= len(columns)), 0) if columns else 0
+def find_header(first: Sequence[Line], options: Options, named: Collection[str]) -> int:
+    """The index of the header. With declared columns all narrower rows are passed over, with a notice for one that
+    is no title."""
+    used = sorted({column for _, cells in first for column in cells})
+    rows = [[cell_text(cells.get(column)) for column in used] for _, cells in first]
+    if options.columns:
+        widths = (len(filled_columns(cells)) for _, cells in first)
+        at = next((index for index, width in enumerate(widths) if width >= len(options.columns)), 0)
+    else:
+        at = 0 if options.range else HeaderRule(named).count_titles(rows)
+    if at:
+        line, cells = first[at]
+        filled = filled_columns(cells)
+        HeaderRule.note_titles(rows[:at], len(filled), f'range = "{cell_name(filled[0], line)}"')
+    return at
 
 
 def read_names(header: Line) -> Names:
@@ -177,6 +188,7 @@ class Table:
         self.size = book.size_of(self._sheet)
         self.names: Names = {}
         self.header_line = 0
+        self.title_lines: list[int] = []
         self.foot: list[list[str]] = []
         self._added: set[int] = set()
         self._above: Line | None = None
@@ -200,7 +212,8 @@ class Table:
         first = list(islice(lines, SAMPLE_ROWS))
         repeated: Cells = {}
         if self._options.header:
-            at = 0 if self.is_returned else find_header(first, self._options.columns)
+            at = 0 if self.is_returned else find_header(first, self._options, self._named)
+            self.title_lines = [line for line, _ in first[:at]]
             self._read_header(first[at:])
             repeated, first = first[at][1], first[at + 1 :]
         else:

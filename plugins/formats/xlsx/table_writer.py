@@ -56,12 +56,14 @@ def read_version(content: bytes) -> str:
     return "" if found is None else found[1].decode()
 
 
-def rewrite_table(content: bytes, sheet: str, cells: str, old: Rows, new: Rows, mark: str) -> bytes:
+def rewrite_table(
+    content: bytes, sheet: str, cells: str, old: Rows, new: Rows, mark: str, named: Sequence[str] = ()
+) -> bytes:
     """The workbook with the rows `new` in place of `old`, which are the texts of its table. `mark` is their decimal
     mark. Raises EncodeError and DecodeError."""
     with refusing_damage(), ExitStack() as resources:
         book, archive = Workbook(BytesIO(content), resources), Archive(BytesIO(content))
-        table = Table(book, Options(sheet=sheet, range=cells))
+        table = Table(book, Options(sheet=sheet, range=cells), named)
         rows, file = list(table.rows()), book.find_sheet(sheet).file
         lines = [row.line for row in rows]
         last = max(lines, default=table.header_line)

@@ -144,7 +144,6 @@ def test_declared_columns_are_what_the_header_must_say_in_any_order() -> None:
         (b"\n\n", "M218", 2),
         (b"a,b\n1,\0\n", "M213", 2),
         (b"a,b\n1,2\n\xff,3\n", "M213", 3),
-        ("a,b\n1,2\n".encode("utf-16"), "M213", 1),
         ("a,b\n1,2\n".encode("utf-16-le"), "M213", 1),
     ],
 )

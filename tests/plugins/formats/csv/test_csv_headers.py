@@ -140,7 +140,7 @@ def test_a_formula_in_the_header_is_treated_as_one_in_a_row() -> None:
 
 def test_a_title_is_named_also_when_columns_have_types() -> None:
     with pytest.raises(DecodeError, match="skip_first = 1"):
-        csv_codec(types={"no": "int"}).decode(b"Orders\nno,name\n1,Bolt\n")
+        csv_codec(types={"no": "int"}, skip_first=0).decode(b"Orders\nno,name\n1,Bolt\n")
 
 
 @pytest.mark.parametrize("header", ["a,b,a", "a,b,a,"])

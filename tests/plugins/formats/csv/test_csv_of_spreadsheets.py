@@ -62,7 +62,7 @@ def test_a_value_in_a_column_without_a_name_is_never_dropped() -> None:
         ("Orders of May\nid,name,total\n1,Bolt,2\n", "names in that line\\? then write skip_first = 1"),
         ("Orders\nof May\n\nid,name\n1,Bolt\n2,Press\n", "names in that line\\? then write skip_first = 3"),
         ("```csv\nid,name\n1,Bolt\n```\n", "names in that line\\? then write skip_first = 1"),
-        ("sep=;\nid;name\n1;Bolt\n", 'write delimiter = ";"'),
+        ("sep=;\nid\n1\n", 'write delimiter = ";"'),
         ('id,name\n1, "Bolt, long"\n', 'there is a space before a quote on line 2; write spaces = "skip"'),
         ('id,name\n1, "Bolt"\n', 'there is a space before a quote on line 2; write spaces = "skip"'),
     ],

@@ -1,0 +1,119 @@
+"""Completes the options of a read by the form that a file shows: its encoding, its delimiter and its title.
+
+A stored part is the header and one row, in the delimiter of their file. That keeps `1.250` ambiguous when the part is
+read again. Its header shows the delimiter without the configuration, which may have changed by then.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import chain
+from typing import Final
+
+from esb_plugins.formats.csv.read_options import SAMPLE_BYTES, ReadOptions
+from msgspec.structs import replace
+
+from esb import CsvDialect, CsvRecord, DecodeError, HeaderRule, cell_number
+
+_OTHER_DELIMITER: Final = re.compile(rb"[;\t|]")
+_DELIMITER: Final = re.compile(r"[,;\t|]")
+
+
+def peek_bytes(chunks: Iterable[bytes]) -> tuple[bytes, Iterator[bytes]]:
+    """The beginning of a stream, and the whole stream."""
+    stream = iter(chunks)
+    first: list[bytes] = []
+    size = 0
+    for chunk in stream:
+        first.append(chunk)
+        size += len(chunk)
+        if size >= SAMPLE_BYTES:
+            break
+    return b"".join(first), chain(first, stream)
+
+
+def find_form(start: bytes, options: ReadOptions) -> ReadOptions:
+    """The options for a file with this beginning. They are equal to the given ones if it has the declared form."""
+    if options.finds_encoding:
+        options = replace(options, encoding=HeaderRule.find_encoding(start) or options.encoding)
+    if not options.finds_delimiter and not (options.finds_title and options.named):
+        return options
+    rule = options.rule
+    text = start[:SAMPLE_BYTES].decode(options.encoding, "replace")
+    if _has_usual_header(text, options):
+        return options
+    found = rule.find_in_text(
+        text,
+        None if options.finds_delimiter else options.dialect.delimiter,
+        dialect=options.dialect,
+        above=None if options.finds_title else options.skip_first + options.head,
+        comment=options.comment,
+    )
+    return replace(options.with_delimiter(found.delimiter), skip_first=options.skip_first + found.title_lines)
+
+
+def _has_usual_header(text: str, options: ReadOptions) -> bool:
+    """A quick look at the first line, which spares most messages the search."""
+    line = text.partition("\n")[0]
+    delimiter = options.dialect.delimiter
+    if not options.finds_title or options.comment or set(_DELIMITER.findall(line)) != {delimiter}:
+        return False
+    return not options.named or options.rule.count_names(line.split(delimiter)) > 0
+
+
+def find_part_form(raw: bytes, options: ReadOptions) -> ReadOptions:
+    """The options for a stored part."""
+    if not options.finds_delimiter:
+        return options
+    text = raw[:SAMPLE_BYTES].decode(options.encoding, "replace")
+    return options.with_delimiter(find_part_delimiter(text, options))
+
+
+def find_part_delimiter(text: str, options: ReadOptions) -> str:
+    """The delimiter of a header. It is a comma, unless only another one stands outside of quotes."""
+    line = text.partition("\n")[0].partition("\r")[0]
+    quote = options.dialect.quote
+    if quote and quote in line:
+        mark = re.escape(quote)
+        bare = re.sub(rf"(?<![^,;\t|]) *{mark}(?>[^{mark}]|{mark}{mark})*+{mark}", "", text)
+        line = bare.partition("\n")[0].partition("\r")[0]
+    delimiter = "" if "," in line else CsvDialect.find_delimiter(line)
+    if not delimiter or delimiter == options.dialect.escape:
+        return ","
+    rule = options.rule
+    if rule.count_names([line]) or not (quote or rule.count_names(line.split(delimiter))):
+        return ","  # the name of a single column
+    return delimiter
+
+
+def find_mark(raw: bytes, options: ReadOptions) -> str:
+    """The decimal mark that the cells of a body or a part carry."""
+    if not options.finds_delimiter or not _OTHER_DELIMITER.search(raw, 0, SAMPLE_BYTES):
+        return options.mark
+    return find_form(raw, options).mark or find_part_form(raw, options).mark
+
+
+def check_numbers(record: CsvRecord, options: ReadOptions) -> None:
+    """Refuses a head or a foot with a number that a found delimiter makes ambiguous. `source` keeps no marks."""
+    for cell in record.cells if options.finds_delimiter else ():
+        try:
+            cell_number(cell.strip(), options.decimal, options.dialect.delimiter)
+        except ValueError as error:
+            raise DecodeError(f"line {record.line}: {error}", code="M293", line=record.line) from None
+
+
+def part_header(text: str, names: Sequence[str], options: ReadOptions) -> str:
+    """The header with quotes around its names if it does not show its delimiter. Raises DecodeError if they
+    do not help, as with a single name."""
+    delimiter, quote = options.dialect[:2]
+    if find_part_delimiter(text, options) == delimiter:
+        return text
+    cells = [f"{quote}{name.replace(quote, quote * 2)}{quote}" for name in names]
+    separator = f"{delimiter} " if options.dialect.has_spaces(text) else delimiter
+    quoted = separator.join(cells) + "\n"
+    if find_part_delimiter(quoted, options) != delimiter:
+        message = f"the header does not show its delimiter; write delimiter = {json.dumps(delimiter)}"
+        raise DecodeError(message, code="M218", line=options.skip_first + 1)
+    return quoted

@@ -1,0 +1,183 @@
+"""Each reader of rows finds the header in each form that a file can show."""
+
+from __future__ import annotations
+
+import json
+import random
+from typing import Any
+
+import pytest
+from esb_plugins.file_kit.rejected_files import format_rejected
+from esb_plugins.formats.csv import CsvCodec, Options, file_form
+from support.workbooks import workbook, xlsx_codec
+
+from esb import BadPart, DecodeError
+from esb.config.sections.csv_file import FileForm
+from esb.features.tables.files import read_table, rewrite_table
+from esb.message.guesses import LISTENER, Guess, call_with
+from esb.testing.harness import open_harness
+
+NAMED = frozenset({"sku", "price"})
+ROW = {"sku": "Ä1", "price": "5"}
+TEXTS = {
+    "comma": "sku,price\nÄ1,5\n",
+    "semicolon": "SKU;Price\r\nÄ1;5\r\n",
+    "tab": "sku\tprice\rÄ1\t5\r",
+    "bar": "sku| price\nÄ1| 5\n",
+    "quotes": '"sku";"price"\n"Ä1";"5"\n',
+    "sep": "sep=;\nsku;price\nÄ1;5\n",
+    "title": "Prices of March,\nsku,price\nÄ1,5\n",
+    "titles": "Prices, March 2026\n;\nAll in euros;\nsku;price\nÄ1;5\n",
+    "sep and title": "sep=;\nPrices\nsku;price\nÄ1;5\n",
+}
+FORMS = [text.encode(encoding) for text in TEXTS.values() for encoding in ("utf-8", "utf-8-sig", "utf-16")]
+
+
+def codec(**options: Any) -> CsvCodec:
+    return CsvCodec(Options(**options), None, {}).with_columns(NAMED)
+
+
+def returned(body: bytes) -> bytes:
+    return format_rejected([(part.line, part.raw, "refused") for part in codec().parts([body], "rows")])
+
+
+def table(body: bytes, name: str = "t.csv") -> list[dict[str, str]]:
+    file = read_table(name, body, FileForm(), "", NAMED)
+    return [dict(zip(file.columns, row.cells, strict=True)) for row in file.rows]
+
+
+def edited_table(body: bytes, name: str = "t.csv") -> list[dict[str, str]]:
+    file = read_table(name, body, FileForm(), "", NAMED)
+    return table(rewrite_table(file, [["B", "6"], file.rows[0].cells]), name)[1:]
+
+
+READERS = {
+    "whole": lambda body: codec().decode(body).tree["rows"],
+    "streamed": lambda body: [part.tree for part in codec().parts([bytes([byte]) for byte in body], "rows")],
+    "stored": lambda body: [codec().decode_part(part.raw).tree for part in codec().parts([body], "rows")],
+    "returned": lambda body: codec().decode(returned(body)).tree["rows"],
+    "table": table,
+    "edited table": edited_table,
+}
+
+
+@pytest.mark.parametrize("reader", READERS)
+def test_each_reader_reads_each_form(reader: str) -> None:
+    for body in FORMS:
+        assert READERS[reader](body) == [ROW], body
+
+
+def test_a_workbook_has_its_header_below_a_title() -> None:
+    body = workbook([["Prices of March"], ["sku", "price"], ["Ä1", "5"]])
+    assert xlsx_codec().with_columns(NAMED).decode(body).tree["rows"] == [ROW]
+    assert edited_table(body, "t.xlsx") == [ROW]
+
+
+@pytest.mark.parametrize("reader", READERS)
+@pytest.mark.parametrize("above", ["A2;", ";7", "bolt;free", '"A2"x;7'])
+def test_a_row_above_the_header_is_no_title(reader: str, above: str) -> None:
+    try:
+        rows = READERS[reader](f"{above}\nsku;price\nÄ1;5\n".encode())
+    except DecodeError:
+        return
+    assert ROW not in rows
+
+
+def test_a_title_is_information_and_a_skipped_row_of_a_workbook_is_a_problem() -> None:
+    guesses: list[Guess] = []
+    call_with(LISTENER, guesses.append, codec().decode, TEXTS["title"].encode())
+    body = workbook([["A2", 7], ["sku", "price", "note"], ["A1", 5, "x"]])
+    call_with(LISTENER, guesses.append, xlsx_codec(columns=["sku", "price", "note"]).decode, body)
+    assert [(guess.is_notice, guess.is_information) for guess in guesses] == [(True, True), (True, False)]
+
+
+@pytest.mark.parametrize(
+    ("options", "form", "encoding", "cure"),
+    [
+        ({"delimiter": ","}, "semicolon", "utf-8", 'delimiter = ";"'),
+        ({"delimiter": ","}, "sep", "utf-8", 'delimiter = ";"'),
+        ({"encoding": "utf-8"}, "comma", "utf-16", 'encoding = "utf-16"'),
+        ({"skip_first": 0}, "title", "utf-8", "skip_first = 1"),
+        ({}, "semicolon", "cp1252", 'encoding = "windows-1252"'),
+    ],
+)
+def test_a_setting_wins_and_no_encoding_is_guessed(options: Any, form: str, encoding: str, cure: str) -> None:
+    with pytest.raises(DecodeError, match=cure):
+        codec(**options).decode(TEXTS[form].encode(encoding))
+
+
+@pytest.mark.parametrize("header", ["sku;price;note", "sku;price;net, gross", 'sku;price;"a\nb"', 'sku;price;5"'])
+def test_thousands_stay_ambiguous_in_a_stored_and_in_a_returned_row(header: str) -> None:
+    body = f"{header}\nA1;1.250;x\n".encode()
+    typed = codec(types={"price": "decimal"})
+    [part] = typed.parts([body], "rows")
+    assert isinstance(part, BadPart)
+    for read, raw in ((typed.decode, body), (typed.decode_part, part.raw), (typed.decode, returned(body))):
+        with pytest.raises(DecodeError, match="write decimal"):
+            read(raw)
+
+
+def test_thousands_in_a_foot_are_refused_with_a_found_delimiter() -> None:
+    with pytest.raises(DecodeError, match="write decimal"):
+        codec(foot=1).decode(b"sku;price\nA1;1250\nTotal;1.250\n")
+
+
+def test_the_look_at_the_first_line_agrees_with_the_search(monkeypatch: pytest.MonkeyPatch) -> None:
+    dice = random.Random(80)
+    words = ["sku", "price", "x", ",", ",", ";", "\n", "\r\n", " ", "sep="]
+    bodies = ["".join(dice.choices(words, k=10)).encode() for _ in range(2000)]
+    quick = list(map(codec().has_other_form, bodies))
+    monkeypatch.setattr(file_form, "_has_usual_header", lambda *_: False)
+    assert quick == list(map(codec().has_other_form, bodies))
+
+
+READ = '{ read = "csv" }'
+SPLIT = '{ split = "rows" }'
+NUMBER = """{ set = { "body.price" = 'decimal(body.price)' } }"""
+KEEP = '{ keep = "has(body.price)", reason = "none" }'
+JSON = '{ write = "json" }'
+ASK = '{ enrich = "route:ask", with = "{body.sku}", into = "local.x" }'
+ROUTES = {
+    "expression": [READ, SPLIT, NUMBER, JSON],
+    "check": [READ, SPLIT, '{ check = "limit@1" }', JSON],
+    "comparison": [READ, SPLIT, '{ keep = "body.price < 9", reason = "dear" }', JSON],
+    "copy": [READ, SPLIT, KEEP, JSON],
+    "shape": ['{ read = "csv", shape = "row@1" }', SPLIT, JSON],
+    "late split": [READ, '{ set = { "body.n" = "1" } }', SPLIT, NUMBER, JSON],
+    "stop": [READ, SPLIT, ASK, NUMBER, JSON],
+    "late stop": [READ, '{ set = { "body.n" = "1" } }', SPLIT, ASK, NUMBER, JSON],
+    "csv": [READ, SPLIT, KEEP, '{ write = "csv" }'],
+}
+CONFIG = """esb = 2
+[defaults]
+owner = "tests@example.org"
+[target.out]
+memory = "out"
+[route.ask]
+from = { route = true }
+do = [{ reply = "yes" }]
+[route.r]
+from = { memory = "in" }
+to = ["out"]
+"""
+SHAPE = {"type": "object", "properties": {"sku": {"type": "string"}, "price": {"type": "number"}}}
+LIMIT = {"type": "object", "properties": {"price": {"maximum": 100}}}
+FILES = {"contracts/row@1.json": json.dumps(SHAPE), "contracts/limit@1.json": json.dumps(LIMIT)}
+
+
+async def sent(steps: str, body: bytes) -> list[bytes]:
+    async with open_harness(f"{CONFIG}do = [{steps}]", files=FILES) as bus:
+        await bus.send("r", body)
+        await bus.settled()
+        return sorted(bus.targets["out"].bodies)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("route", ROUTES)
+async def test_a_route_sends_the_same_for_a_found_form_as_for_a_declared_one(route: str) -> None:
+    steps = ", ".join(ROUTES[route])
+    declared = steps.replace('read = "csv"', 'read = "csv", delimiter = ";", encoding = "utf-16", skip_first = 1')
+    body = "Prices\nsku;price\nA1;5\nA2;1.250\nA3;1,5\nA4;1.5\n".encode("utf-16")
+    bodies = await sent(steps, body)
+    assert bodies
+    assert bodies == await sent(declared, body)
