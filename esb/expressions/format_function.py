@@ -67,7 +67,8 @@ def _fill(scope: Any, value: Any, arguments: Any, *, by_value: bool) -> str:
     made: list[str] = []
     remaining = iter(arguments)
     size = 0
-    for clause in _kept_clauses(value) if len(value) <= _MAX_KEPT_CHARACTERS else _clauses(value):
+    clauses = _kept_clauses(value) if len(value) <= _MAX_KEPT_CHARACTERS else _clauses(value)
+    for clause in clauses:
         if clause.fault:
             raise ExpressionError(clause.fault, code="M259")
         text = _format_clause(scope, clause, remaining, by_value) if clause.verb else ""

@@ -54,7 +54,8 @@ def check_digits(scope: Any, node: Any, names: Names, value: Any, maker_of_ids: 
     a function that is a `maker_of_ids`, because a wrong ID cannot be taken back. `place` is the template of a
     placeholder."""
     has_number = has_point_zero = False
-    for item in value if type(value) is list else (value,):
+    items = value if type(value) is list else [value]
+    for item in items:
         if type(item) is not str and isinstance(item, (int, Decimal)):
             has_number = True
             has_point_zero |= type(item) is Decimal and str(item).endswith(".0")

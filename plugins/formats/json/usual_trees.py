@@ -14,7 +14,7 @@ from esb import spell_moment
 
 _ENCODED_TYPES: Final[frozenset[type]] = frozenset({str, int, bool, NoneType, Decimal, date})
 """The encoder writes these as they are, and the subclasses of `str` too."""
-_CONTAINERS: Final = frozenset({dict, list})
+_CONTAINERS: Final[frozenset[type]] = frozenset({dict, list})
 _MIN_ITEMS: Final = 8
 """Fewer items are checked faster one by one."""
 _MAX_LEVEL_VALUES: Final = 1_000_000
