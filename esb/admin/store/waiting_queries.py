@@ -98,8 +98,8 @@ def holder_of_turn(db: sqlite3.Connection, message: int) -> tuple[str, MessageRo
     line = db.execute("SELECT line, key FROM turn WHERE message = ?", (message,)).fetchone()
     if line is None or (first := turns.read_first(db, line)) is None:
         return None
-    row, mode, _ = first
-    busy = turns.find_busy(db, row, blocks=mode == "block") or row
+    row = first.row
+    busy = turns.find_busy(db, row, blocks=first.mode == "block") or row
     holder, unfinished = (db.execute(f"{MESSAGE} WHERE m.id = ?", (number,)).fetchone() for number in (row, busy))
     return None if holder is None else (message_row(holder).uid, message_row(unfinished))
 

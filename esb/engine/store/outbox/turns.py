@@ -6,6 +6,7 @@ from __future__ import annotations
 
 import sqlite3
 from collections.abc import Iterable, Sequence
+from typing import NamedTuple
 
 import msgspec
 
@@ -22,12 +23,11 @@ SWEPT_LINES = 200
 _JOIN = """INSERT INTO turn (line, key, message, mode) SELECT ?, ?, id, ? FROM message WHERE id = ?
 AND cause <> 'duplicate' AND (stage <> '' OR fingerprint IS NOT NULL) ON CONFLICT DO NOTHING"""
 """The commit may have found that a message is a repeat. A released message keeps the place that it has."""
+_PLACED = "SELECT message FROM turn WHERE message IN (SELECT value FROM json_each(?))"
 _LEAVE_OTHER_LINE = "DELETE FROM turn WHERE message = ? AND (line <> ? OR key <> ?) RETURNING line, key"
 _LINES_OF = """WITH RECURSIVE up (id) AS (SELECT value FROM json_each(?)
 UNION SELECT m.parent FROM up CROSS JOIN message m ON m.id = up.id WHERE m.parent IS NOT NULL)
 SELECT DISTINCT line, key FROM up CROSS JOIN turn ON turn.message = up.id"""
-_FIRST = """SELECT t.message, t.mode, coalesce(m.stage, '') FROM turn t LEFT JOIN message m ON m.id = t.message
-WHERE t.line = ? AND t.key = ? ORDER BY t.seq LIMIT 1"""
 _HEADS = """SELECT t.message, t.mode FROM turn t JOIN message m ON m.id = t.message
 WHERE t.seq IN (SELECT min(seq) FROM turn GROUP BY line, key) AND m.route = ? AND m.accepted_at <= ?"""
 _NEXT_HEADS = """SELECT t.message FROM turn t WHERE t.message > ?
@@ -44,10 +44,25 @@ SELECT m.id FROM down CROSS JOIN message m ON m.id = down.id WHERE {_IS_BUSY} LI
 _ANY_BUSY = _BUSY.format("m.parent = down.id")
 _LAST_BUSY = _BUSY.format("m.id = (SELECT id FROM message WHERE parent = down.id ORDER BY part DESC LIMIT 1)")
 """Follows only the last part of each split. That usually ends last, which spares the walk over all parts."""
+_FIRST = f"""SELECT message, mode, coalesce(m.stage, ''), {_IS_BUSY},
+EXISTS (SELECT 1 FROM message child WHERE child.parent = m.id)
+FROM (SELECT t.message, t.mode, t.mode = 'block' AND own.made <> 'call' AS blocks
+FROM turn t LEFT JOIN message own ON own.id = t.message WHERE t.line = ? AND t.key = ? ORDER BY t.seq LIMIT 1) head
+LEFT JOIN message m ON m.id = head.message"""
 _BEGIN = f"UPDATE message SET stage = substr(stage, {len(TURN_PREFIX) + 1}) WHERE id = ?"
 
 Line = tuple[str, str]
 """The name of a line, and a key."""
+
+
+class First(NamedTuple):
+    """The message whose turn it is. `is_busy` leaves out the messages that were made of it, its children."""
+
+    row: int
+    mode: str
+    stage: str
+    is_busy: int | None
+    has_children: int
 
 
 def has_any(db: sqlite3.Connection) -> bool:
@@ -58,7 +73,7 @@ def has_any(db: sqlite3.Connection) -> bool:
 def advance(transaction: Transaction) -> None:
     """Gives the new messages of a transaction their places, and lets each message begin whose turn has come."""
     db = transaction.db
-    lines = _join(db, transaction.new_turns)
+    lines = _join(db, transaction.new_turns) if transaction.new_turns else []
     if transaction.may_end_any_turn:
         lines += db.execute("SELECT DISTINCT line, key FROM turn")
     elif transaction.advanced:
@@ -91,8 +106,10 @@ class Sweep:
 def _join(db: sqlite3.Connection, new: Sequence[tuple[int, Turn]]) -> list[Line]:
     """Returns the lines that have changed. A corrected message may have another key now."""
     lines = [(turn.line, turn.key) for _, turn in new]
+    placed = {row for (row,) in db.execute(_PLACED, (msgspec.json.encode([row for row, _ in new]),))}
     for row, turn in new:
-        lines += db.execute(_LEAVE_OTHER_LINE, (row, turn.line, index_of(db, turn.key)))
+        if row in placed:
+            lines += db.execute(_LEAVE_OTHER_LINE, (row, turn.line, index_of(db, turn.key)))
     db.executemany(_JOIN, [(turn.line, turn.key, turn.mode, row) for row, turn in new])
     return lines
 
@@ -114,22 +131,29 @@ def _advance_line(transaction: Transaction, line: Line, begun: dict[str, list[in
     db = transaction.db
     has_ended = False
     while (first := read_first(db, line)) is not None:
-        row, mode, stage = first
-        if stage.startswith(TURN_PREFIX):
-            db.execute(_BEGIN, (row,))
-            begun.setdefault(stage.removeprefix(TURN_PREFIX), []).append(row)
+        if first.stage.startswith(TURN_PREFIX):
+            db.execute(_BEGIN, (first.row,))
+            begun.setdefault(first.stage.removeprefix(TURN_PREFIX), []).append(first.row)
             transaction.has_passed_turn |= has_ended
-        if stage or (mode != "split" and is_unfinished(db, row, blocks=mode == "block")):
+        if _keeps_turn(db, first):
             return
-        db.execute("DELETE FROM turn WHERE message = ?", (row,))
+        db.execute("DELETE FROM turn WHERE message = ?", (first.row,))
         has_ended = True
 
 
-def read_first(db: sqlite3.Connection, line: Line) -> tuple[int, str, str] | None:
-    """The row, the mode and the stage of the message whose turn it is."""
+def _keeps_turn(db: sqlite3.Connection, first: First) -> bool:
+    if first.mode == "split":
+        return bool(first.stage)
+    if first.is_busy:
+        return True
+    return bool(first.has_children) and is_unfinished(db, first.row, blocks=first.mode == "block")
+
+
+def read_first(db: sqlite3.Connection, line: Line) -> First | None:
+    """The message whose turn it is."""
     name, key = line
-    found: tuple[int, str, str] | None = db.execute(_FIRST, (name, index_of(db, key))).fetchone()
-    return found
+    found = db.execute(_FIRST, (name, index_of(db, key))).fetchone()
+    return None if found is None else First(*found)
 
 
 def is_unfinished(db: sqlite3.Connection, row: int, *, blocks: bool) -> bool:
