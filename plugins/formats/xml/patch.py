@@ -11,8 +11,9 @@ from esb_plugins.formats.xml.origin import Namespace, Origin, Path, child_elemen
 from esb_plugins.formats.xml.parser import Element, has_text, parser_options
 from esb_plugins.formats.xml.reader import TEXT_KEY, Reader
 from esb_plugins.formats.xml.tree_keys import NIL_TAG, attribute_keys
-from esb_plugins.formats.xml.writer import Writer, escape
+from esb_plugins.formats.xml.writer import Writer
 from esb_plugins.formats.xml.written_names import is_declaration
+from esb_plugins.formats.xml.written_values import escape
 from lxml import etree
 
 from esb import plain_text

@@ -10,7 +10,8 @@ from typing import Any, Final
 
 from esb_plugins.formats.xml.patch import CannotPatch, is_same
 from esb_plugins.formats.xml.reader import TEXT_KEY
-from esb_plugins.formats.xml.writer import SPECIAL_IN_ATTRIBUTE, Writer, escape
+from esb_plugins.formats.xml.writer import Writer
+from esb_plugins.formats.xml.written_values import SPECIAL_IN_ATTRIBUTE, escape
 
 _SECTIONS: Final = re.compile(r"<!--.*?-->|<!\[CDATA\[.*?\]\]>|<\?.*?\?>", re.DOTALL)
 _NAME: Final = re.compile(r"[^ \t\r\n/>]+")

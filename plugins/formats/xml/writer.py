@@ -4,37 +4,30 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from datetime import date, timedelta
 from decimal import Decimal
+from functools import partial
 from itertools import repeat
 from typing import Any, Final, Literal
 
 from esb_plugins.formats.scalars import scalar_text
+from esb_plugins.formats.xml.columns import MIN_ITEMS, ColumnWriter
 from esb_plugins.formats.xml.jsonml import split_element
+from esb_plugins.formats.xml.layouts import Layout, Layouts
 from esb_plugins.formats.xml.markup import divide_sections, respell_markup
 from esb_plugins.formats.xml.origin import Namespace, Origin, Path
 from esb_plugins.formats.xml.reader import MIXED_KEY, TEXT_KEY
 from esb_plugins.formats.xml.tree_keys import BUILT_IN, XSI
 from esb_plugins.formats.xml.value_prefixes import declare_value_prefixes
 from esb_plugins.formats.xml.written_names import NewNames, OriginNames, encoding_label, split_declarations
+from esb_plugins.formats.xml.written_values import SPECIAL_IN_ATTRIBUTE, escape, plain_text
 from msgspec import Struct
 
 from esb import EncodeError
 
-_MAX_LAYOUT_CHARS: Final = 200_000
-_MAX_PLAIN_DIGITS: Final = 40
-_MAX_PLAIN_INTEGER: Final = 10**_MAX_PLAIN_DIGITS
-_SPECIAL_IN_TEXT: Final = re.compile("[&<>\r\x00-\x08\x0b\x0c\x0e-\x1f\ud800-\udfff\ufffe\uffff]")
-SPECIAL_IN_ATTRIBUTE: Final = re.compile('[&<>"\t\n\r\x00-\x08\x0b\x0c\x0e-\x1f\ud800-\udfff\ufffe\uffff]')
-_ENTITIES: Final = {
-    "&": "&amp;",
-    "<": "&lt;",
-    ">": "&gt;",
-    '"': "&quot;",
-    "\t": "&#9;",
-    "\n": "&#10;",
-    "\r": "&#13;",
-}
+_MAX_COLUMN_LEVELS: Final = 30
+"""Columns take more frames of the stack for each level."""
 
 
 class WriteOptions(Struct, frozen=True, kw_only=True):
@@ -54,49 +47,6 @@ class WriteOptions(Struct, frozen=True, kw_only=True):
     may_lose_order: bool = False
 
 
-class _Layout(Struct, frozen=True):
-    """The keys of an object by their roles. `attributes` has the key and the name of each attribute. A key that is no
-    string is among them, without a name, and is refused in its turn."""
-
-    attributes: Sequence[tuple[Any, str]]
-    children: Sequence[str]
-    has_text: bool
-    may_declare: bool
-    has_only_children: bool
-
-
-class _Layouts(dict[tuple[Any, ...], _Layout]):
-    """The layout for the keys of an object. Forgets all when it has too many."""
-
-    def __init__(self) -> None:
-        super().__init__()
-        self._chars = 0
-
-    def __missing__(self, keys: tuple[Any, ...]) -> _Layout:
-        attributes = []
-        children = []
-        for key in keys:
-            if not isinstance(key, str):
-                attributes.append((key, ""))
-            elif key[:1] == "@":
-                attributes.append((key, key[1:]))
-            elif key not in (TEXT_KEY, MIXED_KEY):
-                children.append(key)
-        has_text = TEXT_KEY in keys or MIXED_KEY in keys
-        may_declare = any(name.startswith("xmlns") for _, name in attributes)
-        layout = _Layout(attributes, children, has_text, may_declare, has_only_children=0 < len(children) == len(keys))
-        if all(name for _, name in attributes):
-            self._keep(keys, layout)
-        return layout
-
-    def _keep(self, keys: tuple[str, ...], layout: _Layout) -> None:
-        self[keys] = layout
-        self._chars += sum(map(len, keys))
-        if self._chars > _MAX_LAYOUT_CHARS:
-            self.clear()
-            self._chars = 0
-
-
 class Writer:
     """Writes whole documents. Raises EncodeError with the field path."""
 
@@ -105,7 +55,7 @@ class Writer:
         self._names = NewNames({**BUILT_IN, **options.namespaces}, options.encoding)
         self._has_long_form = options.empty == "long"
         self._indentation = " " * options.indent
-        self._layouts = _Layouts()
+        self._layouts = Layouts()
 
     def origin_names(self, origin: Origin, path: Path = (), parent_namespace: Namespace | None = None) -> OriginNames:
         """The names for writing into a document that was read from XML, below the element at `path`."""
@@ -116,8 +66,16 @@ class Writer:
     ) -> bytes:
         """The same tree gives the same bytes. `origin` has the namespaces of the document that the tree was read
         from. Its `doctype` is written if it names the root, and `original` gives its root element."""
+        if origin is not None:
+            return self._write_document(tree, self.origin_names(origin), doctype, original)
+        with suppress(EncodeError, ValueError):  # only the order of the document finds the first error, with its place
+            return self._write_document(tree, self._names.for_document(allows_columns=True), doctype, original)
+        return self._write_document(tree, self._names.for_document(), doctype, original)
+
+    def _write_document(
+        self, tree: Any, names: NewNames | OriginNames, doctype: str, original: Callable[[], str]
+    ) -> bytes:
         options = self._options
-        names = self._names.for_document() if origin is None else self.origin_names(origin)
         out: list[str] = []
         separator = "\n" if options.indent else ""
         if options.jsonml:
@@ -232,7 +190,7 @@ class Writer:
         out: list[str],
         name: str,
         tree: Mapping[str, Any],
-        layout: _Layout,
+        layout: Layout,
         names: NewNames | OriginNames,
         separator: str,
         place: str,
@@ -248,7 +206,7 @@ class Writer:
         if depth <= 0:
             raise EncodeError("nested deeper than the option depth allows", code="M214", place=place[:80])
         for key, attribute in layout.attributes:
-            text = _plain_text(tree[key])
+            text = plain_text(tree[key])
             if text and attribute in names.ready_keys:
                 out.append(f' {attribute}="{text}"')
             else:
@@ -265,7 +223,7 @@ class Writer:
         if value is None:
             self._write_null(out, name, names, place)
         else:
-            self._write_end(out, name, _plain_text(value) or self._text_of(tree, [], place))
+            self._write_end(out, name, plain_text(value) or self._text_of(tree, [], place))
 
     def _children_of(self, tree: Mapping[str, Any], keys: Sequence[str]) -> list[tuple[str, Any]]:
         """The fields with these keys that are not left out."""
@@ -323,14 +281,38 @@ class Writer:
                     out.append(separator)
                     self._write_object(out, key, value, layout, names, separator, f"{place}.{key}", depth)
                 continue
-            text = _plain_text(value)
+            text = plain_text(value)
             if text and key in ready_keys:
                 out.append(f"{separator}<{key}>{text}</{key}>")
             elif isinstance(value, (list, tuple)) and not are_items:
-                self._write_children(out, zip(repeat(key), value), names, separator, place, depth, are_items=True)
+                self._write_items(out, key, value, names, separator, place, depth)
             elif are_items or not self._is_left_out(value):
                 out.append(separator)
                 self._write_element(out, key, value, names, separator, f"{place}.{key}", depth)
+
+    def _write_items(
+        self,
+        out: list[str],
+        key: str,
+        items: Sequence[Any],
+        names: NewNames | OriginNames,
+        separator: str,
+        place: str,
+        depth: int,
+    ) -> None:
+        least_depth = max(self._options.depth - _MAX_COLUMN_LEVELS, 0)
+        is_table = len(items) >= MIN_ITEMS and set(map(type, items)) == {dict}
+        if is_table and depth > least_depth and isinstance(names, NewNames) and names.allows_columns:
+            write_field = partial(self._field_text, names)
+            columns = ColumnWriter(names, self._layouts, self._indentation, least_depth, write_field)
+            out += columns.write(key, items, separator, depth)
+        else:
+            self._write_children(out, zip(repeat(key), items), names, separator, place, depth, are_items=True)
+
+    def _field_text(self, names: NewNames, key: str, value: Any, separator: str, depth: int) -> str:
+        out: list[str] = []
+        self._write_children(out, [(key, value)], names, separator, "", depth)
+        return "".join(out)
 
     def _write_attribute(self, out: list[str], key: Any, value: Any, below: NewNames | OriginNames, place: str) -> None:
         if not isinstance(key, str):
@@ -370,20 +352,6 @@ class Writer:
         out.append(f"</{name}>")
 
 
-def _plain_text(value: Any) -> str:
-    """The text of a value that needs no escape and cannot be refused, so that it needs no place; else ""."""
-    kind = type(value)
-    if kind is Decimal:
-        text = str(value)
-        has_exponent = "E" in text or "e" in text
-        return text if value and value.is_finite() and not has_exponent and len(text) < _MAX_PLAIN_DIGITS else ""
-    if kind is int:
-        return f"{value}" if abs(value) < _MAX_PLAIN_INTEGER else ""
-    if kind is date:
-        return date.isoformat(value)
-    return value if isinstance(value, str) and (value.isalnum() or not SPECIAL_IN_ATTRIBUTE.search(value)) else ""
-
-
 def _texts_in(value: Any) -> Iterator[str]:
     """The texts in a part of a tree that was read from XML, without attributes. An empty element is a line break."""
     if isinstance(value, Mapping):
@@ -396,20 +364,6 @@ def _texts_in(value: Any) -> Iterator[str]:
             yield from _texts_in(item)
     elif isinstance(value, str):
         yield value or "\n"
-
-
-def escape(text: str, place: str, special: re.Pattern[str] = _SPECIAL_IN_TEXT) -> str:
-    """The text with entities for special characters. Raises EncodeError for characters that XML does not allow."""
-    if special.search(text) is None:
-        return text
-
-    def entity(match: re.Match[str]) -> str:
-        letter = match[0]
-        if letter not in _ENTITIES:
-            raise EncodeError(f"U+{ord(letter):04X} is a character that no XML may hold", code="M225", place=place)
-        return _ENTITIES[letter]
-
-    return special.sub(entity, text)
 
 
 def encode_text(text: str, encoding: str) -> bytes:

@@ -73,6 +73,8 @@ class NewNames:
         self.namespaces = namespaces
         self.default = namespaces.get("", "")
         self.ready_keys: set[str] = set()
+        self.allows_columns = False
+        """Whether the elements of this document may be written in any order."""
         self._ready_prefixes: set[str] = set()
         self._valid = valid or _ValidKeys()
         self._encoding = encoding
@@ -85,11 +87,14 @@ class NewNames:
             self.split_key(prefix, place)  # the encoding may lack its letters
         names = NewNames({**self.namespaces, **declared}, self._encoding, self._valid)
         names._used_prefixes, names.declared = self._used_prefixes, {**self.declared, **declared}
+        names.allows_columns = self.allows_columns
         return names
 
-    def for_document(self) -> NewNames:
+    def for_document(self, *, allows_columns: bool = False) -> NewNames:
         """The same names for another document, without the prefixes that this one uses."""
-        return NewNames(self.namespaces, self._encoding, self._valid)
+        names = NewNames(self.namespaces, self._encoding, self._valid)
+        names.allows_columns = allows_columns
+        return names
 
     def element(self, key: str, place: str, declared: Mapping[str, str] | None = None) -> tuple[str, str, NewNames]:
         """(name, declarations at this element, names below it). `declared` are the element's own namespaces."""

@@ -1,4 +1,4 @@
-"""The writer prepares names once, and spells plain values directly. Neither changes a result."""
+"""The writer prepares names once, spells plain values directly, and writes lists by column. None changes a result."""
 
 from __future__ import annotations
 
@@ -39,6 +39,21 @@ def draw_value(chance: random.Random, depth: int) -> Any:
     return tree
 
 
+def vary(chance: random.Random, value: Any) -> Any:
+    """A value that mostly has the same keys and types."""
+    if chance.random() < 0.01:
+        return draw_value(chance, 1)
+    if isinstance(value, dict):
+        return {key: vary(chance, item) for key, item in value.items() if chance.random() > 0.02}
+    alike = [other for other in (*VALUES, *NUMBERS) if type(other) is type(value)]
+    return chance.choice(alike) if alike and chance.random() < 0.1 else value
+
+
+def draw_table(chance: random.Random) -> Any:
+    row = {"@n": 1, chance.choice(KEYS): draw_value(chance, 0), "p:b": draw_value(chance, 2)}
+    return {"a": [vary(chance, row) for _ in range(chance.randrange(16, 24))]}
+
+
 def outcome(one: Writer, tree: Any) -> object:
     try:
         return one.write(tree)
@@ -46,17 +61,20 @@ def outcome(one: Writer, tree: Any) -> object:
         return error.code, error.place, str(error)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("indent", [0, 2])
 @pytest.mark.parametrize("nulls", [None, "omit", "nil", "empty"])
-def test_a_used_writer_agrees_with_a_new_one_that_knows_no_plain_values(
+def test_a_used_writer_agrees_with_a_new_one_that_knows_no_plain_values_or_columns(
     indent: int, nulls: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     chance = random.Random(f"{indent}{nulls}")
     options = WriteOptions(namespaces=NAMESPACES, indent=indent, nulls=nulls)
     trees = [{"R": draw_value(chance, 3)} for _ in range(80)]
+    trees += [{"R": draw_table(chance)} for _ in range(50)]
     used = Writer(options)
     found = [outcome(used, tree) for tree in trees]
-    monkeypatch.setattr(writer, "_plain_text", lambda value: "")
+    monkeypatch.setattr(writer, "plain_text", lambda value: "")
+    monkeypatch.setattr(writer, "MIN_ITEMS", 1000)
     assert found == [outcome(Writer(options), tree) for tree in trees]
 
 
@@ -64,4 +82,4 @@ def test_a_line_with_prefixes_attributes_and_typed_values_takes_few_calls() -> N
     line = {"p:ID": 1, "p:Due": date(2026, 3, 1), "q:Price": {"@currency": "EUR", "#text": Decimal("1.50")}}
     with cProfile.Profile(builtins=False) as profile:
         Writer(WriteOptions(namespaces=NAMESPACES, indent=2)).write({"R": {"q:Line": [line] * 200}})
-    assert sum(entry.callcount for entry in profile.getstats()) < 10 * 200
+    assert sum(entry.callcount for entry in profile.getstats()) < 2 * 200

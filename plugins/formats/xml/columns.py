@@ -1,0 +1,86 @@
+"""Writes a list of objects as XML by column: names and types are looked at once for all objects with the same keys."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Iterator, Sequence
+from typing import Any, Final
+
+from esb_plugins.formats.xml.layouts import Layouts
+from esb_plugins.formats.xml.reader import TEXT_KEY
+from esb_plugins.formats.xml.written_names import NewNames
+from esb_plugins.formats.xml.written_values import SPECIAL_IN_ATTRIBUTE, column_texts
+from msgspec import Struct
+
+MIN_ITEMS: Final = 16
+"""Fewer objects are written faster one by one."""
+_MAX_ROWS: Final = 500
+"""The columns of so many objects are in memory at once."""
+_Parts = list[str | Sequence[str]]
+"""The pieces of a field in many objects. Each is one string for all objects, or a column with a string for each."""
+
+
+class ColumnWriter(Struct, frozen=True):
+    """`write_field` writes one key with its value, separator and depth. It gets all that is unusual, and all at
+    `least_depth`. Raises EncodeError and ValueError, but not always for the first fault, and without its place."""
+
+    names: NewNames
+    layouts: Layouts
+    indentation: str
+    least_depth: int
+    write_field: Callable[[str, Any, str, int], str]
+
+    def write(self, key: str, objects: Sequence[Any], separator: str, depth: int) -> Iterator[str]:
+        """Yields the element of each object, behind its separator."""
+        for begin in range(0, len(objects), _MAX_ROWS):
+            rows = objects[begin : begin + _MAX_ROWS]
+            parts = self._field(key, rows, separator, depth)
+            columns = [[part] * len(rows) if isinstance(part, str) else part for part in parts]
+            yield from map("".join, zip(*columns, strict=True))
+
+    def _field(self, key: str, values: Sequence[Any], separator: str, depth: int) -> _Parts:
+        parts = None
+        if len(values) >= MIN_ITEMS and depth > self.least_depth:
+            are_objects = type(values[0]) is dict and set(map(type, values)) == {dict}
+            parts = self._objects(key, values, separator, depth) if are_objects else self._texts(key, values, separator)
+        return parts or [[self.write_field(key, value, separator, depth) for value in values]]
+
+    def _texts(self, key: str, values: Sequence[Any], separator: str) -> _Parts | None:
+        texts = column_texts(values)
+        return None if texts is None else [f"{separator}<{self._name(key)}>", texts, f"</{key}>"]
+
+    def _objects(self, key: str, objects: Sequence[Any], separator: str, depth: int) -> _Parts | None:
+        all_keys = list(map(tuple, objects))
+        if all_keys.count(all_keys[0]) == len(objects):
+            return self._alike_objects(key, objects, separator, depth)
+        groups = defaultdict(list)
+        for keys, one in zip(all_keys, objects, strict=True):
+            groups[keys].append(one)
+        written = {keys: self.write(key, group, separator, depth) for keys, group in groups.items()}
+        return [[next(written[keys]) for keys in all_keys]]
+
+    def _alike_objects(self, key: str, objects: Sequence[Any], separator: str, depth: int) -> _Parts | None:
+        layout = self.layouts[tuple(objects[0])]
+        if layout.may_declare or (layout.has_text and layout.children):
+            return None
+        columns = {field: [one[field] for one in objects] for field in objects[0]}
+        parts: _Parts = [f"{separator}<{self._name(key)}"]
+        for field, attribute in layout.attributes:
+            texts = column_texts(columns[field], SPECIAL_IN_ATTRIBUTE)
+            if texts is None:
+                return None
+            parts += [f' {self._name(attribute)}="', texts, '"']
+        parts.append(">")
+        if TEXT_KEY in columns:
+            texts = column_texts(columns[TEXT_KEY])
+            return None if texts is None else [*parts, texts, f"</{key}>"]
+        if not any(all(columns[child]) for child in layout.children):
+            return None  # an element may be empty
+        inner = separator and separator + self.indentation
+        for child in layout.children:
+            parts += self._field(child, columns[child], inner, depth - 1)
+        return [*parts, f"{separator}</{key}>"]
+
+    def _name(self, key: str) -> str:
+        """Checks a key, and declares its prefix."""
+        return self.names.element(key, "")[0]
