@@ -1,4 +1,4 @@
-"""Names and orders an XML document by the tags of earlier documents, with one lookup for each tag.
+"""Names and orders an XML document by the tags of earlier documents, with one lookup for each run of tags.
 
 The new spelling of a tag depends only on the start tags around it. So `Renamer` and `Sorter` are asked once for each
 place, with a document of only these tags. The prefix of a new namespace depends on the whole document; a mark stands
@@ -18,7 +18,7 @@ from esb.errors import MessageError
 from esb.message.guesses import WORK, Guess, Work, call_with, ignore_guess, noting_guesses
 from esb.message.shapes.shape import Shape
 from esb.message.xml_namespaces import Naming, NewPrefixes, Renamer, start_tag
-from esb.message.xml_pieces import UnusualDocument, split_document
+from esb.message.xml_pieces import JOINT, UnusualDocument, split_document
 from esb.message.xml_sorter import NO_TEXT, Sorter
 from esb.message.xsd_content import Content, SchemaContents
 from esb.message.xsd_particles import UnclearOrder
@@ -30,8 +30,9 @@ _MAX_NEW_PLACES: Final = 200
 _MAX_PATH_BYTES: Final = 4000
 _MAX_ORDERS: Final = 1000
 _MAX_KEPT_CHILDREN: Final = 100
+_MAX_RUN_BYTES: Final = 2000
 _MAX_DEPTH: Final = 40
-_MAX_NEXT_TAGS: Final = 24
+_MAX_NEXT_TAGS: Final = 40
 """Tags with the values of their attributes are kept up to this number: enough for codes, while ids never repeat."""
 _BLANK: Final = b'"\t"'
 """Stands for the value of an attribute in the form of a tag."""
@@ -58,13 +59,15 @@ class _Place(Struct, eq=False):
 
 class _Step(Struct, eq=False):
     """A tag behind a certain other tag. `place` is its element, and `inside` the element that is open behind it: the
-    same one, or its parent. `is_in_turn`: it certainly needs no move before the preceding element."""
+    same one, or its parent. `is_in_turn`: it certainly needs no move before the preceding element. A run of tags
+    is a step too, with the places of its last tag."""
 
     written: bytes
     place: _Place
     inside: _Place
     following: dict[bytes, _Step]
     is_in_turn: bool = True
+    uris: Sequence[str] = ()
 
 
 class KnownTags:
@@ -79,6 +82,7 @@ class KnownTags:
         self._mark_numbers = count()
         self._place_count = 0
         self._kept_bytes = 0
+        self._was_in_turn = True
 
     @property
     def is_full(self) -> bool:
@@ -86,33 +90,51 @@ class KnownTags:
 
     def apply(self, document: bytes, naming: Naming) -> bytes:
         """The document in UTF-8 with the order and the namespaces of the schema. Raises UnusualDocument."""
-        pieces = split_document(document)
+        return self._apply(document, naming, joins_tags=self._was_in_turn)
+
+    def _apply(self, document: bytes, naming: Naming, *, joins_tags: bool) -> bytes:
+        """Runs of tags are quicker, but only single tags can be sorted."""
+        pieces = split_document(document, joins_tags=joins_tags)
         steps = self._walk(pieces[1::2], naming)
-        pieces[1::2] = [step.written for step in steps]
         distinct = dict.fromkeys(steps)
         unsorted = {step.place.parent for step in distinct if not step.is_in_turn}
+        self._was_in_turn = not unsorted
+        if unsorted and joins_tags:
+            return self._apply(document, naming, joins_tags=False)
+        marked = JOINT.join([step.written for step in distinct])
+        named = self._with_prefixes(marked, _uris_of(distinct), document)
+        written = dict(zip(distinct, named.split(JOINT), strict=True))
+        pieces[1::2] = [written[step] for step in steps]
         if unsorted:
             self._sort(pieces, steps, unsorted)
-        uris = dict.fromkeys([uri for step in distinct for uri in step.place.uris])
-        return self._with_prefixes(b"".join(pieces), uris, document, root_offset=len(pieces[0]))
+        return b"".join(pieces)
 
     def _walk(self, tags: Iterable[bytes], naming: Naming) -> list[_Step]:
         document = self._documents.setdefault(naming, _Place())
         most_places = self._place_count + _MAX_NEW_PLACES
         step = _Step(b"", document, document, document.after_start)
+        steps = self._follow(step, tags, naming, most_places)
+        if steps[-1].inside is not document:
+            raise UnusualDocument
+        return steps
+
+    def _follow(self, step: _Step, tags: Iterable[bytes], naming: Naming, most_places: int) -> list[_Step]:
         steps = []
         for tag in tags:
             step = step.following.get(tag) or self._new_step(step, tag, naming, most_places)
             steps.append(step)
-        if step.inside is not document:
-            raise UnusualDocument
         return steps
 
     def _new_step(self, last: _Step, tag: bytes, naming: Naming, most_places: int) -> _Step:
         if self._place_count >= most_places or self.is_full:
             raise UnusualDocument
-        step = _end_step(last.inside, tag) if tag.startswith(b"/") else self._start_step(last, tag, naming)
-        if len(last.following) < _MAX_NEXT_TAGS or b'"' not in tag:
+        if JOINT in tag:
+            step = _run_of(self._follow(last, tag.split(JOINT), naming, most_places))
+        elif tag.startswith(b"/"):
+            step = _end_step(last.inside, tag)
+        else:
+            step = self._start_step(last, tag, naming)
+        if len(tag) <= _MAX_RUN_BYTES and (len(last.following) < _MAX_NEXT_TAGS or b'"' not in tag):
             last.following[tag] = step
             self._kept_bytes += _ENTRY_BYTES + len(tag) + len(step.written)
         return step
@@ -126,8 +148,8 @@ class KnownTags:
         place = parent.children.get(form) or self._add_place(parent, form, naming)
         is_in_turn = is_first or parent.content is None or _are_in_turn(last.place, place)
         if place.end:
-            return _Step(place.start % values, place, place, place.after_start, is_in_turn)
-        return _Step(place.start % values, place, parent, place.after_end, is_in_turn)
+            return _Step(place.start % values, place, place, place.after_start, is_in_turn, place.uris)
+        return _Step(place.start % values, place, parent, place.after_end, is_in_turn, place.uris)
 
     def _add_place(self, parent: _Place, form: bytes, naming: Naming) -> _Place:
         from xml.parsers import expat
@@ -172,12 +194,12 @@ class KnownTags:
             rank=None if parent.content is None else parent.content.rank_of(element.tag),
         )
 
-    def _with_prefixes(self, marked: bytes, uris: Iterable[str], original: bytes, root_offset: int = 0) -> bytes:
+    def _with_prefixes(self, marked: bytes, uris: Iterable[str], original: bytes) -> bytes:
         """Replaces the marks of these namespaces by prefixes, which the root declares."""
         prefixes = NewPrefixes(self._contents.prefixes, original)
         for uri in uris:
             marked = marked.replace(self._marks[uri].encode(), prefixes.add(uri).encode())
-        end = start_tag(marked, root_offset).end(1)
+        end = start_tag(marked, 0).end(1)
         return marked[:end] + prefixes.declarations() + marked[end:]
 
     def _sort(self, pieces: list[bytes], steps: Sequence[_Step], parents: Collection[_Place | None]) -> None:
@@ -204,6 +226,23 @@ class KnownTags:
             if len(children) <= _MAX_KEPT_CHILDREN and len(self._orders) < _MAX_ORDERS:
                 self._orders[children] = order
         return order
+
+
+def _run_of(steps: Sequence[_Step]) -> _Step:
+    last = steps[-1]
+    return _Step(
+        written=b"".join([step.written for step in steps]),
+        place=last.place,
+        inside=last.inside,
+        following=last.following,
+        is_in_turn=all(step.is_in_turn for step in steps),
+        uris=_uris_of(steps),
+    )
+
+
+def _uris_of(steps: Iterable[_Step]) -> Sequence[str]:
+    """The namespaces that need a new prefix, in the order of their first use."""
+    return tuple(dict.fromkeys([uri for step in steps for uri in step.uris]))
 
 
 def _find_order(parent: _Place, children: Sequence[_Place]) -> list[int]:

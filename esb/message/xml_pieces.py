@@ -5,6 +5,8 @@ from __future__ import annotations
 import re
 from typing import Final
 
+JOINT: Final = b"\2"
+"""Stands for `><` in a run of tags. XML does not allow this character."""
 _MAX_BYTES: Final = 4_000_000
 """The pieces take about twenty times the memory of the document."""
 _PROLOG: Final = re.compile(rb'(?:<\?xml version="1\.0" encoding="[A-Za-z][\w-]*"\?>\n?)?')
@@ -22,9 +24,10 @@ class UnusualDocument(Exception):
     """The document is left to a parser, which also words all errors and notices."""
 
 
-def split_document(document: bytes) -> list[bytes]:
+def split_document(document: bytes, *, joins_tags: bool = False) -> list[bytes]:
     """Texts and tags in turn, with a text at both ends. A tag is without its brackets. Comments and the like count as
-    text. The texts and values are well-formed; the tags and their nesting may not be. Raises UnusualDocument."""
+    text. The texts and values are well-formed; the tags and their nesting may not be. With `joins_tags` a run of
+    tags without a text may be one piece. Raises UnusualDocument."""
     if len(document) > _MAX_BYTES:
         raise UnusualDocument
     prolog = _PROLOG.match(document)
@@ -32,6 +35,8 @@ def split_document(document: bytes) -> list[bytes]:
     root = document[prolog.end() :]
     if not _is_plain(root):
         return _split_any(document)
+    if joins_tags:
+        root = root.replace(b"><", JOINT)
     pieces = root.translate(_ONE_BRACKET).split(b"<")
     pieces[0] = prolog[0]
     return pieces
