@@ -41,7 +41,7 @@ _PROLOG: Final = re.compile(
     % (_NAME.encode(), _NAME.encode())
 )
 _OTHER_BEGINNING: Final = re.compile(
-    rb"""<(?P<prefix>[\w.-]++:)?+[\w.-]++(?:
+    rb"""<(?>(?P<prefix>[\w.-]++:)?)[\w.-]++(?:
         (?:\s++[\w.:-]++="[^"]*+")*?\s++(?!xmlns:)[\w.-]++:  # an attribute with a prefix, such as xsi:schemaLocation
         | (?:[^<]*+<){1,8}?(?!(?P=prefix))[\w.-]++:          # another prefix in one of the next tags
     )""",
