@@ -46,8 +46,10 @@ class KeptPlans:
             transaction.kept.setdefault(number, store.kept.take(number))
         found = {number: transaction.kept[number] for number in rows}
         simple = {number: kept for number, kept in found.items() if kept is not None and self._is_simple(kept.result)}
+        if not simple:
+            return []
         changes = []
-        for row in asking_messages(transaction.db, list(simple), store.bodies.file) if simple else ():
+        for row in asking_messages(transaction.db, list(simple), store.bodies.file):
             kept = simple[row.row]
             if isinstance(kept.result, NewMessage) and store.kept.is_valid(kept, inputs_of(row)):
                 changes.append(to_progress(row, kept.result))
