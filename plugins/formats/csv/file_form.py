@@ -97,7 +97,9 @@ def find_mark(raw: bytes, options: ReadOptions) -> str:
 
 def check_numbers(record: CsvRecord, options: ReadOptions) -> None:
     """Refuses a head or a foot with a number that a found delimiter makes ambiguous. `source` keeps no marks."""
-    for cell in record.cells if options.finds_delimiter else ():
+    if not options.finds_delimiter:
+        return
+    for cell in record.cells:
         try:
             cell_number(cell.strip(), options.decimal, options.dialect.delimiter)
         except ValueError as error:
