@@ -32,7 +32,7 @@ _SAFE_DIGITS: Final = 18
 
 _parse_fast: Final = msgspec.json.Decoder(float_hook=Decimal).decode
 _SPACES_TO_QUOTE: Final = bytes.maketrans(b" \n\t\r", b'""""')
-"""The colon of a key follows a quote or a space. That of a time or a URL does not."""
+"""The colon of a key follows a quote or a space, unlike the colon of a time or a URL."""
 _DIGITS_TO_ZERO: Final = bytes.maketrans(b"123456789ED", b"000000000ed")
 _LONG_NUMBER: Final = b"0" * (_SAFE_DIGITS + 1)
 _SAFE_CHARACTERS: Final = 2 * _SAFE_DIGITS + len("-.")
