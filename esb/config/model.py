@@ -879,10 +879,6 @@ class Config(Struct, frozen=True, kw_only=True):
         """The targets among these names."""
         return [self.targets[name] for name in names if name in self.targets]
 
-    def targets_of(self, route: RouteSpec) -> list[TargetSpec]:
-        """The targets in every `to` of a route."""
-        return self.find_targets(to.name for to in route.recipients)
-
     @property
     def contracts_folder(self) -> Path:
         return (self.snapshot_folder or self.folder) / "contracts"

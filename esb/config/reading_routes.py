@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from esb.config.model import Config, RouteSpec, StepSpec
 from esb.config.passed_logins import callees_of, passed_headers
 from esb.config.route_graph import RouteGraph
-from esb.config.sections.unavailable import steps_before_delivery
+from esb.config.ways import BY_STEPS, steps_of
 from esb.config.writes import ONWARD_EDGES, may_change, target_may_change
 from esb.plugin.remote_steps import requested_route
 
@@ -68,8 +68,8 @@ def find_reading(config: Config, route: RouteSpec) -> ReadingRoute:
     reached = RouteGraph(config.routes, ONWARD_EDGES).reached([route.name])
     awaited = {replies[0].target, *(other.call_reply.target for other in reached)}
     # The effects of steps before the first request are stored with the message, and outlive it.
-    later = [*dropwhile(lambda step: not step.callees, steps_before_delivery(route, config.targets))]
-    later += [step for other in reached[1:] for step in steps_before_delivery(other, config.targets)]
+    later = [*dropwhile(lambda step: not step.callees, steps_of(route, config.targets, without=BY_STEPS))]
+    later += [step for other in reached[1:] for step in steps_of(other, config.targets, without=BY_STEPS)]
     if any(_has_effect(config, step) for step in later) or not all(_only_reads(config, at, awaited) for at in reached):
         return found
     is_declared = all("reads" in source.traits for source in route.sources)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from typing import Final, Literal
+from typing import Literal, get_args
 
 from msgspec import Struct
 
@@ -12,16 +12,16 @@ from esb.message.topic_names import topic_matches
 
 Edge = Literal["handover", "response", "dead", "call", "topic"]
 """A message enters a route by `to`, as the response or a dead letter of a target, as a request, or as an event."""
-DIRECT_EDGES: Final[tuple[Edge, ...]] = ("handover", "response", "dead", "call")
-"""The edges in which one route names the other."""
-ALL_EDGES: Final[tuple[Edge, ...]] = (*DIRECT_EDGES, "topic")
 
 
 class RouteGraph(Struct, frozen=True):
-    """The routes with these kinds of edge. A name that is no route is left out."""
+    """The routes with all kinds of edge. A name that is no route is left out.
+
+    A caller that follows only some `edges`, or goes `without` some, says why."""
 
     routes: Mapping[str, RouteSpec]
-    edges: tuple[Edge, ...]
+    edges: tuple[Edge, ...] = get_args(Edge)
+    without: tuple[Edge, ...] = ()
 
     def following(self, name: str) -> list[str]:
         """The routes that a message of this route may enter next."""
@@ -49,16 +49,17 @@ class RouteGraph(Struct, frozen=True):
         return set(shortest_paths(set(ends) & self.routes.keys(), lambda name: preceding[name]))
 
     def _edges_of(self, route: RouteSpec) -> Iterator[str]:
+        edges = set(self.edges).difference(self.without)
         for to in route.recipients:
-            if "handover" in self.edges and to.route is not None:
+            if "handover" in edges and to.route is not None:
                 yield to.route
-            if "response" in self.edges and to.response is not None:
+            if "response" in edges and to.response is not None:
                 yield to.response
-            if "dead" in self.edges and to.dead_letters is not None:
+            if "dead" in edges and to.dead_letters is not None:
                 yield to.dead_letters
-            if "topic" in self.edges and to.topic is not None:
+            if "topic" in edges and to.topic is not None:
                 yield from self.subscribers(to.topic)
-        if "call" in self.edges:
+        if "call" in edges:
             yield from route.called_routes
 
     def subscribers(self, topic: str) -> Iterator[str]:

@@ -7,12 +7,12 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from msgspec import Struct
 
 from esb.config.model import Config, RouteSpec, SourceSpec, TargetSpec, TopicSpec
-from esb.config.route_graph import ALL_EDGES, DIRECT_EDGES, RouteGraph
+from esb.config.route_graph import RouteGraph
 from esb.config.sections.callable_routes import has_answers_step
 from esb.config.sections.overwrites import find_overwritten
 from esb.config.sections.part_keys import has_order, part_once
 from esb.config.sections.stateful import is_stateful
-from esb.config.sections.unavailable import steps_before_delivery
+from esb.config.ways import BY_STEPS, OUTSIDE_TO, steps_of, targets_of
 from esb.plugin.remote_steps import requested_route
 
 
@@ -77,18 +77,18 @@ def _join(config: Config, resources_of: Callable[[RouteSpec], Iterable[str]]) ->
 
 def _remembered_resources(config: Config, route: RouteSpec) -> Iterator[str]:
     """Follows topics too, because a subscriber reads an event in the store of its publisher."""
-    for here in RouteGraph(config.routes, ALL_EDGES).reached([route.name]):
+    for here in RouteGraph(config.routes).reached([route.name]):
         yield from _shared_resources(config, here, by_overwrites=True, with_state=True)
         if here.once is not None or any(source.once is not None for source in here.sources):
             yield f"route {here.name}"
-        targets = config.targets_of(here)
+        targets = targets_of(config, [here], without=OUTSIDE_TO)
         yield from (f"target {it.name}" for it in targets if not it.is_unordered and find_overwritten(config, it))
 
 
 def _shared_resources(config: Config, route: RouteSpec, by_overwrites: bool, *, with_state: bool) -> Iterator[str]:
     """The ordered targets and topics that a route's messages may reach, and the routes with idempotency keys that they
     may enter. `with_state` adds the routes with state, which in a group without homes has an owner for each key."""
-    graph = RouteGraph(config.routes, DIRECT_EDGES)
+    graph = RouteGraph(config.routes, without=("topic",))
     if with_state and (_needs_one_store(route) or _splits_files(route)):
         yield f"route {route.name}"
     yield from (f"route {name}" for name in _awaited_routes(config, route))
@@ -111,9 +111,9 @@ def _shared_resources(config: Config, route: RouteSpec, by_overwrites: bool, *, 
 
 def _reached(config: Config, route: RouteSpec) -> Iterator[TargetSpec]:
     """The targets that get messages or requests of this route, with the members of groups."""
-    steps = steps_before_delivery(route, config.targets)
+    steps = steps_of(route, config.targets, without=BY_STEPS)
     of_steps = config.find_targets(name for step in steps for name in (*step.target_names, *step.callees))
-    for target in (*config.targets_of(route), *of_steps):
+    for target in (*targets_of(config, [route], without=OUTSIDE_TO), *of_steps):
         yield target
         yield from config.find_targets(target.members)
 
@@ -133,5 +133,5 @@ def _awaited_routes(config: Config, route: RouteSpec) -> Iterator[str]:
     """The routes whose messages complete the replies that this route's senders wait for."""
     for reply in (route.call_reply, *(source.reply for source in route.sources)):
         name = requested_route(reply.target or "") or ""
-        if name in config.routes and has_answers_step(steps_before_delivery(config.routes[name], config.targets)):
+        if name in config.routes and has_answers_step(steps_of(config.routes[name], config.targets, without=BY_STEPS)):
             yield name

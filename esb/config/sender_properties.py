@@ -14,6 +14,7 @@ from esb.config.route_graph import RouteGraph
 from esb.config.sections.option_values import leaves
 from esb.config.toml.diagnostics import Diagnostics
 from esb.config.tools.affected_routes import places_of_route
+from esb.config.ways import OUTSIDE_TO, targets_of
 
 _READERS = ("route", "steps", "map")
 PASS_HINT = 'write pass_headers = ["*"] in the target, or pass_headers = [] to send only the body'
@@ -50,7 +51,7 @@ def find_sender_properties(config: Config, route: RouteSpec) -> SenderProperties
 
 def _find_left_out(config: Config, route: RouteSpec, source: SourceSpec) -> Iterator[LeftOut]:
     """A source that replies by itself, and a route or map that reads the field, have made use of it."""
-    named = config.targets_of(route)
+    named = targets_of(config, [route], without=OUTSIDE_TO)
     targets = [(it.name, config.targets.get(name, it)) for it in named for name in it.members or [it.name]]
     places = places_of_route(config, str(source.place[1]))
     sections = [config.raw_values.get(str(kind), {}).get(name) for kind, name, *_ in places if kind in _READERS]

@@ -15,7 +15,7 @@ from esb.clock import Clock
 from esb.config.loader import load
 from esb.config.locations import restore_config
 from esb.config.model import Config, RouteSpec
-from esb.config.route_graph import DIRECT_EDGES, RouteGraph
+from esb.config.route_graph import RouteGraph
 from esb.dry_run.replayed_requests import Output, RecordedReplies, output_of, replay_requests
 from esb.engine.routing.compiled_route import RouteCompiler
 from esb.engine.routing.component_services import BusServices
@@ -399,7 +399,7 @@ async def open_watched_replanner(
 
 def _with_entered_routes(config: Config, names: Collection[str]) -> dict[str, RouteSpec]:
     """These routes and the routes that their messages may enter, in the order of the configuration."""
-    found = RouteGraph(config.routes, DIRECT_EDGES).paths(names)
+    found = RouteGraph(config.routes, without=("topic",)).paths(names)
     return {name: spec for name, spec in config.routes.items() if name in found}
 
 

@@ -19,9 +19,9 @@ from esb.config.locations import read_companion_files
 from esb.config.model import ComponentSpec, Config, Place, RouteSpec, StepSpec, TargetSpec
 from esb.config.sections.csv_file import LOOKUPS_FOLDER
 from esb.config.sections.option_values import leaves
-from esb.config.sections.unavailable import with_inner_steps
 from esb.config.tools.affected_routes import used_places
 from esb.config.tools.hot_reload_rules import NO_RESTART
+from esb.config.ways import with_inner_steps
 from esb.dry_run.replan import ReplanResult
 from esb.message.topic_names import TOPIC_PREFIX
 from esb.plugin.option_types import Duration, Expression, Template

@@ -1,10 +1,12 @@
 """A walk over the routes follows only the kinds of edge that its caller names."""
 
+from typing import get_args
+
 import pytest
 from support.small_configs import registry
 
 from esb.config.loader import load
-from esb.config.route_graph import ALL_EDGES, RouteGraph
+from esb.config.route_graph import Edge, RouteGraph
 
 CONFIG = """
 esb = 2
@@ -49,7 +51,7 @@ def routes(tmp_path_factory):
     return load(file, registry()).routes
 
 
-@pytest.mark.parametrize("edge", ALL_EDGES)
+@pytest.mark.parametrize("edge", get_args(Edge))
 def test_a_graph_has_only_its_kinds_of_edge(routes, edge):
     graph = RouteGraph(routes, (edge,))
     assert [route.name for route in graph.reached(["first"])] == ["first", edge]
@@ -58,5 +60,5 @@ def test_a_graph_has_only_its_kinds_of_edge(routes, edge):
 
 
 def test_a_walk_ends_in_a_circle_and_leaves_out_unknown_names(routes):
-    paths = RouteGraph(routes, ALL_EDGES).paths(["first", "unknown"])
+    paths = RouteGraph(routes).paths(["first", "unknown"])
     assert (paths.keys(), paths["last"]) == (routes.keys(), ["first", "topic", "last"])

@@ -25,7 +25,7 @@ from esb.config.file_paths import plugins_folder
 from esb.config.hidden_rows import hide_rows
 from esb.config.locations import decode_companion_files, differs_from_disk, restore_config
 from esb.config.model import BusSettings, ComponentSpec, Config, RecipientSpec, StepSpec
-from esb.config.route_graph import DIRECT_EDGES, RouteGraph
+from esb.config.route_graph import RouteGraph
 from esb.config.rules import find_rules
 from esb.config.sections.topics import retention_by_name
 from esb.config.tools import describe
@@ -258,7 +258,7 @@ async def show_route(control: ControlBus, request: Named) -> RouteConfig:
     return {
         "why": route.why,
         "sources": [_describe_component(source, mask) for source in route.sources],
-        "from_routes": RouteGraph(bus.config.routes, DIRECT_EDGES).preceding()[route.name],
+        "from_routes": RouteGraph(bus.config.routes, without=("topic",)).preceding()[route.name],
         "steps": [_with_writes(_describe_step(step, mask), describe_changes(bus.config, step)) for step in route.do],
         "cases": [
             {

@@ -16,8 +16,9 @@ from esb.admin.changes.new_routes import RouteNote
 from esb.config.locations import read_companion_files
 from esb.config.model import Config, RouteSpec, StepSpec
 from esb.config.sections.option_values import leaves
-from esb.config.sections.unavailable import map_expressions, with_inner_steps
+from esb.config.sections.unavailable import map_expressions
 from esb.config.tools.graph import list_targets
+from esb.config.ways import with_inner_steps
 from esb.expressions import Environment, ExpressionProblems
 from esb.expressions.parser import parse, parse_placeholder
 from esb.expressions.program import fields_of

@@ -19,9 +19,9 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 from esb.config.model import RouteSpec
-from esb.config.route_graph import DIRECT_EDGES, RouteGraph
+from esb.config.route_graph import RouteGraph
 from esb.config.sections.overwrites import find_overwritten, takes_repeats
-from esb.config.sections.unavailable import steps_before_delivery
+from esb.config.ways import BY_STEPS, steps_of
 from esb.dry_run.key_routes import reduce_to_keys
 from esb.dry_run.replan import Replanner, ReplanResult, open_replanner
 from esb.engine.bus import Bus
@@ -79,7 +79,7 @@ class OverwrittenPlaces:
         config = self.config = bus.config
         self._bus = bus
         self._planners = bus.planners.all()
-        self._graph = RouteGraph(config.routes, DIRECT_EDGES)
+        self._graph = RouteGraph(config.routes, without=("topic",))
         keys = {name: find_overwritten(config, it) for name, it in config.targets.items() if takes_repeats(config, it)}
         self.keys = {name: key for name, key in keys.items() if key and _is_reliable(key)}
         self._value_names = {
@@ -99,7 +99,7 @@ class OverwrittenPlaces:
 
     def _sets_fields(self, spec: RouteSpec) -> bool:
         """Whether a step may add a field, which the plan for the keys would lack."""
-        steps = steps_before_delivery(spec, self.config.targets)
+        steps = steps_of(spec, self.config.targets, without=BY_STEPS)
         return any(path.startswith("body") for step in steps for path in step.effect.sets)
 
     def _list_placeholders(self, target: str) -> Iterable[Placeholder]:

@@ -23,7 +23,7 @@ from esb.admin.store.dead_letter_queries import DeadLetter
 from esb.admin.store.dead_letters import in_whole_batches
 from esb.admin.store.message_queries import QUEUE_OF_STATE
 from esb.admin.store.released_items import Watched
-from esb.config.route_graph import ALL_EDGES, DIRECT_EDGES, RouteGraph
+from esb.config.route_graph import RouteGraph
 from esb.engine.store.journal_chain import OperatorAction
 from esb.engine.store.outbox.newer_values import NewerValues, Outdated, sort_by_age
 from esb.engine.store.outbox.reentry import Item, PlanAgain, Release, Replay, reenter
@@ -118,8 +118,8 @@ class RunningRelease:
     def _warn_of_topics(self) -> list[str]:
         """A subscriber takes each event as a new message, so the guard cannot see how old its value is."""
         routes = self.control.config.routes
-        direct = RouteGraph(routes, DIRECT_EDGES).paths(self._routes)
-        behind = [route for route in RouteGraph(routes, ALL_EDGES).reached(self._routes) if route.name not in direct]
+        direct = RouteGraph(routes, without=("topic",)).paths(self._routes)
+        behind = [route for route in RouteGraph(routes).reached(self._routes) if route.name not in direct]
         targets = {to.name for route in behind for to in route.recipients}.intersection(self._guard.targets)
         return [
             f"a released message may overwrite a newer value at {name}: esb does not compare values behind a topic"

@@ -28,7 +28,7 @@ from esb.admin.store import message_queries, waiting_queries
 from esb.admin.store_access import StoreAccess
 from esb.config.head import bus_time_zone
 from esb.config.model import Config
-from esb.config.route_graph import DIRECT_EDGES, RouteGraph
+from esb.config.route_graph import RouteGraph
 from esb.config.sections.part_keys import part_size
 from esb.config.tools.graph import list_recipients, list_targets
 from esb.engine.bus import Bus
@@ -173,7 +173,7 @@ class Backlog:
         """For each target, the messages that wait for their turn on a route that may lead to it."""
         found, config = Counter[str](), self._config
         for name, count in await self._query(waiting_queries.count_in_turn):
-            routes = RouteGraph(config.routes, DIRECT_EDGES).reached([name])
+            routes = RouteGraph(config.routes, without=("topic",)).reached([name])
             names = {item for route in routes for item in list_recipients(route, config)}
             found.update(dict.fromkeys(list_targets(names, config), count))
         return found

@@ -15,7 +15,7 @@ from esb.admin.request_parsing import BadRequest, check_name
 from esb.admin.request_types import PlaygroundRequest
 from esb.config.model import Config
 from esb.config.pseudonyms import blank_pseudonyms
-from esb.config.route_graph import DIRECT_EDGES, RouteGraph
+from esb.config.route_graph import RouteGraph
 from esb.dry_run.explain import example_message
 from esb.redaction import noting_protected_uses
 
@@ -43,7 +43,7 @@ async def explain_with(control: ControlBus, config: Config, request: PlaygroundR
     headers = {name.lower(): value for name, value in request.get("headers", {}).items()}
     row = example_message(route, body, headers, control.current_time, request.get("name", ""))
     redactor = Redactor(control.config).with_pasted(body, config)
-    routes = RouteGraph(config.routes, DIRECT_EDGES).paths([route])
+    routes = RouteGraph(config.routes, without=("topic",)).paths([route])
     await require_tables(control, request, routes)
     async with control.past_configs.open_rerun(config, route) as replanner:
         with noting_protected_uses() as used:

@@ -36,8 +36,9 @@ from esb.config.model import (
 )
 from esb.config.sections.expressions import ExpressionChecker
 from esb.config.sections.option_values import leaves
-from esb.config.sections.unavailable import each_of_step, with_inner_steps
+from esb.config.sections.unavailable import each_of_step
 from esb.config.toml.diagnostics import Diagnostics
+from esb.config.ways import with_inner_steps
 from esb.expressions.operator_types import describe_type
 from esb.message.arrays import ALWAYS
 from esb.message.item_scope import ONE_ITEM

@@ -11,8 +11,9 @@ from esb.config.lint.targets import paths_to_recipients
 from esb.config.map_fields import Computed, Fixed
 from esb.config.model import ComponentSpec, Config, Place, StepSpec, TargetSpec
 from esb.config.sections.expressions import ExpressionChecker
-from esb.config.sections.unavailable import used_maps, with_inner_steps
+from esb.config.sections.unavailable import used_maps
 from esb.config.toml.diagnostics import Diagnostics, message_prefix
+from esb.config.ways import with_inner_steps
 from esb.expressions.double_escapes import ESCAPES, double_escapes
 from esb.expressions.syntax_tree import Constant
 from esb.plugin.option_types import QUOTING, RequestTemplate, Template

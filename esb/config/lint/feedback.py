@@ -13,9 +13,9 @@ from msgspec.structs import fields
 
 from esb.config.lint.exclusive_names import patterns_overlap
 from esb.config.model import ComponentSpec, Config, RouteSpec, TargetSpec
-from esb.config.route_graph import ALL_EDGES, RouteGraph, shortest_paths
-from esb.config.sections.unavailable import steps_before_delivery
+from esb.config.route_graph import RouteGraph, shortest_paths
 from esb.config.toml.diagnostics import Diagnostics
+from esb.config.ways import BY_STEPS, steps_of
 from esb.errors import OptionError
 from esb.plugin.location import Location
 
@@ -40,7 +40,7 @@ def check_feedback(config: Config, diagnostics: Diagnostics, called: Callable[[T
     fed = {name: [*readers.of(target), *called(target)] for name, target in config.targets.items()}
     if not any(fed.values()):
         return
-    graph = RouteGraph(config.routes, ALL_EDGES)
+    graph = RouteGraph(config.routes)
     targets = {name: _targets_of(route, config) for name, route in config.routes.items()}
     following = {
         name: [*graph.following(name), *(route for target in targets[name] for route in fed.get(target, ()))]
@@ -61,7 +61,7 @@ def check_feedback(config: Config, diagnostics: Diagnostics, called: Callable[[T
 def _targets_of(route: RouteSpec, config: Config) -> list[str]:
     """The targets that get its messages or copies of them. The request of a step is another message."""
     names = [to.target for to in route.recipients if to.target is not None]
-    names += [name for step in steps_before_delivery(route, config.targets) for name in step.target_names]
+    names += [name for step in steps_of(route, config.targets, without=BY_STEPS) for name in step.target_names]
     names += [member for name in names if name in config.targets for member in config.targets[name].members]
     return list(dict.fromkeys(names))
 

@@ -8,8 +8,9 @@ from typing import Any, Final
 from esb.config.map_fields import Computed, Fixed
 from esb.config.model import Config, Place, RouteSpec, StepSpec
 from esb.config.sections.expressions import ExpressionChecker
-from esb.config.sections.unavailable import steps_before_delivery, used_maps
+from esb.config.sections.unavailable import used_maps
 from esb.config.toml.diagnostics import Diagnostics, message_prefix
+from esb.config.ways import BY_STEPS, steps_of
 from esb.expressions.syntax_tree import Index, Name, Select
 
 _KINDS: Final = {"dates": "date", "true": "bool", "false": "bool"}
@@ -21,7 +22,7 @@ def check_idle_spellings(config: Config, diagnostics: Diagnostics, expressions: 
     """Warns of each such option. The write of a target gets the values of all its routes."""
     is_idle: dict[Place, bool] = {}
     for route in config.routes.values():
-        steps = list(steps_before_delivery(route, config.targets))
+        steps = list(steps_of(route, config.targets, without=BY_STEPS))
         for write in (step for step in steps if step.effect.body == "written"):
             for key in _KINDS.keys() & write.options.codec_options.keys():
                 is_typed = _may_read(_KINDS[key], route, steps) or _may_compute(steps, config, expressions)

@@ -13,8 +13,8 @@ from esb.config.sections.callable_routes import has_answers_step, has_reply_step
 from esb.config.sections.expressions import ExpressionChecker
 from esb.config.sections.part_keys import has_order, part_once
 from esb.config.sections.stateful import can_refuse_late, first_stored_step, is_stateful, joins_parts, runs_from_store
-from esb.config.sections.unavailable import steps_before_delivery, with_inner_steps
 from esb.config.toml.diagnostics import Diagnostics, message_prefix
+from esb.config.ways import BY_STEPS, OUTSIDE_TO, steps_of, targets_of, with_inner_steps
 from esb.expressions.program import root_of
 from esb.plugin.remote_steps import requested_route
 
@@ -87,7 +87,9 @@ class ReplyRules:
             self._check_reply_origin(route.call_reply, (*route.place, "from"))
         for source in route.sources:
             reply, place = source.reply, (*source.place, "reply")
-            ordered = has_order(route) or any(it.order_by is not None for it in self._config.targets_of(route))
+            ordered = has_order(route) or any(
+                it.order_by is not None for it in targets_of(self._config, [route], without=OUTSIDE_TO)
+            )
             has_once = route.once is not None or part_once(route) is not None
             if "repeats" in source.traits and not has_once:
                 message = f"{self._prefix}the ID of an event is not known, so a retry of the sender is delivered again"
@@ -140,7 +142,7 @@ class ReplyRules:
         route = self._config.routes.get(name or "")
         if route is None:
             return
-        steps = list(steps_before_delivery(route, self._config.targets))
+        steps = list(steps_of(route, self._config.targets, without=BY_STEPS))
         if has_answers_step(steps):
             nodes = {source.node for source in (*self._route.sources, *route.sources)}
             if self._config.bus.spreads_routes and (None in nodes or len(nodes) > 1):
@@ -161,7 +163,7 @@ class ReplyRules:
     def _check_reply_is_awaited(self) -> None:
         """A reply step has no effect when no sender waits for it."""
         route = self._route
-        steps = steps_before_delivery(route, {})
+        steps = steps_of(route, {})
         step = next((step for step in steps if has_reply_step([step])), None)
         if step is None or route.from_route or not any(source.component.answers for source in route.sources):
             return

@@ -12,12 +12,12 @@ from msgspec.structs import replace
 
 from esb.config.lint.targets import paths_to_recipients
 from esb.config.model import Config, Place, RouteSpec, SourceSpec, StepSpec, TargetSpec
-from esb.config.route_graph import DIRECT_EDGES, RouteGraph
+from esb.config.route_graph import RouteGraph
 from esb.config.sections.overwrites import MESSAGE_ID, find_overwritten, key_values
 from esb.config.sections.part_keys import find_split, has_order
 from esb.config.sections.stateful import joins_parts
-from esb.config.sections.unavailable import with_inner_steps
 from esb.config.toml.diagnostics import Diagnostics
+from esb.config.ways import with_inner_steps
 from esb.expressions.secret_references import BRACED_REFERENCE
 from esb.groups import group_pairs
 from esb.message.topic_names import topic_matches
@@ -48,7 +48,7 @@ class Way(Struct, frozen=True):
 
 def check_route_order(config: Config, diagnostics: Diagnostics) -> None:
     """Reports each `order_by` of a route that cannot hold, and each route that needs one."""
-    graph = RouteGraph(config.routes, DIRECT_EDGES)
+    graph = RouteGraph(config.routes, without=("topic",))
     for route in config.routes.values():
         if has_order(route):
             _check_turns(graph, route, diagnostics)

@@ -9,8 +9,8 @@ from msgspec.structs import replace
 from esb.config.model import Config, RouteSpec, StepSpec, TargetSpec
 from esb.config.sections.part_keys import find_split, has_order, part_size
 from esb.config.sections.stateful import runs_from_store
-from esb.config.sections.unavailable import steps_before_delivery, with_inner_steps
 from esb.config.toml.diagnostics import Diagnostics
+from esb.config.ways import BY_STEPS, OUTSIDE_TO, steps_of, targets_of, with_inner_steps
 
 LIST_PART_ROWS = 500
 
@@ -40,7 +40,11 @@ def with_parts_for_lists(config: Config) -> Config:
     against it. Such a target has one line, so single rows would each need a transaction."""
     routes = dict(config.routes)
     for name, route in config.routes.items():
-        split = find_split(route) if any("whole lists" in it.traits for it in config.targets_of(route)) else None
+        split = (
+            find_split(route)
+            if any("whole lists" in it.traits for it in targets_of(config, [route], without=OUTSIDE_TO))
+            else None
+        )
         if split is None or getattr(split.options, "size", 0) != 1:
             continue
         if not [*obstacles_of_route(config, route, split), *_of_recipients(config, route)]:
@@ -90,7 +94,7 @@ def obstacles_of_route(config: Config, route: RouteSpec, split: StepSpec) -> Ite
     if any(reply.kind != "stored" for reply in (route.call_reply, *(source.reply for source in route.sources))):
         yield "a reply that waits for a target", "reply after the message is stored"
     earlier = {step.place for step in with_inner_steps(route.do[: _end_of(route, split)])}
-    for step in steps_before_delivery(route, config.targets):
+    for step in steps_of(route, config.targets, without=BY_STEPS):
         is_single = runs_from_store(step) or step.effect.replies_to or step.effect.body == "reference"
         if step.place not in earlier and (is_single or step.target_names):
             yield f"a later {step.component.name}", ""

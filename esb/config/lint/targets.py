@@ -11,8 +11,8 @@ from esb.config.model import Config, Place, RecipientSpec, RouteSpec, StepSpec, 
 from esb.config.sections.expressions import ExpressionChecker
 from esb.config.sections.option_values import leaves
 from esb.config.sections.target_references import order_origin
-from esb.config.sections.unavailable import with_inner_steps
 from esb.config.toml.diagnostics import Diagnostics
+from esb.config.ways import with_inner_steps
 from esb.errors import ExpressionError
 from esb.expressions.program import Program
 from esb.plugin.option_types import Expression

@@ -15,8 +15,8 @@ from esb.config.lint.unknown_fields import doubts_about_reads
 from esb.config.lint.variables import unset_in_step
 from esb.config.model import ComponentSpec, Config, StepSpec
 from esb.config.sections.expressions import warnings_of_written
-from esb.config.sections.unavailable import with_inner_steps
 from esb.config.toml.diagnostics import message_prefix
+from esb.config.ways import with_inner_steps
 from esb.errors import ConfigError, OptionError, Problem
 from esb.expressions import ExpressionProblems, Program
 from esb.expressions.body_reads import ReadCollector

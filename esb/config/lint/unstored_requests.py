@@ -9,8 +9,8 @@ from esb.config.model import Config, RouteSpec, SourceSpec
 from esb.config.passed_logins import named_logins, passed_logins, used_targets
 from esb.config.reading_routes import find_reading
 from esb.config.route_groups import chosen_node
-from esb.config.sections.unavailable import steps_before_delivery, with_inner_steps
 from esb.config.toml.diagnostics import Diagnostics
+from esb.config.ways import BY_STEPS, OUTSIDE_TO, steps_of, targets_of, with_inner_steps
 
 _KEEP = 'write keep = "undelivered" in from'
 
@@ -48,7 +48,7 @@ def _check_source(config: Config, route: RouteSpec, source: SourceSpec, diagnost
 
 
 def _set_headers(config: Config, route: RouteSpec) -> set[str]:
-    steps = steps_before_delivery(route, config.targets)
+    steps = steps_of(route, config.targets, without=BY_STEPS)
     return {path.lower().removeprefix("header.") for step in steps for path in step.effect.sets}
 
 
@@ -64,7 +64,7 @@ def _needs_of_store(config: Config, route: RouteSpec) -> Iterator[str]:
     if len(route.to) + (sum if route.match == "all" else max)([0, *(len(case.to) for case in route.cases)]) > 1:
         yield "a request may have several deliveries"
     of_targets = (step for target in used_targets(config, route) for step in with_inner_steps(target.do))
-    for step in (*steps_before_delivery(route, config.targets), *of_targets):
+    for step in (*steps_of(route, config.targets, without=BY_STEPS), *of_targets):
         effect = step.effect
         is_later = effect.body in ("parts", "reference") or effect.after_commit or effect.timing == "delays"
         if is_later or effect.replies_to == "other" or set(step.target_names) - set(step.callees):
@@ -79,8 +79,10 @@ def _needs_of_store(config: Config, route: RouteSpec) -> Iterator[str]:
 
 def _shared_limits(config: Config, route: RouteSpec) -> Iterator[str]:
     """The targets whose limit would apply at several nodes. The broker chooses the node for stored deliveries."""
-    for target in config.targets_of(route) if config.bus.broker != "embedded" else ():
-        senders = [other for other in config.routes.values() if target in config.targets_of(other)]
+    for target in targets_of(config, [route], without=OUTSIDE_TO) if config.bus.broker != "embedded" else ():
+        senders = [
+            other for other in config.routes.values() if target in targets_of(config, [other], without=OUTSIDE_TO)
+        ]
         sources = [source for other in senders for source in other.sources]
         nodes = set(map(chosen_node, sources))
         is_at_one = len(nodes) == 1 and (None not in nodes or (len(sources) == 1 and sources[0].runs_on_one_node))

@@ -11,8 +11,9 @@ from esb.config.map_fields import expressions_of
 from esb.config.model import Config, Place, RecipientSpec, RouteSpec, StepSpec, TargetSpec
 from esb.config.sections.expressions import ExpressionChecker
 from esb.config.sections.part_keys import find_split
-from esb.config.sections.unavailable import each_of_step, map_expressions, with_inner_steps
+from esb.config.sections.unavailable import each_of_step, map_expressions
 from esb.config.toml.diagnostics import Diagnostics, suggest_name
+from esb.config.ways import with_inner_steps
 from esb.errors import OptionError
 from esb.expressions import Program, TemplateProgram
 from esb.message.tree_path import TreePath

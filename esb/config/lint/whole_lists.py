@@ -10,10 +10,10 @@ from typing import Final
 from esb.config.lint.route_order import ONE_NODE_HINT, meet_at_one_node
 from esb.config.lint.row_parts import Obstacle, obstacles_of_route, obstacles_of_target
 from esb.config.model import Config, Place, RouteSpec, StepSpec, TargetSpec
-from esb.config.route_graph import ALL_EDGES, RouteGraph
+from esb.config.route_graph import RouteGraph
 from esb.config.sections.part_keys import find_split, has_order, steps_before_split
-from esb.config.sections.unavailable import steps_before_delivery, with_inner_steps
 from esb.config.toml.diagnostics import Diagnostics
+from esb.config.ways import BY_STEPS, OUTSIDE_TO, steps_of, targets_of, with_inner_steps
 
 _DROPPED_ROWS: Final[Obstacle] = (
     'bad = "drop": an invalid row would be deleted from the table',
@@ -22,7 +22,7 @@ _DROPPED_ROWS: Final[Obstacle] = (
 
 
 def check_whole_lists(config: Config, diagnostics: Diagnostics) -> None:
-    graph = RouteGraph(config.routes, ALL_EDGES)
+    graph = RouteGraph(config.routes)
     for target in (target for target in config.targets.values() if "whole lists" in target.traits):
         for place, (thing, remedy) in dict.fromkeys(_obstacles(config, target)):
             message = f'target "{target.name}" takes whole lists, which cannot be combined with {thing}'
@@ -52,7 +52,7 @@ def _two_writes(config: Config, graph: RouteGraph, route: RouteSpec) -> Iterator
         earlier = map(config.routes.__getitem__, graph.feeding([route.name]))
         if any(it.is_unordered or (first.name in asked and has_order(it)) for it in earlier):
             continue
-        for second in (*config.find_targets(asked), *config.targets_of(route)):
+        for second in (*config.find_targets(asked), *targets_of(config, [route], without=OUTSIDE_TO)):
             has_same_key = first.overwrites is not None and first.overwrites == second.overwrites
             if second is not first and not has_same_key and _tables(first) & _tables(second):
                 yield first.name, second.name
@@ -71,9 +71,9 @@ def _obstacles(config: Config, target: TargetSpec) -> Iterator[tuple[Place, Obst
     for other in config.targets.values():
         if target.name in other.linked_targets:
             yield other.place, (f'target "{other.name}"', "send the list to it directly")
-    graph = RouteGraph(config.routes, ALL_EDGES)
+    graph = RouteGraph(config.routes)
     for route in config.routes.values():
-        for step in steps_before_delivery(route, config.targets):
+        for step in steps_of(route, config.targets, without=BY_STEPS):
             if target.name in (*step.callees, *step.target_names):
                 yield step.place, (f"the step {step.component.name}", "name the target in to")
         if not any(to.target == target.name for to in route.recipients):
@@ -81,7 +81,7 @@ def _obstacles(config: Config, target: TargetSpec) -> Iterator[tuple[Place, Obst
         if (split := find_split(route)) is not None:
             yield from ((split.place, found) for found in obstacles_of_route(config, route, split))
             of_file = {step.place for step in (*with_inner_steps(steps_before_split(route)), split)}
-            owners: list[RouteSpec | StepSpec] = [route, *steps_before_delivery(route, config.targets)]
+            owners: list[RouteSpec | StepSpec] = [route, *steps_of(route, config.targets, without=BY_STEPS)]
             for it in owners:
                 if it.bad is not None and it.bad.kind == "drop" and it.place not in of_file:
                     yield it.place, _DROPPED_ROWS

@@ -9,8 +9,9 @@ from typing import Any
 from esb.config.model import Config, Place, RouteSpec, StepSpec
 from esb.config.route_graph import RouteGraph
 from esb.config.sections.stateful import is_stateful
-from esb.config.sections.unavailable import required_places, steps_before_delivery
+from esb.config.sections.unavailable import required_places
 from esb.config.toml.diagnostics import Diagnostics
+from esb.config.ways import BY_STEPS, steps_of
 from esb.plugin.remote_steps import ROUTE_PREFIX
 
 _SOURCE_STATUS = re.compile(r"\bsource\W{1,4}status\b")
@@ -68,7 +69,8 @@ def check_calls(config: Config, diagnostics: Diagnostics) -> None:
                 )
                 hint = "call a route without gather and resequence, also in the routes that it sends to"
             elif called.call_reply.kind != "from" and not any(
-                has_reply_step(steps_before_delivery(entered, config.targets)) for entered in handovers.reached([name])
+                has_reply_step(steps_of(entered, config.targets, without=BY_STEPS))
+                for entered in handovers.reached([name])
             ):
                 code, message = "E620", f'route "{name}" has no reply'
                 hint = f'write {{ reply = "{{body}}" }} in [route.{name}] do'

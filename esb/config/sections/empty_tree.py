@@ -7,10 +7,10 @@ from collections.abc import Mapping
 from msgspec.structs import replace
 
 from esb.config.model import RouteSpec
-from esb.config.route_graph import DIRECT_EDGES, RouteGraph
+from esb.config.route_graph import RouteGraph
 from esb.config.sections.parse_context import ParseContext
 from esb.config.sections.steps import read_steps
-from esb.config.sections.unavailable import with_inner_steps
+from esb.config.ways import with_inner_steps
 
 
 def with_empty_tree(context: ParseContext, route: RouteSpec) -> RouteSpec:
@@ -30,4 +30,4 @@ def routes_without_body(routes: Mapping[str, RouteSpec]) -> frozenset[str]:
     """The routes that only messages without a body enter. In any other route an empty body is a broken document."""
     entered = [name for name, route in routes.items() if any("no body" not in item.traits for item in route.sources)]
     entered += [to.response or "" for route in routes.values() for to in route.recipients]
-    return frozenset(routes.keys() - RouteGraph(routes, DIRECT_EDGES).paths(entered).keys())
+    return frozenset(routes.keys() - RouteGraph(routes, without=("topic",)).paths(entered).keys())

@@ -5,14 +5,14 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from esb.config.model import Config, RouteSpec, SourceSpec, TopicSpec
-from esb.config.route_graph import ALL_EDGES, RouteGraph
+from esb.config.route_graph import RouteGraph
 from esb.config.sections.part_keys import has_order
-from esb.config.sections.unavailable import steps_before_delivery
+from esb.config.ways import BY_STEPS, OUTSIDE_TO, steps_of, targets_of
 
 
 def with_sole_readers(config: Config) -> Config:
     """The configuration in which these sources have `is_sole_reader`."""
-    routes, graph = dict(config.routes), RouteGraph(config.routes, ALL_EDGES)
+    routes, graph = dict(config.routes), RouteGraph(config.routes)
     for name, route in config.routes.items():
         if any(map(_competes, route.sources)) and any(_keeps_order(config, one) for one in graph.reached([name])):
             sources = tuple(replace(source, is_sole_reader=_competes(source)) for source in route.sources)
@@ -27,9 +27,12 @@ def _competes(source: SourceSpec) -> bool:
 
 
 def _keeps_order(config: Config, route: RouteSpec) -> bool:
-    asked = (name for step in steps_before_delivery(route, config.targets) for name in step.callees)
+    asked = (name for step in steps_of(route, config.targets, without=BY_STEPS) for name in step.callees)
     return (
         has_order(route)
-        or any(target.keeps_order for target in (*config.targets_of(route), *config.find_targets(asked)))
+        or any(
+            target.keeps_order
+            for target in (*targets_of(config, [route], without=OUTSIDE_TO), *config.find_targets(asked))
+        )
         or any(config.topics.get(to.topic or "", TopicSpec()).partition_by for to in route.recipients)
     )

@@ -10,8 +10,8 @@ from msgspec.structs import replace
 from esb.config.model import ComponentSpec, Config, RouteSpec, TargetSpec
 from esb.config.route_graph import RouteGraph
 from esb.config.sections.targets import DEFAULT_PARTITIONS
-from esb.config.sections.unavailable import steps_before_delivery
 from esb.config.toml.diagnostics import Diagnostics
+from esb.config.ways import BY_STEPS, steps_of
 from esb.message.config_format import ConfigFormat
 from esb.plugin.option_types import Template
 
@@ -53,7 +53,7 @@ def _routes_before(config: Config, name: str) -> list[RouteSpec]:
         route.name
         for route in config.routes.values()
         if any(to.target in names for to in route.recipients)
-        or any(names.intersection(step.target_names) for step in steps_before_delivery(route, config.targets))
+        or any(names.intersection(step.target_names) for step in steps_of(route, config.targets, without=BY_STEPS))
     ]
     feeding = RouteGraph(config.routes, ("handover", "call", "topic")).feeding(ends)
     return [route for route in config.routes.values() if route.name in feeding]
@@ -62,7 +62,7 @@ def _routes_before(config: Config, name: str) -> list[RouteSpec]:
 def _key_expressions(config: Config, routes: Sequence[RouteSpec]) -> list[str]:
     """A key from a step comes before one from a source. The order does not depend on that of the routes: a waiting
     delivery has its value under the text of the expression."""
-    steps = [step for route in routes for step in steps_before_delivery(route, config.targets)]
+    steps = [step for route in routes for step in steps_of(route, config.targets, without=BY_STEPS)]
     sources = [source for route in routes for source in route.sources]
     return list(dict.fromkeys([*_keys_of(steps), *_keys_of(sources)]))
 
@@ -74,7 +74,7 @@ def _keys_of(specs: Sequence[ComponentSpec]) -> list[str]:
 def _may_have_order(config: Config, routes: Sequence[RouteSpec], name: str) -> bool:
     """A group has the order for its members, and a routing slip for its stops. A delay changes the order anyway."""
     recipients = [to for route in routes for to in route.recipients if to.target == name]
-    steps = [step for route in routes for step in steps_before_delivery(route, config.targets)]
+    steps = [step for route in routes for step in steps_of(route, config.targets, without=BY_STEPS)]
     return not (
         any(name in group.members for group in config.targets.values())
         or any(to.choice is not None and to.choice.slip for to in recipients)

@@ -20,11 +20,11 @@ from esb.config.sections.part_keys import find_split, move_keys_to_split
 from esb.config.sections.section_reader import SectionReader
 from esb.config.sections.steps import read_steps
 from esb.config.sections.targets import read_recipients
-from esb.config.sections.unavailable import with_inner_steps
 from esb.config.sections.windows import read_window
 from esb.config.toml import keys
 from esb.config.toml import structs as values
 from esb.config.toml.diagnostics import message_prefix, suggest_name
+from esb.config.ways import with_inner_steps
 from esb.plugin.option_types import Duration, Rate, Template
 from esb.plugin.remote_steps import ROUTE_PREFIX, requested_route
 from esb.plugin.steps import OUTCOME_WORDS

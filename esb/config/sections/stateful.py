@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from esb.config.model import Config, RouteSpec, StepSpec
-from esb.config.sections.unavailable import with_inner_steps
 from esb.config.toml.diagnostics import Diagnostics
+from esb.config.ways import with_inner_steps
 from esb.plugin.remote_steps import requested_route
 
 PARTS_KEY = "split"

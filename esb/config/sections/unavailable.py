@@ -3,13 +3,12 @@ out, or a package that is not installed. Pure functions."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
-from typing import Protocol, Self, TypeVar
+from collections.abc import Iterable, Iterator, Mapping
 
 from esb.config.map_fields import Computed, Each, MapSpec
 from esb.config.model import Config, Place, RouteSpec, StepSpec, TargetSpec
-from esb.config.route_graph import DIRECT_EDGES, RouteGraph
-from esb.plugin.effects import StepEffect
+from esb.config.route_graph import RouteGraph
+from esb.config.ways import BY_STEPS, AnyStep, steps_of, with_inner_steps
 from esb.plugin.remote_steps import requested_route
 
 
@@ -37,7 +36,7 @@ def find_stopped_routes(
 
 def _routes_into_stopped(routes: Mapping[str, RouteSpec], stopped: Mapping[str, str]) -> dict[str, str]:
     """The running routes whose messages may enter a stopped one, each with the reason."""
-    graph = RouteGraph(routes, DIRECT_EDGES)
+    graph = RouteGraph(routes, without=("topic",))
     return {
         name: f"it sends to route {following}, which is stopped: {stopped[following]}"
         for name in routes
@@ -52,7 +51,7 @@ def required_places(
 ) -> Iterator[Place]:
     """Every section that planning a message of the route depends on."""
     yield route.place
-    for step in steps_before_delivery(route, targets):
+    for step in steps_of(route, targets, without=BY_STEPS):
         yield step.place[:2]
         yield from (("target", name) for name in step.callees if requested_route(name) is None)
         if step.effect.lookup is not None:
@@ -62,20 +61,9 @@ def required_places(
     yield from (("target", to.target) for to in route.recipients if to.target is not None)
 
 
-def steps_before_delivery(route: RouteSpec, targets: Mapping[str, TargetSpec | None]) -> Iterator[StepSpec]:
-    """Every step that a message of the route may pass before it becomes a delivery."""
-    yield from with_inner_steps(route.do)
-    for case in route.cases:
-        yield from with_inner_steps(case.do)
-    for to in route.recipients:
-        yield from with_inner_steps(to.do)
-        target = targets.get(to.target or "")
-        yield from () if target is None else with_inner_steps(target.do)
-
-
 def steps_of_routes(config: Config) -> list[StepSpec]:
     """The steps before delivery of all routes."""
-    return [step for route in config.routes.values() for step in steps_before_delivery(route, config.targets)]
+    return [step for route in config.routes.values() for step in steps_of(route, config.targets, without=BY_STEPS)]
 
 
 def steps_of_config(config: Config) -> list[StepSpec]:
@@ -85,28 +73,7 @@ def steps_of_config(config: Config) -> list[StepSpec]:
     ]
 
 
-class _NestedStep(Protocol):
-    """A step as it is configured, or as it is compiled."""
-
-    @property
-    def inner(self) -> Sequence[Sequence[Self]]: ...
-
-    @property
-    def effect(self) -> StepEffect: ...
-
-
-_Step = TypeVar("_Step", bound=_NestedStep)
-
-
-def with_inner_steps(steps: Iterable[_Step]) -> Iterator[_Step]:
-    """These steps, each followed by the steps within it."""
-    for step in steps:
-        yield step
-        for inner in step.inner:
-            yield from with_inner_steps(inner)
-
-
-def protects_fields(step: _Step) -> bool:
+def protects_fields(step: AnyStep) -> bool:
     """Whether the step, or one within it, replaces the values of fields: `bad = "note"` never skips it."""
     return any(item.effect.protects for item in with_inner_steps([step]))
 

@@ -8,10 +8,11 @@ from typing import Any
 from msgspec.structs import replace
 
 from esb.config.model import Config, Place, RouteSpec, StepSpec
-from esb.config.route_graph import DIRECT_EDGES, RouteGraph
+from esb.config.route_graph import RouteGraph
 from esb.config.sections.option_values import leaves
-from esb.config.sections.unavailable import required_places, steps_before_delivery, used_maps, with_inner_steps
+from esb.config.sections.unavailable import required_places, used_maps
 from esb.config.sections.waivers import GUESS_WARNING
+from esb.config.ways import BY_STEPS, steps_of, with_inner_steps
 from esb.expressions.encoding_functions import SIGNING_PREFIX
 from esb.groups import group_pairs
 from esb.plugin.option_types import Secret
@@ -112,7 +113,7 @@ def _route_inputs(config: Config, name: str, files_changed: bool) -> Any:
     places = set(_reachable_places(config, name))
     inputs: dict[Place, Any] = {place: _spec_at(config, place) for place in places}
     routes = [config.routes[str(place[1])] for place in places if place[0] == "route" and place[1] in config.routes]
-    steps = [step for route in routes for step in steps_before_delivery(route, config.targets)]
+    steps = [step for route in routes for step in steps_of(route, config.targets, without=BY_STEPS)]
     steps += [step for place in places for step in _steps_of_target(config, place)]
     if any(route.strict for route in routes):
         inputs["waive",] = [(item.at, item.until) for item in config.waivers if item.code == GUESS_WARNING]
@@ -126,14 +127,16 @@ def _route_inputs(config: Config, name: str, files_changed: bool) -> Any:
 def _reachable_places(config: Config, name: str) -> Iterator[Place]:
     """The places that are used by a route and by the routes that it passes messages to."""
     yield ("route", name)
-    for route in RouteGraph(config.routes, DIRECT_EDGES).reached([name]):
+    for route in RouteGraph(config.routes, without=("topic",)).reached([name]):
         yield ("route", route.name)
         yield from used_places(config, route)
 
 
 def used_places(config: Config, route: RouteSpec) -> Iterator[Place]:
     """The places that a route itself uses, with those of the steps of its targets."""
-    tapped = [("target", name) for step in steps_before_delivery(route, config.targets) for name in step.target_names]
+    tapped = [
+        ("target", name) for step in steps_of(route, config.targets, without=BY_STEPS) for name in step.target_names
+    ]
     for place in (*required_places(route, config.targets, config.maps), *tapped):
         yield place
         target = config.targets.get(str(place[1])) if place[0] == "target" else None

@@ -9,7 +9,7 @@ from msgspec import Struct
 
 from esb.config.model import ComponentSpec, Config, RouteSpec, SourceSpec, TargetSpec, TopicSpec
 from esb.config.sections.topics import publications
-from esb.config.sections.unavailable import steps_before_delivery
+from esb.config.ways import BY_STEPS, steps_of
 from esb.groups import group_pairs
 from esb.message.topic_names import TOPIC_PREFIX, topic_matches
 
@@ -77,7 +77,7 @@ def build_graph(config: Config) -> Graph:
 
 def list_recipients(route: RouteSpec, config: Config) -> set[str]:
     """The names of all that a route sends to, also by its steps."""
-    steps = steps_before_delivery(route, config.targets)
+    steps = steps_of(route, config.targets, without=BY_STEPS)
     return {item.name for item in route.recipients} | {
         name for step in steps for name in (*step.target_names, *step.callees)
     }
@@ -93,7 +93,7 @@ def list_targets(names: Iterable[str], config: Config) -> list[str]:
 
 def _list_delivering(route: RouteSpec, config: Config) -> list[TargetSpec]:
     """The targets that get deliveries of their own: recipients, and those that get copies by a step or as a shadow."""
-    tapped = [name for step in steps_before_delivery(route, config.targets) for name in step.target_names]
+    tapped = [name for step in steps_of(route, config.targets, without=BY_STEPS) for name in step.target_names]
     names = [*(item.target or "" for item in route.recipients), *tapped]
     groups = config.find_targets(names)
     names += [name for item in groups if item.component.shadow_targets is not None for name in item.members]
@@ -101,7 +101,7 @@ def _list_delivering(route: RouteSpec, config: Config) -> list[TargetSpec]:
 
 
 def _route_links(route: RouteSpec, config: Config, topics: Sequence[str]) -> RouteLinks:
-    steps = list(steps_before_delivery(route, config.targets))
+    steps = list(steps_of(route, config.targets, without=BY_STEPS))
     labels = [(item.name, case.name) for case in route.cases for item in case.to]
     labels += [
         (f"route:{item.response}", f"response of {item.name}") for item in route.recipients if item.response is not None

@@ -9,7 +9,7 @@ from typing import Any
 from msgspec import Struct
 
 from esb.config.model import ComponentSpec, Config, RouteSpec, TargetSpec
-from esb.config.sections.unavailable import steps_before_delivery, with_inner_steps
+from esb.config.ways import steps_of, with_inner_steps
 from esb.plugin.registry import PluginFile, Registry
 
 
@@ -71,7 +71,7 @@ def _names_with_reason(reason_text: str, reasons: Mapping[str, str]) -> Sequence
 
 
 def _components_of_route(route: RouteSpec, functions: Sequence[str]) -> set[str]:
-    steps = list(steps_before_delivery(route, {}))
+    steps = list(steps_of(route, {}))
     texts = [route.once, route.order_by, *route.keys.values(), *(case.when for case in route.cases)]
     return {*_component_names([*route.sources, *steps]), *_function_names([*route.sources, *steps, *texts], functions)}
 

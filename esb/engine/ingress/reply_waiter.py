@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from esb.config.model import ReplySpec
 from esb.config.sections.callable_routes import has_answers_step
-from esb.config.sections.unavailable import steps_before_delivery
+from esb.config.ways import steps_of
 from esb.engine.ingress.ingress_context import IngressContext
 from esb.engine.ingress.preparer import FindPlanner
 from esb.engine.routing.reply_correlation import (
@@ -86,7 +86,7 @@ class ReplyWaiter:
         if message.answer is not None or message.stage or requested_route(self._reply.target or "") != message.route:
             return False
         planner = self._find_planner(message.route)
-        return planner is not None and not has_answers_step(steps_before_delivery(planner.spec, {}))
+        return planner is not None and not has_answers_step(steps_of(planner.spec, {}))
 
     async def _wait_for_new_uid(self, message: NewMessage, is_abandoned: Callable[[], bool] | None) -> Reply:
         """Waits for a message that got another uid in the commit: its key was used again after its end. The state is

@@ -32,12 +32,12 @@ from esb.config.model import (
 from esb.config.passed_logins import callees_of, passed_logins
 from esb.config.reading_routes import ReadingRoute, find_reading
 from esb.config.request_inputs import InputFinder, RequestInputs
-from esb.config.route_graph import DIRECT_EDGES, RouteGraph
+from esb.config.route_graph import RouteGraph
 from esb.config.sections.overwrites import takes_repeats
 from esb.config.sections.part_keys import has_order, is_streamed, mentions_body, part_keys, part_once, part_order
 from esb.config.sections.topics import local_subscriptions
-from esb.config.sections.unavailable import steps_before_delivery, with_inner_steps
 from esb.config.sender_properties import SenderProperties, find_sender_properties
+from esb.config.ways import BY_STEPS, steps_of, with_inner_steps
 from esb.config.writes import may_change
 from esb.engine.routing.content_router import Router, build_router
 from esb.engine.routing.held_row_keys import HeldRowKey, compile_held_row_keys
@@ -463,12 +463,12 @@ class RouteCompiler:
 
     def _has_trigger(self, spec: RouteSpec) -> bool:
         routes = map(
-            self._config.routes.__getitem__, RouteGraph(self._config.routes, DIRECT_EDGES).feeding([spec.name])
+            self._config.routes.__getitem__, RouteGraph(self._config.routes, without=("topic",)).feeding([spec.name])
         )
         return {bool(getattr(source.options, "trigger", None)) for it in routes for source in it.sources} == {True}
 
     def _is_ordered(self, spec: RouteSpec, targets: Collection[str]) -> bool:
-        routes = RouteGraph(self._config.routes, DIRECT_EDGES).reached([spec.name])
+        routes = RouteGraph(self._config.routes, without=("topic",)).reached([spec.name])
         ordered = (name for name, target in self._config.targets.items() if target.keeps_order)
         return any(map(has_order, routes)) or any(name in targets for name in ordered)
 
@@ -489,7 +489,7 @@ class RouteCompiler:
     async def _compile_taps(self, spec: RouteSpec) -> Mapping[str, CompiledTarget]:
         """The targets that steps name. The route also runs when this machine lacks one of them."""
         names = dict.fromkeys(
-            name for step in steps_before_delivery(spec, self._config.targets) for name in step.target_names
+            name for step in steps_of(spec, self._config.targets, without=BY_STEPS) for name in step.target_names
         )
         asked = [name for step in spec.do for name in step.callees]
         for name in [*(to.target or "" for to in spec.recipients), *asked]:
@@ -503,7 +503,7 @@ class RouteCompiler:
 
     def _reachable_targets(self, spec: RouteSpec) -> Iterator[str]:
         """Every target that a message of the route may reach, also through other routes."""
-        for route in RouteGraph(self._config.routes, DIRECT_EDGES).reached([spec.name]):
+        for route in RouteGraph(self._config.routes, without=("topic",)).reached([spec.name]):
             yield from (to.target for to in route.recipients if to.target is not None)
 
     async def _compile_cases(self, specs: Sequence[CaseSpec], place: str) -> list[CompiledCase]:

@@ -9,7 +9,7 @@ from hashlib import sha256
 from typing import Any, Final
 
 from esb.config.model import Config, Place
-from esb.config.route_graph import DIRECT_EDGES, RouteGraph
+from esb.config.route_graph import RouteGraph
 from esb.config.sections.option_values import leaves
 from esb.config.tools.affected_routes import routes_reaching, used_places
 from esb.engine.routing.guess_places import MadeGuess
@@ -47,7 +47,7 @@ def _list_sections(made: MadeGuess, config: Config) -> Iterator[Place]:
     if made.text == f"target.{made.target}":  # about a response, which no route can correct
         return
     if made.route:
-        names = RouteGraph(config.routes, DIRECT_EDGES).feeding([made.route])
+        names = RouteGraph(config.routes, without=("topic",)).feeding([made.route])
     else:
         names = routes_reaching(config, made.target) if made.target else set(config.routes)
     for name in config.routes.keys() & {*names, made.route}:

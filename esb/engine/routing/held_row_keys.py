@@ -13,6 +13,7 @@ from esb.config.map_fields import Computed, Each, MapEntry
 from esb.config.maps.compiler import MapCompiler
 from esb.config.model import Config, RouteSpec, StepSpec, TargetSpec
 from esb.config.sections.part_keys import body_fields, is_streamed, reads_only_fields, steps_before_split
+from esb.config.ways import OUTSIDE_TO, targets_of
 from esb.expressions import Environment
 from esb.plugin.component import ListKey
 
@@ -28,7 +29,7 @@ class HeldRowKey(NamedTuple):
 def compile_held_row_keys(route: RouteSpec, config: Config, environment: Environment) -> dict[str, HeldRowKey]:
     """By the name of each target whose key can be known."""
     found: dict[str, HeldRowKey] = {}
-    for target in config.targets_of(route):
+    for target in targets_of(config, [route], without=OUTSIDE_TO):
         if not isinstance(key := target.overwrites, ListKey) or not key.fields:
             continue
         match _changing_steps(route, target):

@@ -17,9 +17,9 @@ from esb.clock import Clock
 from esb.config.loader import load
 from esb.config.locations import encode_config, lacks_included_companions, restore_config
 from esb.config.model import Config
-from esb.config.route_graph import DIRECT_EDGES, RouteGraph
+from esb.config.route_graph import RouteGraph
 from esb.config.sections.part_keys import has_order
-from esb.config.sections.unavailable import with_inner_steps
+from esb.config.ways import with_inner_steps
 from esb.engine.routing.compiled_route import CompiledRoute, CompiledStep, RouteCompiler, all_steps
 from esb.engine.routing.component_services import BusServices
 from esb.engine.routing.doubts import DoubtWarnings
@@ -74,7 +74,7 @@ async def compile_planners(config: Config, compiler: RouteCompiler, zone: ZoneIn
         await asyncio.sleep(0)
     if problems:
         raise ConfigError(problems)
-    graph = RouteGraph(config.routes, DIRECT_EDGES)
+    graph = RouteGraph(config.routes, without=("topic",))
     for name in config.routes:
         following[name] |= {route: planners[route] for route in graph.following(name) if route in planners}
     _choose_threads(planners, RouteGraph(config.routes, ("handover",)))

@@ -17,7 +17,7 @@ from esb.config.contracts.export import export_contract
 from esb.config.contracts.versions import VersionedContract
 from esb.config.model import Config, RouteSpec, TargetSpec
 from esb.config.passed_writes import find_unrepeated
-from esb.config.route_graph import DIRECT_EDGES, RouteGraph
+from esb.config.route_graph import RouteGraph
 from esb.config.tools.describe import describe_case, describe_route, describe_step
 from esb.config.tools.graph import RouteLinks, build_graph
 from esb.features.catalog.inventory import (
@@ -185,7 +185,7 @@ class Catalog:
             picture=self._draw(route, links),
             box_size=(BOX_WIDTH, BOX_HEIGHT),
             callers=self._senders.get(f"route:{route.name}", ()),
-            next_routes=RouteGraph(config.routes, DIRECT_EDGES).following(route.name),
+            next_routes=RouteGraph(config.routes, without=("topic",)).following(route.name),
             always=describe_route(route)["to"],
             steps=[describe_step(step) for step in route.do],
             cases=[

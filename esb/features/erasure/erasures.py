@@ -17,10 +17,10 @@ from msgspec import Struct
 
 from esb.admin.store.purge import purge_database
 from esb.config.model import Config, RouteSpec
-from esb.config.route_graph import ALL_EDGES, RouteGraph
+from esb.config.route_graph import RouteGraph
 from esb.config.sections.part_keys import find_split, part_keys
 from esb.config.sections.topics import local_subscriptions, remote_subscriptions
-from esb.config.sections.unavailable import steps_before_delivery
+from esb.config.ways import BY_STEPS, steps_of
 from esb.engine.outbound import Outbound
 from esb.engine.peers import Peers
 from esb.engine.staged.staged_work import StagedWork
@@ -90,7 +90,7 @@ def _read_names(response: bytes) -> set[str]:
 def describe_sources(config: Config, bodies: BodyFiles) -> Sources:
     """Tells the search for a subject which routes and targets need special care."""
     routes = config.routes
-    reached = {name: RouteGraph(routes, ALL_EDGES).reached([name]) for name in routes}
+    reached = {name: RouteGraph(routes).reached([name]) for name in routes}
     ways = [(name, route) for name, following in reached.items() for route in following]
     keyed = group_pairs((key, name) for name, route in ways for key in (*route.keys, *part_keys(route)))
     splitting = group_pairs(
@@ -126,7 +126,7 @@ def _keys_behind_split(route: RouteSpec, reached: list[RouteSpec]) -> set[str]:
 
 
 def _makes_references(config: Config, route: RouteSpec) -> bool:
-    return any(step.effect.body == "reference" for step in steps_before_delivery(route, config.targets))
+    return any(step.effect.body == "reference" for step in steps_of(route, config.targets, without=BY_STEPS))
 
 
 class RunningParts(Struct, frozen=True):

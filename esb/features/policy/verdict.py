@@ -12,8 +12,8 @@ from esb.config.head import bus_time_zone
 from esb.config.model import ComponentSpec, Config, Place, RouteSpec, TargetSpec
 from esb.config.rules import Rules, Verdict
 from esb.config.sections.class_retention import find_classes
-from esb.config.sections.unavailable import steps_before_delivery, with_inner_steps
 from esb.config.tools.graph import RouteLinks, build_graph, list_targets
+from esb.config.ways import BY_STEPS, steps_of, with_inner_steps
 from esb.errors import ConfigError, ExpressionError, Problem
 from esb.expressions import Program
 from esb.features.policy.policy_file import POLICY_NAME, Policy, Rule, Subject, read_policy
@@ -75,7 +75,7 @@ def _describe_route(route: RouteSpec, links: RouteLinks, config: Config) -> dict
     return {
         **{key: getattr(route, key) for key in ("name", "about", "owner", "contact", "runbook", "why", "review_by")},
         "contracts": list(links.contracts),
-        "steps": [step.component.name for step in steps_before_delivery(route, config.targets)],
+        "steps": [step.component.name for step in steps_of(route, config.targets, without=BY_STEPS)],
         "sources": [_describe_end(source, source.auth) for source in route.sources],
         "options": config.raw_values["route"].get(route.name, {}),
     }

@@ -19,7 +19,7 @@ from esb.admin.messages.waiting_reasons import halt_json
 from esb.admin.request_parsing import parse_action
 from esb.admin.store.dead_letter_queries import DeadLetter
 from esb.admin.store.message_queries import HeldQueue
-from esb.config.route_graph import DIRECT_EDGES, RouteGraph
+from esb.config.route_graph import RouteGraph
 from esb.config.sections.case_file import NAME_SEPARATOR
 from esb.dry_run.replan import Replanner
 from esb.engine.store.journal_chain import OperatorAction
@@ -43,7 +43,9 @@ OLD_ROWS_UNFIT: Final = "the rows before this change no longer fit the configura
 
 def dependent_routes(table: Table) -> set[str]:
     """The routes whose deliveries may depend on the table."""
-    return set(RouteGraph(table.config.routes, DIRECT_EDGES).paths(() if table.kind == "holidays" else table.routes))
+    return set(
+        RouteGraph(table.config.routes, without=("topic",)).paths(() if table.kind == "holidays" else table.routes)
+    )
 
 
 def targets_of(table: Table, before: bytes = b"") -> list[str]:

@@ -16,8 +16,8 @@ from msgspec.structs import replace
 
 from esb.clock import VirtualClock
 from esb.config.model import Config, TestSpec
-from esb.config.route_graph import ALL_EDGES, RouteGraph
-from esb.config.sections.unavailable import steps_before_delivery
+from esb.config.route_graph import RouteGraph
+from esb.config.ways import BY_STEPS, steps_of
 from esb.dry_run.explain import Explanation, example_message, explain
 from esb.dry_run.replan import open_watched_replanner
 from esb.engine.store.journeys import MESSAGE, MessageRow, message_row
@@ -161,9 +161,9 @@ async def _explain_test(config: Config, registry: Registry, spec: TestSpec) -> E
 def restrict_to_routes(config: Config, routes: Sequence[str]) -> Config:
     """The configuration with only these routes and the routes and targets that they lead to, with every target open. A
     bus with less to open starts much sooner."""
-    names = set(RouteGraph(config.routes, ALL_EDGES).paths(routes))
+    names = set(RouteGraph(config.routes).paths(routes))
     targets = {to.target for name in names for to in config.routes[name].recipients}
-    steps = [step for name in names for step in steps_before_delivery(config.routes[name], config.targets)]
+    steps = [step for name in names for step in steps_of(config.routes[name], config.targets, without=BY_STEPS)]
     targets |= {target for step in steps for target in (*step.target_names, *step.callees)}
     targets |= {member for name, spec in config.targets.items() if name in targets for member in spec.linked_targets}
     return replace(

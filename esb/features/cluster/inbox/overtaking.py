@@ -15,7 +15,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from esb.config.model import Config, TopicSpec
-from esb.config.route_graph import ALL_EDGES, RouteGraph
+from esb.config.route_graph import RouteGraph
 from esb.config.sections.part_keys import has_order
 from esb.engine.bus import Bus
 from esb.engine.store.outbox.transaction import Transaction
@@ -88,7 +88,7 @@ def _keys_of(config: Config, planned: NewMessage) -> Iterator[OrderKey]:
 def _keys_behind(config: Config, start: str, *, has_turn: bool = False) -> Iterator[OrderKey]:
     """Any key of the ordered targets and routes that the messages of a route or a topic may reach. With `has_turn` the
     key in the first route's own order is known."""
-    graph = RouteGraph(config.routes, ALL_EDGES)
+    graph = RouteGraph(config.routes)
     firsts = graph.subscribers(start.removeprefix(TOPIC_PREFIX)) if start.startswith(TOPIC_PREFIX) else [start]
     is_partitioned = config.topics.get(start.removeprefix(TOPIC_PREFIX), TopicSpec()).partition_by is not None
     for route in graph.reached(firsts):

@@ -12,7 +12,7 @@ from typing import Any, Final
 from msgspec import Struct
 
 from esb.config.model import Config
-from esb.config.sections.unavailable import steps_before_delivery, with_inner_steps
+from esb.config.ways import steps_of, with_inner_steps
 from esb.engine.store.encryption.sealing import cipher_of
 from esb.errors import SecretMissing
 from esb.keys import Key, parse_keys
@@ -72,7 +72,7 @@ def has_encrypted_fields(config: Config) -> bool:
 
 
 def _effects(config: Config) -> Iterator[StepEffect]:
-    yield from (step.effect for route in config.routes.values() for step in steps_before_delivery(route, {}))
+    yield from (step.effect for route in config.routes.values() for step in steps_of(route, {}))
     yield from (step.effect for target in config.targets.values() for step in with_inner_steps(target.do))
 
 

@@ -17,7 +17,7 @@ from esb.config.lint.known_fields import path_keys
 from esb.config.lint.step_reads import StepReads
 from esb.config.map_fields import Computed
 from esb.config.model import Config
-from esb.config.sections.unavailable import steps_before_delivery
+from esb.config.ways import BY_STEPS, steps_of
 from esb.errors import ExpressionError
 from esb.expressions import Environment
 from esb.expressions.body_reads import Keys, Value, Variables
@@ -63,7 +63,7 @@ class Choices:
 
     def __init__(self, config: Config, route: str, environment: Environment) -> None:
         self._config, self._environment = config, environment
-        self._steps = list(steps_before_delivery(config.routes[route], config.targets))
+        self._steps = list(steps_of(config.routes[route], config.targets, without=BY_STEPS))
 
     @cached_property
     def _paths(self) -> _StepPaths:

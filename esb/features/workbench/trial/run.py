@@ -12,7 +12,7 @@ from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
 from esb.config.model import Config, Place
-from esb.config.sections.unavailable import steps_before_delivery
+from esb.config.ways import BY_STEPS, steps_of
 from esb.dry_run.explain import example_message, outcome_text
 from esb.dry_run.replan import Replanner, ReplanResult
 from esb.dry_run.result_format import find_result_format
@@ -267,7 +267,7 @@ class _TrialView:
         return _make_output("", map, tree, None, None)
 
     def _describe_step_errors(self) -> Iterator[Fault]:
-        specs = list(steps_before_delivery(self._config.routes[self._trial.route], self._config.targets))
+        specs = list(steps_of(self._config.routes[self._trial.route], self._config.targets, without=BY_STEPS))
         errors = [(step, error) for step, error in self._recorder.errors.values() if hasattr(error, "code")]
         for step, error in errors:
             same = (spec.place for spec in specs if spec.component.name == step.name and spec.effect == step.effect)

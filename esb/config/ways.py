@@ -1,0 +1,133 @@
+"""Lists where the messages of one route go, and which steps they pass. `RouteGraph` continues from route to route.
+
+Each answer is complete. A caller that must leave a kind of link out names it in `without`, and says why.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from typing import Final, Literal, NamedTuple, Protocol, Self, TypeVar
+
+from esb.config.model import Config, RecipientSpec, RouteSpec, StepSpec, TargetSpec
+from esb.plugin.effects import StepEffect
+
+Link = Literal["to", "copy", "request", "member", "question"]
+"""A receiver is in a `to`, gets copies or requests from a step, is a member of a group, or answers `ask_first`."""
+BY_STEPS: Final[tuple[Link, ...]] = ("copy", "request")
+"""The links that a step makes."""
+BY_TARGETS: Final[tuple[Link, ...]] = ("member", "question")
+"""The links from one target to another."""
+OUTSIDE_TO: Final = BY_STEPS + BY_TARGETS
+
+Targets = Mapping[str, TargetSpec | None]
+
+
+class Way(NamedTuple):
+    """One item of a `to`. `before` are the steps up to its target, and `steps` include those of the target."""
+
+    to: RecipientSpec
+    before: tuple[StepSpec, ...]
+    steps: tuple[StepSpec, ...]
+
+
+class NestedStep(Protocol):
+    """A step as it is configured, or as it is compiled."""
+
+    @property
+    def inner(self) -> Sequence[Sequence[Self]]: ...
+
+    @property
+    def effect(self) -> StepEffect: ...
+
+
+AnyStep = TypeVar("AnyStep", bound=NestedStep)
+
+
+def with_inner_steps(steps: Iterable[AnyStep]) -> Iterator[AnyStep]:
+    """These steps, each followed by the steps within it."""
+    for step in steps:
+        yield step
+        for inner in step.inner:
+            yield from with_inner_steps(inner)
+
+
+def ways_of(route: RouteSpec, targets: Targets) -> Iterator[Way]:
+    """The way to each item of a `to`: first those for every message, then those of the cases."""
+    for of_case, recipients in route.branches:
+        for to in recipients:
+            before = (*route.do, *of_case, *to.do)
+            yield Way(to, before, before + _steps_of_target(to.name, targets))
+
+
+def steps_of(route: RouteSpec, targets: Targets, *, without: Collection[Link] = ()) -> list[StepSpec]:
+    """Every step that the planning of a message can run, also for its copies and requests.
+
+    `without` leaves out the steps of the targets behind these links."""
+    outer = list(route.do)
+    for case in route.cases:
+        outer += case.do
+    entered: set[str] = set()
+    for to in route.recipients:
+        outer += to.do
+        if to.target is not None and "to" not in without:
+            entered.add(to.target)
+            outer += _steps_of_target(to.target, targets)
+    steps = list(with_inner_steps(outer))
+    for step in steps:  # the list grows: a step of a target may name another target
+        for link, name in links_of_step(step):
+            if link not in without and name not in entered:
+                entered.add(name)
+                steps += with_inner_steps(_steps_of_target(name, targets))
+    return steps
+
+
+def receivers_of(config: Config, routes: Iterable[RouteSpec], *, without: Collection[Link] = ()) -> list[str]:
+    """The targets, routes (`route:NAME`) and topics (`topic:NAME`) to which these routes send anything, each once."""
+    names = (name for route in routes for _, name in links_of(route, config.targets, without=without))
+    return with_linked_targets(names, config.targets, without=without)
+
+
+def targets_of(config: Config, routes: Iterable[RouteSpec], *, without: Collection[Link] = ()) -> list[TargetSpec]:
+    """The targets among the receivers of these routes."""
+    return config.find_targets(receivers_of(config, routes, without=without))
+
+
+def links_of(route: RouteSpec, targets: Targets, *, without: Collection[Link] = ()) -> list[tuple[Link, str]]:
+    """The receivers that a route and its steps name, each with its kind of link."""
+    links: list[tuple[Link, str]] = [("to", to.name) for to in route.recipients]
+    if "copy" not in without or "request" not in without:
+        for step in steps_of(route, targets):
+            links += links_of_step(step)
+    return [(link, name) for link, name in links if link not in without]
+
+
+def links_of_step(step: StepSpec) -> Iterator[tuple[Link, str]]:
+    """The receivers that get copies or requests from a step."""
+    for name in step.target_names:
+        yield "copy", name
+    for name in step.callees:
+        yield "request", name
+
+
+def with_linked_targets(names: Iterable[str], targets: Targets, *, without: Collection[Link] = ()) -> list[str]:
+    """These receivers, then the members of their groups and the targets that answer their questions, each once."""
+    found = list(dict.fromkeys(names))
+    for receiver in found:  # the list grows
+        for link, name in _links_of_target(targets.get(receiver)):
+            if link not in without and name not in found:
+                found.append(name)
+    return found
+
+
+def _links_of_target(target: TargetSpec | None) -> Iterator[tuple[Link, str]]:
+    if target is None:
+        return
+    for name in target.members:
+        yield "member", name
+    if target.ask_first is not None:
+        yield "question", target.ask_first.target
+
+
+def _steps_of_target(name: str, targets: Targets) -> tuple[StepSpec, ...]:
+    target = targets.get(name)
+    return () if target is None else target.do
