@@ -72,7 +72,7 @@ class UsualTrees:
                 return True
             objects = [value for value in values if type(value) is dict] if dict in others else []
             lists = [value for value in values if type(value) is list] if list in others else []
-            if sum(map(len, objects + lists)) > _MAX_LEVEL_VALUES:
+            if sum(map(len, objects)) + sum(map(len, lists)) > _MAX_LEVEL_VALUES:
                 return False
             "".join(chain.from_iterable(objects))
             values = [*chain.from_iterable(map(dict.values, objects)), *chain.from_iterable(lists)]
