@@ -173,6 +173,7 @@ class Bus:
         store.listeners.on_answer = self.staged.request_reply.wake
         store.listeners.on_responses = self.staged.context.planning_wakeup.set
         store.writer.save_plans = self.staged.request_reply.kept_plans.save
+        store.writer.on_unknown_commit = self.outbound.wake
         store.listeners.on_turns = self.staged.context.wake_for
         store.listeners.on_reply = lambda uid, answer: self.pending_replies.resolve(uid, decode_reply(answer))
         store.set_slots(slots.on_settled, slots.on_dead, slots.prune)

@@ -57,6 +57,7 @@ class Writer:
     `on_commit` is called on the event loop for each transaction that is on disk, before its callers get their results;
     `on_stored` then for each acceptance in it, in order, also when the sender no longer waits. `on_reopen` gets the
     waiting rows and bytes by target, read from the file, when the connection had to be opened again.
+    `on_unknown_commit` follows a batch that may be on disk without a call of `on_commit`.
     """
 
     def __init__(self, connection: Connection, clock: Clock, space: DiskReserve, node: str) -> None:
@@ -66,6 +67,7 @@ class Writer:
         self.on_commit: Callable[[Transaction], None] = lambda transaction: None
         self.on_stored: Callable[[Draft], None] = lambda item: None
         self.on_reopen: Callable[[Mapping[str, tuple[int, int]]], None] = lambda waiting: None
+        self.on_unknown_commit: Callable[[], None] = lambda: None
         self.on_settled: Sequence[lifecycle.OnSettled] = ()
         self.on_dead: Sequence[lifecycle.OnSettled] = ()
         self.senders: replies.Senders = replies.NO_SENDERS
@@ -163,6 +165,7 @@ class Writer:
             transaction, settled = await self._run_unlocked(self._write_batch, batch)
         except CommitUnknown as unknown:
             await self._resolve_unknown_commit(batch, unknown)
+            self.on_unknown_commit()
         except ConcurrentChange:  # raised before any draft was touched
             await self._commit(Batch(batch.drafts, [], [*batch.delivered, *batch.settlements]))
         except sqlite3.Error as error:

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from support.ordered_routes import HEAD, check_ended, route, send
 from support.store_builders import NOW, accept, attempt, check_books, delivery, opened, rows_of, settle, state_of
 from support.waiting import until
 
@@ -19,6 +20,7 @@ from esb.engine.store.records import Stored
 from esb.engine.store.sqlite import connection, disk_reserve
 from esb.engine.store.store import Store
 from esb.errors import Busy, OutcomeUnknown, StoreCorrupt, StoreError, StoreFull
+from esb.testing.harness import open_harness
 
 Fault = Callable[[str], sqlite3.Error | None]
 
@@ -110,6 +112,17 @@ async def test_a_commit_that_raised_but_is_on_disk_is_acknowledged_after_a_check
         assert all(isinstance(item, Stored) and not item.duplicate for item in stored)
         assert (await settle(store, stored[0].deliveries[0])).state == "done"
         await check_books(store)
+
+
+@pytest.mark.slow
+async def test_a_turn_that_began_in_a_commit_that_raised_goes_on(faulty: type[Faulty]) -> None:
+    async with open_harness(HEAD + route()) as bus:
+        await bus.settled()
+        faulty.after = once("COMMIT", error_of(sqlite3.SQLITE_IOERR))
+        await send(bus, "a1", "a2")
+        await bus.settled()
+        assert len(bus.targets["shop"].bodies) == 2
+        await check_ended(bus)
 
 
 async def test_a_commit_that_raised_and_is_not_on_disk_is_unknown_to_the_sender_r4(
