@@ -116,8 +116,8 @@ def _add_keepers(planners: Mapping[str, Planner], handovers: RouteGraph, cache: 
 
 
 def _sees_outside(route: CompiledRoute) -> bool:
-    """Whether a step is code of others or a program, which may read files, other systems or the clock."""
-    return any(step.foreign or step.spec.component.blocking for step in _steps_with_taps(route))
+    """Whether a step runs code of others or a program, which may read files, other systems or the clock."""
+    return any(step.foreign or step.needs_loop or step.spec.component.blocking for step in _steps_with_taps(route))
 
 
 def _can_keep_work(route: CompiledRoute) -> bool:

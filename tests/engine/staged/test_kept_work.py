@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import json
 import tracemalloc
+from contextlib import nullcontext
 
 import pytest
+from msgspec import Struct
 from support.ordered_routes import HEAD, KEY, LOOK_UP, READ, WRITE, Systems, check_ended, route, send
 
+from esb import Component, hook
 from esb.clock import VirtualClock
 from esb.config.loader import load
 from esb.engine.staged import kept_plans, request_reply
@@ -159,6 +162,42 @@ async def test_a_program_sees_the_world_as_it_is_in_the_turn_of_its_message(step
     async with open_harness(HEAD + route(WRITE, f'{{ run = ["/bin/cat", "{stock}"] }}', READ, *steps, WRITE)) as bus:
         systems = await send_backlog(bus)
         stock.write_text('{"key": "a", "n": 7}')
+        assert [body["n"] for body in await finish(bus, systems)] == [1, 7, 7]
+
+
+class StockOptions(Struct, frozen=True, forbid_unknown_fields=True):
+    format: str = "stock"
+
+
+class StockCodec:
+    """A plugin whose format writes its present `stock`."""
+
+    media_type = "application/json"
+    stock = 1
+
+    def encode(self, tree, memory=None):
+        return json.dumps({**tree, "n": self.stock}).encode()
+
+    @hook
+    def esb_codecs(self):
+        return [
+            Component(
+                kind="codec",
+                name="stock",
+                about="Writes the stock.",
+                example='do = [{ write = "stock" }]',
+                options=StockOptions,
+                main="format",
+                open=lambda *_: nullcontext(self),
+            )
+        ]
+
+
+async def test_the_format_of_a_plugin_writes_in_the_turn_of_its_message():
+    codec = StockCodec()
+    async with open_harness(HEAD + route('{ write = "stock" }'), plugins=[codec]) as bus:
+        systems = await send_backlog(bus)
+        codec.stock = 7
         assert [body["n"] for body in await finish(bus, systems)] == [1, 7, 7]
 
 
