@@ -50,6 +50,8 @@ class PoolFigures(Struct, frozen=True, kw_only=True):
     last_success: float | None
     uses: tuple[str, ...]
     waiting_uses: tuple[str, ...]
+    full_uses: frozenset[str]
+    """The waiting uses that have as many clients as their own size allows."""
 
 
 class ServerPools:
@@ -145,6 +147,7 @@ class ServerPool:
             last_success=self.last_success,
             uses=tuple(sorted({use.context.name for use in self._uses})),
             waiting_uses=tuple(sorted({claim.use.context.name for claim in self._claims})),
+            full_uses=frozenset(claim.use.context.name for claim in self._claims if claim.use.loans >= claim.use.size),
         )
 
     def claim(self, use: Use, *, is_urgent: bool, is_long: bool) -> Claim:

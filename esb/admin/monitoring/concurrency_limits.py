@@ -1,10 +1,10 @@
-"""Finds the targets whose `concurrency` lets their backlog grow, for the information of the status."""
+"""Finds the targets whose `concurrency` or `connections` lets their backlog grow, for the information of the status."""
 
 from __future__ import annotations
 
 import time
 from collections import Counter, deque
-from collections.abc import Mapping
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from itertools import takewhile
 from pathlib import Path
@@ -50,15 +50,22 @@ class ConcurrencyLimits:
 
     async def sample(self) -> None:
         """Remembers the backlogs of the targets that are at their limit now."""
-        lanes = self._bus.outbound.lanes
         waiting = self._bus.store.backlog.count_waiting()
-        backlogs = {name: count for name, count in waiting.items() if name in lanes and _is_at_limit(lanes[name])}
+        limits = self._find_limits(waiting)
+        backlogs = {name: count for name, count in waiting.items() if limits.get(name)}
         self._samples.append(Sample(self._bus.clock.now(), read_busy_s() if backlogs else 0.0, backlogs))
 
     def list_information(self) -> list[InformationJson]:
-        lanes = self._bus.outbound.lanes.values()
-        growing = [lane for lane in lanes if self._grows_at_limit(lane.name) and _is_at_limit(lane)]
-        return [_describe(lane.spec) for lane in growing if self._succeeds(lane.name)]
+        lanes = self._bus.outbound.lanes
+        growing = [name for name in lanes if self._grows_at_limit(name) and self._succeeds(name)]
+        limits = self._find_limits(growing)
+        return [_describe(lanes[name].spec, keys) for name, keys in limits.items() if keys]
+
+    def _find_limits(self, targets: Iterable[str]) -> dict[str, Sequence[str]]:
+        """The keys that limit each of these targets now."""
+        lanes = self._bus.outbound.lanes
+        full_uses = {use for pool in self._bus.services.pools.figures() for use in pool.full_uses}
+        return {name: _limiting_keys(lanes[name], full_uses) for name in targets if name in lanes}
 
     def _grows_at_limit(self, target: str) -> bool:
         """Whether the backlog has grown lately and in the last minute, while the process had time to spare."""
@@ -78,27 +85,37 @@ class ConcurrencyLimits:
         return counts["failed"] < MAX_FAILED_SHARE * counts["delivered"]
 
 
-def _is_at_limit(lane: Lane) -> bool:
+def _limiting_keys(lane: Lane, full_uses: Collection[str]) -> Sequence[str]:
     spec = lane.spec
-    if lane.flow.current_pause is not None or _may_queue_inside(spec):
-        return False
+    load = lane.load
+    if lane.flow.current_pause is not None or load.waits_for_rate or _may_queue_inside(spec):
+        return ()
+    if f"target.{spec.name}" in full_uses and hasattr(spec.options, "connections"):
+        return ("connections",)
     # Other workers may hold all slots, and wait for the rate or for a connection.
-    is_unclear = not lane.load.under_way and (spec.limit is not None or spec.component.pooled)
-    return not is_unclear and lane.load.is_saturated()
+    is_unclear = not load.under_way and (spec.limit is not None or spec.component.pooled)
+    if is_unclear or not load.is_saturated():
+        return ()
+    connections = getattr(spec.options, "connections", None)
+    if not isinstance(connections, int) or connections > spec.concurrency:
+        return ("concurrency",)
+    if connections == spec.concurrency:
+        return ("connections", "concurrency")
+    return ("connections",) if load.under_way > connections else ()
 
 
 def _may_queue_inside(spec: TargetSpec) -> bool:
-    """Whether further attempts may only wait for a member, a file or a connection, which the lane does not see."""
-    connections = getattr(spec.options, "connections", None)
-    has_few_connections = isinstance(connections, int) and connections <= spec.concurrency
-    return bool(spec.members) or spec.sends_all_ready or has_few_connections
+    """Whether further attempts may only wait for a member, a file or a single line, which the lane does not see."""
+    has_one_line = "line" in spec.traits or spec.component.exclusive_names is not None
+    return bool(spec.members) or spec.sends_all_ready or has_one_line
 
 
-def _describe(spec: TargetSpec) -> InformationJson:
+def _describe(spec: TargetSpec, keys: Sequence[str]) -> InformationJson:
+    limit = f"concurrency = {spec.concurrency}" if "concurrency" in keys else "the number of its connections"
+    remedy = f"raise {' and '.join(keys)} in [target.{spec.name}]"
     return {
         "component": f"target.{spec.name}",
         "title": f"The backlog of target {spec.name} grows",
-        "reason": f"concurrency = {spec.concurrency} limits it; "
-        f"if the partner takes more at once, raise concurrency in [target.{spec.name}]",
+        "reason": f"{limit} limits it; if the partner takes more at once, {remedy}",
         "command": "esb docs throttler",
     }

@@ -20,11 +20,14 @@ class LaneLoad:
         self.holding_slot = 0
         self.pooled: dict[asyncio.Task[Any], PooledAttempt] = {}
 
+    @property
+    def waits_for_rate(self) -> bool:
+        return self.holding_slot > self.under_way
+
     def is_saturated(self) -> bool:
         """Whether a delivery waits for nothing but the end of another attempt, in this process or another."""
-        waits_for_rate = self.holding_slot > self.under_way
         waits_for_pool = not all(attempt.is_recorded for attempt in self.pooled.values())
-        if waits_for_rate or waits_for_pool:
+        if self.waits_for_rate or waits_for_pool:
             return False
         return self.wanting_slot > self.holding_slot or (self.under_way >= self.workers and self._has_ready_row())
 

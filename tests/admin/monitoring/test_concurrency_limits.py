@@ -1,4 +1,4 @@
-"""The status says when `concurrency`, and nothing else, lets a backlog grow."""
+"""The status says when `concurrency` or `connections`, and nothing else, lets a backlog grow."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from contextlib import asynccontextmanager, nullcontext
 import pytest
 from support.waiting import until
 
-from esb import Delivery
+from esb import ClientPool, Delivery, PoolServer
 from esb.admin.control_bus import create_control_bus
 from esb.admin.monitoring import concurrency_limits
 from esb.admin.monitoring.health import list_information, list_problems
@@ -95,3 +95,38 @@ async def test_a_busy_processor_gives_no_note(monkeypatch: pytest.MonkeyPatch) -
     async with slow_partner() as bus:
         monkeypatch.setattr(concurrency_limits, "read_busy_s", bus.clock.now)
         assert await notes_after(bus, 4, 4, 4) == []
+
+
+@pytest.mark.parametrize("target", ['serial = "line"\nframe = "crlf"', 'tcp = "127.0.0.1:9"\nframe = "astm"'])
+async def test_a_single_line_gives_no_note(target: str) -> None:
+    async with slow_partner(target) as bus:
+        assert await notes_after(bus, 4, 4, 4) == []
+
+
+@pytest.mark.parametrize(
+    ("count", "keys"), [(1, "connections"), (2, "connections and concurrency"), (3, "concurrency")]
+)
+async def test_the_lower_of_connections_and_concurrency_is_named(count: int, keys: str) -> None:
+    async with slow_partner(f'tcp = "127.0.0.1:9"\nframe = "crlf"\nconnections = {count}') as bus:
+        [note] = await notes_after(bus, 4, 4, 4)
+        assert f"raise {keys} in [target.erp]" in note
+
+
+@pytest.mark.parametrize(("size", "limit", "count"), [(1, 8, 1), (2, 1, 0)], ids=["own share", "whole pool"])
+async def test_connections_is_named_only_if_the_target_uses_its_whole_share(size: int, limit: int, count: int) -> None:
+    is_over = asyncio.Event()
+
+    async def answer(delivery: Delivery) -> str:
+        async with pool.borrow(delivery):
+            await is_over.wait()
+        return "ok"
+
+    async with open_harness(CONFIG.format('ftp = "ftps://ada@127.0.0.1:9/in"')) as bus:
+        context = bus.bus.services.context(bus.bus.config.targets["erp"], "target.erp")
+        server = PoolServer(key="files", title="files", limit=limit)
+        async with ClientPool(context, nullcontext, size=size, server=server) as pool:
+            bus.targets["erp"].answer("ok", *[answer] * 20)
+            notes = await notes_after(bus, 4, 4, 4)
+            is_over.set()
+            await bus.settled()
+    assert ["raise connections in" in note for note in notes] == [True] * count
