@@ -133,7 +133,7 @@ class Inbound:
         name = name or source_name(route, 0)
         # Events of a topic have no sender who could get an error.
         can_reject = name not in self._subscriptions.sources
-        context = replace(context, can_reject=can_reject, stages=self._slots.accept_stages(route))
+        context = replace(context, can_reject=can_reject, wrapper=self._slots.accept_wrapper(route))
         if is_unstored:  # the way to another worker or node, and a trial, would store the request
             context = replace(context, choose_planner=lambda planner, message, size: planner)
         acceptor = Acceptor(route, self._planners.current, reply, context, name)

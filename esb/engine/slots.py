@@ -16,7 +16,7 @@ from esb.engine.delivery.lane import Lane, Question
 from esb.engine.delivery.lane_context import KeepAnswer, LaneContext
 from esb.engine.delivery.sender import SendWrapper
 from esb.engine.ingress.acceptor import Acceptor
-from esb.engine.ingress.ingress_context import AcceptStages, ClosableAccept, IngressContext, IngressCounters
+from esb.engine.ingress.ingress_context import AcceptWrapper, ClosableAccept, IngressContext, IngressCounters
 from esb.engine.ingress.source_runner import SourceState
 from esb.engine.metrics import Counters
 from esb.engine.routing.component_services import BusServices
@@ -73,7 +73,7 @@ class Slots(Struct, kw_only=True):
     """Each may put a wrapper in front of every acceptor, whose route and name it gets."""
     wrap_source: list[Callable[[ClosableAccept, SourceState, IngressContext], ClosableAccept]] = []
     """The same in front of those, for sources only: not for the admin API, other workers and the bus itself."""
-    accept_stages: Callable[[str], AcceptStages] = AcceptStages
+    accept_wrapper: Callable[[str], AcceptWrapper] = AcceptWrapper
     """Returns the object that stands around the plan and the commit of a route's messages."""
     wrap_stage: WrapStage | None = None
     """Stands around each step of the staged work on a stored message."""

@@ -240,7 +240,7 @@ class Watchdog:
         finally:
             self._finish(call)
 
-    def guard_stage(self, owner: str, stages: Generator[None, None, R], is_brief: bool) -> R | None:
+    def guard_step(self, owner: str, steps: Generator[None, None, R], is_brief: bool) -> R | None:
         """Runs a generator up to its next pause, like `guard_briefly` or else `guard`. Returns its result when it has
         ended."""
         budget = self._budget
@@ -250,12 +250,12 @@ class Watchdog:
                 budget.started = started
                 if not budget.is_awake:
                     budget.wake()
-            return next(stages)
+            return next(steps)
         except StopIteration as end:
             result: R = end.value
             return result
         finally:
-            self._finish(stages)
+            self._finish(steps)
 
     def _begin(self, owner: str) -> float:
         """Returns the start of a call on the loop. A reading of the thread's times serves several quick calls."""
@@ -444,4 +444,4 @@ class Watchdog:
         os._exit(70)
 
 
-_BRIEF_GUARDS = (Watchdog.guard_briefly.__code__, Watchdog.guard_stage.__code__)
+_BRIEF_GUARDS = (Watchdog.guard_briefly.__code__, Watchdog.guard_step.__code__)

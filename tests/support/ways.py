@@ -81,7 +81,7 @@ WAYS = (
     Way("streamed", (part_reader.PartReader, "_stream"), is_proof=bool, streams=True),
     Way("streamed from a file", (BodyFile, "pieces"), [*_IN_A_FILE, *_IN_SMALL_PIECES], streams=True),
     Way("whole from a file", (BodyFile, "read"), _IN_A_FILE),
-    Way("in a batch", (preparer.Preparer, "_plan_in_stages"), is_batch=True),
+    Way("in a batch", (preparer.Preparer, "_plan_stepwise"), is_batch=True),
     Way("in a thread", (preparer.Preparer, "_run_in_thread"), [(preparer, "THREAD_DECODE_BYTES", -1)]),
     Way(
         "parts in batches",

@@ -74,7 +74,7 @@ class Committer:
         self._preparer = preparer
         self._context = context
         self._store = context.store
-        self._stages = context.stages
+        self._wrapper = context.wrapper
         self._reply_waiter = reply_waiter
 
     async def commit(self, message: Incoming, acceptance: Acceptance, started: float) -> Accepted:
@@ -83,12 +83,12 @@ class Committer:
         if worker is not None:
             return await self._forward_planned(worker, message, acceptance)
         if self._reply_waiter is None:
-            stored = await self._stages.stage("commit", message, self._store.accept(acceptance))
+            stored = await self._wrapper.wrap("commit", message, self._store.accept(acceptance))
             notify_stored(message)
             return self._result(message, acceptance, stored, started, None)
         commit = self._reply_waiter.commit(acceptance, partial(notify_stored, message), message.is_abandoned)
         waiting = self._context.await_reply(acceptance.message, commit, message.is_abandoned)
-        stored, reply = await self._stages.stage("reply", message, waiting)
+        stored, reply = await self._wrapper.wrap("reply", message, waiting)
         return self._result(message, acceptance, stored, started, reply)
 
     async def commit_all(
@@ -105,7 +105,7 @@ class Committer:
 
     def fit_one_commit(self, messages: Sequence[Incoming], prepared: Sequence[Prepared]) -> bool:
         """Whether one commit of this store is all that the messages need."""
-        if self._reply_waiter is not None or self._stages.are_separate:
+        if self._reply_waiter is not None or self._wrapper.needs_single_messages:
             return False
         find_owner = self._context.forwarding.owner_after_planning
         for message, item in zip(messages, prepared, strict=True):
@@ -152,9 +152,9 @@ class Committer:
             run = await self._make_ready(batch, first)
             commits = self._store.enqueue_in_order(run)
             batch.queued.extend(zip(run, commits, strict=True))
-            if self._stages.are_separate:
-                stages = map(partial(self._stages.stage, "commit"), batch.messages[first:], commits)
-                await asyncio.gather(*stages, return_exceptions=True)
+            if self._wrapper.needs_single_messages:
+                wrapped = map(partial(self._wrapper.wrap, "commit"), batch.messages[first:], commits)
+                await asyncio.gather(*wrapped, return_exceptions=True)
 
     async def _make_ready(self, batch: _Batch, first: int) -> list[Acceptance]:
         """The acceptances from `first` up to the next error, with their large bodies in files."""

@@ -32,17 +32,17 @@ class ClosableAccept(PipelinedAccept, Protocol):
         """Refuses all further messages."""
 
 
-class AcceptStages(Struct, frozen=True):
-    """Stands around the stages of accepting a message. This one does nothing."""
+class AcceptWrapper(Struct, frozen=True):
+    """Wraps the plan, the commit and the reply of a message. This one does nothing."""
 
     route: str = ""
-    are_separate: bool = False
-    """Each message of a batch must pass each stage by itself."""
+    needs_single_messages: bool = False
+    """Each message of a batch must be planned and committed by itself."""
 
-    def plan(self, message: Incoming, planning: Awaitable[Acceptance]) -> Awaitable[Acceptance]:
+    def wrap_plan(self, message: Incoming, planning: Awaitable[Acceptance]) -> Awaitable[Acceptance]:
         return planning
 
-    def stage(self, stage: str, message: Incoming, work: Awaitable[T]) -> Awaitable[T]:
+    def wrap(self, operation: str, message: Incoming, work: Awaitable[T]) -> Awaitable[T]:
         return work
 
 
@@ -84,7 +84,7 @@ class IngressContext(Struct, frozen=True, kw_only=True):
     send_unsaved: SendUnsaved = lambda rows: False
     can_reject: bool = True
     """The source has a caller who gets the error; otherwise invalid messages are quarantined."""
-    stages: AcceptStages = AcceptStages()
+    wrapper: AcceptWrapper = AcceptWrapper()
     last_reads: dict[str, float] = {}
     """The time of the last message of each source."""
 

@@ -85,7 +85,7 @@ class Preparer:
         self._last_planner = find_planner(route)
         self._context = context
         self._store = context.store
-        self._stages = context.stages
+        self._wrapper = context.wrapper
         self._waits_for_reply = waits_for_reply
         self._source_fields = {SOURCE_KEY: name} if source_number(name, route) else {}
         self._huge_turn = asyncio.Lock()
@@ -104,7 +104,7 @@ class Preparer:
                 planning = self._plan_from_file(planner, incoming, body, now)
             else:
                 planning = self._plan(planner, incoming, body, body.data, now)
-            return await self._stages.plan(incoming, planning)
+            return await self._wrapper.wrap_plan(incoming, planning)
         except BaseException:
             if body.file is not None:  # no row will name it, and a sender that tries again would fill the disk
                 self._store.bodies.remove([body.file])
@@ -113,7 +113,7 @@ class Preparer:
     def prepare_unstored(self, incoming: Incoming, data: bytes, now: float) -> Awaitable[Acceptance]:
         """Like `prepare`, but a large body gets no file."""
         body = NewBody(data=data, size=len(data), media=_media_type(incoming))
-        return self._stages.plan(incoming, self._plan(self._admit(incoming), incoming, body, data, now))
+        return self._wrapper.wrap_plan(incoming, self._plan(self._admit(incoming), incoming, body, data, now))
 
     async def preview(self, incoming: Incoming) -> Acceptance | None:
         """A plan that will not be committed; None for a message that would be refused."""
@@ -161,7 +161,7 @@ class Preparer:
 
     def _count_together(self, messages: Sequence[Incoming]) -> int:
         """How many of these small messages are planned together. Urgent ones are planned alone."""
-        if self._stages.are_separate or any(message.urgent for message in messages):
+        if self._wrapper.needs_single_messages or any(message.urgent for message in messages):
             return 1
         largest = max([len(item.body) for item in messages if isinstance(item.body, bytes)], default=0)
         return min(MAX_TOGETHER, MAX_TOGETHER_BYTES // (largest + 1) + 1)
@@ -225,7 +225,7 @@ class Preparer:
         return self._to_acceptance(item, await self._run_planner(item))
 
     async def _prepare_together(self, messages: Sequence[Incoming], now: float) -> list[Prepared]:
-        """Admits small messages with one check, and plans them stage by stage. The results end with the first message
+        """Admits small messages with one check, and plans them stepwise. The results end with the first message
         that is not ready."""
         planner = self._admit(messages[0])
         begun: list[Planning | Exception] = []
@@ -237,7 +237,7 @@ class Preparer:
             except Exception as error:
                 begun.append(error)
         items = [item for item in begun if isinstance(item, Planning)]
-        await self._plan_in_stages([item for item in items if item.planner.begins_on_loop(item.body.size)])
+        await self._plan_stepwise([item for item in items if item.planner.begins_on_loop(item.body.size)])
         for item in items:
             # Without a result: the body may be slow, or a configuration that is new or on trial has steps that block.
             if item.result is None or isinstance(item.result, (NotReady, GivenUp)):
@@ -328,22 +328,22 @@ class Preparer:
         finally:
             self._store.inflight.leave(slot)
 
-    async def _plan_in_stages(self, items: Sequence[Planning]) -> None:
+    async def _plan_stepwise(self, items: Sequence[Planning]) -> None:
         """Sets the result of each message. All pass one step before the next; the time limit, the budget and the
         journal apply to the message that is in a step. Other tasks run whenever all together have used a budget."""
         owner, watchdog, journal = self._owner, self._context.watchdog, self._store.inflight
-        guard, enter, leave = watchdog.guard_stage, journal.enter_encoded, journal.leave
+        guard, enter, leave = watchdog.guard_step, journal.enter_encoded, journal.leave
         running = [
-            (item, item.planner.plan_in_stages(item.message, item.body, _SOURCE, item.may_refuse, item.incoming.once))
+            (item, item.planner.plan_stepwise(item.message, item.body, _SOURCE, item.may_refuse, item.incoming.once))
             for item in items
         ]
         pause_at = time.monotonic() + BUDGET_S
         while running:
-            for item, stages in running:
+            for item, steps in running:
                 affinity = item.planner.affinity
                 slot, token = enter(item.entry), AFFINITY.set(affinity)
                 try:
-                    item.result = guard(owner, stages, not affinity.is_bound)
+                    item.result = guard(owner, steps, not affinity.is_bound)
                 except (Exception, GivenUp) as error:
                     item.result = error
                 finally:

@@ -59,24 +59,24 @@ class AlikeRows:
         self.needs_marks = bool(mark_to_add(pattern.codec))
         self._pattern = pattern
         work = replace(planner.work_on("", self._keep_doubt), find_uid=self._find_uid)
-        self._stages: list[tuple[Work, Callable[[Any], Any]]] = (
+        self._steps: list[tuple[Work, Callable[[Any], Any]]] = (
             [(work, self._fill_keys)] if planner.route.part_keys else []
         )
         for step in planner.route.section_after(planner.route.split_index or 0)[0]:
             found = step.members.for_rows and step.members.for_rows(message, self._own_message)
             if not found or planner.is_watched(step):
                 return
-            self._stages.append((replace(work, place=step.spec.place), found[0]))
+            self._steps.append((replace(work, place=step.spec.place), found[0]))
             message, self._write, self._write_rows = found[1], found[0], step.members.write_rows
         if self._finders:
-            self._stages.append((work, self._find_order_keys))
+            self._steps.append((work, self._find_order_keys))
         self.source = pattern.source
 
     def plan(self, items: list[Row | Unplanned], call: GuardedCall) -> None:
-        """Passes the rows through one stage after the other, each row within a time limit. One that fails or has a
+        """Passes the rows through one step after the other, each row within a time limit. One that fails or has a
         doubt is replaced by an `Unplanned`: its own plan names the cause. The caller restores `WORK`."""
         size, meter = max([len(row.raw) for row in items if type(row) is Row], default=0), call.meter
-        for work, convert in self._stages if self.source is not None else ():
+        for work, convert in self._steps if self.source is not None else ():
             WORK.set(work)
             call.renew(size * len(items))
             if convert is self._write and self._write_at_once([row for row in items if type(row) is Row]):

@@ -619,7 +619,7 @@ class PartReader:
         return part.about is not self._about and bool(part.about or self._about)
 
     def _take_turns(self, parts: Sequence[Unplanned]) -> Iterator[Unplanned]:
-        """Gives each part the rest of its own time limit, which holds for all its stages together."""
+        """Gives each part the rest of its own time limit, which holds for all its steps together."""
         call = self._watchdog.thread_call
         meter, renew = call.meter, call.renew
         for part in parts:

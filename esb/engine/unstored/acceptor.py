@@ -35,10 +35,10 @@ class UnstoredAcceptor:
             if message.only_repeat:
                 raise OverLimit("no response is kept for a repeat", retry_after=1.0, code="A631")
             data = message.body if isinstance(message.body, bytes) else await self._collect(id(message), message.body)
-            await asyncio.sleep(0)  # requests that pass a stage together find its code in the processor's cache
+            await asyncio.sleep(0)  # requests that pass a step together find its code in the processor's cache
             planned = await acceptor.preparer.prepare_unstored(message, data, started)
             answering = self._responder.answer(planned, acceptor.reply, message.is_abandoned)
-            reply = await context.stages.stage("reply", message, answering)
+            reply = await context.wrapper.wrap("reply", message, answering)
         except EsbError as error:
             context.counters.refused(acceptor.route, error.code)
             raise

@@ -32,11 +32,11 @@ def esb_slots(setup: Setup) -> AbstractAsyncContextManager[None] | None:
 
 @asynccontextmanager
 async def _fill_slots(slots: Slots, opening: AbstractAsyncContextManager[Tracer]) -> AsyncIterator[None]:
-    from esb.features.tracing.spans import TracedAccept, TracedGrouping, TracedStages, trace_stage
+    from esb.features.tracing.spans import TracedAccept, TracedGrouping, TracingWrapper, trace_stage
 
     async with opening as tracer:
         slots.wrap_accept.append(partial(TracedAccept, tracer))
-        slots.accept_stages = partial(TracedStages, are_separate=True, tracer=tracer)
+        slots.accept_wrapper = partial(TracingWrapper, needs_single_messages=True, tracer=tracer)
         slots.wrap_stage = partial(trace_stage, tracer)
         slots.wrap_grouping.append(partial(TracedGrouping, tracer=tracer))
         yield

@@ -54,7 +54,7 @@ _KINDS: Final = {
 
 
 class Span:
-    """One stage of one message. `headers` name it as the parent of later spans."""
+    """One operation on one message. `headers` name it as the parent of later spans."""
 
     def __init__(self, span: trace.Span) -> None:
         self._span = span

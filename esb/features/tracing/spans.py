@@ -16,7 +16,7 @@ from esb.config.policies.retry import classify
 from esb.engine.delivery.delivery_builder import NeedsAttention
 from esb.engine.delivery.grouping import Batch, Grouping
 from esb.engine.delivery.sender import Result
-from esb.engine.ingress.ingress_context import AcceptStages, ClosableAccept
+from esb.engine.ingress.ingress_context import AcceptWrapper, ClosableAccept
 from esb.engine.store.outbox.facts import Stage
 from esb.engine.store.outbox.rows import HELD_STATES
 from esb.engine.store.records import Acceptance, StoredDelivery
@@ -154,14 +154,14 @@ class TracedAccept:
         return span, replace(message, headers={**headers, **span.headers})
 
 
-class TracedStages(AcceptStages, frozen=True, kw_only=True):
-    """Gives each stage a span below that of `TracedAccept`."""
+class TracingWrapper(AcceptWrapper, frozen=True, kw_only=True):
+    """Gives each operation a span below that of `TracedAccept`."""
 
     tracer: Tracer
 
-    async def plan(self, message: Incoming, planning: Awaitable[Acceptance]) -> Acceptance:
+    async def wrap_plan(self, message: Incoming, planning: Awaitable[Acceptance]) -> Acceptance:
         """Awaits the plan of a message. The span fails when the message needs attention."""
-        span = self._start_stage("plan", message)
+        span = self._start_span("plan", message)
         try:
             acceptance = await planning
         except BaseException as error:
@@ -172,13 +172,13 @@ class TracedStages(AcceptStages, frozen=True, kw_only=True):
         span.end(planned.state if planned.state in HELD_STATES else "")
         return acceptance
 
-    async def stage(self, stage: str, message: Incoming, work: Awaitable[T]) -> T:
-        """Awaits another stage of accepting a message."""
-        with ending(self._start_stage(stage, message)):
+    async def wrap(self, operation: str, message: Incoming, work: Awaitable[T]) -> T:
+        """Awaits another operation of accepting a message."""
+        with ending(self._start_span(operation, message)):
             return await work
 
-    def _start_stage(self, stage: str, message: Incoming) -> Span:
-        return self.tracer.start(f"{stage} {self.route}", "internal", message.headers, {"esb.route": self.route})
+    def _start_span(self, operation: str, message: Incoming) -> Span:
+        return self.tracer.start(f"{operation} {self.route}", "internal", message.headers, {"esb.route": self.route})
 
 
 @contextmanager

@@ -194,7 +194,7 @@ async def test_a_blocking_step_of_a_route_that_messages_are_handed_to_runs_in_a_
     assert plugin.on_loop == [False]
 
 
-async def test_a_batch_that_is_cancelled_between_two_stages_logs_no_fault_of_a_plugin(
+async def test_a_batch_that_is_cancelled_between_two_steps_logs_no_fault_of_a_plugin(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     monkeypatch.setattr("esb.engine.ingress.preparer.BUDGET_S", -1)
