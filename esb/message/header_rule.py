@@ -66,10 +66,12 @@ class HeaderRule:
             return FoundHeader(delimiter or ",")
         best = max(dialects, key=lambda one: self._rank(_cells_at(lines, places[0], one), by_width))
         if self._named and not self.count_names(_cells_at(lines, places[0], best)):
+            widths = [len(_cells_at(lines, at, best)) for at in places]
             for one in dialects:
                 rows = [_cells_at(lines, at, one) or lines[at].split(one.delimiter) for at in places]
                 count = self.count_titles(rows)
-                if count and places[count] < HEADER_LINES:
+                is_within_cell = one != best and widths[0] > 1 and len(set(widths[: count + 1])) == 1
+                if count and places[count] < HEADER_LINES and not is_within_cell:
                     return FoundHeader(one.delimiter, places[count])
         return FoundHeader(best.delimiter)
 

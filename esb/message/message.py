@@ -79,6 +79,8 @@ class Decoded(Struct, frozen=True):
     format."""
     untyped: Any = None
     """Set by the bus: the tree before it got the `types` and the `shape` of the read step."""
+    found_mark: str = ""
+    """The decimal mark that the form of this body implies, if the `decimal_mark` of its codec is empty."""
 
 
 class Part(Struct, frozen=True):
@@ -101,6 +103,8 @@ class Part(Struct, frozen=True):
     """See `Decoded.annotate`."""
     untyped: Any = None
     """See `Decoded.untyped`."""
+    found_mark: str = ""
+    """See `Decoded.found_mark`."""
 
 
 class BadPart(Struct, frozen=True):
@@ -268,8 +272,11 @@ class Message(Struct, frozen=True, kw_only=True):
         return tree if origin is None or origin.annotate is None or tree is origin.tree else origin.annotate(tree)
 
     def mark_of_codec(self, default: str = "") -> str:
-        """The decimal mark of the codec that has read the body (`CodecMembers.decimal_mark`), else the default."""
-        return getattr(self.codec, "decimal_mark", default)
+        """The decimal mark of the codec that has read the body or the one that it has found; else the default."""
+        mark: str | None = getattr(self.codec, "decimal_mark", None)
+        if mark is None:
+            return default
+        return mark or ("" if self.origin is None else self.origin.found_mark)
 
     @property
     def key_mark(self) -> str:
@@ -291,7 +298,7 @@ class Message(Struct, frozen=True, kw_only=True):
             return self.raw
         if self.codec is None:
             raise MessageError("a mapped body has no format", code="M221", place="write")
-        if self.mark_of_codec() in ("", ".") or self.codec.media_type == "application/json":
+        if getattr(self.codec, "decimal_mark", "") in ("", ".") or self.codec.media_type == "application/json":
             refuse_misread_numbers(self.body)
         data: bytes = self.codec.encode(tree_for(self.codec, self.untyped_body()), self.memory)
         return data

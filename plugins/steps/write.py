@@ -102,7 +102,7 @@ class Write:
             and not message.changed
             and self._has_default_options
             and (self.format == "json" or not message.raw_is_json)
-            and self._can_reuse(message.codec, message.raw)
+            and self._can_reuse(message)
             and (message.types is None or message.types.reading.keeps_spelling)
             and not _needs_charset(message)
         ):
@@ -188,13 +188,15 @@ class Write:
             self._config_format.note("copied_numbers", self._place)
         return tree
 
-    def _can_reuse(self, read: Codec, raw: bytes) -> bool:
+    def _can_reuse(self, message: Message) -> bool:
         """Whether the original bytes may be sent. A codec with `keeps` decides itself: its options can make the format
         that it writes differ from the format that was read."""
         if self._keeps is None:
             return True
-        has_other_form = getattr(read, "has_other_form", None)
-        return self._keeps(read) and not (has_other_form and has_other_form(raw))
+        if not self._keeps(message.codec):
+            return False
+        has_other_form = getattr(message.codec, "has_other_form", None)
+        return has_other_form is None or not (message.mark_of_codec() or has_other_form(message.raw))
 
 
 def _note_absent_list(arrays: Arrays | None, tree: Any) -> None:

@@ -122,6 +122,12 @@ def test_thousands_in_a_foot_are_refused_with_a_found_delimiter() -> None:
         codec(foot=1).decode(b"sku;price\nA1;1250\nTotal;1.250\n")
 
 
+@pytest.mark.parametrize("tags", ["a;sku;price", "a|sku|price"])
+def test_names_within_a_cell_do_not_make_titles_of_the_rows_above(tags: str) -> None:
+    body = f"id,tags\n1,a\n2,{tags}\n".encode()
+    assert codec().decode(body).tree["rows"] == [{"id": "1", "tags": "a"}, {"id": "2", "tags": tags}]
+
+
 def test_the_look_at_the_first_line_agrees_with_the_search(monkeypatch: pytest.MonkeyPatch) -> None:
     dice = random.Random(80)
     words = ["sku", "price", "x", ",", ",", ";", "\n", "\r\n", " ", "sep="]
@@ -134,6 +140,8 @@ def test_the_look_at_the_first_line_agrees_with_the_search(monkeypatch: pytest.M
 READ = '{ read = "csv" }'
 SPLIT = '{ split = "rows" }'
 NUMBER = """{ set = { "body.price" = 'decimal(body.price)' } }"""
+REBUILT = """{ set = { "body.price" = 'decimal(body.price.lowerAscii())' } }"""
+HEADER = """{ set = { "header.p" = 'body.price' } }, { keep = "header.p < 9", reason = "dear" }"""
 KEEP = '{ keep = "has(body.price)", reason = "none" }'
 JSON = '{ write = "json" }'
 ASK = '{ enrich = "route:ask", with = "{body.sku}", into = "local.x" }'
@@ -143,9 +151,13 @@ ROUTES = {
     "comparison": [READ, SPLIT, '{ keep = "body.price < 9", reason = "dear" }', JSON],
     "copy": [READ, SPLIT, KEEP, JSON],
     "shape": ['{ read = "csv", shape = "row@1" }', SPLIT, JSON],
-    "late split": [READ, '{ set = { "body.n" = "1" } }', SPLIT, NUMBER, JSON],
-    "stop": [READ, SPLIT, ASK, NUMBER, JSON],
-    "late stop": [READ, '{ set = { "body.n" = "1" } }', SPLIT, ASK, NUMBER, JSON],
+    "late split": [READ, '{ set = { "body.n" = "1" } }', SPLIT, REBUILT, JSON],
+    "stop": [READ, SPLIT, ASK, REBUILT, JSON],
+    "late stop": [READ, '{ set = { "body.n" = "1" } }', SPLIT, ASK, REBUILT, JSON],
+    "header": [READ, SPLIT, HEADER, JSON],
+    "new text": [READ, SPLIT, REBUILT, JSON],
+    "new text in a map": [READ, SPLIT, '{ map = "row" }', JSON],
+    "new text with types": ['{ read = "csv", shape = "sku@1" }', SPLIT, REBUILT, JSON],
     "csv": [READ, SPLIT, KEEP, '{ write = "csv" }'],
 }
 CONFIG = """esb = 2
@@ -153,6 +165,8 @@ CONFIG = """esb = 2
 owner = "tests@example.org"
 [target.out]
 memory = "out"
+[map.row]
+price = "decimal(body.price.lowerAscii())"
 [route.ask]
 from = { route = true }
 do = [{ reply = "yes" }]
@@ -162,7 +176,13 @@ to = ["out"]
 """
 SHAPE = {"type": "object", "properties": {"sku": {"type": "string"}, "price": {"type": "number"}}}
 LIMIT = {"type": "object", "properties": {"price": {"maximum": 100}}}
-FILES = {"contracts/row@1.json": json.dumps(SHAPE), "contracts/limit@1.json": json.dumps(LIMIT)}
+SCHEMAS = {
+    "row": SHAPE,
+    "sku": {"type": "object", "properties": {"sku": {"type": "string"}, "price": {}}},
+    "limit": LIMIT,
+    "limits": {"type": "object", "properties": {"rows": {"items": LIMIT}}},
+}
+FILES = {f"contracts/{name}@1.json": json.dumps(schema) for name, schema in SCHEMAS.items()}
 
 
 async def sent(steps: str, body: bytes) -> list[bytes]:
@@ -181,3 +201,22 @@ async def test_a_route_sends_the_same_for_a_found_form_as_for_a_declared_one(rou
     bodies = await sent(steps, body)
     assert bodies
     assert bodies == await sent(declared, body)
+
+
+@pytest.mark.slow
+async def test_thousands_stay_ambiguous_in_rows_that_share_a_plan() -> None:
+    body = b"sku;price\n" + b"A1;5\n" * 300 + b"A2;1.250\n" * 2
+    assert set(await sent(", ".join(ROUTES["new text in a map"]), body)) == {b'{"price":5}'}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("option", ["skip_first = 1", "head = 1", 'comment = "#"'])
+async def test_a_delimiter_above_the_header_makes_no_number_ambiguous(option: str) -> None:
+    steps = f'{{ read = "csv", {option} }}, {{ check = "limits@1" }}, {JSON}'
+    assert await sent(steps, b"# Prices | May\nsku,price\nA1,1.250\n")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("text", ['\t\nsku,price\n"A1",5\n', '\ufeff"a;b"\n"2"\n'])
+async def test_an_unchanged_file_with_commas_keeps_its_bytes(text: str) -> None:
+    assert await sent(f'{READ}, {{ write = "csv" }}', text.encode()) == [text.encode()]

@@ -114,12 +114,6 @@ def has_cells(message: Message) -> bool:
     return hasattr(message.codec, "decimal_mark")
 
 
-def mark_of_cells(message: Message) -> str:
-    """The decimal mark of the body. A codec that finds the delimiter has one for each file."""
-    find_mark = getattr(message.codec, "find_mark", None)
-    return message.mark_of_codec() or ("" if find_mark is None else str(find_mark(message.raw)))
-
-
 def hash_files(files: Sequence[Path]) -> str:
     """The SHA-256 (hex) of the contents of these files."""
     return hashlib.sha256(b"".join(hashlib.sha256(file.read_bytes()).digest() for file in files)).hexdigest()

@@ -10,7 +10,7 @@ from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
-from esb.config.contracts.contract import field_path, has_cells, mark_of_cells
+from esb.config.contracts.contract import field_path, has_cells
 from esb.config.contracts.fast_check import IsValid, compile_check
 from esb.config.contracts.field_list import Field, FieldLine, FieldList, Rule, Severity
 from esb.config.contracts.unused_lines import UnusedLines
@@ -239,7 +239,7 @@ class FieldChecker:
         if (self._has_body_prefix or self._whole_names) and (variant := self._variant_for(body)) is not None:
             return variant.check(message, formats)
         rules = message.tree_rules
-        reading, is_valid = self._reading(rules.typed, mark_of_cells(message), message.changed)
+        reading, is_valid = self._reading(rules.typed, message.mark_of_codec(), message.changed)
         if rules.numbered:
             problems = self._check_numbered(message, rules, reading)
         else:

@@ -13,7 +13,7 @@ import msgspec
 from msgspec.structs import replace
 
 from esb.config.contracts.avro import AvroSchema
-from esb.config.contracts.contract import Contract, field_path, has_cells, mark_of_cells
+from esb.config.contracts.contract import Contract, field_path, has_cells
 from esb.config.contracts.openapi import load_schema
 from esb.config.contracts.other_versions import ignored_keywords
 from esb.config.contracts.proto import ProtoSchema
@@ -138,7 +138,7 @@ class JsonChecker:
         ]
 
     def _check_cells(self, message: Message) -> list[Problem]:
-        trees = readings_of(_to_plain_tree(message.body), mark_of_cells(message))
+        trees = readings_of(_to_plain_tree(message.body), message.mark_of_codec())
         errors = (error for tree in trees for error in self._validator.iter_errors(tree) if error.kind.name in LIMITS)
         return list({tuple(error.instance_path): _problem(error, self.secret) for error in errors}.values())
 

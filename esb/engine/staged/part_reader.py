@@ -508,7 +508,8 @@ class PartReader:
         self._raw_json = True
         self._shares_origin = before.origin is not None and before.origin.annotate is not None
         trees = map(before.annotated, items) if self._shares_origin and before.changed else items
-        return [Part(tree=item, raw=self._json.encode(item), outer=before.body, count=len(items)) for item in trees]
+        make_part = partial(Part, outer=before.body, count=len(items), found_mark=before.mark_of_codec())
+        return [make_part(item, self._json.encode(item)) for item in trees]
 
     def _parts_of_bytes(self, before: Message) -> Iterator[Part | BadPart]:
         """The parts that the codec reads from the body, after it has written it."""
@@ -643,6 +644,8 @@ class PartReader:
             decisions.types = encode_types(part.tree, decisions.marks), b""
         if not isinstance(part, Part):
             return begin(self._bad_message(part, uid), body, place, decisions, part.error)
+        if part.found_mark and not pattern.mark_of_codec():  # rows that share a plan have the scope of the pattern
+            pattern = self._pattern = replace(pattern, origin=Part(None, b"", found_mark=part.found_mark))
         if self._has_new_about(part):
             pattern = self._renew_pattern(part.about)
         if self._split.carry:

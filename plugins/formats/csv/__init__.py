@@ -13,7 +13,7 @@ from decimal import Decimal
 from typing import Any, Final, Literal
 from zoneinfo import ZoneInfo
 
-from esb_plugins.formats.csv.file_form import find_form, find_mark, find_part_form
+from esb_plugins.formats.csv.file_form import find_form, find_part_form
 from esb_plugins.formats.csv.read_options import ReadOptions
 from esb_plugins.formats.csv.returned_rows import find_returned_form
 from esb_plugins.formats.csv.row_reader import BadRow, Row, RowReader
@@ -187,7 +187,7 @@ class CsvCodec:
         rows = [_checked(row).values for row in reader.rows()]
         about = {"head": reader.head, "foot": reader.foot}
         self._check_totals(reader, about)
-        return Decoded({"rows": rows}, about, memory=tuple(reader.columns))
+        return Decoded({"rows": rows}, about, memory=tuple(reader.columns), found_mark=reader.mark)
 
     def decode_part(self, raw: bytes, /) -> Decoded:
         """The row of one part, which consists of the header and the text of the row."""
@@ -195,7 +195,7 @@ class CsvCodec:
         rows = [_checked(row).values for row in reader.rows()]
         if len(rows) != 1:
             raise DecodeError(f"a part is one row, not {len(rows)}", code="M217", line=1)
-        return Decoded(rows[0])
+        return Decoded(rows[0], found_mark=reader.mark)
 
     def encode(self, tree: Any, memory: Any = None, /) -> bytes:
         """Writes `{"rows": [...]}`, a list of rows or one row. `memory` are the columns that were read: the header of a
@@ -217,13 +217,8 @@ class CsvCodec:
         return isinstance(codec, CsvCodec) and codec._format == self._format
 
     def has_other_form(self, raw: bytes, /) -> bool:
-        """Whether a body or a part was read in a form that it has shown itself, and that no write has."""
-        options = self._read_options
-        return find_form(raw, options) != options or find_part_form(raw, options) != options
-
-    def find_mark(self, raw: bytes, /) -> str:
-        """The `decimal_mark` for one body or part, which may have shown another delimiter."""
-        return find_mark(raw, self._read_options)
+        """Whether a body was read in a form that it has shown itself, and that no write has."""
+        return find_form(raw, self._read_options) != self._read_options
 
     def is_returned(self, head: bytes, /) -> bool:
         return find_returned_form(head, self._read_options) is not None
@@ -239,7 +234,7 @@ class CsvCodec:
         for row in reader.rows():
             raw = (reader.header_text + row.text).encode(encoding, "surrogateescape")
             if isinstance(row, Row):
-                yield Part(row.values, raw, row.line, outer, None, about)
+                yield Part(row.values, raw, row.line, outer, about=about, found_mark=reader.mark)
             else:
                 yield BadPart(raw, row.error, row.line, row.values)
         about["foot"] = reader.foot

@@ -17,7 +17,6 @@ from msgspec.structs import replace
 
 from esb import CsvDialect, CsvRecord, DecodeError, HeaderRule, cell_number
 
-_OTHER_DELIMITER: Final = re.compile(rb"[;\t|]")
 _DELIMITER: Final = re.compile(r"[,;\t|]")
 
 
@@ -86,13 +85,6 @@ def find_part_delimiter(text: str, options: ReadOptions) -> str:
     if rule.count_names([line]) or not (quote or rule.count_names(line.split(delimiter))):
         return ","  # the name of a single column
     return delimiter
-
-
-def find_mark(raw: bytes, options: ReadOptions) -> str:
-    """The decimal mark that the cells of a body or a part carry."""
-    if not options.finds_delimiter or not _OTHER_DELIMITER.search(raw, 0, SAMPLE_BYTES):
-        return options.mark
-    return find_form(raw, options).mark or find_part_form(raw, options).mark
 
 
 def check_numbers(record: CsvRecord, options: ReadOptions) -> None:

@@ -68,7 +68,7 @@ class RowReader:
         self._options = options
         self._is_part = is_part
         self._dialect = options.dialect
-        self._mark = options.mark
+        self.mark = options.mark
         self._saved = saved = returned or options
         self._added_at = len(options.columns) if returned and not options.header else 0
         self._last_returned_line = 0
@@ -376,7 +376,7 @@ class RowReader:
                 self._values.convert_row(values, record.line, self.row_count)
             except DecodeError as error:
                 return BadRow(error, record.text, record.line, values)
-        return Row(with_decimal_mark(values, self._mark), record.text, record.line)
+        return Row(with_decimal_mark(values, self.mark), record.text, record.line)
 
     def _length_fault(self, record: CsvRecord) -> str:
         """The fault of a row that is not as long as the header; "" when only empty cells are extra, or when missing
