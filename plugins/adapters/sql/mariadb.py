@@ -440,7 +440,7 @@ def _for_bulk(sql: str, rows: Sequence[Values]) -> tuple[str, Sequence[Values]]:
     columns: list[Values] = []
     for values, follower in zip(zip(*rows, strict=True), followers, strict=False):
         types = set(map(type, values)) - {NoneType}
-        text += (PARAMETER if types else "NULL") + follower
+        text += (PARAMETER if types else " NULL ") + follower
         if types == {int, Decimal}:
             columns.append([None if value is None else Decimal(value) for value in values])
         elif types:
