@@ -171,7 +171,10 @@ class ParsedDocument(Struct, frozen=True):
     reports_spaces: bool = True
 
     def with_tree(self, tree: Any) -> ParsedDocument:
-        """The same document, which knows the tree that has just been read from it."""
+        """The same document, which knows the tree that has just been read from it. Only an editor needs that, and
+        for its first document it can read `root` again."""
+        if self.root is not None and isinstance(self.reader, Reader) and not self.reader.has_editor:
+            return self
         form = exact_form(tree)
         return self if form is None else replace(self, tree=tree, fingerprint=hash(form))
 
@@ -264,6 +267,8 @@ class Editor:
 
     def write(self, tree: Any, memory: ParsedDocument) -> bytes:
         """The edited document, or a new one. Raises EncodeError when a new one would lose content of the original."""
+        if isinstance(memory.reader, Reader):
+            memory.reader.has_editor = True
         old_tree = memory.read_tree()
         with suppress(CannotPatch):
             return self._splice(old_tree, tree, memory)

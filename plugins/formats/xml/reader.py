@@ -106,6 +106,8 @@ class Reader:
         self._max_attributes = max_attributes
         self._text_budget = _MAX_MIXED_CHARS
         self._hides_types = prefixes is None
+        self.has_editor = False
+        """Whether a document of this reader has been written as XML again."""
 
     def with_types(self) -> Reader:
         """The same reader, whose trees have every `xsi:type`."""

@@ -83,3 +83,13 @@ def test_the_first_tag_with_too_many_attributes_is_found_wherever_it_stands() ->
         with pytest.raises(DecodeError) as caught:
             check_attribute_count(b"\n".join(lines), limit)
         assert caught.value.line == at + 1
+
+
+def test_only_a_codec_that_edits_pays_for_a_fingerprint_and_its_first_edit_equals_the_next() -> None:
+    assert "exact_form" not in calls_of_read(order(3))
+    codec = xml_codec()
+    for _ in range(2):
+        decoded = codec.decode(order(2).encode())
+        decoded.tree["order"]["line"][0]["name"] = "nut"
+        assert codec.encode(decoded.tree, decoded.memory).decode() == order(2).replace("bolt", "nut", 1)
+    assert decoded.memory.fingerprint
