@@ -220,3 +220,11 @@ async def test_a_delimiter_above_the_header_makes_no_number_ambiguous(option: st
 @pytest.mark.parametrize("text", ['\t\nsku,price\n"A1",5\n', '\ufeff"a;b"\n"2"\n'])
 async def test_an_unchanged_file_with_commas_keeps_its_bytes(text: str) -> None:
     assert await sent(f'{READ}, {{ write = "csv" }}', text.encode()) == [text.encode()]
+
+
+def test_a_long_returned_file_gets_its_commas_back_and_late_thousands_are_refused() -> None:
+    start = b"sku;price;line;reason\n" + b"A1;5;2;line 2: %b\n" % (b"x" * 1000) * 70
+    reader = codec(columns=["sku", "price"])
+    assert {part.raw for part in reader.parts([start], "rows")} == {b"sku,price\nA1,5\n"}
+    with pytest.raises(DecodeError, match="write delimiter"):
+        list(reader.parts([start, b"A2;1.250;3;line 3: x\n"], "rows"))

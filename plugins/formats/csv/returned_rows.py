@@ -14,7 +14,7 @@ from typing import Final
 from esb_plugins.formats.csv.read_options import SAMPLE_BYTES, SAMPLE_ROWS, ReadOptions
 from msgspec.structs import replace
 
-from esb import CsvDialect, CsvReader, CsvRecord, HeaderRule
+from esb import CsvDialect, CsvReader, CsvRecord, DecodeError, HeaderRule
 
 _ADDED_NAMES: Final = re.compile(r"line(_\d+|)\nreason\1", re.IGNORECASE)
 _HEADER_END: Final = re.compile(r'([^\w" ]) ?"?line(?:_\d+)?"?\1 ?"?reason', re.IGNORECASE)
@@ -45,9 +45,19 @@ def find_returned_form(start: bytes, options: ReadOptions) -> ReadOptions | None
 def keeps_delimiter(start: bytes, returned: ReadOptions) -> bool:
     """Whether returned rows stay in their delimiter. Their first file may have had it too, and between commas its
     `1.250` would no longer be ambiguous."""
-    if not returned.finds_delimiter or returned.decimal == ".":
-        return False
-    return len(start) >= SAMPLE_BYTES or _THOUSANDS.search(start.decode(returned.encoding, "replace")) is not None
+    return _has_unclear_number(start.decode(returned.encoding, "replace"), returned)
+
+
+def refuse_late_thousands(record: CsvRecord, returned: ReadOptions) -> None:
+    """Raises DecodeError for a `1.250` behind the beginning that `keeps_delimiter` has seen."""
+    if _has_unclear_number(record.text, returned):
+        cure = "write delimiter as in the first file, or return the rows from this line on in a file of their own"
+        message = f"line {record.line} has a number that can have thousands or a fraction; {cure}"
+        raise DecodeError(message, code="M293", line=record.line)
+
+
+def _has_unclear_number(text: str, returned: ReadOptions) -> bool:
+    return returned.finds_delimiter and returned.decimal != "." and _THOUSANDS.search(text) is not None
 
 
 def _is_returned_row(record: CsvRecord, width: int) -> bool:

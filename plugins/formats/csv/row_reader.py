@@ -304,6 +304,8 @@ class RowReader:
     def _restore(self, record: CsvRecord) -> CsvRecord:
         if returned_rows.has_added_cells(record, self._added_at):
             self._last_returned_line = record.line
+        if self._saved.dialect.delimiter != self._dialect.delimiter:
+            returned_rows.refuse_late_thousands(record, self._saved)
         return returned_rows.restore(record, self._added_at, self._saved_dialect, self._options)
 
     def _lacks_first_name(self, record: CsvRecord) -> bool:
