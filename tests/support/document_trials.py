@@ -145,6 +145,9 @@ def absent_fields(draw: Draw) -> Iterator[Project]:
     routes = []
     for read, text, alter in ((READ_XML, xml, alter_xml), (READ_JSON, json, alter_json)):
         renamed = [text.replace("Note", name).encode() for name in ["Note"] * 21 + ["Remark"] * 6 + ["NOTE"]]
+        renamed.append(text.replace("Line", "Row").encode())
+        condition = f"""{read}, {{ keep = 'body.Order.Line[0].Note > "a"', reason = "no note" }}, {WRITE_JSON}"""
+        routes.append((route(condition), renamed))
         for expression in draw.choose(ABSENT_CALLS):
             maps = f"[map.NAME]\nid = 'item.Id'\nnote = '{expression}'\n"
             steps = f"""{read}, {{ map = "NAME", each = 'body.Order.Line' }}, {WRITE_JSON}"""
