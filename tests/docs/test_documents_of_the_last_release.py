@@ -89,8 +89,9 @@ def assert_same_results(releases: Sequence[Release], generate: Generator, draw: 
                 (folder / label).write_bytes(bodies.get(label, b""))
                 differences.append(describe_difference(str(folder / label), was, now))
     assert not differences, "\n".join([f"{len(differences)} of {len(old_results)} results differ:", *differences[:20]])
-    if generate is not trials.wrong_formats:
+    if generate not in (trials.wrong_formats, trials.public_maps):  # one public map loads only in format 1
         assert [result for result in old_results if result.startswith("not loaded")] == []
+    if generate is not trials.wrong_formats:
         assert any(result.startswith("done") for result in old_results)
 
 
