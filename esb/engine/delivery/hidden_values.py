@@ -10,7 +10,8 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
-from esb.engine.routing.compiled_route import CompiledStep, all_steps
+from esb.config.ways import BY_STEPS
+from esb.engine.routing.compiled_route import CompiledRoute, CompiledStep, all_steps
 from esb.engine.routing.masked_text import may_have_renamed_values
 from esb.engine.routing.planner import Planner
 from esb.engine.routing.step_runner import PLUGIN_ERRORS
@@ -102,7 +103,7 @@ class HiddenValues:
         """The tree of a body, by the first read of its route; the bytes of JSON and XML, or without a read. Raises
         DecodeError."""
         planner = self._planner(item.message.route)
-        steps = [] if planner is None else list(all_steps(planner.route))
+        steps = [] if planner is None else _list_reading_steps(planner.route)
         reads = [step for step in steps if step.effect.body == "read"]
         try:
             for step in steps if item.message.made not in ("part", "gathered") else ():
@@ -113,6 +114,14 @@ class HiddenValues:
             return (codec.decode_part if item.message.made == "part" else codec.decode)(body).tree
         except PLUGIN_ERRORS as error:
             raise DecodeError("the stored body cannot be read") from error
+
+
+def _list_reading_steps(route: CompiledRoute) -> list[CompiledStep]:
+    """The steps that may read a stored body.
+
+    Those of asked and tapped targets count only where no other reads or decrypts: no body can be decrypted twice."""
+    steps = list(all_steps(route, without=BY_STEPS))
+    return steps if any(step.effect.body in ("read", "unwrapped") for step in steps) else list(all_steps(route))
 
 
 def _unwrap(step: CompiledStep, body: bytes) -> bytes:

@@ -15,6 +15,7 @@ from esb.clock import Clock, cancel_and_wait, sleep_or_event
 from esb.config.contracts.export import export_contract
 from esb.config.model import Config, RouteSpec, SourceSpec
 from esb.config.policies.opening_hours import OpeningHours
+from esb.config.ways import BY_STEPS
 from esb.engine.delivery.connection_switch import ConnectionPause
 from esb.engine.ingress.ingress_context import ClosableAccept
 from esb.engine.ingress.poll_watch import PollWatch, is_polling
@@ -93,7 +94,8 @@ def accepted_format(route: CompiledRoute) -> AcceptedFormat:
             contract = step.step.contract
     answered = any(source.reply.kind == "from" for source in route.spec.sources)
     if contract is None:
-        effects = (step.effect.body for step in all_steps(route) if step.effect.body not in ("same", "inner"))
+        steps = all_steps(route, without=BY_STEPS)  # a copy or a request does not decide what a sender may send
+        effects = (step.effect.body for step in steps if step.effect.body not in ("same", "inner"))
         has_own_reader = next(effects, "") in ("unknown", "changed")
         return AcceptedFormat(
             media_type=media, answered=answered, follows_charset=follows_charset, has_own_reader=has_own_reader

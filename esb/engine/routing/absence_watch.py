@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from esb.config.contracts.contract import field_path
+from esb.config.ways import BY_STEPS
 from esb.engine.routing.compiled_route import CompiledRoute, all_steps
 from esb.engine.routing.gone_names import note_compared, runs_of
 from esb.engine.routing.list_watch import ListWatch
@@ -69,7 +70,8 @@ class AbsenceWatch:
         self._keys = group_pairs((point.place, key) for key, point in points.items())
         if route.streaming:  # see `Planner.work_on`
             self._keys[route.steps[(route.split_index or 0) - 1].spec.place].append(CASES)
-        edits = (text for step in all_steps(route) for text in step.effect.edits)
+        # An edit of a copy or a request must not change which fields the route removes.
+        edits = (text for step in all_steps(route, without=BY_STEPS) for text in step.effect.edits)
         self._edited = {name for text in edits for name in _SEPARATORS.split(text)}
         paths = [path for point in points.values() for read in point.reads for path in read.paths]
         self.lists = ListWatch(route.spec.name, paths)

@@ -7,7 +7,7 @@ import json
 import re
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import AsyncExitStack
-from functools import cached_property
+from functools import cached_property, partial
 from itertools import groupby
 from typing import Any, Literal, Protocol
 
@@ -37,7 +37,7 @@ from esb.config.sections.overwrites import takes_repeats
 from esb.config.sections.part_keys import has_order, is_streamed, mentions_body, part_keys, part_once, part_order
 from esb.config.sections.topics import local_subscriptions
 from esb.config.sender_properties import SenderProperties, find_sender_properties
-from esb.config.ways import BY_STEPS, steps_of, with_inner_steps
+from esb.config.ways import BY_STEPS, BY_TARGETS, Link, links_of, targets_of, with_inner_steps
 from esb.config.writes import may_change
 from esb.engine.routing.content_router import Router, build_router
 from esb.engine.routing.held_row_keys import HeldRowKey, compile_held_row_keys
@@ -228,9 +228,9 @@ class CompiledRoute(Struct, frozen=True, kw_only=True, dict=True):
     """Whether one of the steps blocks."""
     config_hash: str
     targets: frozenset[str]
-    """All targets that a message may reach."""
+    """The receivers whose full backlog refuses a message, also behind other routes. Taps are not among them."""
     is_ordered: bool = False
-    """Whether one of them, the route or a route behind it keeps an order."""
+    """Whether the route, a route behind it or one of their targets keeps an order."""
     has_trigger: bool = False
     """Whether it has a split, and each source that leads to it waits for a trigger file."""
     reading: ReadingRoute = ReadingRoute()
@@ -396,8 +396,10 @@ class RouteCompiler:
         streaming = is_streamed(spec)
         choices = [to.choice.selector for to in spec.recipients if to.choice is not None]
         asks_body = reads_body or mentions_body([*(case.when or "" for case in spec.cases), *choices])
-        asked = (name for step in steps for name in step.request_targets)
-        targets = frozenset([*self._reachable_targets(spec), *asked])
+        taps = await self._compile_taps(spec)
+        list_steps = partial(_list_steps, steps, cases, always, taps)
+        # A subscriber reads its topic at its own pace and in its own order.
+        routes = RouteGraph(self._config.routes, without=("topic",)).reached([spec.name])
         row_keys = compile_held_row_keys(spec, self._config, self.environment)
         return CompiledRoute(
             spec=spec,
@@ -415,15 +417,15 @@ class RouteCompiler:
             split_index=split_at,
             stops=tuple(at for at, step in enumerate(steps) if step.kind in STAGED_KINDS[1:] or at == split_at),
             streaming=streaming,
-            counts_parts=streaming and self._reads_part_count(spec, _all_steps(steps, cases, always)),
+            counts_parts=streaming and self._reads_part_count(spec, list_steps()),
             ignores_body=streaming or not (steps or asks_body or _uses_body(cases, always)),
-            blocking=any(step.blocking for step in _all_steps(steps, cases, always)),
+            blocking=_needs_threads(list_steps(without=BY_STEPS), list_steps()),
             secrets=self._secrets,
             config_hash=self._config.hash,
             namespaces=self._config.namespaces,
             format=self.environment.format,
-            targets=targets,
-            is_ordered=self._is_ordered(spec, targets),
+            targets=self._find_backlogs(routes, steps),
+            is_ordered=self._is_ordered(routes),
             has_trigger=split_at is not None and self._has_trigger(spec),
             reading=find_reading(self._config, spec),
             expects_body=spec.name not in self._config.routes_without_body,
@@ -433,20 +435,21 @@ class RouteCompiler:
             reads_cookie=spec.name not in self._config.routes_without_cookie,
             passes_headers=self._config.passes_headers,
             sender_properties=find_sender_properties(self._config, spec),
-            taps=await self._compile_taps(spec),
+            taps=taps,
             hide=tuple(self._config.hidden_fields),
             numberings=self._numberings,
-            indexed_reads=self._find_indexed_reads(spec, steps, _all_steps(steps, cases, always)),
+            indexed_reads=self._find_indexed_reads(spec, steps, list_steps(without=("copy",))),
             held_row_keys=row_keys,
             key_reads={name: await self._compile_step(it.read, place) for name, it in row_keys.items() if it.read},
         )
 
     def _find_indexed_reads(
-        self, spec: RouteSpec, steps: Sequence[CompiledStep], reached: Iterable[CompiledStep]
+        self, spec: RouteSpec, steps: Sequence[CompiledStep], reached: Sequence[CompiledStep]
     ) -> dict[int, tuple[Path, ...]]:
-        """Code of others may read anything. A saga and a step that follows pages judge each response as it comes."""
-        asked = [target for step in steps for target in step.request_targets.values()]
-        reached = [*reached, *(step for target in asked for step in with_inner_steps(target.steps))]
+        """Finds the responses of which the route needs only the first page.
+
+        Code of others among the `reached` steps may read anything. The steps of copies are not among them, since a copy
+        must not fail its message. A saga and a step that follows pages judge each response as it comes."""
         if any(step.foreign for step in reached):
             return {}
         templates = [program.text for step in reached for program in step.members.programs]
@@ -462,15 +465,24 @@ class RouteCompiler:
         return {name: [reading for _, reading in items] for name, items in by_route}
 
     def _has_trigger(self, spec: RouteSpec) -> bool:
-        routes = map(
-            self._config.routes.__getitem__, RouteGraph(self._config.routes, without=("topic",)).feeding([spec.name])
-        )
-        return {bool(getattr(source.options, "trigger", None)) for it in routes for source in it.sources} == {True}
+        """Whether each source that leads to the route waits for a trigger file. A subscription counts as a source."""
+        names = RouteGraph(self._config.routes, without=("topic",)).feeding([spec.name])
+        sources = [source for name in names for source in self._config.routes[name].sources]
+        return bool(sources) and all(getattr(source.options, "trigger", None) for source in sources)
 
-    def _is_ordered(self, spec: RouteSpec, targets: Collection[str]) -> bool:
-        routes = RouteGraph(self._config.routes, without=("topic",)).reached([spec.name])
-        ordered = (name for name, target in self._config.targets.items() if target.keeps_order)
-        return any(map(has_order, routes)) or any(name in targets for name in ordered)
+    def _find_backlogs(self, routes: Sequence[RouteSpec], steps: Sequence[CompiledStep]) -> frozenset[str]:
+        """The targets of these routes, and the routes that these steps call.
+
+        The full backlog of a tap drops copies, and must refuse no message. A delivery for a member or with a question
+        waits in the backlog of the target that names them."""
+        targets = [target.name for target in targets_of(self._config, routes, without=("copy", *BY_TARGETS))]
+        asked = [name for step in steps for name in step.request_targets]
+        return frozenset(targets + asked)
+
+    def _is_ordered(self, routes: Sequence[RouteSpec]) -> bool:
+        """Whether one of these routes or their targets keeps an order. Members and questions have no line of theirs."""
+        targets = targets_of(self._config, routes, without=BY_TARGETS)
+        return any(map(has_order, routes)) or any(target.keeps_order for target in targets)
 
     def _reads_part_count(self, spec: RouteSpec, steps: Iterable[CompiledStep]) -> bool:
         texts = (program.text for step in steps for program in step.members.programs)
@@ -487,24 +499,17 @@ class RouteCompiler:
         return {route.name for route, (text, *_) in readings if isinstance(text, str) and _PART_COUNT.search(text)}
 
     async def _compile_taps(self, spec: RouteSpec) -> Mapping[str, CompiledTarget]:
-        """The targets that steps name. The route also runs when this machine lacks one of them."""
-        names = dict.fromkeys(
-            name for step in steps_of(spec, self._config.targets, without=BY_STEPS) for name in step.target_names
-        )
-        asked = [name for step in spec.do for name in step.callees]
-        for name in [*(to.target or "" for to in spec.recipients), *asked]:
-            target = self._config.targets.get(name)
-            names |= dict.fromkeys(() if target is None or target.component.shadow_targets is None else target.members)
-        return {
-            name: await self.compile_target(self._config.targets[name])
-            for name in names
-            if name in self._config.targets
-        }
+        """Compiles the targets of copies: those that steps name, and the members of groups that compare them.
 
-    def _reachable_targets(self, spec: RouteSpec) -> Iterator[str]:
-        """Every target that a message of the route may reach, also through other routes."""
-        for route in RouteGraph(self._config.routes, without=("topic",)).reached([spec.name]):
-            yield from (to.target for to in route.recipients if to.target is not None)
+        The route also runs when this machine lacks one of them."""
+        names: list[str] = []
+        for link, name in links_of(spec, self._config.targets):
+            if link == "copy":
+                names.append(name)
+            group = self._config.targets.get(name)
+            if group is not None and group.component.shadow_targets is not None:
+                names += group.members
+        return {target.name: await self.compile_target(target) for target in self._config.find_targets(names)}
 
     async def _compile_cases(self, specs: Sequence[CaseSpec], place: str) -> list[CompiledCase]:
         cases = []
@@ -741,9 +746,11 @@ def _title(spec: StepSpec) -> str:
     return f"step {spec.component.name}" + (f" {one_line(main, 80)}" if isinstance(main, str) else "")
 
 
-def all_steps(route: CompiledRoute) -> Iterator[CompiledStep]:
-    """Every step of the route, including the steps of its cases, recipients and targets."""
-    yield from _all_steps(route.steps, route.cases, route.always)
+def all_steps(route: CompiledRoute, *, without: Collection[Link] = ()) -> Iterator[CompiledStep]:
+    """Every step that the planning of a message can run: the compiled form of `esb.config.ways.steps_of`.
+
+    `without` leaves out the steps of the targets behind these links."""
+    yield from _list_steps(route.steps, route.cases, route.always, route.taps, without=without)
 
 
 def hidden_fields(route: CompiledRoute) -> Iterator[str]:
@@ -754,16 +761,42 @@ def hidden_fields(route: CompiledRoute) -> Iterator[str]:
         yield from () if contract is None else contract.secret
 
 
-def _all_steps(
-    steps: Sequence[CompiledStep], cases: Sequence[CompiledCase], always: Sequence[RecipientItem]
-) -> Iterator[CompiledStep]:
-    yield from with_inner_steps(steps)
+def _list_steps(
+    steps: Sequence[CompiledStep],
+    cases: Sequence[CompiledCase],
+    always: Sequence[RecipientItem],
+    taps: Mapping[str, CompiledTarget],
+    *,
+    without: Collection[Link] = (),
+) -> list[CompiledStep]:
+    """`all_steps` for the parts of a route that is not built yet."""
+    outer = list(steps)
     for case in cases:
-        yield from with_inner_steps(case.steps)
+        outer += case.steps
+    entered: set[str] = set()
     for to in _all_recipients(cases, always):
-        yield from with_inner_steps(to.steps)
-        if to.target is not None:
-            yield from with_inner_steps(to.target.steps)
+        outer += to.steps
+        if to.target is not None and "to" not in without:
+            entered.add(to.target.name)
+            outer += to.target.steps
+    linked: list[CompiledTarget] = []
+    if "request" not in without:
+        linked += [target for step in steps for target in step.request_targets.values()]
+    if "copy" not in without:
+        linked += taps.values()
+    for target in linked:
+        if target.name not in entered:
+            entered.add(target.name)
+            outer += target.steps
+    return list(with_inner_steps(outer))
+
+
+def _needs_threads(own_steps: Sequence[CompiledStep], steps: Sequence[CompiledStep]) -> bool:
+    """Whether a blocking step makes the whole route plan in threads.
+
+    A step of an asked or tapped target, like one of a following route, takes no unmarked code off the event loop."""
+    deciding = own_steps if any(step.needs_loop for step in steps) else steps
+    return any(step.blocking for step in deciding)
 
 
 def _uses_body(cases: Sequence[CompiledCase], always: Sequence[RecipientItem]) -> bool:
@@ -772,7 +805,7 @@ def _uses_body(cases: Sequence[CompiledCase], always: Sequence[RecipientItem]) -
     texts = [item.program.text for target in targets for item in target.placeholders]
     texts += [target.order_by.text for target in targets if target.order_by is not None]
     is_read = any(target.has_key_in_body for target in targets) or mentions_body(texts)
-    return is_read or any(_all_steps((), cases, always)) or any(to.route or to.topic for to in items)
+    return is_read or any(_list_steps((), cases, always, taps={})) or any(to.route or to.topic for to in items)
 
 
 def iter_templates(options: Any, path: str = "") -> Iterator[tuple[str, Template]]:

@@ -7,7 +7,8 @@ from typing import Any, Final, TypeVar
 
 from msgspec.structs import replace
 
-from esb.engine.routing.compiled_route import CompiledRoute, all_steps
+from esb.config.ways import BY_STEPS
+from esb.engine.routing.compiled_route import CompiledRoute, CompiledStep, all_steps
 from esb.engine.routing.doubts import Doubt, DoubtWarnings
 from esb.engine.routing.plan_record import Unplanned
 from esb.engine.routing.purpose import PURPOSE, planning_with, previewing
@@ -114,7 +115,7 @@ class DoubtReview:
             return bool(sent)
         if self._is_copy(doubt):
             return False
-        if not any(step.kind == "read" and step.spec.place == doubt.within for step in all_steps(self._route)):
+        if not any(step.kind == "read" and step.spec.place == doubt.within for step in self._list_steps()):
             return True
         other = call_with_rows(doubt, plan_again, times=0)
         is_needed = other is None or other.state in HELD_STATES
@@ -122,11 +123,15 @@ class DoubtReview:
             other = call_with_rows(doubt, plan_again, times=2)
         return other is None or list(_list_sent(other)) != sent
 
+    def _list_steps(self) -> Iterator[CompiledStep]:
+        """The steps that shape the result of `_list_sent`, which has neither copies nor requests."""
+        return all_steps(self._route, without=BY_STEPS)
+
     def _is_copy(self, doubt: Doubt) -> bool:
         """Whether a table stays a table, in which a line that is no record keeps its place."""
         if doubt.rows is None or doubt.rows.is_misread:
             return False
-        steps = (step for step in all_steps(self._route) if step.effect.body != "same")
+        steps = (step for step in self._list_steps() if step.effect.body != "same")
         return all(
             step.effect.body in ("read", "written") and _WITH_CELLS.intersection(step.codec_traits) for step in steps
         )

@@ -47,6 +47,7 @@ def _list_sections(made: MadeGuess, config: Config) -> Iterator[Place]:
     if made.text == f"target.{made.target}":  # about a response, which no route can correct
         return
     if made.route:
+        # The hash is stored, so it would end open problems if publishers were added to it.
         names = RouteGraph(config.routes, without=("topic",)).feeding([made.route])
     else:
         names = routes_reaching(config, made.target) if made.target else set(config.routes)

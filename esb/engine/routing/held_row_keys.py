@@ -13,7 +13,7 @@ from esb.config.map_fields import Computed, Each, MapEntry
 from esb.config.maps.compiler import MapCompiler
 from esb.config.model import Config, RouteSpec, StepSpec, TargetSpec
 from esb.config.sections.part_keys import body_fields, is_streamed, reads_only_fields, steps_before_split
-from esb.config.ways import OUTSIDE_TO, targets_of
+from esb.config.ways import OUTSIDE_TO, targets_of, ways_of
 from esb.expressions import Environment
 from esb.plugin.component import ListKey
 
@@ -29,7 +29,7 @@ class HeldRowKey(NamedTuple):
 def compile_held_row_keys(route: RouteSpec, config: Config, environment: Environment) -> dict[str, HeldRowKey]:
     """By the name of each target whose key can be known."""
     found: dict[str, HeldRowKey] = {}
-    for target in targets_of(config, [route], without=OUTSIDE_TO):
+    for target in targets_of(config, [route], without=OUTSIDE_TO):  # only `to` takes a whole list
         if not isinstance(key := target.overwrites, ListKey) or not key.fields:
             continue
         match _changing_steps(route, target):
@@ -83,11 +83,6 @@ def with_fewer_types(read: StepSpec, is_needed: Callable[[str], bool]) -> StepSp
 
 def _changing_steps(route: RouteSpec, target: TargetSpec) -> list[list[StepSpec]]:
     """For each way from the split to the target, the steps that may change a row."""
-    shared = route.do[len(steps_before_split(route)) + 1 :]
-    ways = [
-        (*shared, *steps, *to.do, *target.do)
-        for steps, all_to in route.branches
-        for to in all_to
-        if to.name == target.name
-    ]
+    first = len(steps_before_split(route)) + 1
+    ways = [way.steps[first:] for way in ways_of(route, {target.name: target}) if way.to.name == target.name]
     return [[step for step in way if step.effect.body not in ("same", "written") or step.effect.edits] for way in ways]

@@ -13,6 +13,7 @@ from typing import Any, Final
 from esb.config.lint.variables import Reading
 from esb.config.model import RouteSpec, StepSpec
 from esb.config.sections.option_values import leaves
+from esb.config.ways import links_of_step
 from esb.message.message import Message
 
 Path = tuple[str | int, ...]
@@ -48,7 +49,7 @@ def _until_removed(route: RouteSpec, at: int, into: Path, readings: Sequence[Rea
     subjects = [reading.subject for reading in readings]
     for end, step in enumerate(route.do[at + 1 :], at + 2):
         effect = step.effect
-        if effect.body not in ("same", "mapped") or step.callees or step.target_names or effect.replies_to:
+        if effect.body not in ("same", "mapped") or any(links_of_step(step)) or effect.replies_to:
             break
         is_removed = effect.body == "mapped" or any(
             ".".join(map(str, into)) == text for text in (*effect.removes, *effect.sets)

@@ -19,8 +19,7 @@ from esb.config.locations import encode_config, lacks_included_companions, resto
 from esb.config.model import Config
 from esb.config.route_graph import RouteGraph
 from esb.config.sections.part_keys import has_order
-from esb.config.ways import with_inner_steps
-from esb.engine.routing.compiled_route import CompiledRoute, CompiledStep, RouteCompiler, all_steps
+from esb.engine.routing.compiled_route import CompiledRoute, RouteCompiler, all_steps
 from esb.engine.routing.component_services import BusServices
 from esb.engine.routing.doubts import DoubtWarnings
 from esb.engine.routing.planner import Planner
@@ -74,7 +73,7 @@ async def compile_planners(config: Config, compiler: RouteCompiler, zone: ZoneIn
         await asyncio.sleep(0)
     if problems:
         raise ConfigError(problems)
-    graph = RouteGraph(config.routes, without=("topic",))
+    graph = RouteGraph(config.routes, without=("topic",))  # an event is planned when its subscriber reads it
     for name in config.routes:
         following[name] |= {route: planners[route] for route in graph.following(name) if route in planners}
     _choose_threads(planners, RouteGraph(config.routes, ("handover",)))
@@ -84,7 +83,7 @@ async def compile_planners(config: Config, compiler: RouteCompiler, zone: ZoneIn
 def _choose_threads(planners: Mapping[str, Planner], handovers: RouteGraph) -> None:
     """A route plans the routes that it hands messages to, so their steps decide too."""
     routes = {name: planner.route for name, planner in planners.items()}
-    blocking = handovers.feeding(name for name, route in routes.items() if route.blocking)
+    blocking = handovers.feeding(name for name, route in routes.items() if _has_blocking_step(route))
     bound = handovers.feeding(name for name, route in routes.items() if _needs_loop(route))
     opaque = handovers.feeding(name for name, route in routes.items() if _has_opaque_step(route))
     for name, planner in planners.items():
@@ -117,7 +116,7 @@ def _add_keepers(planners: Mapping[str, Planner], handovers: RouteGraph, cache: 
 
 def _sees_outside(route: CompiledRoute) -> bool:
     """Whether a step runs code of others or a program, which may read files, other systems or the clock."""
-    return any(step.foreign or step.needs_loop or step.spec.component.blocking for step in _steps_with_taps(route))
+    return any(step.foreign or step.needs_loop or step.spec.component.blocking for step in all_steps(route))
 
 
 def _can_keep_work(route: CompiledRoute) -> bool:
@@ -125,12 +124,11 @@ def _can_keep_work(route: CompiledRoute) -> bool:
 
 
 def _needs_loop(route: CompiledRoute) -> bool:
-    return any(step.needs_loop for step in _steps_with_taps(route))
+    return any(step.needs_loop for step in all_steps(route))
 
 
-def _steps_with_taps(route: CompiledRoute) -> list[CompiledStep]:
-    tapped = (step for target in route.taps.values() for step in with_inner_steps(target.steps))
-    return [*all_steps(route), *tapped]
+def _has_blocking_step(route: CompiledRoute) -> bool:
+    return any(step.blocking for step in all_steps(route))
 
 
 class PlanRegistry:

@@ -9,6 +9,7 @@ from msgspec import Struct
 
 from esb.config.contracts.folder import ContractFolder
 from esb.config.model import Config, RouteSpec, StepSpec
+from esb.config.ways import BY_STEPS
 from esb.dry_run.field_findings import leaf_paths
 from esb.engine.routing.compiled_route import CompiledRoute, CompiledStep, all_steps
 from esb.engine.routing.component_services import BusServices
@@ -92,7 +93,7 @@ class CoverageListener(PlanListener):
     def __init__(self, coverage: Coverage, config: Config, route: CompiledRoute, services: BusServices) -> None:
         self._coverage = coverage
         self._services = services
-        steps = all_steps(route)
+        steps = all_steps(route, without=BY_STEPS)  # copies and requests are planned without a listener
         specs = _reachable_steps(config, route.spec)
         self._steps = {id(step): item for step, item in zip(steps, specs, strict=True)}
 

@@ -12,6 +12,7 @@ from msgspec import Struct
 
 from esb.config.contracts.contract import Contract
 from esb.config.contracts.folder import ContractFolder
+from esb.config.ways import BY_STEPS
 from esb.dry_run.explain import example_message
 from esb.dry_run.replan import Replanner, ReplanResult
 from esb.engine.routing.compiled_route import CompiledRoute, CompiledStep, all_steps
@@ -178,7 +179,8 @@ class _Varier:
 
 def _reads_path(route: CompiledRoute) -> Callable[[Keys], bool]:
     """Without a map a target gets all fields. The paths in a part of a split begin further down."""
-    steps, uses = list(all_steps(route)), {point.body for point in RouteReads(route).points.values()}
+    steps = all_steps(route, without=BY_STEPS)  # the map of a copy or a request keeps no field from the recipients
+    uses = {point.body for point in RouteReads(route).points.values()}
     if not any(step.effect.map for step in steps):
         return lambda path: True
     starts = None if route.split_index is not None else 1
