@@ -17,6 +17,8 @@ CAUSES = {
     "a step of a case": ["a step of case"],
     "a step drops a delivery": ["a step that drops one delivery"],
     "a step drops the delivery": ["one target of a slip"],
+    "the copy of a `tap`": ["no copy can be made"],
+    "a failed copy": ["no copy can be made"],
     "`<` meets `9.00`": ["a declared string is compared"],
     "`order` writes": ["the root is written without"],
     "`==` meets the strings": ["two strings of a schema"],

@@ -136,7 +136,7 @@ EXAMPLES = {
 
 def list_problems() -> list[str]:
     """The key of each problem of the page in `EXAMPLES`, or its row if it has none. Unexpected documents need a
-    partner with a history, and have their own tests."""
+    partner with a history, and a lost copy holds nothing: both have their own tests."""
     section = (ROOT / "docs/reference/errors/W481.md").read_text().split("\n## Problems")[1].split("\n## ")[0]
     rows = [line[2:] for line in section.splitlines() if line.startswith("| ")][2:]
-    return [next(filter(row.startswith, EXAMPLES), row) for row in rows if "D543" not in row]
+    return [next(filter(row.startswith, EXAMPLES), row) for row in rows if "D543" not in row and "`tap`" not in row]

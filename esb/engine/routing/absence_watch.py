@@ -70,7 +70,7 @@ class AbsenceWatch:
         self._keys = group_pairs((point.place, key) for key, point in points.items())
         if route.streaming:  # see `Planner.work_on`
             self._keys[route.steps[(route.split_index or 0) - 1].spec.place].append(CASES)
-        # An edit of a copy or a request must not change which fields the route removes.
+        # An edit of a copy or a request must not hide a misspelt name in the route, or fail its message.
         edits = (text for step in all_steps(route, without=BY_STEPS) for text in step.effect.edits)
         self._edited = {name for text in edits for name in _SEPARATORS.split(text)}
         paths = [path for point in points.values() for read in point.reads for path in read.paths]

@@ -84,7 +84,7 @@ class PlanRecorder:
         reason = fate.reason if fate.step is None else self._masked_reason(item, fate)
         made_messages = context.handed_over
         if context.copies:
-            made_messages = [*made_messages, *self._recipients.make_copies(context)]
+            made_messages = [*made_messages, *self._recipients.make_copies(context, is_held=state in HELD_STATES)]
         parent, part, last = context.place
         # Python passes more than 15 keywords in a dict, which takes three times as long.
         new = NewMessage(
