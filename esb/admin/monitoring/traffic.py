@@ -17,15 +17,19 @@ from esb.admin.monitoring.traffic_meter import TrafficMeter
 from esb.admin.request_types import NoParameters
 from esb.admin.serializers import NamedTime, format_time
 from esb.admin.store import route_figures
+from esb.clock import SystemClock
 from esb.config.head import bus_time_zone
 from esb.config.hidden_rows import hide_rows
 from esb.config.model import Config, RouteSpec
 from esb.config.tools.describe import describe_value, non_default_fields
 from esb.config.tools.graph import RouteLinks, System, build_graph
+from esb.config.tools.systems import SystemMap, build_systems
 from esb.engine.bus import Bus
+from esb.engine.routing.component_services import BusServices
 from esb.engine.store.outbox.accounting import HOUR_S
 from esb.message.masking import mask
 from esb.message.topic_names import TOPIC_PREFIX
+from esb.plugin.registry import load_plugins
 
 
 class RatesJson(TypedDict):
@@ -65,6 +69,7 @@ class GraphJson(TypedDict):
     routes: list[RouteLinks]
     endings: list[Ending]
     sources: NotRequired[dict[str, list[str]]]
+    system_map: NotRequired[SystemMap]
 
 
 SOURCE_SEPARATOR: Final = " · "
@@ -137,12 +142,15 @@ def _list_failing(bus: Bus) -> list[NamedTime]:
 
 async def read_graph(control: ControlBus, request: NoParameters) -> GraphJson:
     """The systems and routes of the running configuration, without logins. `endings` are the cases that lead to no
-    recipient. `sources` has those of each route with their queue, topic or table."""
+    recipient. `sources` has those of each route with their queue, topic or table. `systems` has an entry for each
+    source and target, and `system_map` one for each connection or server."""
     config = control.config
-    return await control.remember("graph", lambda: asyncio.to_thread(_describe_graph, config))
+    return await control.remember("graph", lambda: asyncio.to_thread(_describe_graph, config, control.bus))
 
 
-def _describe_graph(config: Config) -> GraphJson:
+def _describe_graph(config: Config, bus: Bus | None) -> GraphJson:
+    services = BusServices(config, load_plugins(), SystemClock()) if bus is None else bus.services
+    system_map = build_systems(config, services.context)
     config = replace(config, routes={name: hide_rows(config, route) for name, route in config.routes.items()})
     graph = build_graph(config)
     endings: list[Ending] = [
@@ -154,7 +162,7 @@ def _describe_graph(config: Config) -> GraphJson:
     systems = [replace(item, name=mask(item.name), about=mask(item.about)) for item in graph.systems]
     routes = [replace(item, sources=[mask(source) for source in item.sources]) for item in graph.routes]
     sources = {item.name: _describe_sources(config.routes[item.name], item) for item in routes}
-    return {"systems": systems, "routes": routes, "endings": endings, "sources": sources}
+    return {"systems": systems, "routes": routes, "endings": endings, "sources": sources, "system_map": system_map}
 
 
 def _describe_sources(route: RouteSpec, links: RouteLinks) -> list[str]:

@@ -1,0 +1,234 @@
+"""Names the system at the other end of each source, target and lookup: a named connection, or else a server.
+
+The answer comes from the declarations of the components. A name never has a login, a query or a secret.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Iterable
+from contextlib import suppress
+from pathlib import Path
+from typing import Final, Literal
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from esb.config.lint.remotes import ContextOf, remotes_of
+from esb.config.model import ComponentSpec, Config, Place
+from esb.config.sections.lookups import POSTGRES_PREFIXES, SQLITE_PREFIX, LookupQuery, postgres_servers, read_queries
+from esb.errors import OptionError
+from esb.network.options import PORT_PREFIX
+from esb.plugin.reach import Reach
+from esb.plugin.remote import Remote
+
+SystemKind = Literal["connection", "server", "callers", "local", "bus", "timer", "unknown"]
+"""`callers` send to one listener. `local` is a folder, file, device or program of this machine. `bus` is another bus.
+A `timer` only begins an arrow, and cannot be down. The server of an `unknown` system is not in the configuration."""
+
+LOCALHOST: Final = "localhost"
+_LOOPBACK_HOSTS: Final = ("127.0.0.1", "::1")
+_WEB_PORTS: Final = (80, 443)
+_URL: Final = re.compile(r"[a-zA-Z][\w+.-]*://\S+")
+_HOST_AND_PORT: Final = re.compile(r"[\w.-]+:[0-9]{1,5}")
+
+
+class System(Struct, frozen=True):
+    """A system outside of the bus."""
+
+    name: str
+    kind: SystemKind
+    adapter: str
+    about: str = ""
+    servers: tuple[str, ...] = ()
+    """Each as `HOST:PORT`. The default ports of HTTP and HTTPS are left out."""
+
+
+class _End(Struct, frozen=True):
+    """A source, target, lookup or connection, with the system that its own address gives."""
+
+    system: System
+    address: str = ""
+    """The URL or the absolute path. It may have a login, so it is only compared."""
+
+
+def name_systems(config: Config, context_of: ContextOf) -> dict[Place, System]:
+    """The system of each source, target and SQL lookup, by its place. Groups and parts of the bus itself have none."""
+    ends = {spec.place: _read_end(spec, config, context_of) for spec in config.adapters if _leaves_bus(spec)}
+    for query in read_queries(config.raw_values):
+        ends["lookup", query.name] = _read_lookup(query, config)
+    connections = {name: _read_connection(name, config, ends) for name in config.connections}
+    named = {place: connections[name].system for name, spec in config.connections.items() for place in spec.uses}
+    clusters = _join_clusters(end.system for place, end in ends.items() if place not in named)
+    systems = {}
+    for place, end in ends.items():
+        unnamed = clusters.get(end.system.name, end.system)
+        if unnamed.name in connections:
+            unnamed = replace(unnamed, name=f"{unnamed.name} ({unnamed.kind})")
+        systems[place] = named.get(place) or _find_connection(end, connections.values()) or unnamed
+    return systems
+
+
+def _leaves_bus(spec: ComponentSpec) -> bool:
+    if "subscription" in spec.traits:
+        return spec.options.bus is not None
+    return not spec.target_names and "internal" not in spec.traits
+
+
+def _read_end(spec: ComponentSpec, config: Config, context_of: ContextOf) -> _End:
+    """The first declaration that says where the component connects, listens or reads."""
+    adapter = spec.component.name
+    if "subscription" in spec.traits:
+        return _End(System(f"bus {spec.options.bus}", "bus", adapter))
+    address = str(getattr(spec.options, spec.component.address_option, None) or spec.main_value)
+    remotes = remotes_of(spec, context_of)
+    if remotes:
+        own = [remote for remote in remotes if remote.option == remotes[0].option]  # without a proxy
+        return _at_servers(adapter, own, address) or _at_unknown_server(adapter, address, spec.place)
+    return (
+        _at_listener(spec)
+        or _at_servers(adapter, _parse_servers(address), address)
+        or _on_this_machine(spec, config)
+        or _without_address(spec)
+    )
+
+
+def _at_servers(adapter: str, remotes: Iterable[Remote], address: str) -> _End | None:
+    servers = tuple(sorted({_spell_server(remote) for remote in remotes if remote.host}))
+    if not servers:
+        return None
+    return _End(System(servers[0], "server", adapter, servers=servers), _find_url(address))
+
+
+def _spell_server(remote: Remote) -> str:
+    host = remote.host.strip().lower().rstrip(".")
+    port = 0 if remote.port in _WEB_PORTS else remote.port
+    return str(Remote(LOCALHOST if host in _LOOPBACK_HOSTS else host, port))
+
+
+def _find_url(address: str) -> str:
+    url = _URL.search(address)
+    return "" if url is None else url[0]
+
+
+def _parse_servers(address: str) -> list[Remote]:
+    """The server of a URL or of `HOST:PORT`, for an address that no component explains."""
+    if _HOST_AND_PORT.fullmatch(address):
+        return [Remote.of_url(f"//{address}")]
+    url = _find_url(address)
+    scheme, _, rest = url.partition("://")
+    return [Remote.of_url(f"{scheme}://{rest.rpartition('@')[2]}")] if url else []
+
+
+def _at_unknown_server(adapter: str, address: str, place: Place) -> _End:
+    """A bucket has its name. Any other address may be a login, so the system is named after its user."""
+    bucket = Remote.of_url(address).host
+    name = f"{adapter} {bucket}" if bucket else f"{adapter} of {place[0]} {place[1]}"
+    return _End(System(name, "unknown", adapter), address)
+
+
+def _at_listener(spec: ComponentSpec) -> _End | None:
+    """The callers of a source that listens."""
+    component = spec.component
+    if component.kind != "source":
+        return None
+    claimed = component.exclusive_names(spec.options) if component.exclusive_names else ()
+    ports = [name.rpartition(":")[2] for name in claimed if name.startswith(PORT_PREFIX)]
+    if ports:
+        return _End(System(f"callers of port {ports[0]}", "callers", component.name))
+    listener = spec.option("listener")
+    if listener is None and "callers" not in spec.traits:
+        return None
+    name = "callers" if listener in (None, "default") else f"callers of {listener}"
+    return _End(System(name, "callers", component.name))
+
+
+def _on_this_machine(spec: ComponentSpec, config: Config) -> _End | None:
+    """The folder, file, device or program that the main option names."""
+    adapter = spec.component.name
+    reach = Reach()
+    with suppress(OptionError):  # the component's own check reports it
+        reach = spec.component.reach(spec.options) if spec.component.reach else reach
+    for written in filter(None, (*reach.writes, *reach.reads)):
+        path = _absolute(config.folder_of(spec) / written)
+        if "folder" in spec.traits or spec.component.main == "folder":
+            return _End(System(f"folder {_top_folder(path, config)}", "local", adapter), str(path))
+        if written in str(spec.main_value):
+            return _at_file(adapter, path, config)
+    if reach.programs:
+        return _End(System(f"program {Path(reach.programs[0]).name}", "local", adapter))
+    return None
+
+
+def _at_file(adapter: str, path: Path, config: Config) -> _End:
+    return _End(System(f"{adapter} {_shorten(path, config)}", "local", adapter), str(path))
+
+
+def _absolute(path: Path) -> Path:
+    """The path without `..`. It does not follow links, since a mount may hang."""
+    return Path(os.path.normpath(path.absolute()))
+
+
+def _shorten(path: Path, config: Config) -> Path:
+    home = _absolute(config.folder)
+    return path.relative_to(home) if path.is_relative_to(home) else path
+
+
+def _top_folder(path: Path, config: Config) -> Path:
+    """The folder that stands for all below it: `out` for `out/orders`, and `/mnt/erp` for `/mnt/erp/in`."""
+    short = _shorten(path, config)
+    return Path(*short.parts[: 3 if short.is_absolute() else 1])
+
+
+def _without_address(spec: ComponentSpec) -> _End:
+    """A timer, or an adapter that declares nothing. Its options may be secret, so it has only its own name."""
+    is_timer = spec.component.trusted and hasattr(spec.options, "cron")
+    return _End(System(spec.component.name, "timer" if is_timer else "unknown", spec.component.name))
+
+
+def _read_lookup(query: LookupQuery, config: Config) -> _End:
+    if query.url.startswith(SQLITE_PREFIX):
+        return _at_file("sql", _absolute(config.folder / query.url.removeprefix(SQLITE_PREFIX)), config)
+    remotes = postgres_servers(query.url) if query.url.startswith(POSTGRES_PREFIXES) else []
+    return _at_servers("sql", remotes, query.url) or _at_unknown_server("sql", query.url, ("lookup", query.name))
+
+
+def _read_connection(name: str, config: Config, ends: dict[Place, _End]) -> _End:
+    """A connection has the servers of its uses, since their adapters know the default ports."""
+    spec = config.connections[name]
+    uses = [ends[place] for place in spec.uses if place in ends]
+    servers = {server for end in uses for server in end.system.servers}
+    if not uses:
+        servers = {_spell_server(remote) for remote in _parse_servers(spec.address) if remote.host}
+    system = System(name, "connection", spec.adapter, spec.about, tuple(sorted(servers)))
+    if servers or any(end.system.kind != "local" for end in uses):
+        return _End(system, _find_url(spec.address) or spec.address)
+    folder = config.source_map.folder(("connection", name))
+    path = spec.address.removeprefix(f"{SQLITE_PREFIX}///").removeprefix(SQLITE_PREFIX)
+    return _End(system, str(_absolute(folder / path)))
+
+
+def _find_connection(end: _End, connections: Iterable[_End]) -> System | None:
+    """The connection with the longest beginning of this address, or else the only one with its server."""
+    above = []
+    beside = []
+    for connection in connections:
+        if end.address and f"{end.address}/".startswith(f"{connection.address.rstrip('/')}/"):
+            above.append(connection)
+        elif set(end.system.servers) & set(connection.system.servers):
+            beside.append(connection)
+    if above:
+        return max(above, key=lambda connection: len(connection.address)).system
+    return beside[0].system if len(beside) == 1 else None
+
+
+def _join_clusters(systems: Iterable[System]) -> dict[str, System]:
+    """The system of each server. Lists of servers that overlap, such as the brokers of Kafka, are one system."""
+    clusters: dict[str, System] = {}
+    for system in systems:
+        known = [server for name in system.servers if name in clusters for server in clusters[name].servers]
+        servers = tuple(sorted({*system.servers, *known}))
+        for server in servers:
+            clusters[server] = replace(system, name=servers[0], servers=servers)
+    return clusters
