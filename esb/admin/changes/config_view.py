@@ -32,8 +32,8 @@ from esb.config.tools import describe
 from esb.config.tools.diff import Change, compare_configs, compare_files
 from esb.config.tools.effective_toml import format_config
 from esb.config.tools.effective_values import Node, Value, effective_config, list_sections
-from esb.config.tools.graph import list_recipients
 from esb.config.tools.leftovers import describe_leftovers
+from esb.config.ways import BY_TARGETS, receivers_of
 from esb.config.writes import describe_changes
 from esb.engine.bus import Bus
 from esb.engine.store.outbox import engine_queries
@@ -292,7 +292,11 @@ async def show_target(control: ControlBus, request: Named) -> TargetConfig:
         "has_probe": target.component.probe is not None,
         "members": list(target.members),
         "groups": groups,
-        "routes": [name for name, route in bus.config.routes.items() if names & list_recipients(route, bus.config)],
+        "routes": [
+            name
+            for name, route in bus.config.routes.items()
+            if names.intersection(receivers_of(bus.config, [route], without=BY_TARGETS))
+        ],
         "senders": sorted((await read_senders(control)).get(target.name, ())),
         "steps": [_describe_step(step, mask) for step in target.do],
         "settings": _describe_settings(target, _TARGET_SETTINGS, mask),

@@ -17,8 +17,7 @@ from esb.config.locations import read_companion_files
 from esb.config.model import Config, RouteSpec, StepSpec
 from esb.config.sections.option_values import leaves
 from esb.config.sections.unavailable import map_expressions
-from esb.config.tools.graph import list_targets
-from esb.config.ways import with_inner_steps
+from esb.config.ways import with_inner_steps, with_linked_targets
 from esb.expressions import Environment, ExpressionProblems
 from esb.expressions.parser import parse, parse_placeholder
 from esb.expressions.program import fields_of
@@ -110,8 +109,8 @@ class _WayReader:
     def _arrive(self, recipient: str, found: Counter[Protection], ways: Ways, case: str) -> None:
         """The members of a group are ways of their own."""
         ways[recipient, case] = found
-        for name in list_targets([recipient], self._config):
-            target = self._config.targets[name]
+        for target in self._config.find_targets(with_linked_targets([recipient], self._config.targets)):
+            name = target.name
             own = Counter(item for step in with_inner_steps(target.do) for item in self._of_step(step))
             ways[name, case] = (
                 found + own + Counter(map(Protection, self._calls_in(target.options, target.request_maps)))

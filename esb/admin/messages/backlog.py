@@ -30,7 +30,7 @@ from esb.config.head import bus_time_zone
 from esb.config.model import Config
 from esb.config.route_graph import RouteGraph
 from esb.config.sections.part_keys import part_size
-from esb.config.tools.graph import list_recipients, list_targets
+from esb.config.ways import targets_of
 from esb.engine.bus import Bus
 from esb.engine.delivery.flow_control import BY_OPENING_HOURS
 from esb.engine.store.journeys import DeliveryRow, MessageRow
@@ -174,8 +174,7 @@ class Backlog:
         found, config = Counter[str](), self._config
         for name, count in await self._query(waiting_queries.count_in_turn):
             routes = RouteGraph(config.routes, without=("topic",)).reached([name])
-            names = {item for route in routes for item in list_recipients(route, config)}
-            found.update(dict.fromkeys(list_targets(names, config), count))
+            found.update((target.name, count) for target in targets_of(config, routes))
         return found
 
     def measure_pace(self, target: str, halt: Halt | None) -> PaceJson:

@@ -23,7 +23,7 @@ from esb.admin.store_access import Query
 from esb.config.head import bus_time_zone
 from esb.config.lint.review_days import is_review_overdue
 from esb.config.model import Config, RouteSpec
-from esb.config.tools.graph import list_recipients
+from esb.config.ways import BY_TARGETS, receivers_of
 from esb.engine.bus import Bus
 from esb.engine.ingress.source_runner import SourceState
 from esb.engine.store.journeys import AttemptRow
@@ -62,8 +62,8 @@ async def read_activity(config: Config, query: Query, bus: Bus | None, now: floa
 
 
 def list_route_recipients(config: Config) -> dict[str, list[str]]:
-    """The names of all that each route sends to."""
-    return {name: sorted(list_recipients(route, config)) for name, route in config.routes.items()}
+    """The names of all that each route sends to. A group stands for its members."""
+    return {name: sorted(receivers_of(config, [route], without=BY_TARGETS)) for name, route in config.routes.items()}
 
 
 class JoinedStates(TypedDict):

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
 from msgspec import Struct
 
-from esb.config.model import ComponentSpec, Config, RouteSpec, SourceSpec, TargetSpec, TopicSpec
+from esb.config.model import ComponentSpec, Config, RouteSpec, SourceSpec, StepSpec, TopicSpec
 from esb.config.sections.topics import publications
-from esb.config.ways import BY_STEPS, steps_of
+from esb.config.ways import BY_STEPS, BY_TARGETS, links_of_step, steps_of, targets_of, ways_of
 from esb.groups import group_pairs
 from esb.message.topic_names import TOPIC_PREFIX, topic_matches
 
@@ -75,58 +75,40 @@ def build_graph(config: Config) -> Graph:
     )
 
 
-def list_recipients(route: RouteSpec, config: Config) -> set[str]:
-    """The names of all that a route sends to, also by its steps."""
-    steps = steps_of(route, config.targets, without=BY_STEPS)
-    return {item.name for item in route.recipients} | {
-        name for step in steps for name in (*step.target_names, *step.callees)
-    }
-
-
-def list_targets(names: Iterable[str], config: Config) -> list[str]:
-    """The targets among these names, with the members of groups and the targets that answer their questions."""
-    found = [name for name in names if name in config.targets]
-    for name in found:
-        found += [item for item in config.targets[name].linked_targets if item in config.targets and item not in found]
-    return found
-
-
-def _list_delivering(route: RouteSpec, config: Config) -> list[TargetSpec]:
-    """The targets that get deliveries of their own: recipients, and those that get copies by a step or as a shadow."""
-    tapped = [name for step in steps_of(route, config.targets, without=BY_STEPS) for name in step.target_names]
-    names = [*(item.target or "" for item in route.recipients), *tapped]
-    groups = config.find_targets(names)
-    names += [name for item in groups if item.component.shadow_targets is not None for name in item.members]
-    return config.find_targets(dict.fromkeys(names))
-
-
 def _route_links(route: RouteSpec, config: Config, topics: Sequence[str]) -> RouteLinks:
-    steps = list(steps_of(route, config.targets, without=BY_STEPS))
-    labels = [(item.name, case.name) for case in route.cases for item in case.to]
-    labels += [
-        (f"route:{item.response}", f"response of {item.name}") for item in route.recipients if item.response is not None
-    ]
-    labels += [
-        (f"route:{target.dead_letters}", f"dead letters of {target.name}")
-        for target in _list_delivering(route, config)
-        if target.dead_letters is not None
-    ]
-    labels += [(name, step.component.name) for step in steps for name in (*step.target_names, *step.callees)]
-    to = {item.name: list[str]() for item in route.to} | group_pairs(labels)
-    checks = [step for step in steps if step.effect.is_check]
-    contracts = dict.fromkeys(str(step.effect.contract) for step in checks)
-    sources = [end for source in route.sources for end in _source_ends(source, topics)]
+    # House rules and data classes read these links. A contract that only a copy passes is none of the route.
+    steps = steps_of(route, config.targets, without=BY_STEPS)
+    contracts = dict.fromkeys(str(step.effect.contract) for step in steps if step.effect.is_check)
+    unlabelled = {to.name: list[str]() for to in route.to}
     return RouteLinks(
-        route.name,
-        route.about,
-        route.owner,
-        sources,
-        to,
-        tuple(contracts),
-        route.contact,
-        route.runbook,
-        route.review_by,
+        name=route.name,
+        about=route.about,
+        owner=route.owner,
+        sources=[end for source in route.sources for end in _source_ends(source, topics)],
+        to=unlabelled | group_pairs(_label_receivers(route, steps, config)),
+        contracts=tuple(contracts),
+        contact=route.contact,
+        runbook=route.runbook,
+        review_by=route.review_by,
     )
+
+
+def _label_receivers(route: RouteSpec, steps: Sequence[StepSpec], config: Config) -> Iterator[tuple[str, str]]:
+    """Receivers, each with the case, the target's outcome or the step that leads there."""
+    for case in route.cases:
+        yield from ((to.name, case.name) for to in case.to)
+    for way in ways_of(route, config.targets):
+        if way.to.response is not None:
+            yield f"route:{way.to.response}", f"response of {way.to.name}"
+    # Only a delivery becomes a dead letter. A member of a group has its own only as a shadow.
+    delivering = targets_of(config, [route], without=("request", *BY_TARGETS))
+    shadows = [name for group in delivering if group.component.shadow_targets is not None for name in group.members]
+    delivering += [target for target in config.find_targets(dict.fromkeys(shadows)) if target not in delivering]
+    for target in delivering:
+        if target.dead_letters is not None:
+            yield f"route:{target.dead_letters}", f"dead letters of {target.name}"
+    for step in steps:
+        yield from ((name, step.component.name) for _, name in links_of_step(step))
 
 
 def _describe_end(spec: ComponentSpec) -> str:

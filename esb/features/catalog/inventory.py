@@ -17,7 +17,8 @@ from esb.config.model import ComponentSpec, Config, OutcomeSpec, RouteSpec, Targ
 from esb.config.policies.alerts import AlertSpec
 from esb.config.policies.retry import RetryPolicy
 from esb.config.sections.class_retention import find_classes
-from esb.config.tools.graph import build_graph, list_targets
+from esb.config.tools.graph import build_graph
+from esb.config.ways import targets_of
 from esb.features.policy.policy_file import RuleWaiver, has_policy, read_policy
 from esb.groups import group_pairs
 from esb.message.masking import mask
@@ -159,7 +160,8 @@ def list_routes(bus: str, config: Config, load_contract: Callable[[str], Contrac
     waivers = read_policy(config).waivers if has_policy(config) else ()
     entries = []
     for links in graph.routes:
-        route, targets = config.routes[links.name], list_targets(links.to, config)
+        route = config.routes[links.name]
+        targets = [target.name for target in targets_of(config, [route])]
         ends = [
             *(item for item in route.sources if "subscription" not in item.traits),
             *map(config.targets.get, targets),

@@ -12,8 +12,8 @@ from esb.config.head import bus_time_zone
 from esb.config.model import ComponentSpec, Config, Place, RouteSpec, TargetSpec
 from esb.config.rules import Rules, Verdict
 from esb.config.sections.class_retention import find_classes
-from esb.config.tools.graph import RouteLinks, build_graph, list_targets
-from esb.config.ways import BY_STEPS, steps_of, with_inner_steps
+from esb.config.tools.graph import RouteLinks, build_graph
+from esb.config.ways import BY_STEPS, steps_of, with_inner_steps, with_linked_targets
 from esb.errors import ConfigError, ExpressionError, Problem
 from esb.expressions import Program
 from esb.features.policy.policy_file import POLICY_NAME, Policy, Rule, Subject, read_policy
@@ -42,7 +42,8 @@ def list_checked(config: Config) -> Iterator[Checked]:
     """The values that rules see: the bus, its routes and its targets."""
     links = build_graph(config).routes
     classes = find_classes(config, config.contracts_folder)
-    reached = {item.name: list_targets(item.to, config) for item in links}
+    receivers = {item.name: with_linked_targets(item.to, config.targets) for item in links}
+    reached = {route: [name for name in names if name in config.targets] for route, names in receivers.items()}
     senders: dict[str, dict[str, list[str]]] = {name: {} for name in config.targets}
     for route, names in reached.items():
         for name in names:
@@ -147,7 +148,7 @@ def _find_causes(rule: Rule, item: Checked, config: Config) -> set[tuple[str, ..
         (route, target, str(case.when))
         for route, target in ways
         for case in config.routes[route].cases
-        if target in list_targets([to.name for to in case.to], config)
+        if target in with_linked_targets([to.name for to in case.to], config.targets)
     ]
     return {*sources, *ways, *cases}
 
