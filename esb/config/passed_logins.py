@@ -1,14 +1,18 @@
-"""Finds the logins and other headers of callers that reach a target."""
+"""Finds the logins and other headers of callers that reach a target.
+
+The question of `ask_first` is left out everywhere: it is a request of the bus, and not of the caller.
+"""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from typing import Final
 
 from esb.config.model import Config, RouteSpec, TargetSpec
 from esb.config.route_graph import RouteGraph
 from esb.config.sections.option_values import leaves
+from esb.config.ways import targets_of, with_linked_targets
 from esb.config.writes import ONWARD_EDGES
 from esb.message.caller_rules import LoginOwner
 from esb.plugin.remote_steps import requested_route
@@ -18,17 +22,8 @@ _LOGINS: Final = frozenset({"authorization", "x-api-key"})
 
 
 def used_targets(config: Config, route: RouteSpec) -> list[TargetSpec]:
-    """The targets that a route sends to or asks, and their members."""
-    return _with_members(config, [*(to.name for to in route.recipients), *callees_of(route)])
-
-
-def callees_of(route: RouteSpec) -> list[str]:
-    return [name for step in route.do for name in step.callees]
-
-
-def _with_members(config: Config, names: Iterable[str]) -> list[TargetSpec]:
-    named = config.find_targets(names)
-    return named + config.find_targets(member for target in named for member in target.members)
+    """The targets that a route sends to or asks, and their members. No caller waits for a copy."""
+    return targets_of(config, [route], without=("copy", "question"))
 
 
 def named_logins(config: Config, route: RouteSpec) -> frozenset[str]:
@@ -59,7 +54,7 @@ def passed_logins(config: Config, route: RouteSpec) -> frozenset[str]:
 
 def find_login_owner(config: Config, route: str, name: str) -> LoginOwner:
     """A target that gets both logins is taken to refuse the caller's, so that no caller can pause it."""
-    targets = _with_members(config, [name])
+    targets = config.find_targets(with_linked_targets([name], config.targets, without=("question",)))
     passed = passed_logins(config, config.routes[route]) if route in config.routes else frozenset[str]()
     if any(passed & _free_logins(config, target) for target in targets):
         return "caller"
@@ -74,7 +69,7 @@ def called_routes(config: Config, names: Sequence[str]) -> Sequence[RouteSpec]:
 def called_targets(config: Config, names: Sequence[str]) -> list[TargetSpec]:
     """The targets that a request to these targets or routes can reach."""
     behind = [target for route in called_routes(config, names) for target in used_targets(config, route)]
-    return _with_members(config, names) + behind
+    return config.find_targets(with_linked_targets(names, config.targets, without=("question",))) + behind
 
 
 def passed_headers(config: Config, *names: str) -> tuple[str, ...]:

@@ -11,9 +11,9 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from esb.config.model import Config, RouteSpec, StepSpec
-from esb.config.passed_logins import callees_of, passed_headers
+from esb.config.passed_logins import passed_headers
 from esb.config.route_graph import RouteGraph
-from esb.config.ways import BY_STEPS, steps_of
+from esb.config.ways import BY_STEPS, requests_of, steps_of
 from esb.config.writes import ONWARD_EDGES, may_change, target_may_change
 from esb.plugin.remote_steps import requested_route
 
@@ -61,13 +61,16 @@ def find_reading(config: Config, route: RouteSpec) -> ReadingRoute:
     if not replies or any(reply.kind != "from" for reply in replies):
         return ReadingRoute()
     found = ReadingRoute(timeout_s=replies[0].timeout)
-    if passes_on(config, target := replies[0].target or ""):
-        found = replace(found, passed_to=target, passed_headers=passed_headers(config, target, *callees_of(route)))
+    target = replies[0].target or ""
+    if passes_on(config, target):
+        asked = [name for _, name in requests_of(route)]
+        found = replace(found, passed_to=target, passed_headers=passed_headers(config, target, *asked))
     if any(reply.late == "deliver" for reply in replies):
         return replace(found, delivers_late=True)
     reached = RouteGraph(config.routes, ONWARD_EDGES).reached([route.name])
     awaited = {replies[0].target, *(other.call_reply.target for other in reached)}
     # The effects of steps before the first request are stored with the message, and outlive it.
+    # The steps of an asked or tapped target belong to that request or copy, which is judged itself.
     later = [*dropwhile(lambda step: not step.callees, steps_of(route, config.targets, without=BY_STEPS))]
     later += [step for other in reached[1:] for step in steps_of(other, config.targets, without=BY_STEPS)]
     if any(_has_effect(config, step) for step in later) or not all(_only_reads(config, at, awaited) for at in reached):
@@ -86,7 +89,7 @@ def _only_reads(config: Config, route: RouteSpec, awaited: set[str | None]) -> b
     """A request whose response nobody uses is sent for its effect, also if it is a GET."""
     if route.once is not None or any(step.component.stateful for step in route.do):
         return False
-    asked = [(step, name) for step in route.do for name in step.callees if requested_route(name) is None]
+    asked = [(step, name) for step, name in requests_of(route) if requested_route(name) is None]
     if any(may_change(config, step, name) or not step.effect.responses for step, name in asked):
         return False
     sent = [to for to in route.recipients if to.route is None]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from functools import cached_property
 from typing import Literal, get_args
 
 from msgspec import Struct
@@ -14,10 +15,11 @@ Edge = Literal["handover", "response", "dead", "call", "topic"]
 """A message enters a route by `to`, as the response or a dead letter of a target, as a request, or as an event."""
 
 
-class RouteGraph(Struct, frozen=True):
+class RouteGraph(Struct, frozen=True, dict=True):
     """The routes with all kinds of edge. A name that is no route is left out.
 
-    A caller that follows only some `edges`, or goes `without` some, says why."""
+    A caller that follows only some `edges`, or goes `without` some, says why. A graph remembers its answers,
+    so use one graph for many walks."""
 
     routes: Mapping[str, RouteSpec]
     edges: tuple[Edge, ...] = get_args(Edge)
@@ -25,7 +27,10 @@ class RouteGraph(Struct, frozen=True):
 
     def following(self, name: str) -> list[str]:
         """The routes that a message of this route may enter next."""
-        return [other for other in dict.fromkeys(self._edges_of(self.routes[name])) if other in self.routes]
+        if name not in self._following:
+            entered = dict.fromkeys(self._edges_of(self.routes[name]))
+            self._following[name] = [other for other in entered if other in self.routes]
+        return list(self._following[name])
 
     def preceding(self) -> dict[str, list[str]]:
         """For each route, the routes whose messages may enter it next."""
@@ -64,10 +69,23 @@ class RouteGraph(Struct, frozen=True):
 
     def subscribers(self, topic: str) -> Iterator[str]:
         """The routes that read this topic of their own bus."""
-        for name, route in self.routes.items():
-            subscriptions = (source.options for source in route.sources if "subscription" in source.traits)
-            if any(item.bus is None and topic_matches(item.topic, topic) for item in subscriptions):
-                yield name
+        readers = (name for name, pattern in self._subscriptions if topic_matches(pattern, topic))
+        yield from dict.fromkeys(readers)
+
+    @cached_property
+    def _subscriptions(self) -> list[tuple[str, str]]:
+        """The route and the topic pattern of each subscription to this bus."""
+        return [
+            (name, source.options.topic)
+            for name, route in self.routes.items()
+            for source in route.sources
+            if "subscription" in source.traits and source.options.bus is None
+        ]
+
+    @cached_property
+    def _following(self) -> dict[str, list[str]]:
+        """The answers of `following` so far."""
+        return {}
 
 
 def shortest_paths(starts: Iterable[str], following: Callable[[str], Iterable[str]]) -> dict[str, list[str]]:

@@ -39,7 +39,7 @@ class SenderProperties(Struct, frozen=True):
 
 
 def find_sender_properties(config: Config, route: RouteSpec) -> SenderProperties | None:
-    """None for a route whose sources have no such properties."""
+    """None for a route whose sources have no such properties. Only a handover and a call keep `source`."""
     feeding = RouteGraph(config.routes, ("handover", "call")).feeding([route.name]) if route.from_route else ()
     sources = [it for name in sorted({route.name, *feeding}) for it in config.routes[name].sources if it.properties]
     if not sources:
@@ -50,7 +50,9 @@ def find_sender_properties(config: Config, route: RouteSpec) -> SenderProperties
 
 
 def _find_left_out(config: Config, route: RouteSpec, source: SourceSpec) -> Iterator[LeftOut]:
-    """A source that replies by itself, and a route or map that reads the field, have made use of it."""
+    """A source that replies by itself, and a route or map that reads the field, have made use of it.
+
+    Only `to` relays a message: the receiver of a copy or a request must not reply to its sender."""
     named = targets_of(config, [route], without=OUTSIDE_TO)
     targets = [(it.name, config.targets.get(name, it)) for it in named for name in it.members or [it.name]]
     places = places_of_route(config, str(source.place[1]))

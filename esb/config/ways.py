@@ -101,6 +101,11 @@ def links_of(route: RouteSpec, targets: Targets, *, without: Collection[Link] = 
     return [(link, name) for link, name in links if link not in without]
 
 
+def requests_of(route: RouteSpec) -> list[tuple[StepSpec, str]]:
+    """Each target or route that the route asks, after the step that asks it. Only its own `do` may ask (E340)."""
+    return [(step, name) for step in route.do for name in step.callees]
+
+
 def links_of_step(step: StepSpec) -> Iterator[tuple[Link, str]]:
     """The receivers that get copies or requests from a step."""
     for name in step.target_names:

@@ -6,9 +6,11 @@ from typing import Final
 
 from esb.config.model import Config, RouteSpec, StepSpec
 from esb.config.route_graph import RouteGraph
+from esb.config.ways import OUTSIDE_TO, receivers_of, requests_of
 from esb.plugin.remote_steps import requested_route
 
 ONWARD_EDGES: Final = ("handover", "response", "call")
+"""The edges to the routes that a route names itself. Subscribers and routes for dead letters do other work."""
 
 
 def may_change(config: Config, step: StepSpec, callee: str) -> bool:
@@ -36,9 +38,12 @@ def _route_may_change(config: Config, route: RouteSpec) -> bool:
 
 
 def _changed_by_route(config: Config, route: RouteSpec) -> list[str]:
-    """The targets and topics that it may change. Leaves out the routes that it enters."""
-    asked = [(step, name) for step in route.do for name in step.callees if requested_route(name) is None]
-    sent = [to.name for to in route.recipients if to.route is None and target_may_change(config, to.name)]
+    """The targets and topics that it may change. Leaves out the routes that it enters.
+
+    A copy only records a request, so it must not prevent a repeat. A group answers for its members."""
+    asked = [(step, name) for step, name in requests_of(route) if requested_route(name) is None]
+    receivers = receivers_of(config, [route], without=OUTSIDE_TO)
+    sent = [name for name in receivers if requested_route(name) is None and target_may_change(config, name)]
     return [name for step, name in asked if may_change(config, step, name)] + sent
 
 

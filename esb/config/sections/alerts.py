@@ -20,6 +20,7 @@ from esb.config.sections.table_uses import find_table_uses
 from esb.config.sections.windows import read_window
 from esb.config.toml import structs as values
 from esb.config.toml.diagnostics import Diagnostics, message_prefix, suggest_name
+from esb.config.ways import OUTSIDE_TO, receivers_of, targets_of
 
 MIN_EVERY_S: Final = 0.1
 _NEEDS: Final = {"over": ("errors", "refused_logins"), "minimum": ("errors", "volume"), "window": ("silent", "volume")}
@@ -100,18 +101,21 @@ def _check_called_routes(alert: Alert, config: Config, diagnostics: Diagnostics)
     calls = RouteGraph(config.routes, ("call",))
     for caller in (name for name in config.routes if not any(spec.covers_route(name) for spec in watching)):
         for called in calls.following(caller):
-            if key := _key_for_failures(alert.spec, config.routes[called]):
+            key = _key_for_failures(alert.spec, config.routes[called], config)
+            if key:
                 place = ("alert", alert.name, key)
                 message = f"{message_prefix(place)}{key} misses a failed call of route {called}: its caller is held"
                 diagnostics.warn(place, "W721", message, f'let an alert with quarantined watch route "{caller}"')
                 return
 
 
-def _key_for_failures(spec: AlertSpec, route: RouteSpec) -> str:
-    """The condition that would report a failure of the route; "" for none."""
+def _key_for_failures(spec: AlertSpec, route: RouteSpec, config: Config) -> str:
+    """The condition that would report a failure of the route; "" for none.
+
+    Only a target in `to` counts, because a call changes nothing for the failures of copies and requests."""
     if (spec.held or spec.quarantined) and spec.covers_route(route.name):
         return "held" if spec.held else "quarantined"
-    targets = {to.target for to in route.recipients if to.target is not None}
+    targets = {target.name for target in targets_of(config, [route], without=OUTSIDE_TO)}
     key = "held" if spec.held else "dead" if spec.dead else ""
     return key if targets and (spec.covers_route(route.name) or targets & set(spec.targets)) else ""
 
@@ -213,11 +217,14 @@ def _unknown(names: Iterable[str], known: set[str], path: Place, what: str) -> I
 
 
 def _owners_without_address(spec: AlertSpec, config: Config) -> Iterator[Mistake]:
-    """A mail without `to` goes to the owners, so that each of them needs an address."""
+    """A mail without `to` goes to the owners, so that each of them needs an address.
+
+    This is an error, so a watched target demands the address only of the routes that have it in `to`."""
     routes = [
         route
         for route in config.routes.values()
-        if spec.covers_route(route.name) or any(to.name in spec.targets for to in route.recipients)
+        if spec.covers_route(route.name)
+        or any(name in spec.targets for name in receivers_of(config, [route], without=OUTSIDE_TO))
     ]
     for name in spec.channels:
         channel = config.channels.get(name)

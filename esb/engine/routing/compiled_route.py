@@ -29,7 +29,7 @@ from esb.config.model import (
     TargetSpec,
     TopicSpec,
 )
-from esb.config.passed_logins import callees_of, passed_logins
+from esb.config.passed_logins import passed_logins
 from esb.config.reading_routes import ReadingRoute, find_reading
 from esb.config.request_inputs import InputFinder, RequestInputs
 from esb.config.route_graph import RouteGraph
@@ -37,7 +37,7 @@ from esb.config.sections.overwrites import takes_repeats
 from esb.config.sections.part_keys import has_order, is_streamed, mentions_body, part_keys, part_once, part_order
 from esb.config.sections.topics import local_subscriptions
 from esb.config.sender_properties import SenderProperties, find_sender_properties
-from esb.config.ways import BY_STEPS, BY_TARGETS, Link, links_of, targets_of, with_inner_steps
+from esb.config.ways import BY_STEPS, BY_TARGETS, Link, links_of, requests_of, targets_of, with_inner_steps
 from esb.config.writes import may_change
 from esb.engine.routing.content_router import Router, build_router
 from esb.engine.routing.held_row_keys import HeldRowKey, compile_held_row_keys
@@ -430,7 +430,7 @@ class RouteCompiler:
             reading=find_reading(self._config, spec),
             expects_body=spec.name not in self._config.routes_without_body,
             is_unstored=any("unstored" in source.traits for source in spec.sources),
-            inputs_by_callee={name: self._input_finder.find(name) for name in callees_of(spec)},
+            inputs_by_callee={name: self._input_finder.find(name) for _, name in requests_of(spec)},
             passed_logins=passed_logins(self._config, spec),
             reads_cookie=spec.name not in self._config.routes_without_cookie,
             passes_headers=self._config.passes_headers,

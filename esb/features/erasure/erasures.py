@@ -90,7 +90,8 @@ def _read_names(response: bytes) -> set[str]:
 def describe_sources(config: Config, bodies: BodyFiles) -> Sources:
     """Tells the search for a subject which routes and targets need special care."""
     routes = config.routes
-    reached = {name: RouteGraph(routes).reached([name]) for name in routes}
+    graph = RouteGraph(routes)
+    reached = {name: graph.reached([name]) for name in routes}
     ways = [(name, route) for name, following in reached.items() for route in following]
     keyed = group_pairs((key, name) for name, route in ways for key in (*route.keys, *part_keys(route)))
     splitting = group_pairs(

@@ -72,6 +72,7 @@ def has_encrypted_fields(config: Config) -> bool:
 
 
 def _effects(config: Config) -> Iterator[StepEffect]:
+    """The effects of all steps. A target that no route uses any more may still have stored deliveries."""
     yield from (step.effect for route in config.routes.values() for step in steps_of(route, {}))
     yield from (step.effect for target in config.targets.values() for step in with_inner_steps(target.do))
 
