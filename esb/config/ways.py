@@ -63,21 +63,35 @@ def steps_of(route: RouteSpec, targets: Targets, *, without: Collection[Link] = 
     """Every step that the planning of a message can run, also for its copies and requests.
 
     `without` leaves out the steps of the targets behind these links."""
-    outer = list(route.do)
-    for case in route.cases:
-        outer += case.do
-    entered: set[str] = set()
-    for to in route.recipients:
-        outer += to.do
-        if to.target is not None and "to" not in without:
-            entered.add(to.target)
-            outer += _steps_of_target(to.target, targets)
-    steps = list(with_inner_steps(outer))
+    of_to = {} if "to" in without else targets
+    entered = {to.target for to in route.recipients if to.target in of_to}
+    steps = list(with_inner_steps([*route.do, *steps_after_do(route, of_to)]))
     for step in steps:  # the list grows: a step of a target may name another target
         for link, name in links_of_step(step):
             if link not in without and name not in entered:
                 entered.add(name)
                 steps += with_inner_steps(_steps_of_target(name, targets))
+    return steps
+
+
+def steps_after_do(route: RouteSpec, targets: Targets) -> list[StepSpec]:
+    """The steps of a route's cases, of the items of each `to` and of their targets, without inner steps."""
+    steps = [step for case in route.cases for step in case.do]
+    for to in route.recipients:
+        steps += to.do + _steps_of_target(to.name, targets)
+    return steps
+
+
+def steps_of_routes(config: Config) -> list[StepSpec]:
+    """The steps that any route can run."""
+    return [step for route in config.routes.values() for step in steps_of(route, config.targets, without=BY_STEPS)]
+
+
+def steps_of_config(config: Config) -> list[StepSpec]:
+    """The steps of all routes, then those of all targets, also of targets that no route uses."""
+    steps = [step for route in config.routes.values() for step in steps_of(route, {})]
+    for target in config.targets.values():
+        steps += with_inner_steps(target.do)
     return steps
 
 

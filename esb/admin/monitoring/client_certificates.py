@@ -13,7 +13,7 @@ from esb.admin.monitoring.connections import list_adapters
 from esb.admin.serializers import InformationJson, ProblemJson
 from esb.config.model import ComponentSpec, Config
 from esb.config.sections.option_values import leaves
-from esb.config.sections.unavailable import steps_of_config
+from esb.config.ways import steps_of_config
 from esb.errors import EsbError, join_first
 from esb.groups import group_pairs
 from esb.network.server_tls import EXPIRY_WARNING_S, describe_expiry, read_validity

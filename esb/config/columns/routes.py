@@ -16,7 +16,8 @@ from esb.config.contracts.folder import ContractFolder
 from esb.config.map_fields import Computed, Each, Fixed
 from esb.config.model import ComponentSpec, Config, Place, RecipientSpec, RouteSpec, StepSpec
 from esb.config.sections.option_values import leaves
-from esb.config.sections.unavailable import each_of_step, steps_of_routes
+from esb.config.sections.unavailable import each_of_step
+from esb.config.ways import steps_of_routes
 from esb.errors import OptionError
 from esb.message.column_names import SetName
 from esb.message.tree_path import TreePath

@@ -17,7 +17,7 @@ from esb.config.sections.expressions import ExpressionChecker, Scope
 from esb.config.sections.option_values import leaves
 from esb.config.sections.overwrites import may_name_many
 from esb.config.toml.diagnostics import Diagnostics
-from esb.config.ways import BY_STEPS, steps_of
+from esb.config.ways import steps_of
 from esb.config.writes import may_change
 from esb.expressions.program import Program
 from esb.plugin.effects import UNKNOWN_EFFECT
@@ -97,7 +97,7 @@ def _check_unmarked_requests(config: Config, diagnostics: Diagnostics) -> None:
     """Warns once for each target. A saga has its own warning for a call without an undo."""
     warned: set[str] = set()
     for route in config.routes.values():
-        for step in steps_of(route, config.targets, without=BY_STEPS):
+        for step in steps_of(route, config.targets):
             for name in step.callees if _needs_mark(config, step) else ():
                 if name not in warned and is_unmarked(config, name) and may_change(config, step, name):
                     warned.add(name)

@@ -7,13 +7,12 @@ from collections.abc import Iterator, Sequence
 from typing import Any
 
 from esb.config.lint.body_state import expressions_in
-from esb.config.lint.targets import paths_to_recipients
 from esb.config.map_fields import Computed, Fixed
 from esb.config.model import ComponentSpec, Config, Place, StepSpec, TargetSpec
 from esb.config.sections.expressions import ExpressionChecker
 from esb.config.sections.unavailable import used_maps
 from esb.config.toml.diagnostics import Diagnostics, message_prefix
-from esb.config.ways import with_inner_steps
+from esb.config.ways import ways_of, with_inner_steps
 from esb.expressions.double_escapes import ESCAPES, double_escapes
 from esb.expressions.syntax_tree import Constant
 from esb.plugin.option_types import QUOTING, RequestTemplate, Template
@@ -55,9 +54,7 @@ def _ways(config: Config) -> Iterator[Sequence[StepSpec]]:
     """The steps from the start of each route to each of its recipients."""
     for route in config.routes.values():
         yield route.do
-        for steps, to in paths_to_recipients(route):
-            target = config.targets.get(to.target or "")
-            yield (*steps, *(() if target is None else target.do))
+        yield from (way.steps for way in ways_of(route, config.targets))
 
 
 def _sent_as_json(step: StepSpec, config: Config) -> Iterator[Place]:

@@ -15,7 +15,7 @@ from esb.config.lint.exclusive_names import patterns_overlap
 from esb.config.model import ComponentSpec, Config, RouteSpec, TargetSpec
 from esb.config.route_graph import RouteGraph, shortest_paths
 from esb.config.toml.diagnostics import Diagnostics
-from esb.config.ways import BY_STEPS, steps_of
+from esb.config.ways import targets_of
 from esb.errors import OptionError
 from esb.plugin.location import Location
 
@@ -60,10 +60,7 @@ def check_feedback(config: Config, diagnostics: Diagnostics, called: Callable[[T
 
 def _targets_of(route: RouteSpec, config: Config) -> list[str]:
     """The targets that get its messages or copies of them. The request of a step is another message."""
-    names = [to.target for to in route.recipients if to.target is not None]
-    names += [name for step in steps_of(route, config.targets, without=BY_STEPS) for name in step.target_names]
-    names += [member for name in names if name in config.targets for member in config.targets[name].members]
-    return list(dict.fromkeys(names))
+    return [target.name for target in targets_of(config, [route], without=("request", "question"))]
 
 
 class Readers:

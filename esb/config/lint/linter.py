@@ -63,12 +63,12 @@ from esb.config.sections.settings import check_canary
 from esb.config.sections.stateful import check_stateful
 from esb.config.sections.target_references import check_slip_stops, check_target_names
 from esb.config.sections.topics import check_topics
-from esb.config.sections.unavailable import steps_of_routes
 from esb.config.sender_properties import check_sender_properties
 from esb.config.toml import keys
 from esb.config.toml.date_formats import check_date_format
 from esb.config.toml.diagnostics import Diagnostics, message_prefix
 from esb.config.toml.structs import fields_of
+from esb.config.ways import OUTSIDE_TO, receivers_of, steps_of, steps_of_routes
 from esb.errors import OptionError, Problem
 from esb.expressions.secret_references import REFERENCE
 from esb.expressions.syntax_tree import Constant
@@ -273,20 +273,15 @@ class Linter:
         check_joined_parts(self._config, route, self._diagnostics)
         check_filter_reach(self._config, route, self._diagnostics, self._expressions)
         check_split_reach(self._config, route, self._diagnostics)
-        self._check_steps(route.do)
-        for case in route.cases:
-            self._check_steps(case.do)
-            for to in case.to:
-                self._check_steps(to.do)
-        for to in route.to:
-            self._check_steps(to.do)
+        self._check_steps(steps_of(route, {}))  # `_check_target` has checked those of targets
         for choice in dict.fromkeys(to.choice for to in route.recipients if to.choice is not None):
             self._check_varies(choice.key, choice.selector, choice.place)
         check_duplicate_targets(route, self._diagnostics)
         check_stateful(self._config, route, self._diagnostics)
         if route.name in self._config.stopped_routes:
             return
-        targets = {("target", to.target) for to in route.recipients}
+        # `BodyFlow.check` follows only `to`.
+        targets = {("target", name) for name in receivers_of(self._config, [route], without=OUTSIDE_TO)}
         if not ({route.place} | targets) & self._context.incomplete:
             flow = BodyFlow(
                 self._config, route, self._diagnostics, self._expressions, self._fields, self._header_once_places

@@ -10,12 +10,9 @@ from esb.config.map_fields import Computed, Each, Fixed, MapEntry, MapSpec, expr
 from esb.config.model import Config, Place, StepSpec, TargetSpec
 from esb.config.sections.expressions import MESSAGE_VARIABLES, ExpressionChecker, Scope
 from esb.config.sections.map_forms import OBJECT_TYPES
-from esb.config.sections.unavailable import (
-    each_of_step,
-    steps_of_config,
-    used_maps,
-)
+from esb.config.sections.unavailable import each_of_step, used_maps
 from esb.config.toml.diagnostics import Diagnostics, message_prefix, suggest_name
+from esb.config.ways import steps_of_config
 from esb.expressions import Program
 from esb.expressions.syntax_tree import Name
 from esb.expressions.values import type_name

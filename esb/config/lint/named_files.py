@@ -11,8 +11,8 @@ from typing import Final
 from esb.config.file_paths import overlay_path
 from esb.config.model import ComponentSpec, Config, Place
 from esb.config.sections.option_values import leaves
-from esb.config.sections.unavailable import steps_of_routes
 from esb.config.toml.diagnostics import Diagnostics, message_prefix
+from esb.config.ways import steps_of_routes
 from esb.errors import Problem
 
 CERTIFICATE_KEYS: Final = ("ca", "cert", "key", "client_ca")

@@ -12,7 +12,6 @@ from esb.config.model import AskFirst, Config, Place, StepSpec, TargetSpec
 from esb.config.sections.expressions import ExpressionChecker
 from esb.config.sections.unavailable import map_expressions
 from esb.config.toml.diagnostics import Diagnostics
-from esb.config.ways import BY_STEPS, steps_of
 from esb.plugin.effects import StepEffect
 from esb.plugin.option_types import Duration, RequestMap, Template
 
@@ -92,11 +91,10 @@ def _route_with_response(config: Config, name: str) -> str:
     """The first route whose sender, step or `response` takes the response of this target."""
     for route in config.routes.values():
         replies = (route.call_reply, *(source.reply for source in route.sources))
-        steps = steps_of(route, config.targets, without=BY_STEPS)
         if (
             any(reply.kind == "from" and reply.target == name for reply in replies)
             or any(to.target == name and to.response is not None for to in route.recipients)
-            or any(_may_ask(step, name) and _uses_responses(step.effect) for step in steps)
+            or any(_may_ask(step, name) and _uses_responses(step.effect) for step in route.do)
         ):
             return route.name
     return ""

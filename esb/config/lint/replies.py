@@ -14,7 +14,7 @@ from esb.config.sections.expressions import ExpressionChecker
 from esb.config.sections.part_keys import has_order, part_once
 from esb.config.sections.stateful import can_refuse_late, first_stored_step, is_stateful, joins_parts, runs_from_store
 from esb.config.toml.diagnostics import Diagnostics, message_prefix
-from esb.config.ways import BY_STEPS, OUTSIDE_TO, steps_of, targets_of, with_inner_steps
+from esb.config.ways import BY_STEPS, OUTSIDE_TO, steps_after_do, steps_of, targets_of, with_inner_steps
 from esb.expressions.program import root_of
 from esb.plugin.remote_steps import requested_route
 
@@ -87,6 +87,7 @@ class ReplyRules:
             self._check_reply_origin(route.call_reply, (*route.place, "from"))
         for source in route.sources:
             reply, place = source.reply, (*source.place, "reply")
+            # The nodes look only at the targets of `to` before they ask each other.
             ordered = has_order(route) or any(
                 it.order_by is not None for it in targets_of(self._config, [route], without=OUTSIDE_TO)
             )
@@ -122,7 +123,8 @@ class ReplyRules:
                 self._check_target_is_reached(reply, place, [route])
 
     def _check_target_is_reached(self, reply: ReplySpec, place: Place, routes: Sequence[RouteSpec]) -> None:
-        reached = {to.target for route in routes for to in route.recipients if to.target}
+        """A sender can only wait for a target in a `to`."""
+        reached = {target.name for target in targets_of(self._config, routes, without=OUTSIDE_TO)}
         if reply.target in self._config.targets and reply.target not in reached:
             message = f"{self._prefix}the reply waits for {reply.target}, but no message of this route goes there"
             self._diagnostics.add(place, "E169", message, f"its messages go to {', '.join(sorted(reached))}")
@@ -142,7 +144,7 @@ class ReplyRules:
         route = self._config.routes.get(name or "")
         if route is None:
             return
-        steps = list(steps_of(route, self._config.targets, without=BY_STEPS))
+        steps = steps_of(route, self._config.targets, without=BY_STEPS)  # a copy or a request cannot reply
         if has_answers_step(steps):
             nodes = {source.node for source in (*self._route.sources, *route.sources)}
             if self._config.bus.spreads_routes and (None in nodes or len(nodes) > 1):
@@ -163,7 +165,7 @@ class ReplyRules:
     def _check_reply_is_awaited(self) -> None:
         """A reply step has no effect when no sender waits for it."""
         route = self._route
-        steps = steps_of(route, {})
+        steps = steps_of(route, {})  # a sender of another route may wait for the reply step of a target
         step = next((step for step in steps if has_reply_step([step])), None)
         if step is None or route.from_route or not any(source.component.answers for source in route.sources):
             return
@@ -201,11 +203,7 @@ class ReplyRules:
 
     def _with_later_steps(self, do: Sequence[StepSpec]) -> list[StepSpec]:
         """These steps, and those of the route's cases and recipients."""
-        return [
-            *do,
-            *(step for case in self._route.cases for step in case.do),
-            *(step for to in self._route.recipients for step in to.do),
-        ]
+        return [*do, *steps_after_do(self._route, {})]  # the steps of a target also serve other routes
 
     def _refusals(self, do: Sequence[StepSpec]) -> Iterator[tuple[Place, bool]]:
         """The places that refuse the sender, among these steps and everything after them, and whether each is within

@@ -10,14 +10,13 @@ from typing import Any, Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from esb.config.lint.targets import paths_to_recipients
 from esb.config.model import Config, Place, RouteSpec, SourceSpec, StepSpec, TargetSpec
 from esb.config.route_graph import RouteGraph
 from esb.config.sections.overwrites import MESSAGE_ID, find_overwritten, key_values
 from esb.config.sections.part_keys import find_split, has_order
 from esb.config.sections.stateful import joins_parts
 from esb.config.toml.diagnostics import Diagnostics
-from esb.config.ways import with_inner_steps
+from esb.config.ways import ways_of, with_inner_steps
 from esb.expressions.secret_references import BRACED_REFERENCE
 from esb.groups import group_pairs
 from esb.message.topic_names import topic_matches
@@ -48,7 +47,7 @@ class Way(Struct, frozen=True):
 
 def check_route_order(config: Config, diagnostics: Diagnostics) -> None:
     """Reports each `order_by` of a route that cannot hold, and each route that needs one."""
-    graph = RouteGraph(config.routes, without=("topic",))
+    graph = RouteGraph(config.routes, without=("topic",))  # a turn ends when the event is published
     for route in config.routes.values():
         if has_order(route):
             _check_turns(graph, route, diagnostics)
@@ -101,8 +100,8 @@ def _check_turns(graph: RouteGraph, route: RouteSpec, diagnostics: Diagnostics) 
 
 def _check_times(config: Config, route: RouteSpec, diagnostics: Diagnostics) -> None:
     """Refuses times that an earlier route sets for a message that waits for its turn."""
-    graph = RouteGraph(config.routes, ("handover",))
-    for steps, to in paths_to_recipients(route):
+    graph = RouteGraph(config.routes, ("handover",))  # only these keep the times of a message
+    for to, steps, _ in ways_of(route, config.targets):
         timing = next((step for step in with_inner_steps(steps) if step.effect.timing), None)
         if to.route is None or timing is None:
             continue

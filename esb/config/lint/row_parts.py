@@ -10,7 +10,7 @@ from esb.config.model import Config, RouteSpec, StepSpec, TargetSpec
 from esb.config.sections.part_keys import find_split, has_order, part_size
 from esb.config.sections.stateful import runs_from_store
 from esb.config.toml.diagnostics import Diagnostics
-from esb.config.ways import BY_STEPS, OUTSIDE_TO, steps_of, targets_of, with_inner_steps
+from esb.config.ways import BY_STEPS, OUTSIDE_TO, receivers_of, steps_of, targets_of, with_inner_steps
 
 LIST_PART_ROWS = 500
 
@@ -40,6 +40,7 @@ def with_parts_for_lists(config: Config) -> Config:
     against it. Such a target has one line, so single rows would each need a transaction."""
     routes = dict(config.routes)
     for name, route in config.routes.items():
+        # E993 refuses the other links to such a target.
         split = (
             find_split(route)
             if any("whole lists" in it.traits for it in targets_of(config, [route], without=OUTSIDE_TO))
@@ -94,6 +95,7 @@ def obstacles_of_route(config: Config, route: RouteSpec, split: StepSpec) -> Ite
     if any(reply.kind != "stored" for reply in (route.call_reply, *(source.reply for source in route.sources))):
         yield "a reply that waits for a target", "reply after the message is stored"
     earlier = {step.place for step in with_inner_steps(route.do[: _end_of(route, split)])}
+    # A copy or a request before the split has the whole file. After the split its step is the obstacle.
     for step in steps_of(route, config.targets, without=BY_STEPS):
         is_single = runs_from_store(step) or step.effect.replies_to or step.effect.body == "reference"
         if step.place not in earlier and (is_single or step.target_names):
@@ -132,11 +134,14 @@ def obstacles_of_target(target: TargetSpec) -> Iterator[Obstacle]:
 def _unordered_writers(config: Config, route: RouteSpec) -> Iterator[tuple[str, str, str]]:
     """Targets that overwrite, each with a route without `size` and the remedy: its deliveries have keys of their own.
     A whole list without a split does not wait for one that is being split."""
-    for name in dict.fromkeys(to.name for to in route.recipients):
-        if name in config.targets and config.targets[name].overwrites is not None:
-            takes_lists = "whole lists" in config.targets[name].traits
-            for other in (it for it in config.routes.values() if any(to.target == name for to in it.recipients)):
-                if takes_lists and find_split(other) is None:
-                    yield name, other.name, f'split the list in route "{other.name}" too'
-                elif not takes_lists and part_size(other) == 1:
-                    yield name, other.name, "remove size if both routes write the same keys"
+    for target in targets_of(config, [route], without=OUTSIDE_TO):  # E993 refuses the other links for rows
+        if target.overwrites is None:
+            continue
+        takes_lists = "whole lists" in target.traits
+        for other in config.routes.values():
+            if target.name not in receivers_of(config, [other], without=OUTSIDE_TO):
+                continue
+            if takes_lists and find_split(other) is None:
+                yield target.name, other.name, f'split the list in route "{other.name}" too'
+            elif not takes_lists and part_size(other) == 1:
+                yield target.name, other.name, "remove size if both routes write the same keys"

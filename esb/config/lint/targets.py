@@ -10,9 +10,9 @@ from esb.config.lint.body_state import expressions_in, option_place
 from esb.config.model import Config, Place, RecipientSpec, RouteSpec, StepSpec, TargetSpec
 from esb.config.sections.expressions import ExpressionChecker
 from esb.config.sections.option_values import leaves
-from esb.config.sections.target_references import order_origin
+from esb.config.sections.target_references import order_origin, slip_stops
 from esb.config.toml.diagnostics import Diagnostics
-from esb.config.ways import with_inner_steps
+from esb.config.ways import ways_of, with_inner_steps
 from esb.errors import ExpressionError
 from esb.expressions.program import Program
 from esb.plugin.option_types import Expression
@@ -74,7 +74,7 @@ def check_send_times(config: Config, diagnostics: Diagnostics) -> None:
                 message = f'route "{route.name}": {name} before a split has no effect on the parts'
                 place, hint = (*step.place, name), "move it after the split"
                 diagnostics.add_for_step(place, "E366", message, hint, is_inner=step not in before, key=True)
-        for steps, to in paths_to_recipients(route):
+        for to, steps, passed in ways_of(route, config.targets):
             if to.topic is not None and any(_timings(with_inner_steps(steps))):
                 message = f'route "{route.name}": delay and expire have no effect on a published event'
                 hint = "remove them, or move them to the subscribing routes"
@@ -82,7 +82,6 @@ def check_send_times(config: Config, diagnostics: Diagnostics) -> None:
             target = config.targets.get(to.target or "")
             if target is None or not target.keeps_order:
                 continue
-            passed = (*steps, *target.do)
             is_delayed = "delays" in _timings(with_inner_steps(passed))
             if target.overwrites is not None and (is_delayed or (to.choice is not None and to.choice.slip)):
                 cause = "delay" if is_delayed else "slip"
@@ -98,7 +97,7 @@ def check_send_times(config: Config, diagnostics: Diagnostics) -> None:
 
 def _check_times_of_groups(config: Config, route: RouteSpec, diagnostics: Diagnostics) -> None:
     lost: dict[Place, str] = {}
-    for steps, to in paths_to_recipients(route):
+    for to, steps, _ in ways_of(route, config.targets):
         for at, outer in enumerate(steps):
             for step in with_inner_steps((outer,)):
                 if step.effect.timing and (gather := _find_gather(config, route.name, steps[at + 1 :], [to], set())):
@@ -128,11 +127,6 @@ def _find_gather(
 
 def _timings(steps: Iterable[StepSpec]) -> list[str | None]:
     return [step.effect.timing for step in steps]
-
-
-def paths_to_recipients(route: RouteSpec) -> Iterator[tuple[Sequence[StepSpec], RecipientSpec]]:
-    """Each item of a `to` with the steps in front of it and its own."""
-    return (((*route.do, *steps, *to.do), to) for steps, recipients in route.branches for to in recipients)
 
 
 def check_responses(config: Config, diagnostics: Diagnostics) -> None:
@@ -188,8 +182,7 @@ def _check_target(
 def check_target_order(config: Config, diagnostics: Diagnostics) -> None:
     """A group has the order for its members, and a routing slip for its stops."""
     ordered_elsewhere = {name for target in config.targets.values() for name in target.members}
-    for route in config.routes.values():
-        ordered_elsewhere |= {to.target or "" for to in route.recipients if to.choice is not None and to.choice.slip}
+    ordered_elsewhere |= slip_stops(config.routes.values())
     for target in config.targets.values():
         if target.keeps_order or target.is_unordered or target.name in ordered_elsewhere:
             continue
@@ -214,9 +207,9 @@ def check_shared_lines(config: Config, diagnostics: Diagnostics) -> None:
 def check_packed_bodies(config: Config, diagnostics: Diagnostics) -> None:
     """Reports targets that append such bodies or send them in batches, and rows of them that no step writes."""
     for route in config.routes.values():
-        for steps, to in paths_to_recipients(route):
+        for to, _, steps in ways_of(route, config.targets):
             if (target := config.targets.get(to.target or "")) is not None:
-                _check_steps([*steps, *target.do], route, to, target, diagnostics)
+                _check_steps(steps, route, to, target, diagnostics)
 
 
 def _check_steps(

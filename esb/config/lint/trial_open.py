@@ -16,7 +16,7 @@ from esb.config.lint.variables import unset_in_step
 from esb.config.model import ComponentSpec, Config, StepSpec
 from esb.config.sections.expressions import warnings_of_written
 from esb.config.toml.diagnostics import message_prefix
-from esb.config.ways import with_inner_steps
+from esb.config.ways import steps_of, with_inner_steps
 from esb.errors import ConfigError, OptionError, Problem
 from esb.expressions import ExpressionProblems, Program
 from esb.expressions.body_reads import ReadCollector
@@ -104,7 +104,6 @@ def distinct_steps(config: Config) -> Iterator[tuple[str, StepSpec]]:
 
 def _all_steps(config: Config) -> Iterator[tuple[str, StepSpec]]:
     for route in config.routes.values():
-        lists = [route.do, *(case.do for case in route.cases), *(to.do for to in route.recipients)]
-        yield from ((f"route.{route.name}", step) for steps in lists for step in with_inner_steps(steps))
+        yield from ((f"route.{route.name}", step) for step in steps_of(route, {}))
     for target in config.targets.values():
         yield from ((f"target.{target.name}", step) for step in with_inner_steps(target.do))

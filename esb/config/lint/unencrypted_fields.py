@@ -16,10 +16,10 @@ from esb.config.lint.body_state import expressions_in
 from esb.config.lint.classified_fields import ANYWHERE, SAFE, Classified, Keys, Labels, merge
 from esb.config.lint.remotes import ContextOf, remotes_of
 from esb.config.model import ComponentSpec, Config, Place, RecipientSpec, RouteSpec, StepSpec
+from esb.config.route_graph import RouteGraph
 from esb.config.sections.unavailable import each_of_step, protects_fields
 from esb.errors import EsbError, Problem, join_first
 from esb.message.shapes.walks import places_of
-from esb.message.topic_names import topic_matches
 from esb.plugin.option_types import Template
 from esb.plugin.remote_steps import requested_route
 
@@ -44,6 +44,7 @@ class UnencryptedFields:
         self._contract_of = contract_of
         self._context_of = context_of
         self._folder = config.contracts_folder
+        self._graph = RouteGraph(config.routes)
         self._visited: set[object] = set()
         self._found: dict[tuple[Place, str], set[str]] = {}
 
@@ -74,10 +75,8 @@ class UnencryptedFields:
         state = self._after_steps(to.do, state, way)
         if to.topic is None:
             return self._send(to.name, to.place, state, way)
-        for route in self._config.routes.values():
-            subscriptions = (source for source in route.sources if "subscription" in source.traits)
-            if any(topic_matches(source.options.topic, to.topic) for source in subscriptions):
-                self._follow_route(route, state, way.through)
+        for name in self._graph.subscribers(to.topic):
+            self._follow_route(self._config.routes[name], state, way.through)
         return None
 
     def _send(self, name: str, place: Place, state: Classified, way: _Way) -> None:

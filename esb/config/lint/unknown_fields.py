@@ -20,8 +20,8 @@ from esb.config.lint.known_fields import is_outside_codes, is_strict, list_codes
 from esb.config.lint.written_fields import ResultShapes
 from esb.config.model import Config, Place, StepSpec
 from esb.config.sections.expressions import ExpressionChecker
-from esb.config.sections.unavailable import steps_of_routes
 from esb.config.toml.diagnostics import Diagnostics, closest_name
+from esb.config.ways import steps_of_routes
 from esb.errors import ConfigError
 from esb.expressions.absent_fields import BodyUse
 from esb.expressions.body_reads import ANY_KEY, Keys, Read, ReadCollector

@@ -10,7 +10,7 @@ from esb.config.passed_logins import named_logins, passed_logins, used_targets
 from esb.config.reading_routes import find_reading
 from esb.config.route_groups import chosen_node
 from esb.config.toml.diagnostics import Diagnostics
-from esb.config.ways import BY_STEPS, OUTSIDE_TO, steps_of, targets_of, with_inner_steps
+from esb.config.ways import BY_STEPS, OUTSIDE_TO, links_of_step, steps_of, targets_of
 
 _KEEP = 'write keep = "undelivered" in from'
 
@@ -59,15 +59,16 @@ def _needs_of_store(config: Config, route: RouteSpec) -> Iterator[str]:
     reading = find_reading(config, route)
     if not reading.belongs_to_callers:
         yield 'only requests that only read or are only passed on can do without, with reply = "from:..." and no late'
-    if len(reading.routes) > 1 or any(to.target is None or to.response or to.dead_letters for to in route.recipients):
+    has_onward_edge = any(to.route or to.topic or to.response or to.dead_letters for to in route.recipients)
+    if len(reading.routes) > 1 or has_onward_edge:
         yield "it sends to another route"
     if len(route.to) + (sum if route.match == "all" else max)([0, *(len(case.to) for case in route.cases)]) > 1:
         yield "a request may have several deliveries"
-    of_targets = (step for target in used_targets(config, route) for step in with_inner_steps(target.do))
-    for step in (*steps_of(route, config.targets, without=BY_STEPS), *of_targets):
+    for step in steps_of(route, config.targets):
         effect = step.effect
         is_later = effect.body in ("parts", "reference") or effect.after_commit or effect.timing == "delays"
-        if is_later or effect.replies_to == "other" or set(step.target_names) - set(step.callees):
+        sends_copies = any(name not in step.callees for _, name in links_of_step(step))
+        if is_later or effect.replies_to == "other" or sends_copies:
             yield f"it has the step {step.component.name}"
     for target in used_targets(config, route):
         for key in ("batch", "order_by", "ask_first", "acknowledged_within"):
@@ -78,7 +79,9 @@ def _needs_of_store(config: Config, route: RouteSpec) -> Iterator[str]:
 
 
 def _shared_limits(config: Config, route: RouteSpec) -> Iterator[str]:
-    """The targets whose limit would apply at several nodes. The broker chooses the node for stored deliveries."""
+    """The targets whose limit would apply at several nodes. The broker chooses the node for stored deliveries.
+
+    Only `to` counts: files with such a target behind another link are in use, and must not be refused."""
     for target in targets_of(config, [route], without=OUTSIDE_TO) if config.bus.broker != "embedded" else ():
         senders = [
             other for other in config.routes.values() if target in targets_of(config, [other], without=OUTSIDE_TO)

@@ -12,14 +12,10 @@ from esb.config.contracts.schema_expander import is_contract
 from esb.config.contracts.versions import upcast_maps
 from esb.config.model import Config, Place, StepSpec
 from esb.config.sections.inherited_keys import NOT_INHERITED
-from esb.config.sections.target_references import specs_naming_targets
 from esb.config.sections.topics import publications
-from esb.config.sections.unavailable import (
-    steps_of_config,
-    steps_of_routes,
-    used_maps,
-)
+from esb.config.sections.unavailable import used_maps
 from esb.config.toml.diagnostics import Diagnostics
+from esb.config.ways import OUTSIDE_TO, links_of_step, receivers_of, steps_of_config, steps_of_routes
 from esb.errors import Problem
 
 _HINT = "remove it, or refer to it where it is needed"
@@ -44,12 +40,15 @@ def check_unused(config: Config, diagnostics: Diagnostics) -> None:
 def used_targets(config: Config, *, with_promises: bool = True) -> set[str | None]:
     """The targets that may get a delivery or a request. `with_promises`: also a request that is safe to repeat."""
     routes = config.routes.values()
-    used = {to.target for route in routes for to in route.recipients}
-    used |= {name for spec in specs_naming_targets(config) for name in spec.target_names}
+    used: set[str | None] = set(receivers_of(config, routes, without=OUTSIDE_TO))
+    # The other links count also where they begin at an unused target, which has the warning.
     used |= {name for target in config.targets.values() for name in target.linked_targets}
     used |= {name for probe in config.probes for name in probe.to.values()}
-    calls = ((step, name) for route in routes for step in route.do for name in step.callees)
-    return used | {name for step, name in calls if with_promises or name not in step.promises}
+    for step in steps_of_config(config):
+        for link, name in links_of_step(step):
+            if with_promises or link != "request" or name not in step.promises:
+                used.add(name)
+    return used
 
 
 def _check_lenders(config: Config, diagnostics: Diagnostics) -> None:

@@ -13,7 +13,7 @@ from esb.config.model import Config, Place, RouteSpec, StepSpec, TargetSpec
 from esb.config.route_graph import RouteGraph
 from esb.config.sections.part_keys import find_split, has_order, steps_before_split
 from esb.config.toml.diagnostics import Diagnostics
-from esb.config.ways import BY_STEPS, OUTSIDE_TO, steps_of, targets_of, with_inner_steps
+from esb.config.ways import BY_STEPS, OUTSIDE_TO, links_of_step, receivers_of, steps_of, targets_of, with_inner_steps
 
 _DROPPED_ROWS: Final[Obstacle] = (
     'bad = "drop": an invalid row would be deleted from the table',
@@ -27,7 +27,7 @@ def check_whole_lists(config: Config, diagnostics: Diagnostics) -> None:
         for place, (thing, remedy) in dict.fromkeys(_obstacles(config, target)):
             message = f'target "{target.name}" takes whole lists, which cannot be combined with {thing}'
             diagnostics.add(place, "E993", message, remedy or "remove it")
-        senders = [name for name, it in config.routes.items() if any(to.target == target.name for to in it.recipients)]
+        senders = [name for name, it in config.routes.items() if _sends_lists(config, it, target)]
         if senders and not meet_at_one_node(config, graph.feeding(senders)):
             message = f'target "{target.name}": an old list can replace a later one that another node has accepted'
             diagnostics.warn(target.place, "W785", message, ONE_NODE_HINT, key=True)
@@ -39,6 +39,11 @@ def check_whole_lists(config: Config, diagnostics: Diagnostics) -> None:
                 f'in [route.{route.name}], or order_by = "none" if the order does not matter'
             )
             diagnostics.warn(route.place, "W784", message, hint, key=True)
+
+
+def _sends_lists(config: Config, route: RouteSpec, target: TargetSpec) -> bool:
+    """Whether the target is in a `to` of the route. Any other link to it is an obstacle itself."""
+    return target.name in receivers_of(config, [route], without=OUTSIDE_TO)
 
 
 def _two_writes(config: Config, graph: RouteGraph, route: RouteSpec) -> Iterator[tuple[str, str]]:
@@ -74,13 +79,14 @@ def _obstacles(config: Config, target: TargetSpec) -> Iterator[tuple[Place, Obst
     graph = RouteGraph(config.routes)
     for route in config.routes.values():
         for step in steps_of(route, config.targets, without=BY_STEPS):
-            if target.name in (*step.callees, *step.target_names):
+            if any(name == target.name for _, name in links_of_step(step)):
                 yield step.place, (f"the step {step.component.name}", "name the target in to")
-        if not any(to.target == target.name for to in route.recipients):
+        if not _sends_lists(config, route, target):
             continue
         if (split := find_split(route)) is not None:
             yield from ((split.place, found) for found in obstacles_of_route(config, route, split))
             of_file = {step.place for step in (*with_inner_steps(steps_before_split(route)), split)}
+            # A dropped copy or request removes no row from the list.
             owners: list[RouteSpec | StepSpec] = [route, *steps_of(route, config.targets, without=BY_STEPS)]
             for it in owners:
                 if it.bad is not None and it.bad.kind == "drop" and it.place not in of_file:

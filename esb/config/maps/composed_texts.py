@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from esb.config.maps.mapping import CompiledMap, MappedList
 from esb.config.model import Config
-from esb.config.sections.unavailable import steps_of_routes
+from esb.config.ways import steps_of_routes
 from esb.expressions.syntax_tree import Call, Index, ListLiteral, Macro, MapLiteral, Name, Select
 from esb.expressions.values import Optional
 from esb.message.typed_values import ComposedText

@@ -12,7 +12,6 @@ from esb.config.sections.expressions import ExpressionChecker, Scope
 from esb.config.sections.option_values import leaves
 from esb.config.sections.parse_context import ParseContext
 from esb.config.toml.diagnostics import Diagnostics, message_prefix, suggest_word
-from esb.config.ways import BY_STEPS, steps_of
 from esb.expressions.secret_references import BRACED_REFERENCE
 from esb.message.batch_envelope import BatchEnvelope
 from esb.message.bulk_items import BULK_RESULTS
@@ -124,7 +123,7 @@ def _find_conflicts(config: Config, target: TargetSpec) -> Iterator[tuple[str, s
         hint = "call a target without batch"
         if any(source.reply.kind == "from" and source.reply.target == target.name for source in route.sources):
             yield f"the senders of {route.name} get its response", hint
-        callers = [step for step in steps_of(route, config.targets, without=BY_STEPS) if target.name in step.callees]
+        callers = [step for step in route.do if target.name in step.callees]
         if any(step.effect.undoes for step in callers):  # without its result it would not know what to undo
             yield f"a step of {route.name} calls it, and undoes its requests", hint
         elif callers and target.batch is not None and target.batch.results is None:

@@ -51,7 +51,7 @@ def request_recipients(config: Config) -> Mapping[str, Any]:
 
 
 def check_calls(config: Config, diagnostics: Diagnostics) -> None:
-    """Reports each request to a route that could not reply."""
+    """Reports each request to a route that could not reply. Only a handover passes the waiting caller on."""
     handovers = RouteGraph(config.routes, ("handover",))
     for route in config.routes.values():
         for name, place in _route_calls(route):
@@ -69,7 +69,7 @@ def check_calls(config: Config, diagnostics: Diagnostics) -> None:
                 )
                 hint = "call a route without gather and resequence, also in the routes that it sends to"
             elif called.call_reply.kind != "from" and not any(
-                has_reply_step(steps_of(entered, config.targets, without=BY_STEPS))
+                has_reply_step(steps_of(entered, config.targets, without=BY_STEPS))  # a copy or request cannot reply
                 for entered in handovers.reached([name])
             ):
                 code, message = "E620", f'route "{name}" has no reply'
@@ -100,6 +100,8 @@ def _route_calls(route: RouteSpec) -> Iterator[tuple[str, Place]]:
 
 
 def _call_cycle(config: Config, caller: str, name: str) -> list[str]:
-    """The path from a route back to itself by the route that it calls; [] when there is none."""
+    """The path from a route back to itself by the route that it calls; [] when there is none.
+
+    The caller does not wait for responses, dead letters and events."""
     paths = RouteGraph(config.routes, ("handover", "call")).paths([name])
     return [caller, *paths[caller]] if caller in paths else []

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
@@ -11,11 +12,13 @@ from msgspec.structs import asdict, replace
 from esb.config.contracts.field_list_parser import read_field_list
 from esb.config.contracts.folder import ContractFolder
 from esb.config.contracts.sensitive_fields import contract_classes
-from esb.config.model import Config
+from esb.config.model import Config, RouteSpec
+from esb.config.route_graph import RouteGraph, shortest_paths
+from esb.config.sections.topics import publications
 from esb.config.toml.diagnostics import Diagnostics
-from esb.config.tools.graph import build_graph
+from esb.config.ways import BY_STEPS, OUTSIDE_TO, receivers_of, steps_of
 from esb.errors import EsbError
-from esb.message.topic_names import TOPIC_PREFIX
+from esb.message.topic_names import TOPIC_PREFIX, topic_matches
 
 
 def with_class_retention(config: Config, contracts: Path, diagnostics: Diagnostics) -> Config:
@@ -33,26 +36,59 @@ def with_class_retention(config: Config, contracts: Path, diagnostics: Diagnosti
 
 def find_classes(config: Config, contracts: Path) -> Mapping[str, set[str]]:
     """The classes by route and by topic. They follow the messages to other routes and through topics."""
-    receivers: dict[str, list[str]] = {}
     folder = ContractFolder(contracts, compiled=config.compiled_schemas)
-    classes = {
-        TOPIC_PREFIX + name: _read_classes(folder, topic.contract) if topic.contract else set()
-        for name, topic in config.topics.items()
-    }
-    for route in build_graph(config).routes:
-        classes[route.name] = set[str]().union(*(_read_classes(folder, name) for name in route.contracts))
-        ends = [end.removeprefix("route:") for end in route.to if end.startswith(("route:", TOPIC_PREFIX))]
-        receivers[route.name] = ends
-        for source in (end for end in route.sources if end.startswith(TOPIC_PREFIX)):
-            receivers.setdefault(source, []).append(route.name)
-    changed = list(classes)
-    while changed:
-        sender = changed.pop()
-        for name in receivers.get(sender, ()):
-            if not classes[sender] <= classes.setdefault(name, set()):
-                classes[name] |= classes[sender]
-                changed.append(name)
+    own: dict[str, set[str]] = {}
+    for name, topic in config.topics.items():
+        own[TOPIC_PREFIX + name] = _read_classes(folder, topic.contract) if topic.contract else set()
+    for name, route in config.routes.items():
+        own[name] = set[str]().union(*(_read_classes(folder, contract) for contract in contracts_of(config, route)))
+    heirs = _find_heirs(config)
+    classes = {name: set[str]() for name in shortest_paths(own, heirs.__getitem__)}
+    for data_class in set[str]().union(*own.values()):
+        origins = [name for name in own if data_class in own[name]]
+        for name in shortest_paths(origins, heirs.__getitem__):
+            classes[name].add(data_class)
     return classes
+
+
+def contracts_of(config: Config, route: RouteSpec) -> list[str]:
+    """The contracts that the messages of a route must meet.
+
+    Those of copies and requests are left out: their classes would shorten the retention of stored messages."""
+    steps = steps_of(route, config.targets, without=BY_STEPS)
+    return list(dict.fromkeys(str(step.effect.contract) for step in steps if step.effect.is_check))
+
+
+def _find_heirs(config: Config) -> defaultdict[str, list[str]]:
+    """For each route and topic, the routes and topics that get its classes."""
+    # A topic has classes of its own, also for a subscriber to another bus. Only some dead letters pass a class on.
+    graph = RouteGraph(config.routes, without=("topic", "dead"))
+    heirs: defaultdict[str, list[str]] = defaultdict(list)
+    published = set()
+    for route, to, topic in publications(config):
+        heirs[route.name].append(to.name)
+        published.add(topic)
+    for name, route in config.routes.items():
+        heirs[name] += graph.following(name) + _dead_letter_routes(config, route)
+        patterns = [source.options.topic for source in route.sources if "subscription" in source.traits]
+        for pattern in patterns:
+            topics = [topic for topic in published if topic_matches(pattern, topic)]
+            for topic in topics or [pattern]:
+                heirs[TOPIC_PREFIX + topic].append(name)
+    return heirs
+
+
+def _dead_letter_routes(config: Config, route: RouteSpec) -> list[str]:
+    """The routes for the dead letters of a route's messages, of their own copies, and of their shadows.
+
+    A class behind any further link would shorten the retention of stored messages."""
+    names = receivers_of(config, [route], without=OUTSIDE_TO)
+    for step in steps_of(route, config.targets, without=BY_STEPS):
+        names += step.target_names
+    for target in config.find_targets(names):
+        if target.component.shadow_targets is not None:
+            names += target.members
+    return [target.dead_letters for target in config.find_targets(names) if target.dead_letters is not None]
 
 
 def _read_classes(folder: ContractFolder, name: str) -> set[str]:

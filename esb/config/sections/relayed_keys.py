@@ -9,9 +9,10 @@ from msgspec.structs import replace
 
 from esb.config.model import ComponentSpec, Config, RouteSpec, TargetSpec
 from esb.config.route_graph import RouteGraph
+from esb.config.sections.target_references import slip_stops
 from esb.config.sections.targets import DEFAULT_PARTITIONS
 from esb.config.toml.diagnostics import Diagnostics
-from esb.config.ways import BY_STEPS, steps_of
+from esb.config.ways import BY_STEPS, receivers_of, steps_of
 from esb.message.config_format import ConfigFormat
 from esb.plugin.option_types import Template
 
@@ -47,13 +48,13 @@ def _plain(expression: str) -> str:
 
 
 def _routes_before(config: Config, name: str) -> list[RouteSpec]:
-    """The routes whose messages reach the target with their `source`."""
-    names = {name, *(group.name for group in config.targets.values() if name in group.members)}
+    """The routes whose messages reach the target with their `source`.
+
+    A request has no key. A response and a dead letter have another `source`."""
     ends = [
         route.name
         for route in config.routes.values()
-        if any(to.target in names for to in route.recipients)
-        or any(names.intersection(step.target_names) for step in steps_of(route, config.targets, without=BY_STEPS))
+        if name in receivers_of(config, [route], without=("request", "question"))
     ]
     feeding = RouteGraph(config.routes, ("handover", "call", "topic")).feeding(ends)
     return [route for route in config.routes.values() if route.name in feeding]
@@ -62,6 +63,7 @@ def _routes_before(config: Config, name: str) -> list[RouteSpec]:
 def _key_expressions(config: Config, routes: Sequence[RouteSpec]) -> list[str]:
     """A key from a step comes before one from a source. The order does not depend on that of the routes: a waiting
     delivery has its value under the text of the expression."""
+    # A key that a copy or a request gets is not that of its message.
     steps = [step for route in routes for step in steps_of(route, config.targets, without=BY_STEPS)]
     sources = [source for route in routes for source in route.sources]
     return list(dict.fromkeys([*_keys_of(steps), *_keys_of(sources)]))
@@ -73,11 +75,11 @@ def _keys_of(specs: Sequence[ComponentSpec]) -> list[str]:
 
 def _may_have_order(config: Config, routes: Sequence[RouteSpec], name: str) -> bool:
     """A group has the order for its members, and a routing slip for its stops. A delay changes the order anyway."""
-    recipients = [to for route in routes for to in route.recipients if to.target == name]
+    # The delay of a copy or a request does not hold up its message.
     steps = [step for route in routes for step in steps_of(route, config.targets, without=BY_STEPS)]
     return not (
         any(name in group.members for group in config.targets.values())
-        or any(to.choice is not None and to.choice.slip for to in recipients)
+        or name in slip_stops(routes)
         or any(step.effect.timing == "delays" for step in steps)
     )
 

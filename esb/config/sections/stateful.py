@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-
 from esb.config.model import Config, RouteSpec, StepSpec
 from esb.config.toml.diagnostics import Diagnostics
-from esb.config.ways import with_inner_steps
+from esb.config.ways import steps_after_do, with_inner_steps
 from esb.plugin.remote_steps import requested_route
 
 PARTS_KEY = "split"
@@ -42,7 +40,8 @@ def check_stateful(config: Config, route: RouteSpec, diagnostics: Diagnostics) -
     prefix = f'route "{route.name}": '
     loops = [step for step in with_inner_steps(route.do) if step.inner and step.component.asks]
     looped = {step.place for step in with_inner_steps(loops)}
-    outside = list(_steps_outside_do(config, route))
+    within_do = [step for outer in route.do for inner in outer.inner for step in with_inner_steps(inner)]
+    outside = within_do + steps_after_do(route, config.targets)
     for step in with_inner_steps(outside):
         if runs_from_store(step):
             name = step.component.name
@@ -82,17 +81,6 @@ def _check_pages(config: Config, route: RouteSpec, diagnostics: Diagnostics) -> 
                 message = f'route "{route.name}": {name} cannot be asked for a page by its address'
                 hint = 'call an http target without batch, or write page = "body.NAME" for a field of the request'
                 diagnostics.add((*step.place, step.component.name), "E540", message, hint)
-
-
-def _steps_outside_do(config: Config, route: RouteSpec) -> Iterator[StepSpec]:
-    """The steps of the route that are not directly in its `do`: in cases, recipients and targets, and within other
-    steps."""
-    yield from (step for outer in route.do for inner in outer.inner for step in with_inner_steps(inner))
-    yield from (step for case in route.cases for step in case.do)
-    for to in route.recipients:
-        yield from to.do
-        target = config.targets.get(to.target or "")
-        yield from () if target is None else target.do
 
 
 def _check_parts_join(route: RouteSpec, index: int, split: int | None, diagnostics: Diagnostics) -> None:

@@ -3,11 +3,11 @@ of a routing slip."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
-from esb.config.model import ComponentSpec, Config, Place, TargetSpec
-from esb.config.sections.unavailable import steps_of_config
+from esb.config.model import ComponentSpec, Config, Place, RouteSpec, TargetSpec
 from esb.config.toml.diagnostics import Diagnostics, message_prefix, suggest_name
+from esb.config.ways import steps_of_config
 
 
 def check_target_names(config: Config, diagnostics: Diagnostics) -> None:
@@ -35,6 +35,11 @@ def check_slip_stops(config: Config, diagnostics: Diagnostics) -> None:
             if to.choice is not None and to.choice.slip and reason:
                 message = f'route "{route.name}": {to.name} {reason}, and it cannot be used with slip'
                 diagnostics.add(to.place, "E365", message, "remove it from allow, or write from instead of slip")
+
+
+def slip_stops(routes: Iterable[RouteSpec]) -> set[str]:
+    """The names that the routing slips of these routes allow."""
+    return {to.name for route in routes for to in route.recipients if to.choice is not None and to.choice.slip}
 
 
 def specs_naming_targets(config: Config) -> Iterator[ComponentSpec]:

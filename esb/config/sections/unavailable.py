@@ -6,10 +6,11 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 
 from esb.config.map_fields import Computed, Each, MapSpec
-from esb.config.model import Config, Place, RouteSpec, StepSpec, TargetSpec
+from esb.config.model import Place, RouteSpec, StepSpec, TargetSpec
 from esb.config.route_graph import RouteGraph
-from esb.config.ways import BY_STEPS, AnyStep, steps_of, with_inner_steps
-from esb.plugin.remote_steps import requested_route
+from esb.config.ways import BY_STEPS, AnyStep, links_of, steps_of, with_inner_steps
+from esb.message.topic_names import TOPIC_PREFIX
+from esb.plugin.remote_steps import ROUTE_PREFIX
 
 
 def find_stopped_routes(
@@ -36,7 +37,7 @@ def find_stopped_routes(
 
 def _routes_into_stopped(routes: Mapping[str, RouteSpec], stopped: Mapping[str, str]) -> dict[str, str]:
     """The running routes whose messages may enter a stopped one, each with the reason."""
-    graph = RouteGraph(routes, without=("topic",))
+    graph = RouteGraph(routes, without=("topic",))  # an event waits for a stopped subscriber
     return {
         name: f"it sends to route {following}, which is stopped: {stopped[following]}"
         for name in routes
@@ -49,28 +50,17 @@ def _routes_into_stopped(routes: Mapping[str, RouteSpec], stopped: Mapping[str, 
 def required_places(
     route: RouteSpec, targets: Mapping[str, TargetSpec | None], maps: Mapping[str, MapSpec]
 ) -> Iterator[Place]:
-    """Every section that planning a message of the route depends on."""
+    """Every section that planning a message of the route depends on. It goes on without its copies."""
     yield route.place
     for step in steps_of(route, targets, without=BY_STEPS):
         yield step.place[:2]
-        yield from (("target", name) for name in step.callees if requested_route(name) is None)
         if step.effect.lookup is not None:
             yield ("lookup", step.effect.lookup)
         for name in step.maps:
             yield from used_maps(name, maps, set())
-    yield from (("target", to.target) for to in route.recipients if to.target is not None)
-
-
-def steps_of_routes(config: Config) -> list[StepSpec]:
-    """The steps before delivery of all routes."""
-    return [step for route in config.routes.values() for step in steps_of(route, config.targets, without=BY_STEPS)]
-
-
-def steps_of_config(config: Config) -> list[StepSpec]:
-    """The steps of all routes, then those of all targets, also of targets that are in no `to`."""
-    return steps_of_routes(config) + [
-        step for target in config.targets.values() for step in with_inner_steps(target.do)
-    ]
+    for _, name in links_of(route, targets, without=("copy",)):
+        if not name.startswith((ROUTE_PREFIX, TOPIC_PREFIX)):
+            yield ("target", name)
 
 
 def protects_fields(step: AnyStep) -> bool:

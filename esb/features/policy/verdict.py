@@ -11,9 +11,8 @@ from msgspec.structs import replace
 from esb.config.head import bus_time_zone
 from esb.config.model import ComponentSpec, Config, Place, RouteSpec, TargetSpec
 from esb.config.rules import Rules, Verdict
-from esb.config.sections.class_retention import find_classes
-from esb.config.tools.graph import RouteLinks, build_graph
-from esb.config.ways import BY_STEPS, steps_of, with_inner_steps, with_linked_targets
+from esb.config.sections.class_retention import contracts_of, find_classes
+from esb.config.ways import BY_STEPS, steps_of, targets_of, with_inner_steps, with_linked_targets
 from esb.errors import ConfigError, ExpressionError, Problem
 from esb.expressions import Program
 from esb.features.policy.policy_file import POLICY_NAME, Policy, Rule, Subject, read_policy
@@ -40,10 +39,10 @@ class Checked(NamedTuple):
 
 def list_checked(config: Config) -> Iterator[Checked]:
     """The values that rules see: the bus, its routes and its targets."""
-    links = build_graph(config).routes
     classes = find_classes(config, config.contracts_folder)
-    receivers = {item.name: with_linked_targets(item.to, config.targets) for item in links}
-    reached = {route: [name for name in names if name in config.targets] for route, names in receivers.items()}
+    reached: dict[str, list[str]] = {}
+    for route, spec in config.routes.items():
+        reached[route] = [target.name for target in targets_of(config, [spec])]
     senders: dict[str, dict[str, list[str]]] = {name: {} for name in config.targets}
     for route, names in reached.items():
         for name in names:
@@ -52,8 +51,8 @@ def list_checked(config: Config) -> Iterator[Checked]:
     targets = {name: _describe_target(spec, arriving[name], config) for name, spec in config.targets.items()}
     bus = _describe_bus(config, set[str]().union(*classes.values()))
     yield Checked("bus", ("bus",), {"bus": bus})
-    for item in links:
-        found = _describe_route(config.routes[item.name], item, config)
+    for item in config.routes.values():
+        found = _describe_route(item, config)
         found |= {"classes": sorted(classes[item.name]), "targets": [targets[name] for name in reached[item.name]]}
         yield Checked("route", ("route", item.name), {"bus": bus, "route": found})
     for name, target in targets.items():
@@ -72,10 +71,11 @@ def _describe_bus(config: Config, classes: set[str]) -> dict[str, Any]:
     }
 
 
-def _describe_route(route: RouteSpec, links: RouteLinks, config: Config) -> dict[str, Any]:
+def _describe_route(route: RouteSpec, config: Config) -> dict[str, Any]:
+    """The values of `route`. A step that only a copy or a request passes must not satisfy a rule for the route."""
     return {
         **{key: getattr(route, key) for key in ("name", "about", "owner", "contact", "runbook", "why", "review_by")},
-        "contracts": list(links.contracts),
+        "contracts": contracts_of(config, route),
         "steps": [step.component.name for step in steps_of(route, config.targets, without=BY_STEPS)],
         "sources": [_describe_end(source, source.auth) for source in route.sources],
         "options": config.raw_values["route"].get(route.name, {}),
