@@ -1,5 +1,8 @@
-"""Accepts the messages of a source: admits and plans a message (`preparer.py`), commits it with its deliveries
-(`committer.py`), and only then returns."""
+"""Accepts the messages of a source.
+
+A message is admitted and planned (`preparer.py`), and committed with its deliveries (`committer.py`). Only then does
+the source get a result, and may acknowledge the message to its sender.
+"""
 
 from __future__ import annotations
 
@@ -17,8 +20,10 @@ from esb.plugin.sources import Accepted, Incoming
 
 
 class Acceptor:
-    """The `accept` of one source; `name` is the source's own where its route has several. `find_planner` gives the
-    planner of a route in the running configuration."""
+    """The `accept` that one source calls with its messages.
+
+    `name` is the name of the source, by default the first one of the route.
+    """
 
     def __init__(
         self, route: str, find_planner: FindPlanner, reply: ReplySpec, context: IngressContext, name: str = ""
@@ -28,13 +33,17 @@ class Acceptor:
         self.name = name or source_name(route, 0)
         self.context = context
         self.reply = reply
-        self.preparer = Preparer(route, self.name, find_planner, context, waiter is not None)
-        self.committer = Committer(route, self.name, self.preparer, context, waiter)
+        self.preparer = Preparer(
+            route=route, name=self.name, find_planner=find_planner, context=context, waits_for_reply=waiter is not None
+        )
+        self.committer = Committer(
+            route=route, name=self.name, preparer=self.preparer, context=context, reply_waiter=waiter
+        )
         self._find_planner = find_planner
         self._first_sender = FirstSender(self.preparer, self.committer, context)
 
     def close(self) -> None:
-        """Refuses all further messages: the source was given up, and another one may run in its place."""
+        """Refuses all further messages: the source was given up, and another one may run instead."""
         self.preparer.is_closed = True
 
     async def __call__(self, message: Incoming, /) -> Accepted:
@@ -52,32 +61,46 @@ class Acceptor:
             raise
 
     async def many(self, messages: Sequence[Incoming], /) -> Sequence[Accepted | Exception]:
-        """Accepts several messages: planned concurrently, accepted in their order in one commit. Returns their results
-        in order, and raises no error of a single message: the source must learn which others are stored."""
+        """Accepts a batch of messages, and returns a result for each, in their order.
+
+        They share one commit where possible. The error of a single message is returned, not raised: the source must
+        learn which others are stored.
+        """
         started = self.context.clock.now()
         prepared = await self.preparer.prepare_all(messages, started)
         results = await self._first_sender.try_all(messages, prepared, started)
-        return await self.committer.commit_all(messages, prepared, started) if results is None else results
+        if results is not None:
+            return results
+        return await self.committer.commit_all(messages, prepared, started)
 
     async def many_after(
         self, messages: Sequence[Incoming], earlier: Callable[[], Awaitable[object]], /
     ) -> Sequence[Accepted | Exception]:
-        """Like `many`, but commits only when `earlier` has returned, and passes on its error. Small messages are
-        planned meanwhile, so that a source can plan one batch while the store writes the one before."""
-        if not self.preparer.plans_at_once(messages):
+        """Accepts a batch like `many`, but commits only when `earlier` has returned.
+
+        Small messages are planned meanwhile, so that a source can plan one batch while the store writes the one before.
+        Raises the error of `earlier`.
+        """
+        if self.preparer.plans_at_once(messages):
+            results = await self.plan_ahead(messages, earlier)
+            if results is not None:
+                return results
+        else:
             await earlier()
-        elif (results := await self.plan_ahead(messages, earlier)) is not None:
-            return results
         return await self.many(messages)
 
     async def plan_ahead(
         self, messages: Sequence[Incoming], earlier: Callable[[], Awaitable[object]]
     ) -> Sequence[Accepted | Exception] | None:
-        """Prepares small messages, waits for `earlier`, and commits them. None: the plans are outdated after the wait,
-        and nothing is stored."""
-        planner, started = self._find_planner(self.route), self.context.clock.now()
+        """Prepares small messages, waits for `earlier`, and commits them.
+
+        Returns None, with nothing stored, if the plans are outdated after the wait.
+        """
+        planner = self._find_planner(self.route)
+        started = self.context.clock.now()
         prepared = await self.preparer.prepare_all(messages, started)
-        if (results := await self._first_sender.try_all(messages, prepared, started, earlier)) is not None:
+        results = await self._first_sender.try_all(messages, prepared, started, earlier)
+        if results is not None:
             return results
         await earlier()
         # The wait has no limit. A plan from before it would pass a drain, or outlive its configuration.

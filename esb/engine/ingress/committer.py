@@ -24,19 +24,24 @@ from esb.errors import Closing, EsbError, MessageError, OutcomeUnknown, Refusal,
 from esb.plugin.sources import Accepted, Incoming, PlanResult
 from esb.plugin.targets import Reply
 
-_OPEN, _DONE = KnownOutcome(PlanResult(state="open")), KnownOutcome(PlanResult(state="done"))
+_OPEN = KnownOutcome(PlanResult(state="open"))
+_DONE = KnownOutcome(PlanResult(state="done"))
 
 
 def must_keep_order(messages: Sequence[Incoming]) -> bool:
     """Whether no message of this batch may be stored behind one that is not."""
-    return any(item.in_order or (item.position is not None and item.position != SAVED_ELSEWHERE) for item in messages)
+    return any(
+        message.in_order or (message.position is not None and message.position != SAVED_ELSEWHERE)
+        for message in messages
+    )
 
 
 def refuse_rest(results: Sequence[Accepted | Exception], count: int) -> list[Accepted | Exception]:
-    """The results of `count` messages, of which those behind the last given result, an error, are refused."""
+    """Extends `results`, which end with an error, to `count` results by refusing the remaining messages."""
     last = results[-1]
     error = last if isinstance(last, Refusal | StoreError) else behind_refused()
-    return [*results, *[error] * (count - len(results))]
+    refusals = [error] * (count - len(results))
+    return [*results, *refusals]
 
 
 def notify_stored(message: Incoming) -> None:
@@ -52,7 +57,9 @@ class _Batch(Struct, frozen=True):
     prepared: list[Prepared]
     """The plan of each message, or its latest error."""
     started: float
+    """The time at which their acceptance began."""
     keeps_order: bool
+    """No message may be stored behind one that is not."""
     queued: deque[tuple[Acceptance, asyncio.Future[Stored]]] = field(default_factory=deque)
     """The commits that the store has for the next messages."""
 
@@ -64,7 +71,10 @@ class _Batch(Struct, frozen=True):
 
 
 class Committer:
-    """Commits the messages of the source `name`. `reply_waiter` is set where senders wait for more than the commit."""
+    """Commits the messages of the source `name`.
+
+    `reply_waiter` is set where senders wait for more than the commit.
+    """
 
     def __init__(
         self, route: str, name: str, preparer: Preparer, context: IngressContext, reply_waiter: ReplyWaiter | None
@@ -78,64 +88,82 @@ class Committer:
         self._reply_waiter = reply_waiter
 
     async def commit(self, message: Incoming, acceptance: Acceptance, started: float) -> Accepted:
-        """Commits a planned message: here, or at the worker that owns its idempotency key."""
+        """Commits a planned message: here, or at the worker that owns its idempotency key.
+
+        Where the sender waits for a reply, this waits for it too. `started` is the time at which the acceptance began.
+        """
         worker = self._context.forwarding.owner_after_planning(self._route, message, acceptance.key)
         if worker is not None:
             return await self._forward_planned(worker, message, acceptance)
         if self._reply_waiter is None:
-            stored = await self._wrapper.wrap("commit", message, self._store.accept(acceptance))
+            storing = self._store.accept(acceptance)
+            stored = await self._wrapper.wrap("commit", message, storing)
             notify_stored(message)
-            return self._result(message, acceptance, stored, started, None)
-        commit = self._reply_waiter.commit(acceptance, partial(notify_stored, message), message.is_abandoned)
+            return self._finish(message, acceptance, stored, started=started, reply=None)
+        commit = self._reply_waiter.commit(
+            acceptance, on_stored=partial(notify_stored, message), is_abandoned=message.is_abandoned
+        )
         waiting = self._context.await_reply(acceptance.message, commit, message.is_abandoned)
         stored, reply = await self._wrapper.wrap("reply", message, waiting)
-        return self._result(message, acceptance, stored, started, reply)
+        return self._finish(message, acceptance, stored, started=started, reply=reply)
 
     async def commit_all(
         self, messages: Sequence[Incoming], prepared: Sequence[Prepared], started: float
     ) -> Sequence[Accepted | Exception]:
-        """Commits messages in their order. Returns a result for each; an error stays the result of its message."""
+        """Commits messages in their order.
+
+        Returns a result for each; an error stays the result of its message.
+        """
         keeps_order = must_keep_order(messages)
         if keeps_order or self.fit_one_commit(messages, prepared):
             return await self.commit_batch(messages, prepared, started, keeps_order=keeps_order)
         # Large bodies are written before the first commit: a later message must not overtake one that still writes.
-        prepared = await asyncio.gather(*map(self._write_bodies, messages, prepared), return_exceptions=True)
+        writes = map(self._write_bodies, messages, prepared)
+        prepared = await asyncio.gather(*writes, return_exceptions=True)
         # Each has a task, so that none waits for the reply or the worker of another one.
-        return await asyncio.gather(*map(partial(self._commit_alone, started=started), messages, prepared))
+        commit_alone = partial(self._commit_alone, started=started)
+        return await asyncio.gather(*map(commit_alone, messages, prepared))
 
     def fit_one_commit(self, messages: Sequence[Incoming], prepared: Sequence[Prepared]) -> bool:
         """Whether one commit of this store is all that the messages need."""
         if self._reply_waiter is not None or self._wrapper.needs_single_messages:
             return False
         find_owner = self._context.forwarding.owner_after_planning
-        for message, item in zip(messages, prepared, strict=True):
-            if not isinstance(item, Acceptance) or item.message.body.file is not None or has_large_bodies(item.message):
+        for message, acceptance in zip(messages, prepared, strict=True):
+            if not isinstance(acceptance, Acceptance):
                 return False
-            if find_owner(self._route, message, item.key) is not None:
+            if acceptance.message.body.file is not None or has_large_bodies(acceptance.message):
+                return False
+            if find_owner(self._route, message, acceptance.key) is not None:
                 return False
         return True
 
     async def commit_batch(
         self, messages: Sequence[Incoming], prepared: Sequence[Prepared], started: float, *, keeps_order: bool
     ) -> list[Accepted | Exception]:
-        """Commits messages together, and handles one that fails by itself. With `keeps_order` it stops at the first
-        one that is neither stored nor rejected, and refuses the rest. Without, the messages must fit one commit."""
-        batch = _Batch(messages, list(prepared), started, keeps_order)
+        """Commits messages together, and handles one that fails by itself.
+
+        With `keeps_order` it stops at the first one that is neither stored nor rejected, and refuses the rest. Without,
+        the messages must fit one commit.
+        """
+        batch = _Batch(messages=messages, prepared=list(prepared), started=started, keeps_order=keeps_order)
         results: list[Accepted | Exception] = []
         try:
-            for at, message in enumerate(messages):
+            for index, message in enumerate(messages):
                 if not batch.queued:
-                    await self._enqueue(batch, at)
+                    await self._enqueue(batch, index)
                 if batch.queued:
                     acceptance, commit = batch.queued.popleft()
                     try:
                         stored = await commit
                     except Exception as error:
-                        self._note_failure(batch, at, acceptance, error)
+                        self._note_failure(batch, index, acceptance, error)
                     else:
-                        results.append(self._batch_result(batch, at, acceptance, stored))
+                        results.append(self._batch_result(batch, index, acceptance, stored))
                         continue
-                results.append(result := await self._commit_alone(message, batch.prepared[at], started))
+                # The message has an error, or its sender waits for a reply.
+                result = await self._commit_alone(message, batch.prepared[index], started)
+                results.append(result)
                 is_rejected = isinstance(result, MessageError) and self._context.may_reject(message)
                 if keeps_order and isinstance(result, Exception) and not is_rejected:
                     return self._refuse_rest(batch, results)
@@ -146,52 +174,58 @@ class Committer:
     async def _enqueue(self, batch: _Batch, first: int) -> None:
         """Queues the commits of the messages from `first` up to the next error; none where senders wait for a reply."""
         if not batch.keeps_order:
-            run = cast(list[Acceptance], batch.prepared)
-            batch.queued.extend(zip(run, self._store.enqueue_all(run), strict=True))
+            acceptances = cast(list[Acceptance], batch.prepared)
+            commits = self._store.enqueue_all(acceptances)
+            batch.queued.extend(zip(acceptances, commits, strict=True))
         elif self._reply_waiter is None:
-            run = await self._make_ready(batch, first)
-            commits = self._store.enqueue_in_order(run)
-            batch.queued.extend(zip(run, commits, strict=True))
+            acceptances = await self._make_ready(batch, first)
+            commits = self._store.enqueue_in_order(acceptances)
+            batch.queued.extend(zip(acceptances, commits, strict=True))
             if self._wrapper.needs_single_messages:
-                wrapped = map(partial(self._wrapper.wrap, "commit"), batch.messages[first:], commits)
+                wrap_commit = partial(self._wrapper.wrap, "commit")
+                wrapped = map(wrap_commit, batch.messages[first:], commits)
                 await asyncio.gather(*wrapped, return_exceptions=True)
 
     async def _make_ready(self, batch: _Batch, first: int) -> list[Acceptance]:
-        """The acceptances from `first` up to the next error, with their large bodies in files."""
-        run: list[Acceptance] = []
-        for at in range(first, len(batch.messages)):
-            item = batch.prepared[at]
-            try:
-                if isinstance(item, MessageError) and not self._context.may_reject(batch.messages[at]):
-                    item = await self._preparer.prepare_quarantined(batch.messages[at], item, batch.started)
-                elif not isinstance(item, Acceptance):
-                    break
-                elif has_large_bodies(item.message):
-                    written = await self._store.body_rows.write_large(item.message)
-                    item = batch.prepared[at] = replace(item, message=written)
-            except Exception as error:
-                batch.prepared[at] = error
-                break
-            run.append(item)
-        return run
+        """Returns the acceptances from `first` up to the next error, and writes their large bodies to files.
 
-    def _batch_result(self, batch: _Batch, at: int, acceptance: Acceptance, stored: Stored) -> Accepted | Exception:
-        """The result of a message of a batch that is on disk."""
+        An invalid message that cannot be rejected gets an acceptance for the quarantine.
+        """
+        acceptances: list[Acceptance] = []
+        for index in range(first, len(batch.messages)):
+            prepared = batch.prepared[index]
+            try:
+                if isinstance(prepared, MessageError) and not self._context.may_reject(batch.messages[index]):
+                    prepared = await self._preparer.prepare_quarantined(batch.messages[index], prepared, batch.started)
+                elif not isinstance(prepared, Acceptance):
+                    break
+                elif has_large_bodies(prepared.message):
+                    written = await self._store.body_rows.write_large(prepared.message)
+                    prepared = replace(prepared, message=written)
+                    batch.prepared[index] = prepared
+            except Exception as error:
+                batch.prepared[index] = error
+                break
+            acceptances.append(prepared)
+        return acceptances
+
+    def _batch_result(self, batch: _Batch, index: int, acceptance: Acceptance, stored: Stored) -> Accepted | Exception:
+        """Tells the source that a message of a batch is on disk, and returns its result."""
         if stored.duplicate and not stored.is_own_message:
             self._store.bodies.remove(body_files(acceptance.message))
         try:
-            notify_stored(batch.messages[at])
-            if batch.prepared[at] is not acceptance:  # it is quarantined for its error
+            notify_stored(batch.messages[index])
+            if batch.prepared[index] is not acceptance:  # it is quarantined for its error
                 return Accepted(id=stored.uid, duplicate=stored.duplicate)
-            return self._result(batch.messages[at], acceptance, stored, batch.started, None)
+            return self._finish(batch.messages[index], acceptance, stored, started=batch.started, reply=None)
         except Exception as error:
             if batch.keeps_order:
                 raise  # the messages behind it are stored, so they cannot be refused
             return self.count_refusal(error)
 
-    def _note_failure(self, batch: _Batch, at: int, acceptance: Acceptance, error: Exception) -> None:
+    def _note_failure(self, batch: _Batch, index: int, acceptance: Acceptance, error: Exception) -> None:
         """Replaces a message by the error of its commit. Where order is kept, the store refuses those behind it."""
-        batch.prepared[at] = error
+        batch.prepared[index] = error
         if batch.keeps_order:
             if not isinstance(error, EsbError):
                 raise error
@@ -200,11 +234,18 @@ class Committer:
                 self._store.bodies.remove(body_files(acceptance.message))
 
     def _refuse_rest(self, batch: _Batch, results: list[Accepted | Exception]) -> list[Accepted | Exception]:
-        """Refuses the messages without a result. Their files are removed, unless they may be stored after all."""
+        """Refuses the messages without a result.
+
+        Their files are removed, unless they may be stored after all.
+        """
         if not isinstance(results[-1], OutcomeUnknown):
-            unstored = [item.message for item in batch.prepared[len(results) :] if isinstance(item, Acceptance)]
+            remaining = batch.prepared[len(results) :]
+            unstored = [prepared.message for prepared in remaining if isinstance(prepared, Acceptance)]
             self._store.bodies.remove([file for message in unstored for file in body_files(message)])
-        return [*results, *map(self.count_refusal, refuse_rest(results, len(batch.messages))[len(results) :])]
+        refusals = refuse_rest(results, len(batch.messages))[len(results) :]
+        for refusal in refusals:
+            self.count_refusal(refusal)
+        return [*results, *refusals]
 
     async def count_delivered(
         self, messages: Sequence[Incoming], prepared: Sequence[Acceptance], started: float
@@ -212,17 +253,18 @@ class Committer:
         """Commits only the accounting of messages that their targets have already."""
         if not messages:
             return []
+        delivered = [acceptance.message for acceptance in prepared]
         try:
-            await self._store.write(partial(unsaved_counts.count_unsaved, messages=[item.message for item in prepared]))
+            await self._store.write(partial(unsaved_counts.count_unsaved, messages=delivered))
         except EsbError as error:
             return [self.count_refusal(error) for _ in messages]
         results: list[Accepted | Exception] = []
         seconds = self._context.clock.now() - started
         self._context.last_reads[self._name] = started
-        for message, item in zip(messages, prepared, strict=True):
+        for message, acceptance in zip(messages, prepared, strict=True):
             notify_stored(message)
             self._context.counters.accepted(self._route, seconds)
-            results.append(Accepted(id=item.message.uid, planned=_DONE, version=item.version))
+            results.append(Accepted(id=acceptance.message.uid, planned=_DONE, version=acceptance.version))
         return results
 
     async def _write_bodies(self, message: Incoming, prepared: Prepared) -> Acceptance:
@@ -231,7 +273,8 @@ class Committer:
             raise prepared
         if self._context.forwarding.owner_after_planning(self._route, message, prepared.key) is not None:
             return prepared
-        return replace(prepared, message=await self._store.body_rows.write_large(prepared.message))
+        written = await self._store.body_rows.write_large(prepared.message)
+        return replace(prepared, message=written)
 
     async def _commit_alone(self, message: Incoming, prepared: Prepared, started: float) -> Accepted | Exception:
         """Commits one message of a batch by itself. Returns its error instead of raising it."""
@@ -241,6 +284,7 @@ class Committer:
             return self.count_refusal(error)
 
     async def _commit_or_quarantine(self, message: Incoming, prepared: Prepared, started: float) -> Accepted:
+        """Commits a message, or quarantines it if it is invalid and cannot be rejected. Raises any other error."""
         try:
             if isinstance(prepared, BaseException):
                 raise prepared
@@ -248,14 +292,15 @@ class Committer:
         except MessageError as error:
             if self._context.may_reject(message):
                 raise
-            stored = await self._store.accept(await self._preparer.prepare_quarantined(message, error, started))
+            quarantined = await self._preparer.prepare_quarantined(message, error, started)
+            stored = await self._store.accept(quarantined)
         notify_stored(message)
         return Accepted(id=stored.uid, duplicate=stored.duplicate)
 
-    def _result(
+    def _finish(
         self, message: Incoming, acceptance: Acceptance, stored: Stored, started: float, reply: Reply | None
     ) -> Accepted:
-        """Counts a message that is on disk. Returns the result for its source."""
+        """Counts a message that is on disk, passes on its checkpoint, and returns the result for its source."""
         context = self._context
         context.last_reads[self._name] = started
         if message.checkpoint is not None:
@@ -270,8 +315,11 @@ class Committer:
         )
 
     def _planning_result(self, message: NewMessage, stored: Stored) -> Callable[[], Awaitable[PlanResult]]:
-        """The outcome of planning when it is known, else the wait for it. Of a quarantined message only the store knows
-        whether some targets get it all the same."""
+        """Returns the callback `Accepted.planned`, which gives the outcome of planning.
+
+        The callback asks the store unless the outcome is known. Of a quarantined message only the store knows whether
+        some targets get it all the same.
+        """
         if message.stage or stored.duplicate or stored.state == "quarantined":
             return partial(self._context.wait_planned, stored.uid)
         if stored.state == "open" and not message.reason:
@@ -279,6 +327,7 @@ class Committer:
         return KnownOutcome(PlanResult(state=stored.state, reason=message.reason))
 
     def count_refusal(self, result: Accepted | Exception) -> Accepted | Exception:
+        """Counts a result that is an EsbError as refused. Returns the result unchanged."""
         if isinstance(result, EsbError):
             self._context.counters.refused(self._route, result.code)
         return result
@@ -312,10 +361,15 @@ class Committer:
         return result
 
     async def _forward_planned(self, worker: int, message: Incoming, acceptance: Acceptance) -> Accepted:
-        """Sends the received message to the worker that owns its key, which plans and commits it. The body that was
-        stored here is removed."""
-        bodies, body = self._store.bodies, acceptance.message.body
-        received = StoredBody(bodies.file(body.file)) if body.data is None and body.file else body.data or b""
+        """Sends the received message to the worker that owns its key, which plans and commits it.
+
+        The body that was stored here is removed.
+        """
+        bodies = self._store.bodies
+        body = acceptance.message.body
+        received: StoredBody | bytes = body.data or b""
+        if body.data is None and body.file:
+            received = StoredBody(bodies.file(body.file))
         try:
             return await self.forward_one(worker, replace(message, body=received))
         finally:

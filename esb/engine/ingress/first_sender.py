@@ -21,8 +21,10 @@ SAMPLE_S = 1.0
 
 
 class FirstSender:
-    """Sends the messages of a source with `keep = "undelivered"` before they are stored. The source still has them: it
-    acknowledges a message when that is delivered and counted, or else stored."""
+    """Sends the messages of a source with `keep = "undelivered"` before they are stored.
+
+    The source still has them: it acknowledges a message when that is delivered and counted, or else stored.
+    """
 
     def __init__(self, preparer: Preparer, committer: Committer, context: IngressContext) -> None:
         self._preparer = preparer
@@ -37,10 +39,13 @@ class FirstSender:
         started: float,
         earlier: Callable[[], Awaitable[object]] | None = None,
     ) -> Sequence[Accepted | Exception] | None:
-        """Accepts messages by sending them first, where their source allows it. None: nothing was done."""
+        """Accepts messages by sending them first, where their source allows it.
+
+        Returns None if nothing was done. The caller then commits them as usual.
+        """
         is_wanted = bool(messages) and messages[0].keep != "all" and self._context.store.unsaved.is_allowed
-        is_alone = isinstance(self._context.forwarding, NoForwarding)
-        if not is_wanted or not is_alone or self._preparer.is_closed or must_keep_order(messages):
+        is_only_worker = isinstance(self._context.forwarding, NoForwarding)
+        if not is_wanted or not is_only_worker or self._preparer.is_closed or must_keep_order(messages):
             return None
         if not self._committer.fit_one_commit(messages, prepared):
             return None
@@ -53,33 +58,51 @@ class FirstSender:
         started: float,
         earlier: Callable[[], Awaitable[object]] | None,
     ) -> Sequence[Accepted | Exception] | None:
-        """Returns a result for each message; None when nothing was sent. Commits only when `earlier` has returned, and
-        passes on its error."""
-        context, now = self._context, self._context.clock.now()
+        """Sends the messages, then counts the delivered ones and stores the others.
+
+        Returns a result for each message, or None when nothing was sent. Commits only when `earlier` has returned, and
+        raises its error.
+        """
+        context = self._context
+        now = self._context.clock.now()
         candidates = list(map(_candidate, messages, prepared))
         if abs(now - self._sampled_at) >= SAMPLE_S:
-            self._sampled_at, candidates[0] = now, None
+            self._sampled_at = now
+            candidates[0] = None  # it is stored as the sample
         with context.store.unsaved.open(candidates, now) as chunk:
-            if not chunk.send(context.send_unsaved):
+            is_sent = chunk.send(context.send_unsaved)
+            if not is_sent:
                 return None
             await chunk.wait()
             if earlier is not None:
                 await earlier()
             is_delivered = chunk.is_delivered()
-            places = [at for at, is_done in enumerate(is_delivered) if not is_done]
-            to_save = [replace(prepared[at], message=chunk.to_save(at, prepared[at].message)) for at in places]
-            delivered = list(compress(messages, is_delivered)), list(compress(prepared, is_delivered))
-            commits = asyncio.gather(
-                self._committer.commit_batch([messages[at] for at in places], to_save, started, keeps_order=False),
-                self._committer.count_delivered(*delivered, started),
+            undelivered = [index for index, is_done in enumerate(is_delivered) if not is_done]
+            to_save = []
+            for index in undelivered:
+                planned = chunk.to_save(index, prepared[index].message)
+                to_save.append(replace(prepared[index], message=planned))
+            saving = self._committer.commit_batch(
+                messages=[messages[index] for index in undelivered],
+                prepared=to_save,
+                started=started,
+                keeps_order=False,
             )
-            saved, counted = map(iter, await chunk.commit(commits))
+            counting = self._committer.count_delivered(
+                messages=list(compress(messages, is_delivered)),
+                prepared=list(compress(prepared, is_delivered)),
+                started=started,
+            )
+            results = await chunk.commit(asyncio.gather(saving, counting))
+        saved, counted = map(iter, results)
         return [next(counted if is_done else saved) for is_done in is_delivered]
 
 
 def _candidate(message: Incoming, acceptance: Acceptance) -> NewMessage | None:
-    """The planned message, if it may be sent first. It needs an id that is the same when it comes again, and nothing
-    but itself to be committed."""
+    """Returns the planned message, if it may be sent first.
+
+    It needs an id that is the same when it comes again, and nothing but itself to be committed.
+    """
     if message.keep == "all" or message.maybe_sent or message.source_id is None:
         return None
     has_more = acceptance.key is not None or acceptance.sender_key is not None or acceptance.checkpoint is not None

@@ -24,16 +24,18 @@ class Forwarding(Protocol):
         ...
 
     def owner_before_planning(self, route: str, message: Incoming, /) -> int | None:
-        """The other worker that plans and accepts this message. None when this worker does, or when the owner is not
-        known before planning."""
+        """Returns the other worker that plans and accepts this message.
+
+        None when this worker does, or when the owner is not known before planning.
+        """
         ...
 
     def owner_after_planning(self, route: str, message: Incoming, key: str | None, /) -> int | None:
-        """The other worker that must accept a planned message, given its idempotency key."""
+        """Returns the other worker that must accept a planned message, given its idempotency key."""
         ...
 
     async def with_stored_key(self, acceptance: Acceptance, /) -> Acceptance:
-        """The planned message with the idempotency key that format 1 gave it, if the owner of that key has it."""
+        """Gives the planned message the idempotency key of format 1, if the owner of that key has stored it."""
         ...
 
     async def claim_at_owner(self, progress: Progress, /) -> Progress:
@@ -41,7 +43,7 @@ class Forwarding(Protocol):
         ...
 
     async def find_repeats(self, route: str, source: str, messages: Sequence[Incoming], /) -> Repeats:
-        """The messages with a position whose ids another worker has stored."""
+        """Returns the messages with a position whose ids another worker has stored."""
         ...
 
     async def forward(

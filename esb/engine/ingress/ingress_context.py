@@ -33,16 +33,21 @@ class ClosableAccept(PipelinedAccept, Protocol):
 
 
 class AcceptWrapper(Struct, frozen=True):
-    """Wraps the plan, the commit and the reply of a message. This one does nothing."""
+    """Wraps the plan, the commit and the reply of a message, for example in the spans of a trace.
+
+    This class is the null object, which adds nothing.
+    """
 
     route: str = ""
     needs_single_messages: bool = False
     """Each message of a batch must be planned and committed by itself."""
 
     def wrap_plan(self, message: Incoming, planning: Awaitable[Acceptance]) -> Awaitable[Acceptance]:
+        """Returns the awaitable that plans the message."""
         return planning
 
     def wrap(self, operation: str, message: Incoming, work: Awaitable[T]) -> Awaitable[T]:
+        """Returns the awaitable that does the work of an `operation`: "commit" or "reply"."""
         return work
 
 
@@ -66,7 +71,7 @@ class IngressContext(Struct, frozen=True, kw_only=True):
     wait_planned: Callable[[str], Awaitable[PlanResult]]
     """Waits until a message is planned completely."""
     await_reply: Callable[[NewMessage, Replied, Callable[[], bool] | None], Replied]
-    """Stands around the wait for a reply: see `ReadingRequests.answer`."""
+    """Wraps the wait for a reply: see `ReadingRequests.answer`."""
     await_passed: Callable[[NewMessage, Future[Reply], Callable[[], bool] | None], Awaitable[Reply]]
     """Waits for the reply to a request below a prefix: see `ReadingRequests.await_passed`."""
     watchdog: Watchdog
@@ -82,6 +87,7 @@ class IngressContext(Struct, frozen=True, kw_only=True):
     choose_planner: Callable[[Planner, Message, int], Planner] = lambda planner, message, size: planner
     """Returns the planner of a message, which may belong to a configuration on trial."""
     send_unsaved: SendUnsaved = lambda rows: False
+    """Gives the lanes deliveries that are not stored: see `FirstSender`."""
     can_reject: bool = True
     """The source has a caller who gets the error; otherwise invalid messages are quarantined."""
     wrapper: AcceptWrapper = AcceptWrapper()
@@ -89,5 +95,8 @@ class IngressContext(Struct, frozen=True, kw_only=True):
     """The time of the last message of each source."""
 
     def may_reject(self, message: Incoming) -> bool:
-        """Whether an invalid message is left with its sender. The position of a later message would pass it."""
+        """Whether an invalid message is left with its sender, and not quarantined.
+
+        A message with a position never is: the saved position of a later message would skip it.
+        """
         return self.can_reject and message.can_reject and message.position is None

@@ -1,4 +1,4 @@
-"""The rule for all sources that poll: a poll that stands still is a problem. The poll is never interrupted."""
+"""Reports a poll that stands still as a problem of its source. The poll is never interrupted."""
 
 from __future__ import annotations
 
@@ -28,13 +28,18 @@ Run = Coroutine[Any, Any, None]
 
 
 def is_polling(spec: SourceSpec) -> bool:
-    """A source that listens may be silent for ever. A plugin without the trait shows by `every` that it polls."""
+    """Whether a source polls, so that its silence is a problem.
+
+    A source that listens may be silent for ever. A plugin without the trait shows by `every` that it polls.
+    """
     return "polls" in spec.traits or (spec.every is not None and not spec.component.trusted)
 
 
 def standstill_limit(spec: SourceSpec, last_standstill_s: float) -> float:
-    """Seconds for which a poll may stand still. A rare poll is overdue later, and so is one whose partner was slow in
-    the poll before, but did respond."""
+    """Returns the seconds for which a poll may stand still.
+
+    A rare poll is overdue later, and so is one whose partner was slow in the poll before, but did respond.
+    """
     every = float(spec.every or 0)
     limit = min(max(MIN_LIMIT_S, every, 2 * last_standstill_s), MAX_LIMIT_S)
     timeout = spec.option("answer_timeout")
@@ -44,17 +49,19 @@ def standstill_limit(spec: SourceSpec, last_standstill_s: float) -> float:
 
 
 class PollWatch:
-    """Watches one run of a source. `problem` describes a poll that stands still. The source gets `clock`."""
+    """Watches one run of a source that polls."""
 
     def __init__(self, name: str, spec: SourceSpec, clock: Clock) -> None:
         self._name = name
         self._spec = spec
         self._progress = Progress()
         self.clock = _PausingClock(clock, self._progress)
+        """The clock that the source must use."""
         self.problem = ""
+        """Describes a poll that stands still; empty while there is none."""
 
     def wrap(self, accept: PipelinedAccept) -> PipelinedAccept:
-        """The `accept` for the source."""
+        """Returns the `accept` for the source."""
         return _WatchedAccept(accept, self._progress)
 
     async def follow(self, run: Run, guarded: Awaitable[None]) -> None:
@@ -74,6 +81,7 @@ class PollWatch:
             self.problem = ""
 
     async def _check(self, run: Run) -> None:
+        """Measures each standstill against a limit that follows from this poll and the one before."""
         longest_by_poll: dict[int, float] = {}
         while True:
             poll = self.clock.pauses
@@ -86,8 +94,11 @@ class PollWatch:
                 self.problem = ""
 
     async def _wait_for_progress(self, run: Run, limit_s: float) -> float:
-        """Returns the seconds of the standstill. They are counted, not read from a clock: a suspended machine or a
-        blocked event loop is no fault of the source."""
+        """Waits until the source goes on, and returns the seconds of its standstill. Sets `problem` at the limit.
+
+        The seconds are counted, not read from a clock: a suspended machine or a blocked event loop is no fault of the
+        source.
+        """
         mark = self._progress.read_mark()
         still_s = 0.0
         while True:
@@ -102,7 +113,7 @@ class PollWatch:
 
 
 def _is_sleeping(coroutine: object) -> bool:
-    """Whether it waits in `asyncio.sleep`, as a plugin may between its polls."""
+    """Whether a coroutine waits in `asyncio.sleep`, as a plugin may between its polls."""
     while coroutine is not None:
         if getattr(coroutine, "cr_code", None) is asyncio.sleep.__code__:
             return True
@@ -111,7 +122,7 @@ def _is_sleeping(coroutine: object) -> bool:
 
 
 class _PausingClock:
-    """A source that sleeps is not in a poll. `pauses` counts the sleeps."""
+    """A clock whose sleeps count as pauses between two polls, not as a standstill."""
 
     def __init__(self, clock: Clock, progress: Progress) -> None:
         self._clock = clock
@@ -128,7 +139,7 @@ class _PausingClock:
 
 
 class _WatchedAccept:
-    """A source that waits for the bus does not hang."""
+    """An `accept` whose calls do not count as a standstill: a source that waits for the bus does not hang."""
 
     def __init__(self, accept: PipelinedAccept, progress: Progress) -> None:
         self._accept = accept
@@ -146,11 +157,13 @@ class _WatchedAccept:
     ) -> Sequence[Accepted | Exception]:
         return await self._wait_for_all(self._accept.many_after(messages, earlier))
 
-    async def _wait_for_all(self, results: Awaitable[Sequence[Accepted | Exception]]) -> list[Accepted | Exception]:
+    async def _wait_for_all(self, accepting: Awaitable[Sequence[Accepted | Exception]]) -> list[Accepted | Exception]:
         with self._progress.calling_bus():
-            return [self._watched(item) if isinstance(item, Accepted) else item for item in await results]
+            results = await accepting
+            return [self._watched(result) if isinstance(result, Accepted) else result for result in results]
 
     def _watched(self, accepted: Accepted) -> Accepted:
+        """Returns the result with a `planned` whose wait is no standstill either."""
         if accepted.planned is None:
             return accepted
         return replace(accepted, planned=partial(self._wait_for_plan, accepted.planned))

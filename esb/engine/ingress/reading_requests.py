@@ -1,5 +1,7 @@
-"""Requests that only read, or are passed on: their callers get 503 or 504 in place of a promise, and their work ends
-with their wait."""
+"""Ends the work of a request that only reads, or is passed on, when its caller stops waiting.
+
+Such a caller has no use for a later delivery, and so gets 503 or 504 instead of 202.
+"""
 
 from __future__ import annotations
 
@@ -51,7 +53,7 @@ STOPPED: Final = "the bus was stopped while its caller waited"
 
 
 class ReadingRequests:
-    """Accompanies the requests that belong to their callers. `problems` are for the status."""
+    """Watches these requests while their callers wait, and expires the work that is left afterwards."""
 
     def __init__(
         self,
@@ -63,6 +65,7 @@ class ReadingRequests:
         services: BusServices,
     ) -> None:
         self.problems = RequestProblems(outbound, store.clock, self._is_down)
+        """The failures that the status shows."""
         self._store = store
         self._clock = store.clock
         self._outbound = outbound
@@ -71,11 +74,15 @@ class ReadingRequests:
         self._counters = counters
         self._healths = services.healths
         self._withdrawn: set[int] = set()
+        """The rows of ended deliveries that a lane may still have."""
 
     async def answer(
         self, message: NewMessage, commit: Awaitable[tuple[Stored, Reply]], is_abandoned: Callable[[], bool] | None
     ) -> tuple[Stored, Reply]:
-        """Awaits the commit and the reply of any message. Of a request that only reads nothing is left afterwards."""
+        """Awaits the commit and the reply of any message.
+
+        Of a request that only reads nothing is left afterwards.
+        """
         reading = await self._find_reading(message.route, message.config_hash)
         if not reading.applies_to(message.source):
             return await commit
@@ -83,54 +90,68 @@ class ReadingRequests:
         try:
             stored, reply = await commit
         except asyncio.CancelledError:
-            await self._fail(message, reading, 503, GONE)
+            await self._fail(message, reading, status=503, reason=GONE)
             raise
         finally:
             watcher.cancel()
         if watcher.done():
-            return stored, await self._fail(message, reading, 503, watcher.result())
+            return stored, await self._fail(message, reading, status=503, reason=watcher.result())
         return stored, await self._conclude(message, reading, reply)
 
     async def await_passed(
         self, message: NewMessage, future: asyncio.Future[Reply], is_abandoned: Callable[[], bool] | None
     ) -> Reply:
-        """Waits for the reply. A write that is passed on, and was not sent, ends with the wait of its last caller."""
-        uid, reading = message.uid, await self._find_reading(message.route, message.config_hash)
+        """Waits for the reply.
+
+        A write that is passed on, and was not sent, ends with the wait of its last caller.
+        """
+        uid = message.uid
+        reading = await self._find_reading(message.route, message.config_hash)
         if is_abandoned is None or not reading.passed_to or reading.applies_to(message.source):
             return await self._pending_replies.wait(future, uid, reading.timeout_s)
-        ends = self._clock.now() + reading.timeout_s
-        while not future.done() and not is_abandoned() and self._clock.now() < ends:
+        deadline = self._clock.now() + reading.timeout_s
+        while not future.done() and not is_abandoned() and self._clock.now() < deadline:
             await self._pending_replies.wait(future, uid, CHECK_INTERVAL_S)
         if future.done():
             self.problems.add_result(message, future.result().status)
             return future.result()
         future.cancel()
-        why = ("D461", GONE) if is_abandoned() else ("D462", f"no result within {reading.timeout_s:g} s")
+        is_gone = is_abandoned()
+        code = "D461" if is_gone else "D462"
+        reason = GONE if is_gone else f"no result within {reading.timeout_s:g} s"
         with suppress(StoreError):  # the request expires with its timeout
-            while not (reply := await self._end_unsent(message, reading, *why)) and self._clock.now() < ends:
+            reply = await self._end_unsent(message, reading, code, reason)
+            while not reply and self._clock.now() < deadline:
                 await self._clock.sleep(CHECK_INTERVAL_S)
+                reply = await self._end_unsent(message, reading, code, reason)
             return reply or open_reply(uid)
         return open_reply(uid)
 
     async def _end_unsent(
         self, message: NewMessage | OpenMessage, reading: ReadingRoute, code: str, reason: str
     ) -> Reply | None:
-        """Ends a request that is passed on, unless its target may have it. Returns the reply for its caller, or None
-        if an attempt must end first."""
-        uid, target = message.uid, reading.passed_to
+        """Ends a request that is passed on, unless its target may have it.
+
+        Returns the reply for its caller, or None if an attempt must end first.
+        """
+        uid = message.uid
+        target = reading.passed_to
         rows = await self._store.read(unfinished_work.read_undelivered, uid, ())
-        own = [row for row in rows if row.target == target]
-        unsent = {row.id for row in own if unfinished_work.is_unsent(row)}
+        to_target = [row for row in rows if row.target == target]
+        unsent = {row.id for row in to_target if unfinished_work.is_unsent(row)}
         if reading.delivers_late or self._pending_replies.is_awaited(uid):
             return open_reply(uid)
-        if (lane := self._outbound.lanes.get(target)) is not None:
-            if not unsent.isdisjoint(lane.outcomes.under_way) or any(row.state == "forwarded" for row in own):
+        lane = self._outbound.lanes.get(target)
+        if lane is not None:
+            if not unsent.isdisjoint(lane.outcomes.under_way) or any(row.state == "forwarded" for row in to_target):
                 return None
-            # A row may be on its way to the broker, or have reached it just before a crash.
-            if self.problems.uses_broker(lane) and (
-                isinstance(message, OpenMessage) or not all(self._take_back(target, it) for it in unsent)
-            ):
-                return None
+            if self.problems.uses_broker(lane):
+                if isinstance(message, OpenMessage):
+                    return None  # a row may have reached the broker just before a crash
+                for row_id in unsent:
+                    is_taken_back = self._take_back(target, row_id)
+                    if not is_taken_back:
+                        return None  # it is on its way to the broker
         expire = partial(unfinished_work.expire_unsent, uid=uid, target=target, routes=reading.routes, reason=reason)
         self._store.erased_deliveries |= unsent  # before the write, during which a lane could begin
         try:
@@ -139,31 +160,38 @@ class ReadingRequests:
             self._store.erased_deliveries -= unsent
         self._store.erased_deliveries.update(ended)
         self._withdraw(ended, promoted)
-        if ended:
-            self.report(message, reading, code, reason, targets=ended.values())
-            self._pending_replies.resolve(uid, unanswered_reply(uid, 503))  # for a repeat that has come meanwhile
-        return gateway_timeout_reply(uid, is_unsent=True) if ended else open_reply(uid)
+        if not ended:
+            return open_reply(uid)
+        self.report(message, reading, code, reason, targets=ended.values())
+        self._pending_replies.resolve(uid, unanswered_reply(uid, status=503))  # for a repeat that has come meanwhile
+        return gateway_timeout_reply(uid, is_unsent=True)
 
     async def _find_reading(self, route: str, config_hash: str) -> ReadingRoute:
+        """Returns the rules for the callers of a route in a configuration; "" is the running one."""
         planner = await self._planners.planner(route, config_hash)
         return ReadingRoute() if planner is None else planner.route.reading
 
     async def _watch(self, message: NewMessage, reading: ReadingRoute, is_abandoned: Callable[[], bool] | None) -> str:
-        """Ends the wait when it has no purpose any more, and returns the reason. A delivery must be stuck at two checks
-        in a row, since it may just be on its way to its lane or back."""
-        reason, stuck = "", dict[int, str]()
+        """Ends the wait when it has no purpose any more, and returns the reason.
+
+        A delivery must be stuck at two checks in a row, since it may just be on its way to its lane or back.
+        """
+        reason = ""
+        stuck: dict[int, str] = {}
         while not reason:
             await self._clock.sleep(CHECK_INTERVAL_S)
-            before, stuck = stuck, await self._read_stuck(message, reading)
+            before = stuck
+            stuck = await self._read_stuck(message, reading)
             if is_abandoned is not None and is_abandoned():
                 reason = GONE
             elif stuck and stuck == before:
-                reason = f"{', '.join(sorted(set(stuck.values())))} is not available"
+                targets = sorted(set(stuck.values()))
+                reason = f"{', '.join(targets)} is not available"
         self._pending_replies.resolve(message.uid, open_reply(message.uid))
         return reason
 
     async def _read_stuck(self, message: NewMessage, reading: ReadingRoute) -> dict[int, str]:
-        """The targets of the waiting deliveries by row, if all of them are stuck: one that is not may be enough."""
+        """Reads the undelivered rows of a request, and returns the result of `find_stuck`."""
         lanes = self._outbound.lanes
         if not any(lane.outcomes.outage.has_failed or self._is_down(name) for name, lane in lanes.items()):
             return {}  # a bus that is only slow needs no further reads
@@ -173,22 +201,31 @@ class ReadingRequests:
         return {}
 
     def find_stuck(self, rows: Sequence[Any], message: NewMessage, reading: ReadingRoute) -> dict[int, str]:
-        """`_read_stuck` for undelivered rows that are known."""
+        """Returns the targets of the waiting deliveries by row, if all of them are stuck.
+
+        Otherwise it returns nothing: one delivery that goes on may be enough for the reply.
+        """
         waiting = [row for row in rows if row.state in WAITING_STATES and row.target in self._outbound.lanes]
-        are_stuck = all(self._is_stuck(row, message, reading) for row in waiting)
-        return {row.id: row.target for row in waiting if are_stuck}
+        if all(self._is_stuck(row, message, reading) for row in waiting):
+            return {row.id: row.target for row in waiting}
+        return {}
 
     def find_outage(self, rows: Sequence[Any]) -> tuple[int, str] | None:
-        """The status and the reason, if a request has failed because a target of these rows has not responded."""
+        """Returns the status and the reason for a failed request, if a target of these rows has not responded."""
         for row in rows:
             if row.target in self._outbound.lanes and row.state != "dropped" and row.kind != "permanent":
-                return 504 if row.kind is None else 503, f"{row.target} has not responded"
+                status = 504 if row.kind is None else 503
+                return status, f"{row.target} has not responded"
         return None
 
     def _is_stuck(self, row: Any, message: NewMessage, reading: ReadingRoute) -> bool:
-        """A request to a target that is down is sent all the same where the lane allows it: else nobody would notice
-        that the target works again."""
-        if row.expires is not None and row.expires < message.accepted_at + reading.timeout_s and self._may_miss(row):
+        """Whether the caller would wait for this delivery in vain.
+
+        A request to a target that is down is sent all the same where the lane allows it: else nobody would notice that
+        the target works again.
+        """
+        expires_first = row.expires is not None and row.expires < message.accepted_at + reading.timeout_s
+        if expires_first and self._may_miss(row):
             return False
         if row.id in self._outbound.lanes[row.target].outcomes.under_way:
             return self._is_down(row.target) and self._clock.now() >= message.accepted_at + PROBE_WAIT_S
@@ -197,12 +234,15 @@ class ReadingRequests:
 
     def _may_miss(self, row: Any) -> bool:
         """Whether the step that has sent this request can go on without the response."""
-        planner, at = self._planners.current(row.route), step_of_request(row.nr)
-        steps = () if planner is None else planner.spec.do[at : at + 1]
+        planner = self._planners.current(row.route)
+        index = step_of_request(row.nr)
+        steps = () if planner is None else planner.spec.do[index : index + 1]
         return any(step.effect.responses == "used" for step in steps)
 
     def _is_down(self, target: str) -> bool:
-        lane, health = self._outbound.lanes.get(target), self._healths.get(f"target.{target}")
+        """Whether a target is missing, paused or failing, or the bus drains. A group is down if all its members are."""
+        lane = self._outbound.lanes.get(target)
+        health = self._healths.get(f"target.{target}")
         if lane is None or self._store.is_draining or lane.flow.current_pause is not None:
             return True
         if lane.spec.members:
@@ -210,28 +250,35 @@ class ReadingRequests:
         return bool(lane.flow.failure_summary) or (not lane.is_connected and getattr(health, "state", "") == "down")
 
     async def _conclude(self, message: NewMessage, reading: ReadingRoute, reply: Reply) -> Reply:
-        """The reply for the caller. One that comes after the timeout may be made of an expired request."""
-        uid, routes = message.uid, reading.routes
+        """Ends the remaining work of a request that has a reply, and returns the reply for its caller.
+
+        A reply that comes after the timeout is replaced by 504, because it may be made of an expired request.
+        """
+        uid = message.uid
+        routes = reading.routes
         if self._clock.now() >= message.accepted_at + reading.timeout_s or reply == open_reply(uid):
-            return await self._fail(message, reading, 504, f"no result within {reading.timeout_s:g} s")
+            return await self._fail(message, reading, status=504, reason=f"no result within {reading.timeout_s:g} s")
         with suppress(StoreError):  # the caller gets the result all the same
-            rows = await self._store.read(unfinished_work.read_undelivered, uid, routes) if reply.status == 502 else []
-            if outage := self.find_outage(rows):
-                return await self._fail(message, reading, *outage)
-            left = await self._store.read(unfinished_work.read_unfinished, uid, routes)
-            held = [item for item in left if item.state in HELD_STATES]
+            if reply.status == 502:
+                rows = await self._store.read(unfinished_work.read_undelivered, uid, routes)
+                outage = self.find_outage(rows)
+                if outage:
+                    status, reason = outage
+                    return await self._fail(message, reading, status, reason)
+            unfinished = await self._store.read(unfinished_work.read_unfinished, uid, routes)
+            held = [work for work in unfinished if work.state in HELD_STATES]
             if held:
                 await self._end_held(message, reading, held)
                 return as_expired(reply)
-            if left:
+            if unfinished:
                 await self._expire(uid, reading, ANSWERED)
         self.problems.add_result(message, reply.status)
         return reply
 
     async def _end_held(self, message: NewMessage, reading: ReadingRoute, held: Sequence[Any]) -> None:
-        """Raises StoreError."""
+        """Expires and reports a request whose work would else wait for an operator. Raises StoreError."""
         try:
-            rows = await self._store.read(stored_messages, [item.id for item in held], self._store.bodies.file)
+            rows = await self._store.read(stored_messages, [work.id for work in held], self._store.bodies.file)
             sent = await self._store.read(unfinished_work.read_targets, message.uid, reading.routes)
         finally:
             await self._expire(message.uid, reading, ANSWERED)
@@ -239,8 +286,10 @@ class ReadingRequests:
         self.report_held(message, held[0].reason, errors, sent)
 
     async def _fail(self, message: NewMessage | OpenMessage, reading: ReadingRoute, status: int, reason: str) -> Reply:
+        """Expires and reports a request without a result. Returns the reply with this status."""
         targets = await self._expire(message.uid, reading, reason)
-        self.report(message, reading, "D461" if status == 503 else "D462", reason, targets=targets)
+        code = "D461" if status == 503 else "D462"
+        self.report(message, reading, code, reason, targets=targets)
         return unanswered_reply(message.uid, status)
 
     def report(
@@ -256,20 +305,27 @@ class ReadingRequests:
         failure = self._count(message, code, reason)
         names = sorted(self._outbound.lanes.keys() & targets)
         if reason is GONE:
-            self.problems.add_abandoned(message.route, failure, names, message.accepted_at + reading.timeout_s)
+            deadline = message.accepted_at + reading.timeout_s
+            self.problems.add_abandoned(message.route, failure, names, deadline)
         else:
             self.problems.add_failure(message.route, failure, names)
 
     def report_held(self, message: NewMessage, reason: str, errors: Sequence[Problem], sent: Mapping[int, str]) -> None:
-        """Counts a request that a step or a target has refused. `sent` has the targets of its deliveries by row."""
-        failure = self._count(message, "D460", reason[:300] or "its target has refused it")
-        last = max(((row, target) for row, target in sent.items() if target in self._outbound.lanes), default=None)
+        """Counts a request that a step or a target has refused.
+
+        `sent` has the targets of its deliveries by row.
+        """
+        failure = self._count(message, code="D460", reason=reason[:300] or "its target has refused it")
+        in_lanes = [(row, target) for row, target in sent.items() if target in self._outbound.lanes]
+        last = max(in_lanes, default=None)
         is_unplannable = last is None and message.state == "dead"
         self.problems.count_errors(message, errors)
         if is_unplannable or not self.problems.is_wrong_value(message, errors, last):
-            self.problems.add_failure(message.route, failure, () if last is None else last[1:])
+            targets = () if last is None else (last[1],)
+            self.problems.add_failure(message.route, failure, targets)
 
     def _count(self, message: NewMessage | OpenMessage, code: str, reason: str) -> FailedRead:
+        """Counts and logs a request without a result. Returns its failure for the status."""
         route = message.route
         self._counters.refused(route, code)
         extra = about_message(message, "request.unanswered", code)
@@ -298,31 +354,35 @@ class ReadingRequests:
         self._forget_withdrawn(list(ended))
 
     def _take_back(self, target: str, row: int) -> bool:
-        """Takes a row out of its window. False: a worker or the broker has it."""
+        """Takes a row out of its window. Returns False if a worker or the broker has it."""
         window = self._outbound.relay.windows.get(target)
-        if window is not None and row in window.rows and window.withdraw(row):
+        if window is None or row not in window.rows:
+            return True
+        is_withdrawn = window.withdraw(row)
+        if is_withdrawn:
             window.put_back(row)
-        return window is None or row not in window.rows
+        return row not in window.rows
 
-    def _forget_withdrawn(self, new: Sequence[int]) -> None:
+    def _forget_withdrawn(self, newly_withdrawn: Sequence[int]) -> None:
         """Removes the marks that keep ended deliveries from being sent, as soon as no lane has these."""
         windows = self._outbound.relay.windows.values()
         if not any(window.reading for window in windows):
             gone = {row for row in self._withdrawn if not any(row in window.rows for window in windows)}
             self._withdrawn -= gone
             self._store.erased_deliveries -= gone
-        self._withdrawn.update(new)
+        self._withdrawn.update(newly_withdrawn)
 
     async def expire_interrupted(self, routes: Sequence[str]) -> None:
         """Ends the requests whose callers were waiting when the last run ended. Call it before the lanes start."""
         for route in routes:
-            if not (current := await self._find_reading(route, "")).has_callers:
+            current = await self._find_reading(route, config_hash="")
+            if not current.has_callers:
                 continue
             rows = await self._store.read(unfinished_work.read_last_requests, route, current.timeout_s + CRASH_MARGIN_S)
             for row in await self._store.read(stored_messages, rows, self._store.bodies.file):
                 reading = await self._find_reading(route, row.config_hash)
-                left = await self._store.read(unfinished_work.read_unfinished, row.uid, reading.routes)
-                if left and reading.applies_to(row.source):
-                    await self._fail(row, reading, 503, STOPPED)
-                elif left and reading.passed_to:
-                    await self._end_unsent(row, reading, "D461", STOPPED)
+                unfinished = await self._store.read(unfinished_work.read_unfinished, row.uid, reading.routes)
+                if unfinished and reading.applies_to(row.source):
+                    await self._fail(row, reading, status=503, reason=STOPPED)
+                elif unfinished and reading.passed_to:
+                    await self._end_unsent(row, reading, code="D461", reason=STOPPED)

@@ -45,10 +45,10 @@ class ReplyWaiter:
     async def commit(
         self, acceptance: Acceptance, on_stored: Callable[[], None], is_abandoned: Callable[[], bool] | None
     ) -> tuple[Stored, Reply]:
-        """Commits the message and returns the reply for its sender: the stored one of a duplicate, or the outcome of
-        the deliveries; 202 when the time is over first. `on_stored` is called between the commit and the wait.
+        """Commits the message, and returns the result of the commit with the reply for its sender.
 
-        The wait begins before the commit, so that no outcome is missed.
+        The reply is the stored one of a duplicate, or the outcome of the deliveries; 202 when the time is over first.
+        The reply is expected before the commit, so that no outcome is missed. `on_stored` is called after the commit.
         """
         uid = acceptance.message.uid
         with self._pending_replies.expect(uid) as future:
@@ -60,8 +60,10 @@ class ReplyWaiter:
                 return stored, self._pending_replies.duplicate_reply(stored.uid, stored.state)
             if future.done() and stored.uid == uid:
                 return stored, future.result()
-            if stored.duplicate and stored.state != "open" and (ended := await self._ended_reply(stored)) is not None:
-                return stored, ended
+            if stored.duplicate and stored.state != "open":
+                ended_reply = await self._ended_reply(stored)
+                if ended_reply is not None:
+                    return stored, ended_reply
             message = acceptance.message
             immediate = None if message.stage else immediate_reply(self._reply, uid, message, message.made_messages)
             if not stored.duplicate and immediate is not None:
@@ -70,16 +72,24 @@ class ReplyWaiter:
                 return stored, accepted_reply(stored.uid)
             if stored.uid == uid:
                 return stored, await self._wait(message, future, is_abandoned)
-        return stored, await self._wait_for_new_uid(replace(message, uid=stored.uid), is_abandoned)
+        renamed = replace(message, uid=stored.uid)
+        return stored, await self._wait_for_new_uid(renamed, is_abandoned)
 
     async def _wait(self, message: NewMessage, future: Future[Reply], is_abandoned: Callable[[], bool] | None) -> Reply:
-        uid, has_prefix = message.uid, REQUEST_HEADER in message.headers
+        """Waits for the reply to a stored message.
+
+        A request below a prefix that expires with this wait gets a gateway timeout instead of 202.
+        """
+        uid = message.uid
+        has_prefix = REQUEST_HEADER in message.headers
         if has_prefix and CALLER_HEADER in message.headers:
             reply = await self._await_passed(message, future, is_abandoned)
         else:
             reply = await self._pending_replies.wait(future, uid, self._reply.timeout)
-        ends_here = has_prefix and (self._reply.kind, self._reply.late) == ("from", "expire")
-        return gateway_timeout_reply(uid) if ends_here and reply == open_reply(uid) else reply
+        expires_now = has_prefix and self._reply.kind == "from" and self._reply.late == "expire"
+        if expires_now and reply == open_reply(uid):
+            return gateway_timeout_reply(uid)
+        return reply
 
     def _has_skipped_reply(self, message: NewMessage) -> bool:
         """Whether the reply had to come from a step of the message's own route, and all steps have run without one."""
@@ -89,25 +99,30 @@ class ReplyWaiter:
         return planner is not None and not has_answers_step(steps_of(planner.spec, {}))
 
     async def _wait_for_new_uid(self, message: NewMessage, is_abandoned: Callable[[], bool] | None) -> Reply:
-        """Waits for a message that got another uid in the commit: its key was used again after its end. The state is
-        read by the writer, so that the reply of an earlier commit comes first."""
+        """Waits for a message that got another uid in the commit: its key was used again after its end.
+
+        The state is read by the writer, so that the reply of an earlier commit comes first.
+        """
         with self._pending_replies.expect(message.uid) as future:
-            found = await self._store.write(lambda transaction: read_end(transaction.db, message.uid))
-            if found is not None and not future.done():
-                state, reason, saved = found
-                return final_reply(message.uid, state, reason) if saved is None else decode_reply(saved)
+            ending = await self._store.write(lambda transaction: read_end(transaction.db, message.uid))
+            if ending is not None and not future.done():
+                state, reason, saved_reply = ending
+                return final_reply(message.uid, state, reason) if saved_reply is None else decode_reply(saved_reply)
             return await self._wait(message, future, is_abandoned)
 
     def _limit_awaited(self, acceptance: Acceptance) -> Acceptance:
         """Lets an awaited delivery expire together with the sender's request, unless `late = "deliver"`."""
         message = acceptance.message
         deliveries = limit_deliveries(self._reply, message.accepted_at, message.deliveries)
-        made = limit_made_messages(self._reply, message.accepted_at, message.made_messages)
-        return replace(acceptance, message=replace(message, deliveries=deliveries, made_messages=made))
+        made_messages = limit_made_messages(self._reply, message.accepted_at, message.made_messages)
+        limited = replace(message, deliveries=deliveries, made_messages=made_messages)
+        return replace(acceptance, message=limited)
 
     async def _ended_reply(self, stored: Stored) -> Reply | None:
-        """The reply to a duplicate of a message that has ended; None while it may still come from a message that was
-        made of it."""
+        """Returns the reply to a duplicate of a message that has ended.
+
+        Returns None while the reply may still come from a message that was made of the original.
+        """
         reason: str | None = ""
         if self._reply.kind == "from" and stored.state in ("done", "split"):
             reason = await self._store.query(no_reply_reason, stored.uid, self._reply)

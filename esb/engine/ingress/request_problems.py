@@ -25,11 +25,13 @@ FAILURES_OF_EVERY_CALLER: Final = 10
 
 
 class Backend(Struct, frozen=True):
-    """A target when a request ended: the number of its `answers` so far, and the `rows` that it was working on."""
+    """The state of a target at the moment when a request ended."""
 
     lane: Lane
     answers: int
+    """The number of its responses until then."""
     rows: frozenset[int]
+    """The deliveries that it was working on."""
 
     @property
     def is_still_busy(self) -> bool:
@@ -37,20 +39,26 @@ class Backend(Struct, frozen=True):
 
 
 class FailedRead(Struct, frozen=True, kw_only=True):
-    """The last request of a route that got no result, and the number of such requests in this series. `uid` is
-    "" if it was not stored. It has waited for `backends`; with `is_outage` they were known to fail."""
+    """The last request of a route that got no result."""
 
     at: float
     uid: str
+    """Empty if the request was not stored."""
     code: str
     reason: str
     count: int = 1
+    """The number of such requests in this series."""
     backends: Sequence[Backend] = ()
+    """The targets that the request has waited for."""
     is_outage: bool = False
+    """These targets were known to fail."""
 
 
 class RequestProblems:
-    """The problems by route. An outage ends when its targets work again, and any other failure with a result."""
+    """Keeps the failures of requests by route.
+
+    An outage ends when its targets work again, and any other failure when a request gets a result.
+    """
 
     def __init__(self, outbound: Outbound, clock: Clock, is_down: Callable[[str], bool]) -> None:
         self._outbound = outbound
@@ -59,12 +67,15 @@ class RequestProblems:
         self._failures: dict[str, FailedRead] = {}
         self._abandoned: dict[str, FailedRead] = {}
         self._working_configs: dict[str, str] = {}
+        """By route: the hash of the last configuration that has given a result."""
         self._failed_expressions = Counter[tuple[str, str]]()
+        """By route and hash of its configuration."""
 
     def list_open(self) -> dict[str, FailedRead]:
-        """The routes that need an operator now."""
-        hanging = {route: left for route, left in self._abandoned.items() if self._has_failed_since(left)}
-        return hanging | {route: failure for route, failure in self._failures.items() if self._lasts(failure)}
+        """Returns the failures that need an operator now, by route."""
+        hanging = {route: failure for route, failure in self._abandoned.items() if self._has_failed_since(failure)}
+        lasting = {route: failure for route, failure in self._failures.items() if self._lasts(failure)}
+        return hanging | lasting
 
     def add_failure(self, route: str, failure: FailedRead, targets: Iterable[str]) -> None:
         """Records a failure that its caller has not caused."""
@@ -75,8 +86,11 @@ class RequestProblems:
         self._failures[route] = replace(failure, count=count, backends=failing or backends, is_outage=bool(failing))
 
     def add_abandoned(self, route: str, failure: FailedRead, targets: Sequence[str], deadline: float) -> None:
-        """Records a request whose caller has left. It is a problem only if a target fails, or is still silent at the
-        `deadline`. The oldest such request is kept, or impatient callers would hide a target that hangs."""
+        """Records a request whose caller has left.
+
+        It is a problem only if a target fails, or is still silent at the `deadline`. The oldest such request is kept,
+        or impatient callers would hide a target that hangs.
+        """
         backends = self._observe(targets)
         failure = replace(failure, reason=f"{failure.reason}, and {', '.join(targets)} has not responded")
         before = self._abandoned.get(route)
@@ -91,9 +105,12 @@ class RequestProblems:
         if status < 400:
             self._working_configs[route] = message.config_hash
         failure = self._failures.get(route)
-        if failure is None or status >= (400 if failure.code == "D460" else 500):
+        if failure is None:
             return
-        if all(self._has_answered(item) or self.uses_broker(item.lane) for item in failure.backends):
+        lowest_failing_status = 400 if failure.code == "D460" else 500
+        if status >= lowest_failing_status:
+            return
+        if all(self._has_answered(backend) or self.uses_broker(backend.lane) for backend in failure.backends):
             del self._failures[route]
 
     def count_errors(self, message: NewMessage, errors: Sequence[Problem]) -> None:
@@ -102,13 +119,16 @@ class RequestProblems:
             self._failed_expressions[message.route, message.config_hash] += 1
 
     def _fails_for_everybody(self, message: NewMessage) -> bool:
+        """Whether the configuration of this message has failed many requests, and has not given a result yet."""
         if self._working_configs.get(message.route) == message.config_hash:
             return False
         return self._failed_expressions[message.route, message.config_hash] >= FAILURES_OF_EVERY_CALLER
 
     def is_wrong_value(self, message: NewMessage, errors: Sequence[Problem], last: tuple[int, str] | None) -> bool:
-        """Whether a caller's value has stopped its request: before any target was asked, or at the `last` one. That is
-        the row of a delivery and its target."""
+        """Whether a caller's value has stopped its request: before any target was asked, or at the last one.
+
+        `last` has the row and the target of the last delivery.
+        """
         if any(error.code in _FAULTS_OF_CODE for error in errors):
             return False
         if last is None:
@@ -121,19 +141,25 @@ class RequestProblems:
         return bool(lane.spec.partitions) and lane.queue is not self._outbound.relay.windows.get(lane.name)
 
     def _observe(self, targets: Iterable[str]) -> list[Backend]:
+        """Returns the present state of these targets."""
         lanes = [self._outbound.lanes[name] for name in targets]
-        return [Backend(lane, lane.outcomes.outage.answers, frozenset(lane.outcomes.under_way)) for lane in lanes]
+        return [
+            Backend(lane=lane, answers=lane.outcomes.outage.answers, rows=frozenset(lane.outcomes.under_way))
+            for lane in lanes
+        ]
 
     def _lasts(self, failure: FailedRead) -> bool:
+        """Whether a failure is recent and, if it is an outage, one of its targets still fails."""
         is_recent = self._clock.now() < failure.at + FAILURE_SHOWN_S
         return is_recent and (not failure.is_outage or any(map(self._is_failing, failure.backends)))
 
-    def _has_failed_since(self, left: FailedRead) -> bool:
-        hangs = self._clock.now() >= left.at and any(map(self._is_silent, left.backends))
-        return self._lasts(left) and (hangs or any(map(self._is_failing, left.backends)))
+    def _has_failed_since(self, failure: FailedRead) -> bool:
+        """Whether a target of an abandoned request fails now, or is silent beyond the deadline."""
+        hangs = self._clock.now() >= failure.at and any(map(self._is_silent, failure.backends))
+        return self._lasts(failure) and (hangs or any(map(self._is_failing, failure.backends)))
 
     def _has_answered(self, backend: Backend) -> bool:
-        """A target that a reload has changed begins anew."""
+        """Whether the target has responded since it was observed, or a reload has replaced it."""
         lane = backend.lane
         return self._outbound.lanes.get(lane.name) is not lane or lane.outcomes.outage.answers != backend.answers
 

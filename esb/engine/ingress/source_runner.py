@@ -40,8 +40,11 @@ log = logging.getLogger("esb.sources")
 OPEN_TIMEOUT_S = 30.0
 """Seconds that a source may take to open."""
 
-MIN_RETRY_DELAY_S, MAX_RETRY_DELAY_S = 1.0, 60.0
-"""Seconds before a failed source is opened again: the first delay, and the longest."""
+MIN_RETRY_DELAY_S = 1.0
+"""The shortest delay before a failed source is opened again."""
+
+MAX_RETRY_DELAY_S = 60.0
+"""The longest such delay. After a run that has lasted longer, the delays begin anew."""
 
 RECOVERY_S = 5.0
 """Seconds that a source which has failed while it ran must run again, before it counts as up without a report."""
@@ -56,8 +59,10 @@ class LeaseLost(EsbError):
 
 
 class RouteFormat:
-    """The accepted format of a route's current configuration. It is computed once for each configuration, so that
-    callers can read it as often as they like."""
+    """The accepted format of a route's current configuration.
+
+    It is computed once for each configuration, so that callers can read it as often as they like.
+    """
 
     def __init__(self, planner: Callable[[], Planner | None], source: SourceSpec) -> None:
         self._source = source
@@ -66,30 +71,38 @@ class RouteFormat:
 
     def __call__(self) -> AcceptedFormat:
         planner = self._planner()
-        if planner is not None and planner is not self._known[0]:
-            found, source = accepted_format(planner.route), self._source
-            found = replace(found, version=source.version, limit_policies=source.limit_policies)
-            found = replace(
-                found,
-                reads_cookie=planner.route.reads_cookie,
-                answers_head=planner.route.reading.has_callers,
-                passed_logins=planner.route.passed_logins,
-                is_strict=planner.route.spec.strict,
+        known_for, route_format = self._known
+        if planner is not None and planner is not known_for:
+            route = planner.route
+            has_topic = any(to.topic is not None for to in route.spec.recipients)
+            route_format = replace(
+                accepted_format(route),
+                version=self._source.version,
+                limit_policies=self._source.limit_policies,
+                reads_cookie=route.reads_cookie,
+                answers_head=route.reading.has_callers,
+                passed_logins=route.passed_logins,
+                is_strict=route.spec.strict,
+                is_ordered=route.is_ordered or has_topic,
             )
-            has_topic = any(to.topic is not None for to in planner.route.spec.recipients)
-            self._known = planner, replace(found, is_ordered=planner.route.is_ordered or has_topic)
-        return self._known[1]
+            self._known = planner, route_format
+        return route_format
 
 
 def accepted_format(route: CompiledRoute) -> AcceptedFormat:
-    """The accepted format of a compiled route. Only steps that every message passes, before anything is made of it,
-    define it."""
-    media, contract, follows_charset = "", None, False
+    """Returns the accepted format of a compiled route.
+
+    Only steps that every message passes, before anything is made of it, define it.
+    """
+    media = ""
+    contract = None
+    follows_charset = False
     for step in route.steps:
         if contract is not None or step.condition is not None or step.kind not in ("read", "check"):
             break
         if step.kind == "read":
-            media, follows_charset = step.step.codec.media_type, step.step.follows_charset
+            media = step.step.codec.media_type
+            follows_charset = step.step.follows_charset
         elif (step.bad or route.spec.bad).kind != "note":
             contract = step.step.contract
     answered = any(source.reply.kind == "from" for source in route.spec.sources)
@@ -120,34 +133,43 @@ class Schedule(Protocol):
 
 
 class SourceState(msgspec.Struct):
-    """One running source. `paused` is why it may not run, `paused_until` the end of the pause (seconds since the
-    epoch). `changed` is set when its state changes, `task` runs it. `is_local`: this process runs it, no other worker
-    or node. `closed_reason` is set outside its opening hours. `schedule` is set while a timer runs.
-    `has_failed`: its last run has ended by itself. `is_opening`: this process is about to run it. `watch` is
-    set while it polls."""
+    """The state of one source in a running bus."""
 
     route: RouteSpec
     spec: SourceSpec
     name: str
     paused: str | None = None
+    """The reason why its route is paused."""
     paused_until: float | None = None
+    """The end of that pause, in seconds since the epoch."""
     connection_pause: ConnectionPause | None = None
     changed: asyncio.Event = msgspec.field(default_factory=asyncio.Event)
+    """Wakes the task when a pause begins, changes or ends."""
     task: asyncio.Task[None] | None = None
+    """The task of `run_source`."""
     is_local: bool = False
+    """This process runs the source, and does not wait for another worker or node."""
     closed_reason: str = ""
+    """Set outside its opening hours."""
     schedule: Schedule | None = None
+    """Set while a timer runs."""
     has_failed: bool = False
+    """Its last run has ended by itself."""
     is_opening: bool = False
+    """This process is about to run it."""
     watch: PollWatch | None = None
+    """Set while a source that polls is running."""
     login: SourceLogin | None = None
+    """Set if it logs in to an account."""
 
     def set_pause(self, reason: str | None, until: float | None) -> None:
         """Pauses the source for this reason; None resumes it."""
-        self.paused, self.paused_until = reason, until
+        self.paused = reason
+        self.paused_until = until
         self.changed.set()
 
     def set_connection_pause(self, pause: ConnectionPause | None) -> None:
+        """Pauses the source together with its connection; None ends that pause."""
         if pause != self.connection_pause:
             self.connection_pause = pause
             self.changed.set()
@@ -161,39 +183,47 @@ class SourceState(msgspec.Struct):
 
 
 class SourceRunner(msgspec.Struct, frozen=True, kw_only=True):
-    """The dependencies of a running source. `planner` finds the planner of a route, `make_acceptor` makes the source's
-    `accept`, `end_pause` is called when a pause is over. `lease` waits while another worker runs the source, and gives
-    the share that this one runs. `config` returns the running configuration, which may be newer than the one in
-    `services`."""
+    """The dependencies of a running source."""
 
     services: BusServices
     clock: Clock
     watchdog: Watchdog
     config: Callable[[], Config]
+    """Returns the running configuration, which may be newer than the one in `services`."""
     planner: Callable[[str], Planner | None]
+    """Returns the planner of a route."""
     end_pause: Callable[[SourceState], None]
+    """Is called when the time of a pause is over."""
     make_acceptor: Callable[[SourceState], ClosableAccept]
+    """Makes the `accept` of the source."""
     lease: Callable[[SourceState], AbstractAsyncContextManager[Share]]
+    """Waits while another worker runs the source, and gives the share that this one runs."""
     ordered_deliveries_ended: Callable[[], Awaitable[None]]
     lack_of_room: Callable[[], str]
     problems: SourceProblems
     worker: int
+    """The number of this worker."""
 
 
 def sources_of(config: Config) -> Iterator[tuple[str, RouteSpec, SourceSpec]]:
-    """Every source with its name and its route."""
+    """Yields every source with its name and its route."""
     for route in config.routes.values():
         for number, source in enumerate(route.sources):
             yield source_name(route.name, number), route, source
 
 
 def source_id_lifetimes(config: Config) -> dict[str, float]:
-    """The seconds for which a source may repeat a message, by source. Sources that declare nothing are left out."""
-    return {
-        name: seconds
-        for name, _, spec in sources_of(config)
-        if (declared := spec.component.source_id_lifetime) and (seconds := declared(spec.options)) is not None
-    }
+    """Returns the seconds for which a source may repeat a message, by source.
+
+    Sources that declare nothing are left out.
+    """
+    lifetimes = {}
+    for name, _, spec in sources_of(config):
+        find_lifetime = spec.component.source_id_lifetime
+        seconds = find_lifetime(spec.options) if find_lifetime else None
+        if seconds is not None:
+            lifetimes[name] = seconds
+    return lifetimes
 
 
 def is_spare_worker(worker: int, spec: SourceSpec) -> bool:
@@ -202,7 +232,7 @@ def is_spare_worker(worker: int, spec: SourceSpec) -> bool:
 
 
 def declared_encoding(planner: Planner | None) -> str | None:
-    """The encoding that a route's first read step declares, for its sources."""
+    """Returns the encoding that a route's first read step declares, for its sources."""
     return None if planner is None else first_read_encoding(planner.route)
 
 
@@ -224,14 +254,15 @@ async def run_source(state: SourceState, runner: SourceRunner) -> None:
 
 
 async def _keep_running(state: SourceState, runner: SourceRunner) -> None:
-    wait = MIN_RETRY_DELAY_S
+    """Runs the source whenever it may run, with a growing delay after each failure. Ends only by cancellation."""
+    delay_s = MIN_RETRY_DELAY_S
     while True:
         state.changed.clear()
-        begun = runner.clock.now()
+        started = runner.clock.now()
         try:
             if state.pause_reason is not None:
                 await _wait_for_resume(state, runner)
-            elif state.spec.window is not None and not state.spec.window.is_open(begun, runner.services.zone):
+            elif state.spec.window is not None and not state.spec.window.is_open(started, runner.services.zone):
                 await _wait_for_hours(state, state.spec.window, runner)
             else:
                 await _run_until_changed(state, runner)
@@ -244,8 +275,12 @@ async def _keep_running(state: SourceState, runner: SourceRunner) -> None:
             runner.services.health(state.name, "down", describe(error), cause_code(error))
             if not isinstance(error, (EsbError, OSError)):
                 log.error("%s: error in its code", state.name, exc_info=error, extra={"component": state.name})
-        wait = MIN_RETRY_DELAY_S if runner.clock.now() - begun > MAX_RETRY_DELAY_S else min(wait * 2, MAX_RETRY_DELAY_S)
-        await (runner.clock.sleep(wait) if state.login is None else state.login.back_off(wait))
+        has_run_long = runner.clock.now() - started > MAX_RETRY_DELAY_S
+        delay_s = MIN_RETRY_DELAY_S if has_run_long else min(delay_s * 2, MAX_RETRY_DELAY_S)
+        if state.login is None:
+            await runner.clock.sleep(delay_s)
+        else:
+            await state.login.back_off(delay_s)
 
 
 async def _wait_for_hours(state: SourceState, hours: OpeningHours, runner: SourceRunner) -> None:
@@ -254,7 +289,8 @@ async def _wait_for_hours(state: SourceState, hours: OpeningHours, runner: Sourc
     try:
         await _serve_closed(state, runner)
         now = runner.clock.now()
-        if (opens := hours.closed_until(now, runner.services.zone)) is not None:
+        opens = hours.closed_until(now, runner.services.zone)
+        if opens is not None:
             await sleep_or_event(runner.clock, opens - now, state.changed)
     finally:
         state.closed_reason = ""
@@ -262,9 +298,9 @@ async def _wait_for_hours(state: SourceState, hours: OpeningHours, runner: Sourc
 
 async def _serve_closed(state: SourceState, runner: SourceRunner) -> None:
     """Lets the source answer its senders that it is closed."""
-    closed = state.spec.component.on_closed
-    if closed is not None:
-        await closed(state.spec.options, runner.services.context(state.spec, state.name))
+    on_closed = state.spec.component.on_closed
+    if on_closed is not None:
+        await on_closed(state.spec.options, runner.services.context(state.spec, state.name))
 
 
 async def _wait_for_resume(state: SourceState, runner: SourceRunner) -> None:
@@ -288,19 +324,21 @@ async def _run_until_changed(state: SourceState, runner: SourceRunner) -> None:
     try:
         await asyncio.wait({running, changed}, return_when=asyncio.FIRST_COMPLETED)
     finally:
-        ended = running.done()
+        has_ended = running.done()
         changed.cancel()
         await cancel_and_wait(running)
-    if not ended:
+    if not has_ended:
         return
     if running.cancelled():
         raise EsbError("the source was cancelled by its own library")
-    running.result()
+    running.result()  # raises the error of the source
     raise EsbError("the source ended by itself")
 
 
 async def _wait_for_change(state: SourceState, runner: SourceRunner) -> None:
-    hours, now = state.spec.window, runner.clock.now()
+    """Waits until the state of the source changes, or its opening hours end."""
+    hours = state.spec.window
+    now = runner.clock.now()
     closes = None if hours is None else hours.next_change(now, runner.services.zone)
     if closes is None:
         await state.changed.wait()
@@ -309,6 +347,7 @@ async def _wait_for_change(state: SourceState, runner: SourceRunner) -> None:
 
 
 async def _run_leased(state: SourceState, runner: SourceRunner) -> None:
+    """Waits for the lease of the source and for the permit to log in, then opens and runs the source."""
     # An earlier failure ends when another process keeps the lease: that one reports the health of the source.
     failure = runner.services.healths.get(state.name)
     standing_by = asyncio.ensure_future(_report_recovery(state, runner, failure, STANDBY_S))
@@ -319,7 +358,8 @@ async def _run_leased(state: SourceState, runner: SourceRunner) -> None:
             if state.login is not None:
                 await state.login.wait_for_turn()
             state.is_opening = True
-            services, acceptor = runner.services, runner.make_acceptor(state)
+            services = runner.services
+            acceptor = runner.make_acceptor(state)
             at_least = float(services.config.bus.drain) if state.spec.component.trusted else 0.0
             running = _open_and_run(state, runner, share, acceptor)
             await services.stragglers.run(
@@ -330,7 +370,9 @@ async def _run_leased(state: SourceState, runner: SourceRunner) -> None:
         raise RuntimeError(f"{type(error).__name__}: {describe(error)}") from error
     finally:
         standing_by.cancel()
-        state.is_local, state.is_opening, state.schedule = False, False, None
+        state.is_local = False
+        state.is_opening = False
+        state.schedule = None
         state.watch = None
 
 
@@ -354,7 +396,9 @@ class _SiblingOptions:
 
 
 async def _open_and_run(state: SourceState, runner: SourceRunner, share: Share, acceptor: ClosableAccept) -> None:
-    WORK.set(Work(runner.services.format.report, (*state.route.place, "from"), state.route.name))
+    """Builds the context of the source, opens it within OPEN_TIMEOUT_S, and runs it."""
+    place = (*state.route.place, "from")
+    WORK.set(Work(runner.services.format.report, place, state.route.name))
     encoding = declared_encoding(runner.planner(state.route.name))
     accepted_format = RouteFormat(lambda: runner.planner(state.route.name), state.spec)
     context = replace(
@@ -382,8 +426,9 @@ async def _open_and_run(state: SourceState, runner: SourceRunner, share: Share, 
             raise EsbError(f"the source was not open within {OPEN_TIMEOUT_S:g} s") from error
         state.is_opening = False
         if state.has_failed:
-            recovery = _report_recovery(state, runner, runner.services.healths.get(state.name), RECOVERY_S)
-            stack.callback(asyncio.ensure_future(recovery).cancel)
+            failure = runner.services.healths.get(state.name)
+            recovery = asyncio.ensure_future(_report_recovery(state, runner, failure, RECOVERY_S))
+            stack.callback(recovery.cancel)
         else:
             runner.services.health(state.name, "up", "")
         state.schedule = source if isinstance(source, Schedule) and not _is_foreign(state, source) else None
@@ -393,24 +438,32 @@ async def _open_and_run(state: SourceState, runner: SourceRunner, share: Share, 
 
 
 def _is_foreign(state: SourceState, source: Source) -> bool:
+    """Whether the source runs code that is not shipped with esb."""
     return not state.spec.component.trusted or AdapterMembers.of(source).foreign
 
 
 async def _run_opened(state: SourceState, runner: SourceRunner, source: Source, acceptor: ClosableAccept) -> None:
+    """Runs an open source: under the watchdog if its code is foreign, and under its watch if it polls."""
     state.has_failed = True  # a source that works ends only by its cancellation
     try:
-        running = source.run(acceptor if state.watch is None else state.watch.wrap(acceptor))
+        accept = acceptor if state.watch is None else state.watch.wrap(acceptor)
+        running = source.run(accept)
         is_guarded = _is_foreign(state, source)
         guarded = runner.watchdog.guard_coroutine(f"route {state.route.name}", running) if is_guarded else running
-        await (guarded if state.watch is None else state.watch.follow(running, guarded))
+        if state.watch is None:
+            await guarded
+        else:
+            await state.watch.follow(running, guarded)
     except asyncio.CancelledError:
         state.has_failed = False
         raise
 
 
 async def _report_recovery(state: SourceState, runner: SourceRunner, failure: object, after_s: float) -> None:
-    """Reports a source as up after a while, unless it has reported its health itself. An open source may
-    still fail: most sources take their port only when they run."""
+    """Reports a source as up after a while, unless it has reported its health itself.
+
+    An open source may still fail: most sources take their port only when they run.
+    """
     await runner.clock.sleep(after_s)
     if runner.services.healths.get(state.name) is failure:
         runner.services.health(state.name, "up", "")

@@ -19,12 +19,14 @@ _OWNER: Final = "source problems"
 
 
 class StoredProblem(msgspec.Struct, frozen=True):
-    """`adapter` is the kind of source that has reported it. No other kind can end it."""
+    """A problem that a source has reported, and has not ended yet."""
 
     id: str
     source: str
     adapter: str
+    """The kind of source that has reported it. No other kind can end it."""
     key: str
+    """The name by which the source reports and ends it."""
     state: str
     title: str
     reason: str
@@ -32,16 +34,17 @@ class StoredProblem(msgspec.Struct, frozen=True):
 
 
 def read_problems(db: sqlite3.Connection) -> list[StoredProblem]:
-    """The problems of all sources, the oldest first."""
-    found = (msgspec.json.decode(value, type=StoredProblem) for value in cursor_table.read_all(db, _OWNER).values())
-    return sorted(found, key=lambda item: item.at)
+    """Returns the problems of all sources, the oldest first."""
+    values = cursor_table.read_all(db, _OWNER).values()
+    problems = (msgspec.json.decode(value, type=StoredProblem) for value in values)
+    return sorted(problems, key=lambda problem: problem.at)
 
 
 def save_problems(transaction: Transaction, found: Sequence[StoredProblem], ended: Sequence[StoredProblem]) -> None:
-    """Saves the problems that were `found`, in the place of the `ended` ones."""
-    cursor_table.delete(transaction.db, _OWNER, *(item.id for item in ended))
-    for item in found:
-        cursor_table.save(transaction.db, _OWNER, item.id, msgspec.json.encode(item))
+    """Deletes the `ended` problems, and saves those that were `found`."""
+    cursor_table.delete(transaction.db, _OWNER, *(problem.id for problem in ended))
+    for problem in found:
+        cursor_table.save(transaction.db, _OWNER, problem.id, msgspec.json.encode(problem))
 
 
 class StoredProblems(SourceProblems):
@@ -53,17 +56,28 @@ class StoredProblems(SourceProblems):
         self._origin = (source, adapter)
 
     async def list_keys(self) -> Sequence[str]:
-        found = await self._store.read(read_problems)
-        return [item.key for item in found if (item.source, item.adapter) == self._origin]
+        problems = await self._store.read(read_problems)
+        return [problem.key for problem in problems if (problem.source, problem.adapter) == self._origin]
 
     async def report(self, key: str, state: str, title: str, reason: str) -> None:
-        problem = StoredProblem(self._id_of(key), *self._origin, key, state, title, reason, self._clock.now())
-        await self._store.write(lambda transaction: save_problems(transaction, [problem], ()))
+        source, adapter = self._origin
+        problem = StoredProblem(
+            id=self._id_of(key),
+            source=source,
+            adapter=adapter,
+            key=key,
+            state=state,
+            title=title,
+            reason=reason,
+            at=self._clock.now(),
+        )
+        await self._store.write(lambda transaction: save_problems(transaction, found=[problem], ended=()))
 
     async def end(self, key: str) -> None:
-        name = self._id_of(key)
-        if await self._store.sources.checkpoint(_OWNER, name) is not None:
-            await self._store.write(lambda transaction: cursor_table.delete(transaction.db, _OWNER, name))
+        problem_id = self._id_of(key)
+        saved = await self._store.sources.checkpoint(_OWNER, problem_id)
+        if saved is not None:
+            await self._store.write(lambda transaction: cursor_table.delete(transaction.db, _OWNER, problem_id))
 
     def _id_of(self, key: str) -> str:
         return hashlib.sha256(repr((self._origin, key)).encode()).hexdigest()[:16]
