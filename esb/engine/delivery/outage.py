@@ -219,7 +219,9 @@ class OutageMonitor:
             if not self._store.backlog.has_waiting(self._target):
                 self.record_answer(self.answered_at)  # an operator has removed the deliveries, or they have ended
             elif not self._changed.is_set():
-                await self._store.write(partial(early_retries.release_probe, target=self._target, turn=self._probes))
+                await self._store.write(
+                    partial(early_retries.release_probe, target=self._target, probe_number=self._probes)
+                )
                 self._probes += 1
                 self._queue.refresh()
         elif (until := self._recovered_at) is not None:

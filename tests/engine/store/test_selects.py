@@ -16,7 +16,7 @@ def test_a_cell_is_named_by_its_column_or_its_alias() -> None:
         cells = db.execute(f"SELECT {columns} FROM (SELECT 1 AS a, 2 AS b) t").fetchone()
     row = columns.read(cells)
     assert (row.a, row.most, row.b, columns.read(None)) == (1, 5, 2, None)
-    assert (columns.places("b", "a"), columns.replace(cells, most=7)) == ([2, 0], (1, 7, 2))
+    assert (columns.positions("b", "a"), columns.replace(cells, most=7)) == ([2, 0], (1, 7, 2))
 
 
 @pytest.mark.parametrize("sql", ["d.state, m.state", "a, (SELECT 1)"])

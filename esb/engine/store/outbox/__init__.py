@@ -1,5 +1,24 @@
-"""The outbox: all transactions and queries of the running bus.
+"""The outbox: the transactions and queries that store messages and deliveries, and change their states.
 
-Begin with `lifecycle.py`: how messages come in and how deliveries are settled. `rows.py` builds the rows,
-`transaction.py` writes them.
+Read the way of a message in this order:
+
+1. `rows.py`: builds the rows of a planned message in memory, as a `Draft`.
+2. `lifecycle.py`: `accept` stores drafts, and `settle` stores the outcome of a delivery.
+3. `transaction.py`: inserts the rows, and collects the work for the end of the transaction.
+4. `engine_queries.py`: reads the deliveries that are due.
+5. `transitions.py`: every other change of state. `rules.py` lists the invariants that all changes keep.
+
+The other modules have one topic each:
+
+- Repeats: `idempotency.py`, `positions.py`.
+- Order: `ordering.py` at a target, `turns.py` on a route.
+- Retries: `early_retries.py`, `delivery_batches.py`.
+- Counts: `accounting.py`, `joined_counts.py`, `unsaved_counts.py`, `repairs.py`.
+- Actions of operators: `reentry.py`, `newer_values.py`, `outdated_marks.py`, `retarget.py`.
+- Groups of nodes: `handed_over.py`, `home_records.py`.
+- Encodings: `facts.py`, `file_names.py`.
+
+A *line* is the sequence of deliveries, or of messages, with the same order key; its *head* is the first of them. The
+*ledger* is the table of known keys. A `row` of the type int is the id of a row. In the row of a message, `open` counts
+its unfinished work, and `worst` is the highest `END_SEVERITY` of its deliveries.
 """

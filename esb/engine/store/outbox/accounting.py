@@ -1,5 +1,8 @@
-"""The accounting of messages and deliveries. Each entry is written in the transaction of the change that it counts, so
-that every accepted message can be traced to its end."""
+"""The accounting of messages and deliveries.
+
+Each entry is written in the transaction of the change that it counts, so that every accepted message can be traced to
+its end.
+"""
 
 from __future__ import annotations
 
@@ -38,16 +41,19 @@ _WAIT = BulkInsert(
 
 PROBE_CALLER = "esb-probe "
 """Prefix of the caller of every probe message, and of all messages made of it."""
-PROBED_MESSAGES, PROBED_DELIVERIES = "probed messages", "probed deliveries"
-"""Books that count pruned probe messages and their deliveries."""
+PROBED_MESSAGES = "probed messages"
+"""The book that counts pruned probe messages."""
+PROBED_DELIVERIES = "probed deliveries"
+"""The book that counts their deliveries."""
 IS_PROBE = "caller >= 'esb-probe ' AND caller < 'esb-probe!'"
 """The condition of the index on probe messages, word for word: SQLite uses the index only then."""
 
 Entry = tuple[str, str, int, str]
+"""The key of a count: its book, the route or target, the hour, and the origin or state that is counted."""
 
 
 def hour_of(created: float) -> int:
-    """The hour of an entry: that in which the counted message was created."""
+    """Returns the hour under which a message that was created at this time is counted."""
     return int(created) // 3600
 
 
@@ -56,11 +62,14 @@ class AccountingEntries(Struct, eq=False):
 
     sums: dict[Entry, int] = {}
     waiting: dict[str, list[int]] = {}
+    """By target: the change in the number and in the bytes of its waiting deliveries."""
 
     def add_message(self, route: str, created: float, entry: str, n: int = 1) -> None:
+        """Counts `n` messages of a route under an origin or an end state."""
         self.add(("messages", route, hour_of(created), entry), n)
 
     def add_delivery(self, target: str, created: float, entry: str, n: int = 1) -> None:
+        """Counts `n` deliveries to a target. `created` is the time at which their messages were accepted."""
         self.add(("deliveries", target, hour_of(created), entry), n)
 
     def add(self, key: Entry, n: int = 1) -> None:
@@ -71,12 +80,12 @@ class AccountingEntries(Struct, eq=False):
         """Counts a delivery's change from one state to another; a change back writes the reverse."""
         if before in WAITING_STATES:
             if after not in WAITING_STATES:
-                self.add_waiting(target, -1, -size)
+                self.add_waiting(target, rows=-1, size=-size)
                 self.add_delivery(target, created, after)
             return
-        self.add_delivery(target, created, before, -1)
+        self.add_delivery(target, created, before, n=-1)
         if after in WAITING_STATES:
-            self.add_waiting(target, 1, size)
+            self.add_waiting(target, rows=1, size=size)
         else:
             self.add_delivery(target, created, after)
 
@@ -101,14 +110,17 @@ def add_pruned_probe(entries: AccountingEntries, book: str, name: str, hour: int
 
 
 class AccountSums(Struct, frozen=True):
-    """The sums of one route or target: the counts of received, ended and open items."""
+    """The sums of the messages of one route, or of the deliveries to one target."""
 
     book: str
     name: str
     entries: Mapping[str, int]
     came: int
+    """How many were accepted, made or planned."""
     closed: int
+    """How many have ended."""
     left: int
+    """How many are open or waiting."""
 
     @property
     def balanced(self) -> bool:
@@ -116,27 +128,40 @@ class AccountSums(Struct, frozen=True):
 
 
 class AccountingCheck(Struct, frozen=True):
-    """The accounting compared with a recount. `differences` names every entry whose recount (plus the pruned rows) is
-    not its sum."""
+    """The accounting compared with a recount."""
 
     sums: tuple[AccountSums, ...]
     differences: tuple[str, ...]
+    """A line for each entry whose recount, plus the pruned rows, is not its sum."""
 
     @property
     def balanced(self) -> bool:
-        return not self.differences and all(item.balanced for item in self.sums)
+        return not self.differences and all(account.balanced for account in self.sums)
 
 
 def check_accounting(db: sqlite3.Connection, since: float | None = None) -> AccountingCheck:
     """Compares the sums with a recount: of all rows, or of the rows created on that day and later (old entries are kept
-    by day). Call it inside one read transaction."""
+    by day).
+
+    Call it inside one read transaction.
+    """
     hour = -1 if since is None else hour_of(since) // 24 * 24
     written, pruned = _read_sums(db, hour)
-    counted = count_rows(db, 0.0 if since is None else hour * 3600.0)
-    received = {key: counted.pop(key) for key in list(counted) if key[2] == ""}
-    differences = [*_compare_received(written, pruned, received), *_compare_states(written, pruned, counted)]
-    left = {key: n for key, n in counted.items() if key[2] in ("open", *WAITING_STATES)}
-    return AccountingCheck(tuple(_build_sums(written, left)), tuple(differences))
+    start = 0.0 if since is None else hour * HOUR_S
+    counted = count_rows(db, start)
+    received: Counts = Counter()
+    by_state: Counts = Counter()
+    unfinished: Counts = Counter()
+    for key, count in counted.items():
+        _, _, state = key
+        if state:
+            by_state[key] = count
+        else:
+            received[key] = count
+        if state == "open" or state in WAITING_STATES:
+            unfinished[key] = count
+    differences = (*_compare_received(written, pruned, received), *_compare_states(written, pruned, by_state))
+    return AccountingCheck(sums=tuple(_build_sums(written, unfinished)), differences=differences)
 
 
 def check_accounting_now(db: sqlite3.Connection, since: float | None = None) -> AccountingCheck:
@@ -149,8 +174,10 @@ def check_accounting_now(db: sqlite3.Connection, since: float | None = None) -> 
 
 
 def totals_balance(db: sqlite3.Connection) -> bool:
-    """Whether each target's planned deliveries equal its ended plus its waiting ones, by the running totals. No row is
-    counted, so that the cost does not grow with the store."""
+    """Whether each target's planned deliveries equal its ended plus its waiting ones, by the running totals.
+
+    No row is counted, so that the cost does not grow with the store.
+    """
     query = f"""SELECT 1 FROM (SELECT name, iif(entry IN {PLANNED_ENTRIES}, n, -n) AS n FROM account_total
     WHERE book = 'deliveries' AND entry IN {(*PLANNED_ENTRIES, *ENDED_STATES)}
     UNION ALL SELECT target, -rows FROM waiting) GROUP BY name HAVING sum(n) <> 0"""
@@ -158,9 +185,11 @@ def totals_balance(db: sqlite3.Connection) -> bool:
 
 
 Counts = Counter[tuple[str, str, str]]
+"""Counts by book, route or target, and origin or state."""
 
 
 def _read_sums(db: sqlite3.Connection, hour: int) -> tuple[Counts, Counts]:
+    """Returns the sums of the entries from this hour on: those of all rows, and those of the pruned ones."""
     written: Counts = Counter()
     pruned: Counts = Counter()
     rows = db.execute(
@@ -184,8 +213,10 @@ def count_rows(db: sqlite3.Connection, since: float = 0.0) -> Counts:
     if since:
         deliveries = """SELECT d.target, d.state, count(*) FROM delivery d JOIN message m ON m.id = d.message
         WHERE m.accepted_at >= ? GROUP BY 1, 2"""
-    for book, query, given in (("messages", messages, (since,)), ("deliveries", deliveries, (since,) if since else ())):
-        for name, state, n in db.execute(query, given):
+    delivery_parameters = (since,) if since else ()
+    queries = [("messages", messages, (since,)), ("deliveries", deliveries, delivery_parameters)]
+    for book, query, parameters in queries:
+        for name, state, n in db.execute(query, parameters):
             counted[(book, name, state)] += n
             counted[(book, name, "")] += n
     return counted
@@ -209,20 +240,26 @@ def _compare_states(written: Counts, pruned: Counts, counted: Counts) -> Iterabl
         keys = {key for key in (*written, *pruned, *counted) if key[0] == book and key[2] in closed}
         for key in sorted(keys):
             if written[key] != counted[key] + pruned[key]:
-                yield (
-                    f"{book} of {key[1]}: {written[key]} recorded as {key[2]}, {counted[key]} found, "
-                    f"{pruned[key]} pruned"
-                )
+                _, name, state = key
+                recount = f"{counted[key]} found, {pruned[key]} pruned"
+                yield f"{book} of {name}: {written[key]} recorded as {state}, {recount}"
 
 
-def _build_sums(written: Counts, left: Mapping[tuple[str, str, str], int]) -> Iterable[AccountSums]:
+def _build_sums(written: Counts, unfinished: Mapping[tuple[str, str, str], int]) -> Iterable[AccountSums]:
+    """Yields the sums of each route and target."""
     named: dict[tuple[str, str], dict[str, int]] = {}
-    for (book, name, entry), n in (*written.items(), *left.items()):
+    for (book, name, entry), n in (*written.items(), *unfinished.items()):
         if n:
             named.setdefault((book, name), {})[entry] = n
     for (book, name), entries in sorted(named.items()):
         received: Iterable[str] = ORIGIN_ENTRIES.values() if book == "messages" else PLANNED_ENTRIES
         closed = CLOSED_STATES if book == "messages" else ENDED_STATES
-        rest = ("open",) if book == "messages" else WAITING_STATES
-        counts = (sum(entries.get(key, 0) for key in keys) for keys in (received, closed, rest))
-        yield AccountSums(book, name, entries, *counts)
+        waiting = ("open",) if book == "messages" else WAITING_STATES
+        yield AccountSums(
+            book=book,
+            name=name,
+            entries=entries,
+            came=sum(entries.get(origin, 0) for origin in received),
+            closed=sum(entries.get(state, 0) for state in closed),
+            left=sum(entries.get(state, 0) for state in waiting),
+        )

@@ -1,5 +1,7 @@
-"""Which deliveries were sent to their target together. A repeat must be the same batch, also after a crash between the
-target's response and the commit."""
+"""Records which deliveries were sent to their target together.
+
+A repeat must be the same batch, also after a crash between the target's response and the commit.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +28,11 @@ def save_batches(transaction: Transaction, batches: Sequence[tuple[str, Sequence
 
 
 def read_batch(db: sqlite3.Connection, name: str, target: str) -> tuple[list[StoredDelivery], bool]:
-    """The due deliveries of a batch for this target, in order, and whether they are all that may still be sent. Sending
-    only a part under the batch's id would lose the rest, because the target takes it for a repeat."""
-    found = db.execute(_MEMBERS, (name, target)).fetchall()
-    return read_deliveries(db, [number for number, due in found if due]), all(due for _, due in found)
+    """Returns the due deliveries of a batch for this target, in order, and whether they are all that may still be sent.
+
+    Sending only a part under the batch's id would lose the rest, because the target takes it for a repeat.
+    """
+    members = db.execute(_MEMBERS, (name, target)).fetchall()
+    due_rows = [row for row, is_due in members if is_due]
+    is_complete = len(due_rows) == len(members)
+    return read_deliveries(db, due_rows), is_complete

@@ -36,37 +36,49 @@ _UNTRIED = f"SELECT id FROM delivery WHERE target = ? AND {_IS_UNTRIED} AND due 
 
 
 def next_deferred(db: sqlite3.Connection, target: str, now: float) -> int | None:
-    """The row that the circuit breaker has put off for the longest time. One that was deferred without an attempt comes
-    first: it would wait much longer, and the others may fail for reasons of their own."""
-    if untried := list_untried(db, target, now, 1):
+    """Returns the row that the circuit breaker has put off for the longest time.
+
+    One that was deferred without an attempt comes first: it would wait much longer, and the others may fail for reasons
+    of their own.
+    """
+    untried = list_untried(db, target, now, limit=1)
+    if untried:
         return untried[0]
-    found = select_value(db, _DEFERRED, (target, now, _packed(CIRCUIT_OPEN)))
-    return None if found is None else int(found)
+    row = select_value(db, _DEFERRED, (target, now, _packed(CIRCUIT_OPEN)))
+    return None if row is None else int(row)
 
 
-def release_probe(transaction: Transaction, target: str, turn: int) -> None:
-    """Makes one row due that the circuit breaker has put off: in turn the next one, one of the newest, and one from
-    anywhere between. So the probes find a tenant that works again behind the backlog of another."""
-    db, now = transaction.db, transaction.now
-    rounds, kind = divmod(turn, 3)
+def release_probe(transaction: Transaction, target: str, probe_number: int) -> None:
+    """Makes one row due that the circuit breaker has put off.
+
+    The probes rotate through three kinds: the next row, one of the newest, and one from anywhere between. So they find
+    a tenant that works again behind the backlog of another.
+    """
+    db = transaction.db
+    now = transaction.now
+    rounds, kind = divmod(probe_number, 3)
     row = None
     if kind:
         first, last = db.execute(_TRIED_RANGE, (target,)).fetchone()
-        before = last if kind == 1 else first + int((last - first) * ((rounds + 1) * _GOLDEN_RATIO % 1))
+        if kind == 1:
+            before = last
+        else:
+            fraction = (rounds + 1) * _GOLDEN_RATIO % 1
+            before = first + int((last - first) * fraction)
         row = select_value(db, _DEFERRED_BEFORE, (target, now, _packed(CIRCUIT_OPEN), before))
     db.execute(_MAKE_DUE, (now, row or next_deferred(db, target, now)))
 
 
 def release_failed(transaction: Transaction, target: str, until: float, after: int, limit: int) -> list[int]:
     """Makes the oldest rows behind row `after` due that have last failed by `until`. Returns their numbers."""
-    given = (target, transaction.now, after, until, _packed(RETRY_AFTER), limit)
-    rows = [number for (number,) in transaction.db.execute(_FAILED, given)]
+    parameters = (target, transaction.now, after, until, _packed(RETRY_AFTER), limit)
+    rows = [number for (number,) in transaction.db.execute(_FAILED, parameters)]
     transaction.db.executemany(_MAKE_DUE, [(transaction.now, number) for number in rows])
     return rows
 
 
 def list_untried(db: sqlite3.Connection, target: str, now: float, limit: int) -> list[int]:
-    """The first rows that the circuit breaker has deferred without an attempt."""
+    """Returns the first rows that the circuit breaker has deferred without an attempt."""
     return [number for (number,) in db.execute(_UNTRIED, (target, now, limit)).fetchall()]
 
 
@@ -85,5 +97,5 @@ def release_unmounted(transaction: Transaction, target: str) -> None:
 
 
 def _packed(flag: str) -> bytes:
-    """A flag as it is in the stored parameters."""
+    """Returns a flag as it is in the stored parameters."""
     return msgspec.msgpack.encode(flag) + msgspec.msgpack.encode(True)

@@ -19,12 +19,12 @@ def is_request(nr: int) -> bool:
 
 
 def request_numbers(step: int) -> range:
-    """The numbers for the requests of the step with this index."""
+    """Returns the numbers for the requests of the step with this index."""
     return range(REQUESTS_PER_STEP * (step + 1), REQUESTS_PER_STEP * (step + 2))
 
 
 def step_of_request(nr: int) -> int:
-    """The index of the step that has sent a request; -1 for a delivery to a recipient."""
+    """Returns the index of the step that has sent a request; -1 for a delivery to a recipient."""
     return nr // REQUESTS_PER_STEP - 1
 
 
@@ -37,18 +37,26 @@ STEP_OF_REQUEST: Final = f"nr / {REQUESTS_PER_STEP} - 1"
 StageKind = Literal[
     "", "release", "key", "plan", "taken", "conflict", "split", "parts", "fold", "fold-here", "remote", "turn"
 ]
-"""Empty: planning is finished. `release`: an operator has released the message. `key`: other nodes are asked for
-its idempotency key; `plan`: this node has the key; `taken`, `conflict`: another node has it, with the same body or
-another. `split`, `fold`, `remote`: before such a step. `fold-here`: before an aggregation, at the node that owns the
-key. `parts`: split, and waiting for the aggregation of its parts. `turn`: behind an earlier message of its key."""
+"""The kinds of stages:
+
+- empty: planning is finished.
+- `release`: an operator has released the message.
+- `key`: other nodes are asked for its idempotency key.
+- `plan`: this node has that key.
+- `taken`, `conflict`: another node has that key, with the same body or with another.
+- `split`, `fold`, `remote`: before a step that splits, aggregates or sends requests.
+- `fold-here`: before an aggregation, at the node that owns the key.
+- `parts`: split, and waiting for the aggregation of its parts.
+- `turn`: behind an earlier message of its key.
+"""
 
 
 class Stage(NamedTuple):
-    """The point that the planning of a message has reached, stored as `kind` or `kind:detail`. `detail` is the index of
-    a step, or the name of a node."""
+    """The point at which a stored message waits for the rest of its planning, stored as `kind` or `kind:detail`."""
 
     kind: StageKind
     detail: str = ""
+    """The index of a step, the name of a node, or the stage that follows a turn."""
 
     def __str__(self) -> str:
         return f"{self.kind}:{self.detail}" if self.detail else self.kind
@@ -61,7 +69,7 @@ class Stage(NamedTuple):
 
 
 def is_at_step(column: str, *kinds: StageKind) -> str:
-    """SQL that is true for a stage of one of these kinds, whichever step it names."""
+    """Returns SQL that is true for a stage of one of these kinds, whichever step it names."""
     return "(" + " OR ".join(f"{column} GLOB '{kind}:*'" for kind in kinds) + ")"
 
 
@@ -88,7 +96,7 @@ _SLIP_PREFIX: Final = "slip:"
 
 
 def slip_key(uid: str, number: int) -> str:
-    """The order key of the stops of a message's n-th routing slip: a line that goes from target to target."""
+    """Returns the order key of the stops of a message's n-th routing slip: a line that goes from target to target."""
     return f"{_SLIP_PREFIX}{uid}:{number}"
 
 
@@ -98,7 +106,7 @@ def is_slip(key: str | None) -> bool:
 
 
 def uid_of_slip(key: str) -> str:
-    """The uid of the message whose routing slip has this order key."""
+    """Returns the uid of the message whose routing slip has this order key."""
     return key.removeprefix(_SLIP_PREFIX).rpartition(":")[0]
 
 

@@ -8,13 +8,14 @@ from typing import Any
 
 
 def received_name(source: Mapping[str, Any]) -> str:
-    """The name under which a source or `esb send` handed a message over, with its archive in front."""
-    name, archive = source.get("name"), source.get("archive")
+    """Returns the name under which a source or `esb send` handed a message over, with its archive in front."""
+    name = source.get("name")
+    archive = source.get("archive")
     if not isinstance(name, str):
         return ""
     return f"{archive}/{name}" if archive else name
 
 
 def fold_text(text: str) -> str:
-    """The text in the form in which a search compares it: in lower case, with accents composed."""
+    """Returns the text in the form in which a search compares it: in lower case, with accents composed."""
     return unicodedata.normalize("NFC", text).lower()

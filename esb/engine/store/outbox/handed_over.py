@@ -1,5 +1,8 @@
 """The rows that a group of nodes leaves in a store: deliveries at the broker, messages that wait for a decision on
-their idempotency key, and the list of members. A bus that runs alone afterwards takes all of that work back."""
+their idempotency key, and the list of members.
+
+A bus that runs alone afterwards takes all of that work back.
+"""
 
 from __future__ import annotations
 
@@ -16,8 +19,10 @@ _MEMBERS = ("group", "roster")
 _RECLAIM = """UPDATE delivery SET state = 'due', due = ?, holder = NULL, maybe_sent = 1, note = ? WHERE id IN
 (SELECT id FROM delivery WHERE state = 'forwarded' AND target = ? AND holder = coalesce(?, holder) LIMIT ?)"""
 
-KEY_PENDING, KEY_OWNED = "key", "plan"
-"""Stages of a message: the group is asked for its key; the key is its own, and it can be planned."""
+KEY_PENDING = "key"
+"""The stage of a message while the group is asked for its idempotency key."""
+KEY_OWNED = "plan"
+"""The stage of a message whose key belongs to this node, so that it can be planned."""
 KEY_TAKEN_OVER = "taken over"
 """The state in the ledger of a key that a lost node had. That node may have sent the deliveries of its message."""
 _TAKEN_OVER = f"""SELECT DISTINCT m.id FROM message m CROSS JOIN message k ON k.id IN (m.id, m.parent, m.root)
@@ -29,7 +34,7 @@ node."""
 
 
 def save_members(transaction: Transaction, data: bytes) -> None:
-    """Saves the list of members in place of the one before."""
+    """Replaces the list of members."""
     cursor_table.save(transaction.db, *_MEMBERS, data)
 
 
@@ -39,26 +44,32 @@ def delete_members(transaction: Transaction) -> None:
 
 
 def read_members(db: sqlite3.Connection) -> bytes | None:
-    """The list of members; None when there is none."""
+    """Returns the list of members; None when there is none."""
     return cursor_table.read(db, *_MEMBERS)
 
 
 def is_queue_name(holder: str | None) -> bool:
-    """Whether a delivery's holder is a queue (or is not set): then this node delivered it. Else the holder is the node
-    that did."""
+    """Whether a delivery's holder is a queue (or is not set): then this node delivered it.
+
+    Else the holder is the node that did.
+    """
     return holder is None or "." in holder
 
 
 def reclaim(transaction: Transaction, target: str, holder: str | None, limit: int, *, agreed: bool) -> int:
-    """Makes forwarded deliveries of this target (and queue) due again, with the same ids; returns how many. `agreed`: a
-    person has confirmed it."""
-    given = (transaction.now, RELEASED_NOTE if agreed else MAYBE_SENT_NOTE, target, holder, limit)
-    return transaction.db.execute(_RECLAIM, given).rowcount
+    """Makes forwarded deliveries of this target due again, with the same ids, and returns how many.
+
+    `holder` limits this to one queue. With `agreed` a person has confirmed it.
+    """
+    note = RELEASED_NOTE if agreed else MAYBE_SENT_NOTE
+    return transaction.db.execute(_RECLAIM, (transaction.now, note, target, holder, limit)).rowcount
 
 
 def mark_taken_over(transaction: Transaction, drafts: Mapping[int, Draft]) -> None:
-    """Marks new deliveries as possibly sent, where their message or its origin has the key of a lost node. `drafts` are
-    inserted already, and given by the row of the message that made them."""
+    """Marks new deliveries as possibly sent, where their message or its origin has the key of a lost node.
+
+    `drafts` are inserted already, and given by the row of the message that made them.
+    """
     db = transaction.db
     if db.execute("SELECT 1 FROM keyring LIMIT 1").fetchone() is None:
         return
@@ -66,16 +77,17 @@ def mark_taken_over(transaction: Transaction, drafts: Mapping[int, Draft]) -> No
         marked = [(MAYBE_SENT_NOTE, DELIVERY_CELLS.read(cells).id) for cells in drafts[message].deliveries]
         db.executemany("UPDATE delivery SET maybe_sent = 1, note = ? WHERE id = ? AND state = 'due'", marked)
         for row in drafts[message].rows:
-            row.maybe_sent = row.maybe_received = True
+            row.maybe_sent = True
+            row.maybe_received = True
 
 
 def count_by_target(db: sqlite3.Connection) -> list[tuple[str, int]]:
-    """How many deliveries the broker has, by target."""
+    """Returns how many deliveries the broker has, by target."""
     return db.execute("SELECT target, count(*) FROM delivery WHERE state = 'forwarded' GROUP BY target").fetchall()
 
 
 def list_queues(db: sqlite3.Connection) -> list[tuple[str, str]]:
-    """Each target of forwarded deliveries with the queues that they are in."""
+    """Returns each target of forwarded deliveries with the queues that they are in."""
     return db.execute("SELECT DISTINCT target, holder FROM delivery WHERE state = 'forwarded'").fetchall()
 
 

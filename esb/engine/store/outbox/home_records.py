@@ -23,14 +23,15 @@ class Departure(Struct, frozen=True):
 
 
 class Claim(Struct, frozen=True):
-    """The ids of a resource's homes, the present one last, and the `name` of that one.
-
-    `obeyed` is the `node` of the configuration that this node has seen fulfilled. Only another value moves the home, so
-    a node with old files does not take it back."""
+    """A node's record of the home of one resource."""
 
     holders: tuple[str, ...] = ()
+    """The ids of its homes, the present one last."""
     name: str = ""
+    """The name of the present home."""
     obeyed: str | None = None
+    """The `node` of the configuration that this node has seen fulfilled. Only another value moves the home, so a node
+    with old files does not take it back."""
     departure: Departure | None = None
 
     @property
@@ -39,15 +40,19 @@ class Claim(Struct, frozen=True):
 
 
 def read_claims(db: sqlite3.Connection) -> dict[str, Claim]:
-    """The claims by resource."""
+    """Returns the claims by resource."""
     return msgspec.json.decode(cursor_table.read(db, *_HOMES) or b"{}", type=dict[str, Claim])
 
 
 def read_key_nodes(db: sqlite3.Connection) -> list[str]:
-    """The other nodes whose idempotency keys from the time before homes count here. Empty without homes."""
+    """Returns the other nodes whose idempotency keys from the time before homes count here.
+
+    Empty without homes.
+    """
     return (cursor_table.read(db, *_KEY_NODES) or b"").decode().split()
 
 
 def save_homes(db: sqlite3.Connection, claims: dict[str, Claim], key_nodes: Sequence[str]) -> None:
+    """Replaces the records that `read_claims` and `read_key_nodes` return."""
     cursor_table.save(db, *_HOMES, msgspec.json.encode(claims))
     cursor_table.save(db, *_KEY_NODES, " ".join(key_nodes).encode())

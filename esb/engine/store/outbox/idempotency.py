@@ -1,8 +1,11 @@
-"""Idempotency keys and source message ids: read and written in the transaction of the message that they protect, so
+"""Recognises repeated messages by their idempotency keys and source message ids. Begin with `register`.
+
+The keys are in the table `ledger`. They are read and written in the transaction of the message that they protect, so
 that a repeat is never accepted twice.
 
 The ledger's key of a source message id is `SOURCE:ID`. Where the message's uid is made of the id, it is `SOURCE;ROW`,
-and the index of uids leads to the row. Such keys count up, however random the sender's ids are."""
+and the index of uids leads to the row. Such keys count up, however random the sender's ids are.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +26,7 @@ from esb.engine.store.encryption import key_names
 from esb.engine.store.encryption.key_names import stored_name, stored_names
 from esb.engine.store.encryption.sealing import cipher_of, read_stored
 from esb.engine.store.outbox.home_records import read_key_nodes
-from esb.engine.store.outbox.rows import DELIVERY_CELLS, HELD_STATES, MESSAGE_CELLS, Draft, fingerprint
+from esb.engine.store.outbox.rows import DELIVERY_CELLS, HELD_STATES, MESSAGE_CELLS, Draft, HandoverKey, fingerprint
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import HOP_ID_PREFIX, Acceptance, MessageState, NewBody, Original, Stored
 from esb.engine.store.sqlite import body_table, cursor_table, uid_index
@@ -74,22 +77,26 @@ _REPLY = f"""UPDATE ledger SET answer_body = :value
 WHERE (message = :key AND {IS_KEY}) OR message_row = {row_of(":key")}"""
 _END = f"""SELECT m.state, m.reason, l.answer_body FROM message m LEFT JOIN ledger l ON l.message = m.uid AND {IS_KEY}
 WHERE m.id = {ROW_OF_UID} AND m.state <> 'open'"""
-_ID, _UID, _PARENT, _REASON, _BODY = MESSAGE_CELLS.places("id", "uid", "parent", "reason", "body")
-_OF_MESSAGE, _DELIVERY_BODY = DELIVERY_CELLS.places("message", "body")
+_ID, _UID, _PARENT, _REASON, _BODY = MESSAGE_CELLS.positions("id", "uid", "parent", "reason", "body")
+_OF_MESSAGE, _DELIVERY_BODY = DELIVERY_CELLS.positions("message", "body")
 
 ScopedKey = tuple[str, str]
+"""The name of an entry in the ledger: its scope and its key."""
 KeyRow = tuple[str, str, bytes | None, str, int | None, float, str]
+"""The cells of an entry, in the order of `_WRITE`."""
 
 
 def stored_body(db: sqlite3.Connection, uid: str) -> NewBody | None:
-    """The body with which a message was accepted; None when it is no longer stored."""
-    found = db.execute(_STORED_BODY, (uid,)).fetchall()
-    return next((NewBody(data=data, file=file, size=size) for data, file, size in found), None)
+    """Returns the body with which a message was accepted; None when it is no longer stored."""
+    rows = db.execute(_STORED_BODY, (uid,)).fetchall()
+    return next((NewBody(data=data, file=file, size=size) for data, file, size in rows), None)
 
 
 def is_same_json(db: sqlite3.Connection, first: NewBody | None, second: NewBody, *, by_value: bool = False) -> bool:
-    """Whether both bodies are JSON that differs only in the order of keys, in blanks and in escapes. `by_value`
-    allows any spelling of each value. Many senders serialise a map anew for each attempt."""
+    """Whether both bodies are JSON that differs only in the order of keys, in blanks and in escapes.
+
+    `by_value` allows any spelling of each value. Many senders serialise a map anew for each attempt.
+    """
     if first is None or max(first.size, second.size) > MAX_COMPARED_BYTES:
         return False
     try:
@@ -100,15 +107,21 @@ def is_same_json(db: sqlite3.Connection, first: NewBody | None, second: NewBody,
 
 
 def _read_body(db: sqlite3.Connection, body: NewBody) -> bytes:
-    return body.data or b"" if body.file is None else body_table.file_of(db, body.file).read()
+    if body.file is None:
+        return body.data or b""
+    return body_table.file_of(db, body.file).read()
 
 
 def _json_by_value(body: bytes) -> Any:
+    """Parses JSON into a tree in which all spellings of a value are equal."""
     return with_keys(json.loads(body, parse_float=Decimal))
 
 
 def _json_as_written(body: bytes) -> Any:
-    """Numbers keep their digits, as bytes, so that none is rounded or equals a text or a boolean."""
+    """Parses JSON into a tree in which the order of keys does not count.
+
+    Numbers keep their digits, as bytes, so that none is rounded or equals a text or a boolean.
+    """
     return json.loads(
         body,
         parse_int=str.encode,
@@ -118,59 +131,66 @@ def _json_as_written(body: bytes) -> Any:
 
 
 def key_scope(route: str, caller: str) -> str:
-    """The scope of idempotency keys: route and caller, so that no caller reads another's reply."""
+    """Returns the scope of idempotency keys: route and caller, so that no caller reads another's reply."""
     return f"once:{route}:{caller}"
 
 
 def sender_key_scope(route: str, caller: str) -> str:
-    """The scope of the sender's own keys, where the route has an idempotency key beside them."""
+    """Returns the scope of the sender's own keys, where the route has an idempotency key beside them."""
     return f"{_SENDER_SCOPE}{route}:{caller}"
 
 
 def keys_of(acceptance: Acceptance) -> list[ScopedKey]:
-    """The keys by which an acceptance is recognised: its source message id, the sender's own key, its idempotency
-    key."""
-    found: list[ScopedKey] = []
+    """Returns the keys by which an acceptance is recognised.
+
+    Their order is fixed: the source message id, the sender's own key, the idempotency key. Each may be absent.
+    """
+    keys: list[ScopedKey] = []
     if acceptance.source_id is not None and _needs_id_row(acceptance):
-        found.append((SOURCE_ID_SCOPE, f"{acceptance.source or acceptance.message.route}:{acceptance.source_id}"))
+        keys.append((SOURCE_ID_SCOPE, f"{acceptance.source or acceptance.message.route}:{acceptance.source_id}"))
     if acceptance.sender_key is not None:
-        found.append((sender_key_scope(acceptance.message.route, acceptance.message.caller), acceptance.sender_key))
+        keys.append((sender_key_scope(acceptance.message.route, acceptance.message.caller), acceptance.sender_key))
     if acceptance.key is not None:
-        found.append((key_scope(acceptance.message.route, acceptance.message.caller), acceptance.key))
-    return found
+        keys.append((key_scope(acceptance.message.route, acceptance.message.caller), acceptance.key))
+    return keys
 
 
 def _needs_id_row(acceptance: Acceptance) -> bool:
-    """Whether the source message id is saved. With a position it is only needed where duplicates of a key are kept: it
-    tells them from a message that is read again."""
+    """Whether the source message id is saved.
+
+    With a position it is only needed where duplicates of a key are kept: it tells them from a message that is read
+    again.
+    """
     return acceptance.position is None or (acceptance.key is not None and acceptance.duplicate != "answer")
 
 
 def behind_refused() -> Busy:
-    """The refusal of a message that must not overtake an earlier one."""
+    """Returns the refusal of a message that must not overtake an earlier one."""
     return Busy("an earlier message of its batch is not stored", retry_after=1.0)
 
 
 def register(transaction: Transaction, drafts: Sequence[Draft]) -> list[Draft]:
-    """Returns the drafts that are new, with their keys written. The others have their outcome: Stored or an error."""
+    """Writes the keys of the drafts that must be inserted, and returns these drafts.
+
+    Each other draft gets its outcome: the message that it repeats, or an error.
+    """
     _use_stored_spellings(transaction, drafts)
     _adopt_group_keys(transaction, drafts)
-    drafts = [item for item in drafts if not _is_refused_as_new(transaction, item)]
-    all_keys = [[] if item.acceptance is None else keys_of(item.acceptance) for item in drafts]
+    drafts = _refuse_unless_repeated(transaction, drafts)
+    all_keys = [[] if draft.acceptance is None else keys_of(draft.acceptance) for draft in drafts]
     names: Sequence[ScopedKey] = list(chain.from_iterable(all_keys))
     if names and cipher_of(transaction.db).is_on:
-        stored = iter(names := stored_names(transaction.db, names))
+        names = stored_names(transaction.db, names)
+        stored = iter(names)
         all_keys = [list(islice(stored, len(keys))) for keys in all_keys]
-    by_row = _find_row_keys(transaction, drafts, all_keys)
-    known = _known_keys(transaction, names) | by_row.keys()
-    if not known and len(set(names)) == len(names):
-        now = transaction.now
-        _WRITE.insert(
-            transaction.db,
-            [_entry(item, name, now) for item, keys in zip(drafts, all_keys, strict=True) for name in keys],
-        )
-        return list(drafts)
-    return _register_each(transaction, drafts, all_keys, known, by_row)
+    row_keys = _find_row_keys(transaction, drafts, all_keys)
+    known = _known_keys(transaction, names) | row_keys.keys()
+    if known or len(set(names)) < len(names):
+        return _register_each(transaction, drafts, all_keys=all_keys, known=known, row_keys=row_keys)
+    now = transaction.now
+    rows = [_entry(draft, name, now) for draft, keys in zip(drafts, all_keys, strict=True) for name in keys]
+    _WRITE.insert(transaction.db, rows)
+    return list(drafts)
 
 
 def _register_each(
@@ -178,66 +198,83 @@ def _register_each(
     drafts: Sequence[Draft],
     all_keys: Sequence[Sequence[ScopedKey]],
     known: set[ScopedKey],
-    by_row: Mapping[ScopedKey, ScopedKey],
+    row_keys: Mapping[ScopedKey, ScopedKey],
 ) -> list[Draft]:
-    """`register` for a batch that has repeats."""
+    """Registers the drafts of a batch one by one, because it may have repeats.
+
+    `all_keys` has the keys of each draft, `known` those that are on disk, and `row_keys` is from `_find_row_keys`.
+    """
     fresh: list[Draft] = []
-    inside: dict[ScopedKey, Draft] = {}
+    in_batch: dict[ScopedKey, Draft] = {}
     rows: list[KeyRow] = []
     refused: set[object] = set()
-    for item, keys in zip(drafts, all_keys, strict=True):
-        acceptance = item.acceptance
-        if item.after is not None and item.after in refused:
-            item.outcome = behind_refused()
-            refused.add(item.future)
+    for draft, keys in zip(drafts, all_keys, strict=True):
+        acceptance = draft.acceptance
+        if draft.after is not None and draft.after in refused:
+            draft.outcome = behind_refused()
+            refused.add(draft.future)
             continue
         if acceptance is None or (acceptance.key is None and acceptance.source_id is None):
-            fresh.append(item)
+            fresh.append(draft)
             continue
-        asked = [by_row.get(name, name) for name in keys]
-        first = None if known.isdisjoint(keys) else _find_first(transaction, acceptance, asked, inside)
-        item.outcome = item.outcome if first is None else first
-        if isinstance(first, Conflict):
-            refused.add(item.future)
-            continue
-        if first is not None and _is_redelivered(transaction, asked, inside):
-            continue
-        if first is not None and acceptance.duplicate != "answer":
-            first = item.outcome = _keep_duplicate(transaction, item, first, acceptance)
-            fresh.append(item)
+        names = [row_keys.get(name, name) for name in keys]
+        first = None if known.isdisjoint(keys) else _find_first(transaction, acceptance, names, in_batch)
         if first is None:
-            fresh.append(item)
-            inside.update(dict.fromkeys(keys, item))
+            fresh.append(draft)
+            in_batch.update(dict.fromkeys(keys, draft))
             known.update(keys)
-        # Of a duplicate only its source message id is saved, so that it is recognised when it is read again.
-        saved = [name for name in keys if first is None or (len(keys) > 1 and name[0] == SOURCE_ID_SCOPE)]
-        rows += [_entry(item, name, transaction.now) for name in saved]
+            rows += [_entry(draft, name, transaction.now) for name in keys]
+            continue
+        draft.outcome = first
+        if isinstance(first, Conflict):
+            refused.add(draft.future)
+            continue
+        if _is_redelivered(transaction, names, in_batch):
+            continue
+        if acceptance.duplicate != "answer":
+            draft.outcome = _keep_duplicate(transaction, draft, first, acceptance)
+            fresh.append(draft)
+        if len(keys) > 1:
+            # Of a duplicate only its source message id is saved, so that it is recognised when it is read again.
+            source_ids = [(scope, key) for scope, key in keys if scope == SOURCE_ID_SCOPE]
+            rows += [_entry(draft, name, transaction.now) for name in source_ids]
     _WRITE.insert(transaction.db, rows)
     return fresh
 
 
-def _is_refused_as_new(transaction: Transaction, item: Draft) -> bool:
-    """Refuses a draft that may only be a repeat, and has no key that is on disk."""
-    if item.acceptance is None or not item.acceptance.only_repeat:
-        return False
-    keys = [stored_name(transaction.db, name) for name in keys_of(item.acceptance)]
-    by_row = _find_row_keys(transaction, [item], [keys])
-    keys = [by_row.get(name, name) for name in keys]
-    if item.acceptance.duplicate == "answer" and _find_first(transaction, item.acceptance, keys, {}) is not None:
-        return False
-    item.outcome = OverLimit("only a repeat is answered now", retry_after=1.0, code="A631")
-    return True
+def _refuse_unless_repeated(transaction: Transaction, drafts: Sequence[Draft]) -> list[Draft]:
+    """Refuses each draft that may only be a repeat, and has no key that is on disk. Returns the other drafts."""
+    admitted = []
+    for draft in drafts:
+        acceptance = draft.acceptance
+        if acceptance is not None and acceptance.only_repeat:
+            keys = [stored_name(transaction.db, name) for name in keys_of(acceptance)]
+            row_keys = _find_row_keys(transaction, [draft], [keys])
+            names = [row_keys.get(name, name) for name in keys]
+            if acceptance.duplicate != "answer" or _find_first(transaction, acceptance, names, in_batch={}) is None:
+                draft.outcome = OverLimit("only a repeat is answered now", retry_after=1.0, code="A631")
+                continue
+        admitted.append(draft)
+    return admitted
 
 
 def _adopt_group_keys(transaction: Transaction, drafts: Sequence[Draft]) -> None:
-    keyed = [(it.message, it.key) for draft in drafts if (it := draft.acceptance) and it.key is not None]
+    """Copies the idempotency keys of these drafts into the ledger, where another node has them: see `adopt_key`."""
+    keyed = []
+    for draft in drafts:
+        acceptance = draft.acceptance
+        if acceptance is not None and acceptance.key is not None:
+            keyed.append((acceptance.message, acceptance.key))
     nodes = find_key_nodes(transaction.db) if keyed else ()
-    for message, key in keyed if nodes else ():
-        adopt_key(transaction, (key_scope(message.route, message.caller), key), message.uid, nodes)
+    if not nodes:
+        return
+    for message, key in keyed:
+        scope = key_scope(message.route, message.caller)
+        adopt_key(transaction, (scope, key), message.uid, nodes)
 
 
 def find_key_nodes(db: sqlite3.Connection) -> Sequence[str]:
-    """The nodes for `adopt_key`; none once the keys of the group have expired."""
+    """Returns the nodes for `adopt_key`; none once the keys of the group have expired."""
     return read_key_nodes(db) if select_value(db, "SELECT 1 FROM keyring LIMIT 1") else ()
 
 
@@ -250,44 +287,61 @@ def adopt_key(transaction: Transaction, name: ScopedKey, uid: str, nodes: Sequen
 
 
 def _use_stored_spellings(transaction: Transaction, drafts: Sequence[Draft]) -> None:
-    for item in drafts:
-        if item.acceptance is not None and item.acceptance.other_key is not None:
-            item.acceptance = with_stored_spelling(transaction, item.acceptance)
+    """Applies `with_stored_spelling` to each draft whose key has two spellings."""
+    for draft in drafts:
+        if draft.acceptance is not None and draft.acceptance.other_key is not None:
+            draft.acceptance = with_stored_spelling(transaction, draft.acceptance)
 
 
 def with_stored_spelling(transaction: Transaction, acceptance: Acceptance) -> Acceptance:
-    """Gives a message the key under which the other format of the configuration has stored it. Format 1 tells `1.1`
-    from `1.10`, so there only the same bytes are the same message."""
-    if (other := acceptance.other_key) is None:
+    """Gives a message the key under which the other format of the configuration has stored it.
+
+    Format 1 tells `1.1` from `1.10`, so there only the same bytes are the same message.
+    """
+    other_key = acceptance.other_key
+    if other_key is None:
         return acceptance
-    payload = stored_payload(transaction, (key_scope(acceptance.message.route, acceptance.message.caller), other))
-    is_own = acceptance.is_by_value and type(other) is not SharedKey
+    scope = key_scope(acceptance.message.route, acceptance.message.caller)
+    payload = stored_payload(transaction, (scope, other_key))
+    is_own = acceptance.is_by_value and type(other_key) is not SharedKey
     is_stored = payload is not None and (is_own or payload == acceptance.payload)
-    return replace(acceptance, key=str(other)) if is_stored else acceptance
+    return replace(acceptance, key=str(other_key)) if is_stored else acceptance
 
 
 def find_entry(transaction: Transaction, name: ScopedKey) -> Any:
-    """The ledger's entry of a key, with the state and the row of its message. None for a new or expired one."""
-    found = _ENTRY.read(transaction.db.execute(_FIND, stored_name(transaction.db, name)).fetchone())
-    return None if found is None or transaction.is_expired(found.expires) else found
+    """Returns the ledger's entry of a key, with the state and the row of its message.
+
+    None for a new or expired one.
+    """
+    entry = _ENTRY.read(transaction.db.execute(_FIND, stored_name(transaction.db, name)).fetchone())
+    return None if entry is None or transaction.is_expired(entry.expires) else entry
 
 
 def stored_payload(transaction: Transaction, name: ScopedKey) -> bytes | None:
-    """The SHA-256 with which this store, or another node of its group, has a key. None for a new or expired one."""
-    for holder in ("ledger", "keyring"):
-        query = f"SELECT sha256, expires FROM {holder} WHERE scope = ? AND key = ?"
-        for payload, expires in transaction.db.execute(query, stored_name(transaction.db, name, holder)).fetchall():
+    """Returns the SHA-256 with which this store, or another node of its group, has a key.
+
+    None for a new or expired one.
+    """
+    for table in ("ledger", "keyring"):
+        query = f"SELECT sha256, expires FROM {table} WHERE scope = ? AND key = ?"
+        for payload, expires in transaction.db.execute(query, stored_name(transaction.db, name, table)).fetchall():
             if not transaction.is_expired(expires):
                 return bytes(payload or b"")
     return None
 
 
 def _known_keys(transaction: Transaction, keys: Sequence[ScopedKey]) -> set[ScopedKey]:
-    """The given keys that are on disk, expired ones included. Most are new, and need no query of their own."""
+    """Returns the given keys that are on disk, expired ones included.
+
+    Most are new, and need no query of their own.
+    """
     known: set[ScopedKey] = set()
-    for at in range(0, len(keys), MAX_STATEMENT_ROWS):
-        size, values = padded_values(list(zip(*keys[at : at + MAX_STATEMENT_ROWS], strict=True)))
-        known.update(read_stored(transaction.db, _KNOWN.format(values_clause(2, size)), values))
+    for start in range(0, len(keys), MAX_STATEMENT_ROWS):
+        chunk = keys[start : start + MAX_STATEMENT_ROWS]
+        columns = list(zip(*chunk, strict=True))
+        size, values = padded_values(columns)
+        query = _KNOWN.format(values_clause(2, size))
+        known.update(read_stored(transaction.db, query, values))
     return known
 
 
@@ -298,25 +352,31 @@ def _row_key(source: str, row: int) -> str:
 def _find_row_keys(
     transaction: Transaction, drafts: Sequence[Draft], all_keys: Sequence[Sequence[ScopedKey]]
 ) -> dict[ScopedKey, ScopedKey]:
-    """The keys of the source message ids that are saved by their rows, by the keys with the ids."""
-    asked = [
-        (item.acceptance, keys[0])
-        for item, keys in zip(drafts, all_keys, strict=True)
-        if keys and keys[0][0] == SOURCE_ID_SCOPE and item.acceptance is not None
-    ]
-    uids = [acceptance.source_uid for acceptance, _ in asked if acceptance.source_uid]
+    """Finds the source message ids that are saved as `SOURCE;ROW`, and returns these keys by their `SOURCE:ID`.
+
+    Notes the uids that were not found in the transaction, so that the insert does not look them up again.
+    """
+    with_source_id = []
+    for draft, keys in zip(drafts, all_keys, strict=True):
+        if keys and draft.acceptance is not None:
+            scope, _ = keys[0]
+            if scope == SOURCE_ID_SCOPE:
+                with_source_id.append((draft.acceptance, keys[0]))
+    uids = [acceptance.source_uid for acceptance, _ in with_source_id if acceptance.source_uid]
     rows: defaultdict[str, list[int]] = defaultdict(list)
     for uid, row in uid_index.find_entries(transaction.db, transaction.uid_filter.maybe_known(uids)):
         rows[uid].append(row)
     transaction.absent_uids = set(uids).difference(rows)
-    found: dict[ScopedKey, ScopedKey] = {}
-    for acceptance, name in asked if rows else ():
+    if not rows:
+        return {}
+    row_keys: dict[ScopedKey, ScopedKey] = {}
+    for acceptance, name in with_source_id:
         for row in rows.get(acceptance.source_uid, ()):
             key = (SOURCE_ID_SCOPE, _row_key(acceptance.source, row))
             expires = select_value(transaction.db, _EXPIRY, (*key, acceptance.source_uid))
             if expires is not None and not transaction.is_expired(expires):
-                found[name] = key
-    return found
+                row_keys[name] = key
+    return row_keys
 
 
 def delete_source_ids(transaction: Transaction, route: str, source: str, source_ids: Sequence[str]) -> None:
@@ -330,12 +390,12 @@ def delete_source_ids(transaction: Transaction, route: str, source: str, source_
 
 
 def save_checkpoints(transaction: Transaction, drafts: Sequence[Draft]) -> None:
-    """Saves the positions of the sources, also for a message that was a duplicate."""
-    for item in drafts:
-        acceptance = item.acceptance
-        if acceptance is not None and acceptance.checkpoint is not None and isinstance(item.outcome, Stored):
-            source, position = acceptance.checkpoint
-            cursor_table.save(transaction.db, source, "", position)
+    """Saves the checkpoints of the sources, also for a message that was a duplicate."""
+    for draft in drafts:
+        acceptance = draft.acceptance
+        if acceptance is not None and acceptance.checkpoint is not None and isinstance(draft.outcome, Stored):
+            source, checkpoint = acceptance.checkpoint
+            cursor_table.save(transaction.db, source, "", checkpoint)
 
 
 def _binds_body(acceptance: Acceptance, scope: str) -> bool:
@@ -346,43 +406,52 @@ def _binds_body(acceptance: Acceptance, scope: str) -> bool:
 
 
 def _find_first(
-    transaction: Transaction, acceptance: Acceptance, keys: Sequence[ScopedKey], inside: dict[ScopedKey, Draft]
+    transaction: Transaction, acceptance: Acceptance, keys: Sequence[ScopedKey], in_batch: dict[ScopedKey, Draft]
 ) -> Stored | Conflict | None:
-    """The first message with one of these keys, in this batch or on disk; None for a new one."""
-    body, by_value = acceptance.message.body, acceptance.ignores_spelling
+    """Returns the first message with one of these keys, in this batch or on disk, or None if the keys are new.
+
+    Returns a Conflict if the key was used with another body.
+    """
+    body = acceptance.message.body
+    by_value = acceptance.ignores_spelling
     is_same = partial(is_same_json, transaction.db, second=body, by_value=by_value)
     for name in keys:
-        first = inside.get(name)
+        scope, _ = name
+        first = in_batch.get(name)
         if first is not None and isinstance(first.outcome, Stored) and first.acceptance is not None:
-            is_other = _binds_body(acceptance, name[0]) and first.acceptance.payload != acceptance.payload
-            if is_other and not is_same(first.acceptance.message.body):
-                return _conflict(transaction, name, first.outcome.message)
-            digest = first.acceptance.payload if name[0] == SOURCE_ID_SCOPE else acceptance.payload
-            uid, state, row = first.outcome.uid, first.outcome.state, first.outcome.message
-            return Stored(uid=uid, duplicate=True, state=state, message=row, digest=digest)
-        found = _ENTRY.read(transaction.db.execute(_FIND, name).fetchone())
-        if found is None or transaction.is_expired(found.expires):
+            outcome = first.outcome
+            has_other_bytes = _binds_body(acceptance, scope) and first.acceptance.payload != acceptance.payload
+            if has_other_bytes and not is_same(first.acceptance.message.body):
+                return _conflict(transaction, name, outcome.message)
+            digest = first.acceptance.payload if scope == SOURCE_ID_SCOPE else acceptance.payload
+            return Stored(uid=outcome.uid, duplicate=True, state=outcome.state, message=outcome.message, digest=digest)
+        entry = _ENTRY.read(transaction.db.execute(_FIND, name).fetchone())
+        if entry is None or transaction.is_expired(entry.expires):
             continue
-        is_other = _binds_body(acceptance, name[0]) and found.sha256 != acceptance.payload
-        if is_other and not is_same(stored_body(transaction.db, found.message)):
-            return _conflict(transaction, name, found.row)
-        digest = found.sha256 if name[0] == SOURCE_ID_SCOPE else acceptance.payload
+        has_other_bytes = _binds_body(acceptance, scope) and entry.sha256 != acceptance.payload
+        if has_other_bytes and not is_same(stored_body(transaction.db, entry.message)):
+            return _conflict(transaction, name, entry.row)
+        digest = entry.sha256 if scope == SOURCE_ID_SCOPE else acceptance.payload
         return Stored(
-            uid=found.message,
+            uid=entry.message,
             duplicate=True,
-            state=found.state,
-            answer=found.answer_body,
-            message=found.row,
+            state=entry.state,
+            answer=entry.answer_body,
+            message=entry.row,
             digest=digest or b"",
         )
     return None
 
 
-def quarantine_if_reused(transaction: Transaction, item: Draft) -> bool:
-    """Takes back the outcome of a duplicate whose source message id was known with another body. It may be a new
-    message or a changed repeat, so it needs attention. It gets an id that has its digest, by which its own repeat is
-    recognised, and must be registered again. It inherits no requests, because its release says that it is new."""
-    acceptance, first = item.acceptance, item.outcome
+def quarantine_if_reused(transaction: Transaction, draft: Draft) -> bool:
+    """Quarantines a duplicate whose source message id was known with another body. Returns whether it did.
+
+    It may be a new message or a changed repeat, so it needs attention. It gets an id that has its digest, by which its
+    own repeat is recognised, and must be registered again. It inherits no requests, because its release says that it is
+    new.
+    """
+    acceptance = draft.acceptance
+    first = draft.outcome
     if acceptance is None or acceptance.source_id is None or acceptance.may_differ:
         return False
     if not isinstance(first, Stored) or not first.duplicate or first.is_own_message:
@@ -391,7 +460,7 @@ def quarantine_if_reused(transaction: Transaction, item: Draft) -> bool:
         return False
     source_id = f"{acceptance.source_id}/{acceptance.payload.hex()}"
     uid = uid_of_source_id(acceptance.message.route, source_id)
-    item.acceptance = replace(
+    draft.acceptance = replace(
         acceptance,
         message=replace(acceptance.message, uid=uid),
         source_id=source_id,
@@ -401,16 +470,19 @@ def quarantine_if_reused(transaction: Transaction, item: Draft) -> bool:
         other_key=None,
         sender_key=None,
     )
-    _set_uid(item, 0, uid)
+    _set_uid(draft, position=0, uid=uid)
     remedy = "release it if it is new; a plugin whose repeats differ must set may_differ"
     reason = f"conflict with another body: message {first.uid} had the same id at the source; {remedy}"
-    _end_message(transaction, item, 0, "quarantined", reason, "conflict")
-    item.outcome = Stored(uid=uid, is_own_message=True, state="quarantined", message=item.messages[0][_ID])
+    _end_message(transaction, draft, position=0, state="quarantined", reason=reason, cause="conflict")
+    draft.outcome = Stored(uid=uid, is_own_message=True, state="quarantined", message=draft.messages[0][_ID])
     return True
 
 
 def has_other_body(db: sqlite3.Connection, new: NewBody, digest: bytes, first: Stored) -> bool:
-    """An id of an earlier version or with a position has no digest. Then only the stored body shows a difference."""
+    """Whether a new body, with this digest, differs from the body of the first message with its id.
+
+    An id of an earlier version or with a position has no digest. Then only the stored body shows a difference.
+    """
     if first.digest and digest.startswith(first.digest):
         return False
     old = stored_body(db, first.uid)
@@ -423,66 +495,80 @@ def has_other_body(db: sqlite3.Connection, new: NewBody, digest: bytes, first: S
     return not is_same_json(db, old, new)
 
 
-def _is_redelivered(transaction: Transaction, keys: Sequence[ScopedKey], inside: Mapping[ScopedKey, Draft]) -> bool:
-    """Whether a source repeats a message that it has not acknowledged yet. The repeat completes the first read and is
-    no duplicate."""
+def _is_redelivered(transaction: Transaction, keys: Sequence[ScopedKey], in_batch: Mapping[ScopedKey, Draft]) -> bool:
+    """Whether a source repeats a message that it has not acknowledged yet.
+
+    The repeat completes the first read and is no duplicate.
+    """
     name = keys[0]
-    return name[0] == SOURCE_ID_SCOPE and (name in inside or transaction.db.execute(_FIND, name).fetchone() is not None)
+    scope, _ = name
+    if scope != SOURCE_ID_SCOPE:
+        return False
+    return name in in_batch or transaction.db.execute(_FIND, name).fetchone() is not None
 
 
-def _keep_duplicate(transaction: Transaction, item: Draft, first: Stored, acceptance: Acceptance) -> Stored:
+def _keep_duplicate(transaction: Transaction, draft: Draft, first: Stored, acceptance: Acceptance) -> Stored:
     """Keeps a duplicate as a message of its own that ends here, without its deliveries."""
-    own = MESSAGE_CELLS.read(item.messages[0])
-    _change_uid(item, derived_uid(own.uid, "repeat", transaction.node, str(own.id)))
+    message = MESSAGE_CELLS.read(draft.messages[0])
+    _change_uid(draft, derived_uid(message.uid, "repeat", transaction.node, str(message.id)))
     reason = f"duplicate of message {first.uid}"
-    _end_message(transaction, item, 0, DUPLICATE_STATES[acceptance.duplicate], reason, "duplicate")
-    own = MESSAGE_CELLS.read(item.messages[0])
-    return Stored(uid=own.uid, duplicate=True, is_own_message=True, state=own.state, message=own.id)
+    state = DUPLICATE_STATES[acceptance.duplicate]
+    _end_message(transaction, draft, position=0, state=state, reason=reason, cause="duplicate")
+    message = MESSAGE_CELLS.read(draft.messages[0])
+    return Stored(uid=message.uid, duplicate=True, is_own_message=True, state=message.state, message=message.id)
 
 
 def _conflict(transaction: Transaction, name: ScopedKey, first: int) -> Conflict:
-    key = cipher_of(transaction.db).open_text(name[1])
+    """Returns the error for a key that the message in the row `first` has used with another body."""
+    _, stored_key = name
+    key = cipher_of(transaction.db).open_text(stored_key)
     error = Conflict(f"the key {key!r:.80} was already used with another payload")
     error.first_row = first
     return error
 
 
-def _entry(item: Draft, name: ScopedKey, now: float) -> KeyRow:
-    """The row of one key of a message."""
-    acceptance, (scope, key) = item.acceptance, name
+def _entry(draft: Draft, name: ScopedKey, now: float) -> KeyRow:
+    """Builds the ledger's entry for one key of a message."""
+    acceptance = draft.acceptance
+    scope, key = name
     assert acceptance is not None
-    assert isinstance(item.outcome, Stored)
+    assert isinstance(draft.outcome, Stored)
     if scope != SOURCE_ID_SCOPE:
         payload = acceptance.payload if _binds_body(acceptance, scope) else b""  # the nodes of a group compare it
-        return scope, key, payload, item.outcome.uid, None, now + acceptance.once_for, "open"
+        return scope, key, payload, draft.outcome.uid, None, now + acceptance.once_for, "open"
     lifetime_s = max(acceptance.once_for, SOURCE_ID_LIFETIME_S if acceptance.position is None else 0.0)
-    uid, row, expires = item.outcome.uid, item.outcome.message, now + lifetime_s
+    uid = draft.outcome.uid
+    row = draft.outcome.message
+    expires = now + lifetime_s
     digest = acceptance.payload[:DIGEST_BYTES] or None
-    if uid == acceptance.source_uid and not item.outcome.duplicate:
+    if uid == acceptance.source_uid and not draft.outcome.duplicate:
         # The state counts only once the message is pruned. With the usual end, pruning need not write the entry again.
         return SOURCE_ID_SCOPE, _row_key(acceptance.source, row), digest, uid, row, expires, "done"
     return scope, key, digest, uid, row or None, expires, "open"
 
 
-def resolve_known_uid(transaction: Transaction, item: Draft) -> bool:
+def resolve_known_uid(transaction: Transaction, draft: Draft) -> bool:
     """Handles a uid that is already on disk, after a batch failed because of it. True when the draft is a duplicate.
 
     A key that is used again after its lifetime gives the uid of its first message; while that one is still stored, the
     new one gets another uid. Any other uid names one message: the draft is its duplicate, unless it has another body.
     """
-    acceptance = item.acceptance
+    acceptance = draft.acceptance
     if acceptance is None:
         return False
     uid = acceptance.message.uid
-    found = transaction.db.execute(f"SELECT id, state FROM message WHERE id = {ROW_OF_UID}", (uid,)).fetchone()
-    if found is None:
+    cells = transaction.db.execute(f"SELECT id, state FROM message WHERE id = {ROW_OF_UID}", (uid,)).fetchone()
+    if cells is None:
         return False
     if acceptance.key is None:
-        number, state = found
-        item.outcome = Stored(uid=uid, duplicate=True, state=state, message=number)
-        return not quarantine_if_reused(transaction, item) or resolve_known_uid(transaction, item)
+        number, state = cells
+        draft.outcome = Stored(uid=uid, duplicate=True, state=state, message=number)
+        is_quarantined = quarantine_if_reused(transaction, draft)
+        if is_quarantined:
+            return resolve_known_uid(transaction, draft)  # its new uid may be on disk too
+        return True
     if find_entry(transaction, keys_of(acceptance)[-1]) is None:
-        _change_uid(item, derived_uid(uid, "again", repr(acceptance.message.accepted_at)))
+        _change_uid(draft, derived_uid(uid, "again", repr(acceptance.message.accepted_at)))
     return False
 
 
@@ -494,44 +580,67 @@ def register_handovers(transaction: Transaction, drafts: Sequence[Draft]) -> Map
     messages that are in no draft.
     """
     notes: dict[int, str] = {}
-    for item in drafts:
-        for once in item.handover_keys or ():
-            place = next((index for index, row in enumerate(item.messages) if row[_UID] == once.uid), None)
-            if place is None:
-                continue  # it was removed with the message that would have handed it on
-            name = (key_scope(once.route, once.caller), once.key)
-            stored = None if once.former_key is None else stored_payload(transaction, (name[0], once.former_key))
-            if stored == once.payload or (stored is not None and type(once.former_key) is not SharedKey):
-                name = (name[0], str(once.former_key))
-            found = find_entry(transaction, name)
-            known = found is not None
-            uid = once.uid
-            if known and found.sha256 == once.payload and once.duplicate == "answer":
-                reason = f"duplicate: route {once.route} has the key {once.key!r:.80} already"
-                _remove_message(transaction, item, place, reason, notes)
-                continue
-            if known or uid_index.find_row(transaction.db, uid) is not None:
-                uid = derived_uid(uid, "again", transaction.node, str(item.messages[place][_ID]))
-                _set_uid(item, place, uid)
-            if known:
-                same = found.sha256 == once.payload
-                state = DUPLICATE_STATES[once.duplicate] if same else "quarantined"
-                kind = "duplicate" if same else "conflict with another body"
-                reason = f"{kind}: message {found.message} had the key {once.key!r:.80} first"
-                _end_message(transaction, item, place, state, reason, "duplicate" if same else "conflict")
-                item.originals += () if same else ((item.messages[place][_ID], Original(found.row, is_conflict=True)),)
-                continue
-            save_key(transaction, name, once.payload, uid, once.lifetime_s)
+    for draft in drafts:
+        for handover in draft.handover_keys or ():
+            _register_handover(transaction, draft, handover, notes)
     return notes
 
 
-def _end_message(transaction: Transaction, item: Draft, place: int, state: str, reason: str, cause: Cause) -> None:
+def _register_handover(transaction: Transaction, draft: Draft, handover: HandoverKey, notes: dict[int, str]) -> None:
+    """Saves the key of one handed message. If the key is known, removes or ends that message instead."""
+    position = _find_message(draft, _UID, handover.uid)
+    if position is None:
+        return  # it was removed with the message that would have handed it on
+    name = _handover_name(transaction, handover)
+    entry = find_entry(transaction, name)
+    is_duplicate = entry is not None and entry.sha256 == handover.payload
+    if is_duplicate and handover.duplicate == "answer":
+        reason = f"duplicate: route {handover.route} has the key {handover.key!r:.80} already"
+        _remove_message(transaction, draft, position, reason=reason, notes=notes)
+        return
+    row = draft.messages[position][_ID]
+    uid = handover.uid
+    if entry is not None or uid_index.find_row(transaction.db, uid) is not None:
+        uid = derived_uid(uid, "again", transaction.node, str(row))
+        _set_uid(draft, position, uid)
+    if entry is None:
+        save_key(transaction, name, payload=handover.payload, uid=uid, lifetime_s=handover.lifetime_s)
+        return
+    first_use = f"message {entry.message} had the key {handover.key!r:.80} first"
+    if is_duplicate:
+        state = DUPLICATE_STATES[handover.duplicate]
+        _end_message(transaction, draft, position, state=state, reason=f"duplicate: {first_use}", cause="duplicate")
+    else:
+        reason = f"conflict with another body: {first_use}"
+        _end_message(transaction, draft, position, state="quarantined", reason=reason, cause="conflict")
+        draft.originals += ((row, Original(entry.row, is_conflict=True)),)
+
+
+def _handover_name(transaction: Transaction, handover: HandoverKey) -> ScopedKey:
+    """Returns the key of a handed message, in its former spelling where the store has it so."""
+    scope = key_scope(handover.route, handover.caller)
+    if handover.former_key is not None:
+        payload = stored_payload(transaction, (scope, handover.former_key))
+        is_shared = type(handover.former_key) is SharedKey
+        if payload == handover.payload or (payload is not None and not is_shared):
+            return scope, str(handover.former_key)
+    return scope, handover.key
+
+
+def _find_message(draft: Draft, column: int, value: object) -> int | None:
+    """Returns the position in the draft of the first message that has this value in a column."""
+    for position, cells in enumerate(draft.messages):
+        if cells[column] == value:
+            return position
+    return None
+
+
+def _end_message(transaction: Transaction, draft: Draft, position: int, state: str, reason: str, cause: Cause) -> None:
     """Ends a message of the draft in this state, with its body and without its deliveries and hand-overs."""
-    row = item.messages[place][_ID]
-    while (child := next((at for at, made in enumerate(item.messages) if made[_PARENT] == row), None)) is not None:
-        _remove_message(transaction, item, child, "", {})
-    item.messages[place] = cells = MESSAGE_CELLS.replace(
-        item.messages[place],
+    row = draft.messages[position][_ID]
+    _remove_children(transaction, draft, row, reason="", notes={})
+    cells = MESSAGE_CELLS.replace(
+        draft.messages[position],
         stage="",
         state=state,
         reason=reason,
@@ -541,49 +650,66 @@ def _end_message(transaction: Transaction, item: Draft, place: int, state: str, 
         fingerprint=fingerprint(reason) if state in HELD_STATES else None,
         closed_at=transaction.now,
     )
-    notices = [(at, None if at == row else answer, target) for at, answer, target in item.reply_notices or ()]
-    item.reply_notices = notices or None
-    bodies = {delivery[_DELIVERY_BODY] for delivery in item.deliveries if delivery[_OF_MESSAGE] == row}
-    _remove_deliveries(transaction, item, row, bodies - {cells[_BODY]})
+    draft.messages[position] = cells
+    notices = []
+    for message, answer, target in draft.reply_notices or ():
+        notices.append((message, None if message == row else answer, target))
+    draft.reply_notices = notices or None
+    bodies = {delivery[_DELIVERY_BODY] for delivery in draft.deliveries if delivery[_OF_MESSAGE] == row}
+    _remove_deliveries(transaction, draft, row, bodies - {cells[_BODY]})
 
 
-def _remove_deliveries(transaction: Transaction, item: Draft, message: int, bodies: set[int]) -> None:
+def _remove_deliveries(transaction: Transaction, draft: Draft, message: int, bodies: set[int]) -> None:
     """Removes a message's deliveries, and these bodies, from the draft."""
-    files = {row[body_table.FILE] for row in item.bodies if row[body_table.ID] in bodies} - {None}
+    files = {row[body_table.FILE] for row in draft.bodies if row[body_table.ID] in bodies} - {None}
     transaction.removed_files += files
-    item.body_files = None if item.body_files is None else [name for name in item.body_files if name not in files]
-    item.bodies = [row for row in item.bodies if row[body_table.ID] not in bodies]
-    item.deliveries = [row for row in item.deliveries if row[_OF_MESSAGE] != message]
-    item.rows[:] = [row for row in item.rows if row.message != message]
+    draft.body_files = None if draft.body_files is None else [name for name in draft.body_files if name not in files]
+    draft.bodies = [row for row in draft.bodies if row[body_table.ID] not in bodies]
+    draft.deliveries = [row for row in draft.deliveries if row[_OF_MESSAGE] != message]
+    draft.rows[:] = [row for row in draft.rows if row.message != message]
 
 
-def _remove_message(transaction: Transaction, item: Draft, place: int, reason: str, notes: dict[int, str]) -> None:
-    """Removes the rows of a message, and of the messages that it hands on, from the draft."""
-    removed = MESSAGE_CELLS.read(item.messages.pop(place))
-    bodies = {row[_DELIVERY_BODY] for row in item.deliveries if row[_OF_MESSAGE] == removed.id}
-    _remove_deliveries(transaction, item, removed.id, {removed.body, *bodies})
-    if item.business_keys is not None:
-        item.business_keys = [(value, name, row) for value, name, row in item.business_keys if row != removed.id]
-    maker = next((index for index, row in enumerate(item.messages) if row[_ID] == removed.parent), None)
-    if maker is None:
+def _remove_message(transaction: Transaction, draft: Draft, position: int, reason: str, notes: dict[int, str]) -> None:
+    """Removes the rows of a message, and of the messages that it hands on, from the draft.
+
+    Its parent gets the reason: in the draft, or else in `notes`.
+    """
+    cells = draft.messages.pop(position)
+    removed = MESSAGE_CELLS.read(cells)
+    bodies = {row[_DELIVERY_BODY] for row in draft.deliveries if row[_OF_MESSAGE] == removed.id}
+    _remove_deliveries(transaction, draft, removed.id, {removed.body, *bodies})
+    if draft.business_keys is not None:
+        draft.business_keys = [(value, name, row) for value, name, row in draft.business_keys if row != removed.id]
+    parent = _find_message(draft, _ID, removed.parent)
+    if parent is None:
         notes[removed.parent] = reason
-    elif not item.messages[maker][_REASON]:
-        item.messages[maker] = MESSAGE_CELLS.replace(item.messages[maker], reason=reason)
-    while (child := next((at for at, row in enumerate(item.messages) if row[_PARENT] == removed.id), None)) is not None:
-        _remove_message(transaction, item, child, reason, notes)
+    elif not draft.messages[parent][_REASON]:
+        draft.messages[parent] = MESSAGE_CELLS.replace(draft.messages[parent], reason=reason)
+    _remove_children(transaction, draft, removed.id, reason=reason, notes=notes)
 
 
-def _change_uid(item: Draft, uid: str) -> None:
+def _remove_children(transaction: Transaction, draft: Draft, parent: int, reason: str, notes: dict[int, str]) -> None:
+    """Removes the messages that were made of the message in the row `parent` from the draft."""
+    while True:
+        position = _find_message(draft, _PARENT, parent)
+        if position is None:
+            return
+        _remove_message(transaction, draft, position, reason=reason, notes=notes)
+
+
+def _change_uid(draft: Draft, uid: str) -> None:
     """Gives the draft's own message another uid."""
-    _set_uid(item, 0, uid)
-    if isinstance(item.outcome, Stored):
-        before = item.outcome
-        item.outcome = Stored(uid=uid, state=before.state, message=before.message, deliveries=before.deliveries)
+    _set_uid(draft, position=0, uid=uid)
+    if isinstance(draft.outcome, Stored):
+        before = draft.outcome
+        draft.outcome = Stored(uid=uid, state=before.state, message=before.message, deliveries=before.deliveries)
 
 
-def _set_uid(item: Draft, place: int, uid: str) -> None:
-    item.messages[place] = row = MESSAGE_CELLS.replace(item.messages[place], uid=uid)
-    for delivery in item.rows:
+def _set_uid(draft: Draft, position: int, uid: str) -> None:
+    """Sets the uid of the message at this position in the draft, also in its due deliveries."""
+    row = MESSAGE_CELLS.replace(draft.messages[position], uid=uid)
+    draft.messages[position] = row
+    for delivery in draft.rows:
         if delivery.message == row[_ID]:
             delivery.uid = uid
 
@@ -600,7 +726,7 @@ def save_reply(transaction: Transaction, uid: str, data: bytes) -> None:
 
 
 def read_end(db: sqlite3.Connection, uid: str) -> Any:
-    """The state, the reason and the saved reply of a message that has ended, else None."""
+    """Returns the state, the reason and the saved reply of a message that has ended, else None."""
     return db.execute(_END, (uid,)).fetchone()
 
 
@@ -617,8 +743,8 @@ def save_end_states(transaction: Transaction, rows: bytes) -> None:
 
 def delete_expired(transaction: Transaction, limit: int) -> int:
     """Deletes keys that have expired, `limit` at most."""
-    gone = transaction.db.execute(
+    deleted = transaction.db.execute(
         "DELETE FROM ledger WHERE (scope, key) IN (SELECT scope, key FROM ledger WHERE expires <= ? LIMIT ?)",
         (transaction.now, limit),
     )
-    return gone.rowcount
+    return deleted.rowcount

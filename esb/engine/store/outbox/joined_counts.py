@@ -33,7 +33,9 @@ def count_delivered(transaction: Transaction, row: StoredDelivery) -> None:
 def count_ended(transaction: Transaction, message: int, route: str, created: float, state: str, sign: int = 1) -> None:
     """Counts the rows of a message that has reached this state; with the `sign` -1, that has left it."""
     stored = marking_damage(transaction.db.execute(_PARAMS, (message,)))
-    found = (DeliveryRows.of(read_params(item).values) for (item,) in stored)
-    if sent := [item for item in found if item is not None]:
-        rows = len(sent[0].index_steps) - 1 - sum(len(item.left) for item in sent)
+    of_deliveries = (DeliveryRows.of(read_params(params).values) for (params,) in stored)
+    sent = [joined for joined in of_deliveries if joined is not None]
+    if sent:
+        taken_out = sum(len(joined.left) for joined in sent)
+        rows = len(sent[0].index_steps) - 1 - taken_out  # the accounting has counted one row as the message
         transaction.entries.add((JOINED_MESSAGES, route, hour_of(created), state), sign * rows)

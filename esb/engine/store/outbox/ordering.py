@@ -1,5 +1,7 @@
-"""Order by key: only the first delivery of an order key is due. When it ends or leaves the line, the next one is
-released.
+"""Keeps the order of deliveries with the same target and order key.
+
+They form a line, in which the cell `seq` is the position. Only the head of a line is due. When it ends or leaves the
+line, the next delivery becomes due.
 
 The stops of a routing slip are such a line, which goes from target to target.
 """
@@ -21,9 +23,10 @@ from esb.engine.store.sqlite.bulk_insert import MAX_STATEMENT_ROWS, padded_value
 from esb.engine.store.sqlite.selects import select_rows
 from esb.engine.store.sqlite.uid_index import ROW_OF_UID
 
-IN_LINE, STUCK_HEAD = 1, 2
-"""Values of `line`: a row waits in its order key's line; a stuck first row, behind which the others are parked
-(`when_stuck = "park-key"`)."""
+IN_LINE = 1
+"""The cell `line` of a delivery that is in the line of its order key."""
+STUCK_HEAD = 2
+"""The cell `line` of a stuck head, behind which the others are parked (`when_stuck = "park-key"`)."""
 
 _AT_TARGET = "target = ? AND order_key = ? AND line IS NOT NULL"
 _ON_SLIP = f"message = {ROW_OF_UID} AND order_key = ? AND line IS NOT NULL"
@@ -40,7 +43,7 @@ CROSS JOIN delivery ended ON ended.id = wanted.value CROSS JOIN delivery head ON
 SELECT id FROM delivery INDEXED BY delivery_line
 WHERE target = ended.target AND order_key = ended.order_key AND line IS NOT NULL ORDER BY seq LIMIT 1)
 WHERE head.state = 'due' AND head.due IS NULL"""
-"""The first rows that only wait for their turn, in the lines of some rows, each with one of these rows."""
+"""The heads without a due time in the lines that some rows have left, each with one of these rows."""
 _WAKE = "UPDATE delivery SET due = ? WHERE id IN (SELECT value FROM json_each(?))"
 _PARK = """UPDATE delivery SET state = 'parked', error = ?, cause = '', fingerprint = ?
 WHERE target = ? AND order_key = ?
@@ -59,7 +62,7 @@ _KEYLESS = "target = :target AND order_key IS NULL AND batch = ''"
 _WITHOUT_KEY = f"""SELECT id FROM delivery INDEXED BY delivery_due
 WHERE state = 'due' AND due IS NOT NULL AND (attempts OR due <= :now) AND {_KEYLESS} UNION ALL
 SELECT id FROM delivery INDEXED BY delivery_held WHERE state IN ('dead', 'parked') AND {_KEYLESS} ORDER BY id"""
-_ADD_PLACE = f"UPDATE delivery SET seq = id, line = {IN_LINE} WHERE id = ? AND state = 'due'"
+_JOIN_LINE = f"UPDATE delivery SET seq = id, line = {IN_LINE} WHERE id = ? AND state = 'due'"
 _END_LINES = f"""UPDATE delivery INDEXED BY delivery_line
 SET line = NULL, order_key = NULL, due = CASE state WHEN 'due' THEN coalesce(due, ?) ELSE due END
 WHERE target = ? AND line IS NOT NULL AND {IS_NO_SLIP}"""
@@ -68,8 +71,8 @@ STUCK_REASON = "key-stuck: an earlier delivery of this key is stuck"
 Line = tuple[str, str]
 """A target and an order key."""
 
-_ID, _TARGET, _STATE, _DUE, _KEY = DELIVERY_CELLS.places("id", "target", "state", "due", "order_key")
-_SEQ, _LINE, _ERROR, _PRINT = DELIVERY_CELLS.places("seq", "line", "error", "fingerprint")
+_ID, _TARGET, _STATE, _DUE, _KEY = DELIVERY_CELLS.positions("id", "target", "state", "due", "order_key")
+_SEQ, _LINE, _ERROR, _FINGERPRINT = DELIVERY_CELLS.positions("seq", "line", "error", "fingerprint")
 _decode_heads = msgspec.json.Decoder(dict[int, int]).decode
 
 
@@ -82,14 +85,19 @@ class Head(Struct, frozen=True):
 
 
 def read_head(db: sqlite3.Connection, target: str, key: str) -> Head | None:
-    """The first row of a line. The stops of a slip are one line, whatever their targets."""
-    query = (_NEXT_ON_SLIP, (uid_of_slip(key), key)) if is_slip(key) else (_NEXT, (target, index_of(db, key)))
-    found = db.execute(*query).fetchone()
-    return None if found is None else Head(*found)
+    """Returns the first row of a line.
+
+    The stops of a slip are one line, whatever their targets.
+    """
+    if is_slip(key):
+        cells = db.execute(_NEXT_ON_SLIP, (uid_of_slip(key), key)).fetchone()
+    else:
+        cells = db.execute(_NEXT, (target, index_of(db, key))).fetchone()
+    return None if cells is None else Head(*cells)
 
 
 def last_row(db: sqlite3.Connection) -> int:
-    """The number of the newest delivery."""
+    """Returns the number of the newest delivery."""
     return int(db.execute("SELECT coalesce(max(id), 0) FROM delivery").fetchone()[0])
 
 
@@ -105,7 +113,7 @@ def has_unplanned_up_to(db: sqlite3.Connection, route: str, last: int) -> bool:
 
 
 def _line_end(db: sqlite3.Connection, target: str, key: str | None) -> tuple[int, int]:
-    """The state and the last place of a line; 0 for an empty one."""
+    """Returns the state of a line (IN_LINE or STUCK_HEAD) and its last position. Both are 0 for an empty line."""
     if key is not None and is_slip(key):
         state, last = db.execute(_BEFORE_ON_SLIP, (uid_of_slip(key), key)).fetchone()
     else:
@@ -114,63 +122,75 @@ def _line_end(db: sqlite3.Connection, target: str, key: str | None) -> tuple[int
 
 
 def _line_ends(db: sqlite3.Connection, lines: Sequence[tuple[str, str | None]]) -> dict[Line, tuple[int, int]]:
-    """`_line_end` for many lines at targets, with few statements. Slips are left out, and so is a single line."""
+    """Returns the `_line_end` of many lines, with few statements. Slips are left out, and so is a single line."""
     wanted = list({(target, key) for target, key in lines if key is not None and not is_slip(key)})
     if len(wanted) < 2:
         return {}
     ends = dict.fromkeys(wanted, (0, 0))
-    for at in range(0, len(wanted), MAX_STATEMENT_ROWS):
-        targets, keys = zip(*wanted[at : at + MAX_STATEMENT_ROWS], strict=True)
-        size, values = padded_values([targets, [index_of(db, key) for key in keys], range(at + 1, at + 1 + len(keys))])
+    for start in range(0, len(wanted), MAX_STATEMENT_ROWS):
+        targets, keys = zip(*wanted[start : start + MAX_STATEMENT_ROWS], strict=True)
+        indexed_keys = [index_of(db, key) for key in keys]
+        numbers = range(start + 1, start + 1 + len(keys))
+        size, values = padded_values([targets, indexed_keys, numbers])
         query = _ENDS.format(values_clause(3, size))
         for number, state, last in select_rows(db, "number, state, last", query, values):
             ends[wanted[number - 1]] = (state, last)
     return ends
 
 
-def assign_places(db: sqlite3.Connection, drafts: Sequence[Draft]) -> None:
-    """Gives the ordered deliveries of these drafts their places: behind those on disk and earlier ones of the batch."""
-    drafts = [item for item in drafts if item.is_ordered]
-    stored = _line_ends(db, [(row[_TARGET], row[_KEY]) for item in drafts for row in item.deliveries])
-    lines: dict[Line, tuple[int, int]] = {}
-    for item in drafts:
-        waits: set[int] = set()
-        former_keys = dict(item.former_order_keys or ())
-        for place, row in enumerate(item.deliveries):
+def assign_positions(db: sqlite3.Connection, drafts: Sequence[Draft]) -> None:
+    """Gives the ordered deliveries of these drafts their positions in their lines.
+
+    Each goes behind the deliveries on disk, and behind the earlier ones of the batch.
+    """
+    drafts = [draft for draft in drafts if draft.is_ordered]
+    stored_ends = _line_ends(db, [(row[_TARGET], row[_KEY]) for draft in drafts for row in draft.deliveries])
+    batch_ends: dict[Line, tuple[int, int]] = {}
+    for draft in drafts:
+        followers: set[int] = set()
+        former_keys = dict(draft.former_order_keys or ())
+        for index, row in enumerate(draft.deliveries):
             if row[_KEY] is None or row[_STATE] not in ("due", "parked"):
                 continue
             former = former_keys.get(row[_ID])
-            if former is not None and ((row[_TARGET], former) in lines or _line_end(db, row[_TARGET], former)[0]):
-                row = DELIVERY_CELLS.replace(row, order_key=former)  # the former line goes on until it is empty
-            line = ("" if is_slip(row[_KEY]) else row[_TARGET], row[_KEY])
-            state, last = lines.get(line) or stored.get(line) or _line_end(db, *line)
-            # Row numbers are given out before the transaction: one that commits late must not get an earlier place.
+            if former is not None:
+                former_line = (row[_TARGET], former)
+                former_state, _ = batch_ends.get(former_line) or _line_end(db, *former_line)
+                if former_state:  # the former line goes on until it is empty
+                    row = DELIVERY_CELLS.replace(row, order_key=former)
+            target = "" if is_slip(row[_KEY]) else row[_TARGET]
+            line = (target, row[_KEY])
+            state, last = batch_ends.get(line) or stored_ends.get(line) or _line_end(db, *line)
+            # Row numbers are given out before the transaction: one that commits late must not get an earlier position.
             seq = max(row[_ID], last + 1)
-            lines[line] = (max(state, IN_LINE), seq)
-            item.deliveries[place] = _placed(row, state, seq)
+            batch_ends[line] = (max(state, IN_LINE), seq)
+            draft.deliveries[index] = _with_position(row, state, seq)
             if state:
-                waits.add(row[_ID])
-        if waits:
-            _remove_waiting(item, waits)
+                followers.add(row[_ID])
+        if followers:
+            _remove_waiting(draft, followers)
 
 
-def _placed(row: Row, before: int, seq: int) -> Row:
-    """The row in its line: due as the first one, else waiting, or parked behind a stuck one."""
+def _with_position(row: Row, line_state: int, seq: int) -> Row:
+    """Returns the row in its line: due as the first one, else waiting, or parked behind a stuck one."""
     cells = list(row)
     cells[_SEQ] = seq
     cells[_LINE] = IN_LINE
-    if before:
+    if line_state:
         cells[_DUE] = None
-    if before == STUCK_HEAD and row[_STATE] == "due":
-        cells[_STATE], cells[_ERROR], cells[_PRINT] = "parked", STUCK_REASON, fingerprint(STUCK_REASON)
+    if line_state == STUCK_HEAD and row[_STATE] == "due":
+        cells[_STATE] = "parked"
+        cells[_ERROR] = STUCK_REASON
+        cells[_FINGERPRINT] = fingerprint(STUCK_REASON)
     return tuple(cells)
 
 
-def _remove_waiting(item: Draft, waits: set[int]) -> None:
-    item.rows = [row for row in item.rows if row.row not in waits]
-    if isinstance(item.outcome, Stored):
-        before = item.outcome
-        item.outcome = Stored(uid=before.uid, state=before.state, message=before.message, deliveries=item.rows)
+def _remove_waiting(draft: Draft, followers: set[int]) -> None:
+    """Takes the deliveries that wait behind another out of those that the lanes get after the commit."""
+    draft.rows = [row for row in draft.rows if row.row not in followers]
+    if isinstance(draft.outcome, Stored):
+        before = draft.outcome
+        draft.outcome = Stored(uid=before.uid, state=before.state, message=before.message, deliveries=draft.rows)
 
 
 def leave_line(transaction: Transaction, row: int, target: str, key: str) -> list[StoredDelivery]:
@@ -180,35 +200,40 @@ def leave_line(transaction: Transaction, row: int, target: str, key: str) -> lis
 
 
 def wake_head(transaction: Transaction, target: str, key: str) -> list[StoredDelivery]:
-    """Makes the first row of the line due when it only waited for its turn, and returns it."""
-    first = read_head(transaction.db, target, key)
-    if first is None or first.state != "due" or first.due is not None:
+    """Makes the head of a line due, and returns it, if it has only waited for the deliveries before it."""
+    head = read_head(transaction.db, target, key)
+    if head is None or head.state != "due" or head.due is not None:
         return []
-    transaction.db.execute("UPDATE delivery SET due = ? WHERE id = ?", (transaction.now, first.row))
-    return transaction.read_deliveries((first.row,))
+    transaction.db.execute("UPDATE delivery SET due = ? WHERE id = ?", (transaction.now, head.row))
+    return transaction.read_deliveries((head.row,))
 
 
 def wake_heads(transaction: Transaction, ended: Sequence[int]) -> dict[int, StoredDelivery]:
-    """`wake_head` for the lines at targets that these rows have left. Returns each released delivery by one of the
-    rows."""
-    (found,) = transaction.db.execute(_WAITING_HEADS, (msgspec.json.encode(ended),)).fetchone()
-    if not (heads := _decode_heads(found)):
+    """Wakes the heads of the lines that the `ended` deliveries have left, like `wake_head`.
+
+    Returns each woken delivery by the row of its predecessor. The lines must not be routing slips.
+    """
+    (encoded,) = transaction.db.execute(_WAITING_HEADS, (msgspec.json.encode(ended),)).fetchone()
+    predecessors = _decode_heads(encoded)
+    if not predecessors:
         return {}
     transaction.has_followers = True
-    transaction.db.execute(_WAKE, (transaction.now, msgspec.json.encode(list(heads))))
-    return {heads[head.row]: head for head in transaction.read_deliveries(heads)}
+    transaction.db.execute(_WAKE, (transaction.now, msgspec.json.encode(list(predecessors))))
+    return {predecessors[head.row]: head for head in transaction.read_deliveries(predecessors)}
 
 
 def park_line(transaction: Transaction, row: int, target: str, key: str) -> int:
     """Parks all rows behind the stuck first one, and all that come later; returns how many it parked now."""
     transaction.db.execute("UPDATE delivery SET line = ? WHERE id = ?", (STUCK_HEAD, row))
-    given = (STUCK_REASON, fingerprint(STUCK_REASON), target, index_of(transaction.db, key))
-    return transaction.db.execute(_PARK, given).rowcount
+    parameters = (STUCK_REASON, fingerprint(STUCK_REASON), target, index_of(transaction.db, key))
+    return transaction.db.execute(_PARK, parameters).rowcount
 
 
 def apply_when_stuck(transaction: Transaction, target: str, when_stuck: str) -> int:
-    """Applies the target's current `when_stuck` to lines with a stuck first row, after a death or a new configuration;
-    returns how many lines."""
+    """Applies the target's current `when_stuck` to the lines with a stuck head, and returns how many there are.
+
+    This is needed after a death or a new configuration.
+    """
     stuck = transaction.db.execute(_STUCK, (target,)).fetchall()
     for row, key in stuck:
         if when_stuck == "skip":
@@ -223,31 +248,39 @@ def end_lines(transaction: Transaction, target: str) -> int:
     return transaction.db.execute(_END_LINES, (transaction.now, target)).rowcount
 
 
-def next_place(transaction: Transaction, target: str, key: str | None) -> int:
-    """A place behind all rows of a line."""
-    return max(transaction.numbers.next_delivery(), _line_end(transaction.db, target, key)[1] + 1)
+def next_position(transaction: Transaction, target: str, key: str | None) -> int:
+    """Returns a position behind all rows of a line."""
+    number = transaction.numbers.next_delivery()
+    _, last = _line_end(transaction.db, target, key)
+    return max(number, last + 1)
 
 
 def is_head(db: sqlite3.Connection, row: int, target: str, key: str) -> bool:
     """Whether no row is before this one in its line."""
-    first = read_head(db, target, key)
-    return first is None or first.row == row
+    head = read_head(db, target, key)
+    return head is None or head.row == row
 
 
 def read_without_key(db: sqlite3.Connection, target: str, now: float) -> list[int]:
-    """The deliveries that were planned before their target kept an order, the oldest first. A delayed one has no order,
-    and a batch that was sent stays together."""
+    """Returns the deliveries that were planned before their target kept an order, the oldest first.
+
+    A delayed one has no order, and a batch that was sent stays together.
+    """
     return [row for (row,) in db.execute(_WITHOUT_KEY, {"target": target, "now": now})]
 
 
 def add_keys(
     transaction: Transaction, rows: Sequence[int], find_key: Callable[[Mapping[str, str], bytes], str | None]
 ) -> None:
-    """Gives these deliveries their order keys, and the due ones their places. No lane may have them in memory."""
+    """Gives these deliveries their order keys, and the due ones their positions. No lane may have them in memory."""
     db = transaction.db
     for row in transaction.read_deliveries(rows):
-        if (key := find_key(row.values, row.content or b"")) is not None:
-            head = read_head(db, row.target, key)
-            db.execute("UPDATE delivery SET order_key = ? WHERE id = ?", (key, row.row))
-            if db.execute(_ADD_PLACE, (row.row,)).rowcount and head is not None:
-                db.execute("UPDATE delivery SET due = NULL WHERE id = ?", (max(head.row, row.row),))
+        key = find_key(row.values, row.content or b"")
+        if key is None:
+            continue
+        head = read_head(db, row.target, key)
+        db.execute("UPDATE delivery SET order_key = ? WHERE id = ?", (key, row.row))
+        joined = db.execute(_JOIN_LINE, (row.row,))
+        if joined.rowcount and head is not None:
+            follower = max(head.row, row.row)
+            db.execute("UPDATE delivery SET due = NULL WHERE id = ?", (follower,))

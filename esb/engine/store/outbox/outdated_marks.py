@@ -1,7 +1,8 @@
-"""The mark of a held item whose targets have all got a newer value.
+"""Marks a held message or delivery whose targets have all got a newer value.
 
-It stands before the item's fingerprint. So the kept counts know it, it outlives the newer delivery, and a release or
-another failure removes it."""
+The mark is a prefix of its fingerprint. So the stored counts know it, it outlives the newer delivery, and a release or
+another failure removes it.
+"""
 
 from __future__ import annotations
 
@@ -16,24 +17,27 @@ OUTDATED: Final = "\t"
 
 
 def is_marked(column: str) -> str:
-    """SQL that is true if this fingerprint has the mark."""
+    """Returns SQL that is true if this fingerprint has the mark."""
     return f"unicode({opened(column)}) IS {ord(OUTDATED)}"
 
 
 def without_mark(column: str) -> str:
-    """SQL for the plain fingerprint."""
+    """Returns SQL for the fingerprint without its mark."""
     return f"ltrim(coalesce({opened(column)}, ''), char({ord(OUTDATED)}))"
 
 
 def has_mark(db: sqlite3.Connection, row: int, *, is_message: bool) -> bool:
     """Whether an item is held and marked."""
-    query = f"SELECT 1 FROM {'message' if is_message else 'delivery'} WHERE id = ? AND {is_marked('fingerprint')}"
+    table = "message" if is_message else "delivery"
+    query = f"SELECT 1 FROM {table} WHERE id = ? AND {is_marked('fingerprint')}"
     return bool(select_value(db, f"{query} AND state IN ('dead', 'parked', 'unmatched', 'quarantined')", (row,)))
 
 
 def was_overwritten(db: sqlite3.Connection, message: int, target: str | None = None) -> bool:
     """Whether marks tell of a newer value for a held message: at this target, or else for all that is held of it.
-    A row with the cause `corrected` has its mark only because it needs nobody any more."""
+
+    A row with the cause `corrected` has its mark only because it needs nobody any more.
+    """
     if has_mark(db, message, is_message=True):
         return not select_value(db, "SELECT cause = 'corrected' FROM message_facts WHERE id = ?", (message,))
     held = db.execute("SELECT id, target FROM delivery WHERE message = ? AND +state IN ('dead', 'parked')", (message,))

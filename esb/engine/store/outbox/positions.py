@@ -1,5 +1,7 @@
-"""The positions of sources: for each partition the offset of the last message that is stored. They are rows of the
-table `cursor`, written in the transaction of their messages."""
+"""The positions of sources: for each partition the offset of the last message that is stored.
+
+They are rows of the table `cursor`, written in the transaction of their messages.
+"""
 
 from __future__ import annotations
 
@@ -19,14 +21,15 @@ _STORED = f"SELECT uid, id, state FROM message WHERE id IN {ROWS_OF_UIDS}"
 
 
 def read_positions(db: sqlite3.Connection, source: str) -> dict[str, int]:
-    """The positions of a source, by partition."""
+    """Returns the positions of a source, by partition."""
     values = cursor_table.read_all(db, source).items()
     return {name.removeprefix(_PREFIX): int(value) for name, value in values if name.startswith(_PREFIX)}
 
 
 def highest(positions: Iterable[Mapping[str, int]]) -> dict[str, int]:
-    """The highest position of each partition among those of several stores."""
-    return dict(sorted(pair for of_store in positions for pair in of_store.items()))
+    """Returns the highest position of each partition among those of several stores."""
+    pairs = [pair for of_store in positions for pair in of_store.items()]
+    return dict(sorted(pairs))  # the last pair of a partition wins
 
 
 def advance(transaction: Transaction, source: str, offsets: Mapping[str, int]) -> None:
@@ -42,55 +45,62 @@ def delete_positions(transaction: Transaction, source: str, partitions: Collecti
 
 
 def save_positions(transaction: Transaction, drafts: Sequence[Draft]) -> None:
-    """Sets the positions to the drafts that are stored. A duplicate only moves one forwards. A new message also moves
-    it back: its partition has begun again."""
+    """Sets the positions to the drafts that are stored.
+
+    A duplicate only moves one forwards. A new message also moves it back: its partition has begun again.
+    """
     offsets: dict[tuple[str, str], int] = {}
-    for item in drafts:
-        acceptance = item.acceptance
-        if acceptance is None or (position := acceptance.position) is None:
+    for draft in drafts:
+        acceptance = draft.acceptance
+        if acceptance is None or acceptance.position is None:
             continue
-        if isinstance(item.outcome, Stored) and position != SAVED_ELSEWHERE:
+        position = acceptance.position
+        if isinstance(draft.outcome, Stored) and position != SAVED_ELSEWHERE:
             name = (acceptance.source, position.partition)
             if name not in offsets:
                 offsets[name] = _read_one(transaction.db, *name)
-            offsets[name] = max(position.offset, offsets[name]) if item.outcome.duplicate else position.offset
+            offsets[name] = max(position.offset, offsets[name]) if draft.outcome.duplicate else position.offset
     for (source, partition), offset in offsets.items():
         cursor_table.save(transaction.db, source, _PREFIX + partition, b"%d" % offset)
 
 
 def without_repeats(transaction: Transaction, drafts: Sequence[Draft]) -> Sequence[Draft]:
-    """The drafts that are not stored already. The others get their outcome.
+    """Returns the drafts that are not stored already. The others get their outcome.
 
     A message with a position has no row in the ledger, and is recognised by its uid. Only messages up to the position
-    are looked up. Any other repeat fails the insert, and `idempotency.resolve_known_uid` finds it."""
+    are looked up. Any other repeat fails the insert, and `idempotency.resolve_known_uid` finds it.
+    """
     saved: dict[tuple[str, str], int] = {}
     uids: list[str] = []
-    for item in drafts:
-        acceptance = item.acceptance
-        if acceptance is not None and (position := acceptance.position) is not None:
-            if acceptance.key is not None:
-                return drafts  # it may be refused, and with it the repeats behind it
-            if (name := (acceptance.source, position.partition)) not in saved:
-                saved[name] = _read_one(transaction.db, *name)
-            if position.offset <= saved[name]:
-                uids.append(acceptance.message.uid)
+    for draft in drafts:
+        acceptance = draft.acceptance
+        if acceptance is None or acceptance.position is None:
+            continue
+        if acceptance.key is not None:
+            return drafts  # it may be refused, and with it the repeats behind it
+        name = (acceptance.source, acceptance.position.partition)
+        if name not in saved:
+            saved[name] = _read_one(transaction.db, *name)
+        if acceptance.position.offset <= saved[name]:
+            uids.append(acceptance.message.uid)
     if not uids:
         return drafts
     known = find_stored(transaction.db, uids)
     fresh: list[Draft] = []
-    for item in drafts:
-        if item.acceptance is not None and (first := known.get(item.acceptance.message.uid)) is not None:
-            item.outcome = first
+    for draft in drafts:
+        if draft.acceptance is not None and draft.acceptance.message.uid in known:
+            draft.outcome = known[draft.acceptance.message.uid]
         else:
-            fresh.append(item)
+            fresh.append(draft)
     return fresh
 
 
 def find_stored(db: sqlite3.Connection, uids: Sequence[str]) -> dict[str, Stored]:
-    """The messages with these uids that the store has, as duplicates."""
+    """Returns the messages with these uids that the store has, as duplicates."""
     rows = db.execute(_STORED, (msgspec.json.encode(uids),))
     return {uid: Stored(uid=uid, duplicate=True, state=state, message=row) for uid, row, state in rows}
 
 
 def _read_one(db: sqlite3.Connection, source: str, partition: str) -> int:
+    """Returns the saved position of a partition, or -1 if it has none."""
     return int(cursor_table.read(db, source, _PREFIX + partition) or -1)

@@ -60,22 +60,23 @@ FROM delivery d JOIN message m ON m.id = d.message WHERE d.id = ?"""
 _MESSAGE: Final = Columns(
     f"uid, state, trace, coalesce(edited, body) AS content, ({IS_HELD}) AS is_held, {inherited.SOURCE} AS packed_source"
 )
-_HAS_IT: Final = "SELECT 1 FROM delivery WHERE message = ? AND target = ? AND nr = ? AND state = 'delivered'"
+_IS_DELIVERED: Final = "SELECT 1 FROM delivery WHERE message = ? AND target = ? AND nr = ? AND state = 'delivered'"
 _KNOWN: Final = """SELECT target, nr, CASE WHEN state = 'superseded' AND cause = 'replayed' THEN id END
 FROM delivery WHERE message = ? AND round = 0"""
 _AGREE: Final = "UPDATE delivery SET params = ? WHERE id = ? AND cause = ?"
 _CONSENT_MARKS: Final = {"unconfirmed": AGREED_KEY, "doubted": INSISTED_KEY}
-_FREE: Final = f"SELECT 1 FROM delivery WHERE id = ? AND state IN ('due', 'parked') AND {UNSENT} AND round = 0"
+_IS_UPDATABLE: Final = f"SELECT 1 FROM delivery WHERE id = ? AND state IN ('due', 'parked') AND {UNSENT} AND round = 0"
 
 
 class Output(Struct, frozen=True):
-    """The content that replaces a delivery in a replay. `target` is set when it goes to another target: it is then a
-    new delivery, the `nr`-th of its message there."""
+    """The content that replaces a delivery in a replay."""
 
     body: NewBody
     params: DeliveryParams = DeliveryParams()
     target: str = ""
+    """Set when it goes to another target, as a new delivery."""
     nr: int = 1
+    """Its number among the deliveries of its message to that target."""
     order_key: str | None = None
     due: float = 0.0
     expires: float | None = None
@@ -88,16 +89,21 @@ class Release(Struct, frozen=True):
 
 
 class Replay(Struct, frozen=True):
-    """A delivery is sent once more, as it is or with these outputs. A failed one keeps its id, and is left alone when
-    the target has it by now. A delivered one gets a new round with an id of its own (`.rN`)."""
+    """A delivery is sent once more, as it is or with these outputs.
+
+    A failed one keeps its id, and is left alone when the target has it by now. A delivered one gets a new round with an
+    id of its own (`.rN`).
+    """
 
     row: int
     outputs: Sequence[Output] = ()
 
 
 class Update(Struct, frozen=True):
-    """A waiting delivery gets these outputs. It keeps its place and its id, and a parked one stays parked. One that may
-    have been sent by now is left alone."""
+    """A waiting delivery gets these outputs.
+
+    It keeps its position and its id, and a parked one stays parked. One that may have been sent by now is left alone.
+    """
 
     row: int
     outputs: Sequence[Output]
@@ -112,27 +118,31 @@ class Edit(Struct, frozen=True):
 
 
 class PlanAgain(Struct, frozen=True):
-    """A held message is planned with the running configuration; with `is_dropped`, one that its route has dropped. Its
-    writes are not repeated, unless `choice` says so. The rule `waived` is not applied to it, and a message that did not
-    break that rule is left alone."""
+    """A held message is planned with the running configuration."""
 
     row: int
     choice: Choice | None = None
+    """Its writes are not repeated, unless this says so."""
     waived: str | None = None
+    """A rule that is not applied to it. A message that did not break that rule is left alone."""
     is_dropped: bool = False
+    """The message is not held: its route has dropped it."""
 
 
 class Correct(Struct, frozen=True):
-    """A message that a sender has corrected takes the place of its original, and repeats none of its writes."""
+    """A message that a sender has corrected replaces its original, and repeats none of its writes."""
 
     row: int
     original: Original
 
 
 Item = Correct | Release | Replay | Update | Edit | PlanAgain
+"""One repair that `reenter` applies."""
 
 
 class FoundDelivery(NamedTuple):
+    """The cells of a delivery that a repair needs."""
+
     row: int
     message: int
     state: str
@@ -156,37 +166,54 @@ class FoundDelivery(NamedTuple):
 def reenter(
     transaction: Transaction, items: Sequence[Item], act: OperatorAction, guard: NewerValues | None = None
 ) -> list[str]:
-    """Applies the items in their order, and writes the log of actions. Returns the present ids of each, separated by
-    spaces; "" for one that was left alone. Raises StoreError when a body is deleted, or an item cannot be edited.
+    """Applies the repairs in their order, and writes the log of actions.
 
-    With a `guard` no held item overwrites a newer value, and nothing a later list. Without one the operator
-    insists."""
+    Returns the present ids of each item, separated by spaces; "" for one that was left alone. Raises StoreError when a
+    body is deleted, or an item cannot be edited.
+
+    With a `guard` no held item overwrites a newer value, and nothing a later list. Without one the operator insists.
+    """
     guard = guard if guard and guard.targets else None
-    rows = [it.row for it in items if isinstance(it, Release) or (isinstance(it, Replay) and not _moves(it.outputs))]
-    keys = {it.row: key for it in items if isinstance(it, Replay) and it.outputs and (key := it.outputs[0].order_key)}
-    outdated = guard.find(transaction.db, rows, new_keys=keys) if guard else {}
-    release = transaction.numbers.next_delivery() if guard and any(isinstance(it, PlanAgain) for it in items) else 0
-    sent: list[str] = []
-    place = act.ahead + 1
+    outdated = _find_outdated(transaction.db, items, guard) if guard else set()
+    release = 0
+    if guard and any(isinstance(item, PlanAgain) for item in items):
+        release = transaction.numbers.next_delivery()
+    results: list[str] = []
+    position = act.ahead + 1
     for item in items:
-        # A hundred thousand released deliveries must not delay new ones.
-        due = transaction.now + max(0, place - IMMEDIATE_DELIVERIES) / DELIVERIES_PER_S
         if isinstance(item, PlanAgain):
-            sent.append(_plan_again(transaction, item, act, release))
-        elif (
-            guard
-            and item.row in outdated
-            and (found := read_delivery(transaction.db, item.row))
-            and (found.is_held or guard.takes_lists(found.target))
-        ):
-            guard.left_alone.append(found.id)
-            sent.append("")
+            ids = _plan_again(transaction, item, act, release)
         else:
-            sent.append(_apply(transaction, item, due, act))
-        place += bool(sent[-1])
+            overtaken = read_delivery(transaction.db, item.row) if item.row in outdated else None
+            if guard and overtaken and (overtaken.is_held or guard.takes_lists(overtaken.target)):
+                guard.left_alone.append(overtaken.id)
+                ids = ""
+            else:
+                # A hundred thousand released deliveries must not delay new ones.
+                due = transaction.now + max(0, position - IMMEDIATE_DELIVERIES) / DELIVERIES_PER_S
+                ids = _apply(transaction, item, due, act)
+        results.append(ids)
+        if ids:
+            position += 1
     if guard:
-        guard.hold_outdated(transaction, [])
-    return sent
+        guard.hold_outdated(transaction, due=[])
+    return results
+
+
+def _find_outdated(db: sqlite3.Connection, items: Sequence[Item], guard: NewerValues) -> set[int]:
+    """Returns the rows of the releases and replays that would overwrite a newer value at their own target."""
+    rows = []
+    new_keys = {}
+    for item in items:
+        if isinstance(item, Release):
+            rows.append(item.row)
+        elif isinstance(item, Replay):
+            if not _moves(item.outputs):
+                rows.append(item.row)
+            new_key = item.outputs[0].order_key if item.outputs else None
+            if new_key:
+                new_keys[item.row] = new_key
+    return set(guard.find(db, rows, new_keys=new_keys))
 
 
 def _moves(outputs: Sequence[Output]) -> bool:
@@ -195,8 +222,9 @@ def _moves(outputs: Sequence[Output]) -> bool:
 
 
 def read_delivery(db: sqlite3.Connection, row: int) -> FoundDelivery | None:
-    found = marking_damage(db.execute(_DELIVERY, (row,)), instead=b"").fetchone()  # such `params` are unreadable
-    return None if found is None else FoundDelivery(*found)
+    """Reads a delivery for its repair, also a damaged one. Returns None if it is gone."""
+    cells = marking_damage(db.execute(_DELIVERY, (row,)), instead=b"").fetchone()  # such `params` are unreadable
+    return None if cells is None else FoundDelivery(*cells)
 
 
 def _read_message(db: sqlite3.Connection, row: int) -> Any:
@@ -206,171 +234,215 @@ def _read_message(db: sqlite3.Connection, row: int) -> Any:
 def _apply(
     transaction: Transaction, item: Release | Replay | Update | Edit | Correct, due: float, act: OperatorAction
 ) -> str:
+    """Applies one repair. Like the functions below, it returns the ids for `reenter`, or "" if nothing was done."""
     if isinstance(item, Correct):
         return _correct(transaction, item, act)
     if isinstance(item, Edit):
-        return (_edit_message if item.is_message else _edit_delivery)(transaction, item, act)
-    if (found := read_delivery(transaction.db, item.row)) is None:
+        apply_edit = _edit_message if item.is_message else _edit_delivery
+        return apply_edit(transaction, item, act)
+    delivery = read_delivery(transaction.db, item.row)
+    if delivery is None:
         return ""
     if isinstance(item, Update):
-        return _update(transaction, found, item.outputs, act)
+        return _update(transaction, delivery, item.outputs, act)
     if isinstance(item, Replay):
-        return _replay(transaction, found, item.outputs, due, act)
-    return _release(transaction, found, due, act) if found.is_held else ""
+        return _replay(transaction, delivery, item.outputs, due=due, act=act)
+    if not delivery.is_held:
+        return ""
+    return _release(transaction, delivery, due, act)
 
 
-def _release(transaction: Transaction, found: FoundDelivery, due: float, act: OperatorAction) -> str:
-    params = read_params(found.params)
+def _release(transaction: Transaction, delivery: FoundDelivery, due: float, act: OperatorAction) -> str:
+    """Makes a held delivery due. If it has waited for a person's consent, it gets the mark of that consent."""
+    params = read_params(delivery.params)
     for cause, mark in _CONSENT_MARKS.items():
         marked = replace(params, values={**params.values, mark: ""})
-        transaction.db.execute(_AGREE, (pack(marked), found.row, cause))
-    transitions.make_due(transaction, found.row, due)
-    log_action(transaction, act, f"delivery {found.id}")
-    return found.id
+        transaction.db.execute(_AGREE, (pack(marked), delivery.row, cause))
+    transitions.make_due(transaction, delivery.row, due)
+    log_action(transaction, act, f"delivery {delivery.id}")
+    return delivery.id
 
 
 def _replay(
-    transaction: Transaction, found: FoundDelivery, outputs: Sequence[Output], due: float, act: OperatorAction
+    transaction: Transaction, delivery: FoundDelivery, outputs: Sequence[Output], due: float, act: OperatorAction
 ) -> str:
+    """Sends a delivery once more: to other targets, in a new round, or by its release."""
     if _moves(outputs):
-        return _redirect(transaction, found, outputs, act) if found.is_held else ""
-    if found.state == "delivered" and not is_request(found.nr):  # no message waits for a second answer
-        found = _add_round(transaction, found, due, act)
-    elif found.is_held and not select_value(transaction.db, _HAS_IT, (found.message, found.target, found.nr)):
-        _release(transaction, found, due, act)
+        if not delivery.is_held:
+            return ""
+        return _redirect(transaction, delivery, outputs, act)
+    if delivery.state == "delivered" and not is_request(delivery.nr):  # no message waits for a second answer
+        delivery = _add_round(transaction, delivery, due, act)
+    elif delivery.is_held and not select_value(
+        transaction.db, _IS_DELIVERED, (delivery.message, delivery.target, delivery.nr)
+    ):
+        _release(transaction, delivery, due, act)
     else:
         return ""
     if outputs:
-        _replace_output(transaction, found.row, outputs[0])
-    return found.id
+        _replace_output(transaction, delivery.row, outputs[0])
+    return delivery.id
 
 
-def _add_round(transaction: Transaction, found: FoundDelivery, due: float, act: OperatorAction) -> FoundDelivery:
-    if not select_value(transaction.db, "SELECT 1 FROM body WHERE id = ?", (found.edited or found.body,)):
-        raise StoreError(f"the body of delivery {found.id} is deleted")
-    params = read_params(found.params)
-    packed = found.params and pack(replace(params, values=with_rows(params.values, unchanged=())))
-    row = transitions.add_round(transaction, found.row, due, packed)
-    log_action(transaction, act, f"delivery {found.id}")
+def _add_round(transaction: Transaction, delivery: FoundDelivery, due: float, act: OperatorAction) -> FoundDelivery:
+    """Adds the next round of a delivered delivery, and returns it. Raises StoreError when its body is deleted."""
+    if not select_value(transaction.db, "SELECT 1 FROM body WHERE id = ?", (delivery.edited or delivery.body,)):
+        raise StoreError(f"the body of delivery {delivery.id} is deleted")
+    packed = delivery.params
+    if packed:
+        params = read_params(packed)
+        values = with_rows(params.values, unchanged=())
+        packed = pack(replace(params, values=values))
+    row = transitions.add_round(transaction, delivery.row, due, packed)
+    log_action(transaction, act, f"delivery {delivery.id}")
     return FoundDelivery(*transaction.db.execute(_DELIVERY, (row,)).fetchone())
 
 
-def _update(transaction: Transaction, found: FoundDelivery, outputs: Sequence[Output], act: OperatorAction) -> str:
-    if not select_value(transaction.db, _FREE, (found.row,)):
+def _update(transaction: Transaction, delivery: FoundDelivery, outputs: Sequence[Output], act: OperatorAction) -> str:
+    """Gives a waiting delivery other outputs, unless it may have been sent."""
+    if not select_value(transaction.db, _IS_UPDATABLE, (delivery.row,)):
         return ""
     if _moves(outputs):
-        return _redirect(transaction, found, outputs, act)
-    _replace_output(transaction, found.row, outputs[0])
-    log_action(transaction, act, f"delivery {found.id}")
-    return found.id
+        return _redirect(transaction, delivery, outputs, act)
+    _replace_output(transaction, delivery.row, outputs[0])
+    log_action(transaction, act, f"delivery {delivery.id}")
+    return delivery.id
 
 
-def _correct(transaction: Transaction, item: Correct, act: OperatorAction) -> str:
-    found = _read_message(transaction.db, item.row)
-    if found is None or not inherit_requests(transaction.db, item.row, item.original):
+def _correct(transaction: Transaction, correction: Correct, act: OperatorAction) -> str:
+    """Lets a corrected message inherit the requests of its original."""
+    message = _read_message(transaction.db, correction.row)
+    if message is None:
         return ""
-    log_action(transaction, act, f"message {found.uid}")
-    return str(found.uid)
-
-
-def _plan_again(transaction: Transaction, item: PlanAgain, act: OperatorAction, release: int) -> str:
-    """`release` is the number for RELEASED_KEY; 0 where newer values may be overwritten."""
-    found = _read_message(transaction.db, item.row)
-    if found is None or not (found.state == "dropped" if item.is_dropped else found.is_held):
+    has_inherited = inherit_requests(transaction.db, correction.row, correction.original)
+    if not has_inherited:
         return ""
-    stored = unpack_values(found.packed_source)
+    log_action(transaction, act, f"message {message.uid}")
+    return str(message.uid)
+
+
+def _plan_again(transaction: Transaction, request: PlanAgain, act: OperatorAction, release: int) -> str:
+    """Opens a message for planning again, and notes the release and a waived rule in its source fields.
+
+    `release` is the number for RELEASED_KEY; 0 where newer values may be overwritten.
+    """
+    message = _read_message(transaction.db, request.row)
+    if message is None:
+        return ""
+    is_eligible = message.state == "dropped" if request.is_dropped else message.is_held
+    if not is_eligible:
+        return ""
+    stored = unpack_values(message.packed_source)
     source = {name: value for name, value in stored.items() if name != RELEASED_KEY}
     if release:
         source[RELEASED_KEY] = release
-    if (rule := item.waived) is not None:
-        if rule not in broken_rules(unpack_values(found.trace)):
+    rule = request.waived
+    if rule is not None:
+        if rule not in broken_rules(unpack_values(message.trace)):
             return ""
-        before = [waiver for waiver in source.get(WAIVED_KEY, ()) if waiver["rule"] != rule]
-        source[WAIVED_KEY] = [*before, {"rule": rule, "by": act.actor, "why": act.why}]
+        other_waivers = [waiver for waiver in source.get(WAIVED_KEY, ()) if waiver["rule"] != rule]
+        source[WAIVED_KEY] = [*other_waivers, {"rule": rule, "by": act.actor, "why": act.why}]
     if source != stored:
-        inherited.copy_to_parts(transaction.db, item.row, "source")
-        transaction.db.execute("UPDATE message SET source = ? WHERE id = ?", (pack(source), item.row))
-    if found.content is None:
-        raise StoreError(f"the body of message {found.uid} is deleted")
-    plan_again(transaction, item.row, item.choice)
-    why = ": ".join(filter(None, (item.choice.name if item.choice else None, item.waived, act.why)))
-    log_action(transaction, replace(act, why=why), f"message {found.uid}")
-    return str(found.uid)
+        inherited.copy_to_parts(transaction.db, request.row, "source")
+        transaction.db.execute("UPDATE message SET source = ? WHERE id = ?", (pack(source), request.row))
+    if message.content is None:
+        raise StoreError(f"the body of message {message.uid} is deleted")
+    plan_again(transaction, request.row, request.choice)
+    choice = request.choice.name if request.choice else None
+    why = ": ".join(filter(None, (choice, request.waived, act.why)))
+    log_action(transaction, replace(act, why=why), f"message {message.uid}")
+    return str(message.uid)
 
 
-def _edit_delivery(transaction: Transaction, item: Edit, act: OperatorAction) -> str:
-    found = read_delivery(transaction.db, item.row)
-    if found is None or not found.is_held:
-        name = f"delivery {item.row}" if found is None else found.id
+def _edit_delivery(transaction: Transaction, edit: Edit, act: OperatorAction) -> str:
+    """Gives a held delivery another body. Raises StoreError if it is not held, or has many rows."""
+    delivery = read_delivery(transaction.db, edit.row)
+    if delivery is None or not delivery.is_held:
+        name = f"delivery {edit.row}" if delivery is None else delivery.id
         raise StoreError(f"{name} is neither dead nor parked, so it cannot be edited")
-    if has_joined_rows(read_params(found.params).values):
-        raise StoreError(f"{found.id} has many rows; release it, and edit those that the target refuses")
-    transitions.replace_body(transaction, item.row, add_edit(transaction, item.body), item.body.size)
-    set_mark(transaction.db, item.row, is_message=False, is_outdated=False)  # it may have another key now
-    delete_edit(transaction, found.edited, found.message)
-    log_action(transaction, act, f"delivery {found.id}")
-    return found.id
+    if has_joined_rows(read_params(delivery.params).values):
+        raise StoreError(f"{delivery.id} has many rows; release it, and edit those that the target refuses")
+    body_id = add_edit(transaction, edit.body)
+    transitions.replace_body(transaction, edit.row, body_id, edit.body.size)
+    set_mark(transaction.db, edit.row, is_message=False, is_outdated=False)  # it may have another key now
+    delete_edit(transaction, delivery.edited, delivery.message)
+    log_action(transaction, act, f"delivery {delivery.id}")
+    return delivery.id
 
 
-def _edit_message(transaction: Transaction, item: Edit, act: OperatorAction) -> str:
-    found = _read_message(transaction.db, item.row)
-    if found is None or found.state not in HELD_STATES:
-        raise StoreError(f"message {item.row} is neither parked nor quarantined, so it cannot be edited")
-    correct_message(transaction, item.row, item.body)
-    set_mark(transaction.db, item.row, is_message=True, is_outdated=False)
-    log_action(transaction, act, f"message {found.uid}")
-    return str(found.uid)
+def _edit_message(transaction: Transaction, edit: Edit, act: OperatorAction) -> str:
+    """Gives a held message another body. Raises StoreError if it is not held."""
+    message = _read_message(transaction.db, edit.row)
+    if message is None or message.state not in HELD_STATES:
+        raise StoreError(f"message {edit.row} is neither parked nor quarantined, so it cannot be edited")
+    correct_message(transaction, edit.row, edit.body)
+    set_mark(transaction.db, edit.row, is_message=True, is_outdated=False)
+    log_action(transaction, act, f"message {message.uid}")
+    return str(message.uid)
 
 
 def _replace_output(transaction: Transaction, number: int, output: Output) -> None:
     """Replaces the bytes and parameters of a delivery; the planned ones are kept beside them."""
-    draft = Draft(None, None)
-    place = add_body(draft, output.body, transaction.numbers)
+    draft = Draft(acceptance=None, future=None)
+    body_id = add_body(draft, output.body, transaction.numbers)
     transaction.insert([draft])
     params = None if output.params == DeliveryParams() else pack(output.params)
-    transitions.replace_body(transaction, number, place, output.body.size)
+    transitions.replace_body(transaction, number, body_id, output.body.size)
     transaction.db.execute("UPDATE delivery SET params = ? WHERE id = ?", (params, number))
 
 
-def _redirect(transaction: Transaction, found: FoundDelivery, outputs: Sequence[Output], act: OperatorAction) -> str:
+def _redirect(transaction: Transaction, delivery: FoundDelivery, outputs: Sequence[Output], act: OperatorAction) -> str:
     """Sends a delivery's message to other targets instead, except targets that have it or will get it."""
-    row = found.message
-    known = {(name, nr): left for name, nr, left in transaction.db.execute(_KNOWN, (row,)).fetchall()}
-    outputs = [
-        replace(item, due=max(item.due, transaction.now), expires=item.expires if found.state == "due" else None)
-        for item in outputs
-        if known.get((item.target, item.nr), True)
-    ]
-    made = [
-        NewDelivery(
-            target=item.target,
-            nr=item.nr,
-            body=item.body,
-            due=item.due,
-            order_key=item.order_key,
-            values=item.params.values,
-            headers=item.params.headers,
-            media=item.body.media,
-            head=item.params.head,
-            expires=item.expires,
-        )
-        for item in outputs
-        if (item.target, item.nr) not in known
-    ]
+    row = delivery.message
+    # Each delivery of the message has an entry: its row if it was redirected and may be revived, else None.
+    known = {(target, nr): revivable for target, nr, revivable in transaction.db.execute(_KNOWN, (row,)).fetchall()}
+    taken = {name for name, revivable in known.items() if not revivable}
+    outputs = [output for output in outputs if (output.target, output.nr) not in taken]
     if not outputs:
         return ""
+    outputs = [replace(output, due=max(output.due, transaction.now)) for output in outputs]
+    if delivery.state != "due":
+        outputs = [replace(output, expires=None) for output in outputs]
+    new_deliveries = [_new_delivery(output) for output in outputs if (output.target, output.nr) not in known]
     (message,) = stored_messages(transaction.db, [row], lambda name: BodyFile(Path(), name))  # no body is read
-    draft = Draft(None, None)
-    add_deliveries(draft, message, made, row, 0, NewBody(), transaction.numbers, transaction.now)
-    ordering.assign_places(transaction.db, [draft])
-    transaction.insert([draft], {row: message.accepted_at})
+    draft = Draft(acceptance=None, future=None)
+    add_deliveries(
+        draft,
+        message,
+        new_deliveries,
+        row=row,
+        body=0,
+        shared=NewBody(),
+        numbers=transaction.numbers,
+        now=transaction.now,
+    )
+    ordering.assign_positions(transaction.db, [draft])
+    transaction.insert([draft], created={row: message.accepted_at})
     transaction.add_repaired(draft)
-    for item in outputs:
-        if earlier := known.get((item.target, item.nr)):
-            _replace_output(transaction, earlier, item)
-            transitions.revive_delivery(transaction, earlier, item.due, item.expires, item.order_key)
+    for output in outputs:
+        earlier = known.get((output.target, output.nr))
+        if earlier:
+            _replace_output(transaction, earlier, output)
+            transitions.revive_delivery(
+                transaction, earlier, at=output.due, expires=output.expires, key=output.order_key
+            )
             transaction.repaired.append(earlier)
-    reason = f"replayed to {', '.join(item.target for item in outputs)}"
-    transitions.end_delivery(transaction, found.row, "superseded", reason, "replayed")
-    log_action(transaction, act, f"delivery {found.id}")
-    return " ".join(delivery_id(message.uid, item.target, item.nr, 0) for item in outputs)
+    reason = f"replayed to {', '.join(output.target for output in outputs)}"
+    transitions.end_delivery(transaction, delivery.row, state="superseded", reason=reason, cause="replayed")
+    log_action(transaction, act, f"delivery {delivery.id}")
+    return " ".join(delivery_id(message.uid, output.target, output.nr, 0) for output in outputs)
+
+
+def _new_delivery(output: Output) -> NewDelivery:
+    return NewDelivery(
+        target=output.target,
+        nr=output.nr,
+        body=output.body,
+        due=output.due,
+        order_key=output.order_key,
+        values=output.params.values,
+        headers=output.params.headers,
+        media=output.body.media,
+        head=output.params.head,
+        expires=output.expires,
+    )

@@ -1,5 +1,7 @@
-"""Counts of repaired fields, by route and field. Each is written in the transaction of its message, beside the
-accounting."""
+"""Counts of repaired fields, by route and field.
+
+Each is written in the transaction of its message, beside the accounting.
+"""
 
 from __future__ import annotations
 
@@ -16,6 +18,8 @@ _MARK = b": repaired: "
 
 
 class _Notes(Struct):
+    """The fields of a decision log that the counts need."""
+
     notes: tuple[str, ...] = ()
     rows: PartRows | None = None
 
@@ -29,11 +33,13 @@ def count_repairs(
     """Counts the repaired fields in a message's decision log, unless the log had them `before`."""
     if trace is None or _MARK not in trace or (before is not None and _MARK in before):
         return
-    for note in (log := _notes(trace)).notes:
+    log = _notes(trace)
+    for note in log.notes:
         step, _, rest = note.partition(": ")
-        field, found, _ = rest.partition(_MARK.decode())
-        if found and step == "repair":
-            entries.add((REPAIRS_BOOK, route, hour_of(at), field), len(log.rows.index_steps) if log.rows else 1)
+        field, mark, _ = rest.partition(_MARK.decode())
+        if mark and step == "repair":
+            rows = len(log.rows.index_steps) if log.rows else 1
+            entries.add((REPAIRS_BOOK, route, hour_of(at), field), rows)
 
 
 def has_repairs(traces: Iterable[bytes | None]) -> bool:

@@ -1,4 +1,4 @@
-"""Messages as rows: everything that one acceptance will write, built before its transaction begins."""
+"""Builds the rows of new messages before their transaction begins, and decodes the packed cells of stored rows."""
 
 from __future__ import annotations
 
@@ -45,15 +45,15 @@ DECODE_ERRORS = (msgspec.DecodeError, TypeError, ValueError)
 
 pack = msgspec.msgpack.Encoder(enc_hook=str).encode
 _unpack = msgspec.msgpack.Decoder(dict[str, Any]).decode
-_texts = msgspec.msgpack.Decoder(dict[str, str]).decode
-_keys = msgspec.msgpack.Decoder(dict[str, str | list[str]]).decode
+_decode_texts = msgspec.msgpack.Decoder(dict[str, str]).decode
+_decode_keys = msgspec.msgpack.Decoder(dict[str, str | list[str]]).decode
 
 MESSAGE_CELLS = Columns("""id, uid, made, parent, part, last, root, caller, route, table_hash, accepted_at, stage,
 state, reason, open, worst, body, headers, source, keys, trace, expires, fingerprint, closed_at, cause""")
 DELIVERY_CELLS = Columns("""id, message, target, nr, state, due, order_key, seq, line, body, size, params, expires,
 error, fingerprint, ended_at, since, maybe_sent""")
 """The rows of a draft, as `add_messages` and `add_deliveries` build them."""
-_ID, _UID, _STATE = MESSAGE_CELLS.places("id", "uid", "state")
+_ID, _UID, _STATE = MESSAGE_CELLS.positions("id", "uid", "state")
 
 END_SEVERITY = {"superseded": 1, "dropped": 2, "delivered": 3, "expired": 4, "dead": 5}
 """How severe the end of a delivery is. The most severe of a message's deliveries decides the message's own end."""
@@ -83,8 +83,11 @@ ENDED_IN_PLANNING = "fingerprint IS NOT NULL"
 
 
 class RowNumbers:
-    """Gives out row numbers. Rows have their numbers before they are written, so that they can be inserted in bulk.
-    The event loop and the store's thread share it: a `count` needs no lock."""
+    """Gives out row numbers.
+
+    Rows have their numbers before they are written, so that they can be inserted in bulk. The event loop and the
+    store's thread share it: a `count` needs no lock.
+    """
 
     __slots__ = ("next_body", "next_delivery", "next_message")
 
@@ -106,42 +109,60 @@ class HandoverKey(NamedTuple):
     payload: bytes
     duplicate: DuplicatePolicy
     former_key: str | None = None
+    """The key as format 1 of the configuration spells it."""
 
 
 ReplyNotice = tuple[int, Answer | None, str]
-"""A message's answer to its waiting caller, from this target ("": from a step); None: its planning is over."""
+"""The row of a message, its answer for a waiting caller, and the target that has given it ("" for a step).
+
+Without an answer the notice says that the planning of the message is over."""
 
 
 class Draft(Struct, eq=False):
-    """All rows of one acceptance (or of one chunk of parts), and the outcome that its sender gets when they are on
-    disk."""
+    """All rows of one acceptance, or of one chunk of parts, before they are written.
+
+    The lists that most messages do not need are None until they have an entry.
+    """
 
     acceptance: Acceptance | None
+    """None for rows that do not come from a source."""
     future: asyncio.Future[Stored] | None
+    """Gets the outcome after the commit."""
     outcome: Stored | Exception | None = None
+    """The result for the sender. The transaction replaces it if it finds a repeat or a conflict."""
     bodies: list[Row] = []
     messages: list[Row] = []
+    """The accepted message first, then those that were made of it."""
     deliveries: list[Row] = []
     rows: list[StoredDelivery] = []
+    """The deliveries that are due at once, as their lanes get them."""
     business_keys: list[tuple[str, str, int]] | None = None
+    """The rows of the table `keyed`: value, name and message."""
     file_names: tuple[tuple[int, str], ...] = ()
+    """The names of received files, each with the row of its message."""
     body_files: list[str] | None = None
     handover_keys: list[HandoverKey] | None = None
     reply_notices: list[ReplyNotice] | None = None
-    turns: list[tuple[int, Turn]] | None = None  # with the numbers of their messages
-    originals: tuple[tuple[int, Original], ...] = ()  # with the numbers of their corrections
-    kept: list[tuple[int, Kept]] | None = None  # with the numbers of their messages
+    turns: list[tuple[int, Turn]] | None = None
+    """The messages that join a line of their route, each by its row."""
+    originals: tuple[tuple[int, Original], ...] = ()
+    """The rows of corrected messages, each with the original that it replaces."""
+    kept: list[tuple[int, Kept]] | None = None
+    """The planning work that a message needs again at its stage, with the row of the message."""
     is_ordered: bool = False
-    former_order_keys: list[tuple[int, str]] | None = None  # with the numbers of their deliveries
-    after: asyncio.Future[Stored] | None = None  # of an earlier draft: when that is not stored, this one is refused
+    """A delivery has an order key."""
+    former_order_keys: list[tuple[int, str]] | None = None
+    """Order keys as format 1 spells them, each with the row of its delivery."""
+    after: asyncio.Future[Stored] | None = None
+    """The future of an earlier draft. When that is not stored, this one is refused."""
 
 
 def draft_acceptance(acceptance: Acceptance, numbers: RowNumbers, now: float, future: asyncio.Future[Stored]) -> Draft:
-    """The rows of an acceptance."""
+    """Builds the rows of an acceptance, with the outcome that it has if it is no repeat."""
     draft = Draft(acceptance, future)
-    add_messages(draft, (acceptance.message,), numbers, now, acceptance.payload)
-    own = draft.messages[0]
-    draft.outcome = Stored(uid=own[_UID], state=own[_STATE], message=own[_ID], deliveries=draft.rows)
+    add_messages(draft, (acceptance.message,), numbers, now=now, sha256=acceptance.payload)
+    accepted = draft.messages[0]
+    draft.outcome = Stored(uid=accepted[_UID], state=accepted[_STATE], message=accepted[_ID], deliveries=draft.rows)
     return draft
 
 
@@ -157,71 +178,87 @@ def add_messages(
 ) -> None:
     """Adds the rows of messages, each followed by the messages that it hands to other routes."""
     headers = source = packed_headers = packed_source = None
-    for new in messages:
+    for message in messages:
         row = numbers.next_message()
-        if new.turn is not None:
-            draft.turns = _extended(draft.turns, [(row, new.turn)])
-            new = new.before_turn()
-        if new.kept is not None and new.stage:
-            draft.kept = _extended(draft.kept, [(row, new.kept)])
-        body = add_body(draft, new.body, numbers, sha256)
-        left, worst = add_deliveries(draft, new, new.deliveries, row, body, new.body, numbers, now)
-        if new.stage:
-            left += 1
-        state = STATE_BY_SEVERITY[worst] if new.state == "open" and not left else new.state
-        if new.headers is not headers:  # the parts of a message share these
-            headers, packed_headers = new.headers, pack(new.headers) if new.headers else None
-        if new.source is not source:
-            source, packed_source = new.source, pack(new.source) if new.source else None
+        if message.turn is not None:
+            draft.turns = _extended(draft.turns, [(row, message.turn)])
+            message = message.before_turn()
+        if message.kept is not None and message.stage:
+            draft.kept = _extended(draft.kept, [(row, message.kept)])
+        body_id = add_body(draft, message.body, numbers, sha256)
+        unfinished, worst = add_deliveries(
+            draft, message, message.deliveries, row=row, body=body_id, shared=message.body, numbers=numbers, now=now
+        )
+        if message.stage:
+            unfinished += 1
+        state = STATE_BY_SEVERITY[worst] if message.state == "open" and not unfinished else message.state
+        if message.headers is not headers:  # the parts of a message share these
+            headers = message.headers
+            packed_headers = pack(message.headers) if message.headers else None
+        if message.source is not source:
+            source = message.source
+            packed_source = pack(message.source) if message.source else None
         draft.messages.append(
-            (
+            (  # in the order of MESSAGE_CELLS
                 row,
-                new.uid,
-                new.made,
+                message.uid,
+                message.made,
                 parent,
-                new.part,
-                1 if new.last else 0,
+                message.part,
+                1 if message.last else 0,
                 root,
-                new.caller,
-                new.route,
-                new.config_hash,
-                new.accepted_at,
-                new.stage,
+                message.caller,
+                message.route,
+                message.config_hash,
+                message.accepted_at,
+                message.stage,
                 state,
-                new.reason,
-                left,
+                message.reason,
+                unfinished,
                 worst,
-                body,
+                body_id,
                 packed_headers,
                 packed_source,
-                pack(new.keys) if new.keys else None,
-                new.trace or None,
-                new.expires,
-                fingerprint(new.reason) if new.state in HELD_STATES else None,
+                pack(message.keys) if message.keys else None,
+                message.trace or None,
+                message.expires,
+                fingerprint(message.reason) if message.state in HELD_STATES else None,
                 None if state == "open" else now,
-                new.cause,
+                message.cause,
             )
         )
-        if new.original is not None:
-            draft.originals += ((row, new.original),)
-        if new.keys:
-            draft.business_keys = _extended(draft.business_keys, keyed_rows(new.keys, row))
-        if new.made == "source" and "name" in new.source and (name := received_name(new.source)):
-            draft.file_names += ((row, fold_text(name)),)
-        if new.answer is not None or new.made in _REPLYING_ORIGINS:
-            draft.reply_notices = _extended(draft.reply_notices, [(row, new.answer, "")])
-        if new.once is not None:
-            draft.handover_keys = _extended(draft.handover_keys, [_handover_key(new, new.once)])
-        if new.made_messages:
-            add_messages(draft, new.made_messages, numbers, now, parent=row, root=root or row)
+        if message.original is not None:
+            draft.originals += ((row, message.original),)
+        if message.keys:
+            draft.business_keys = _extended(draft.business_keys, keyed_rows(message.keys, row))
+        if message.made == "source" and "name" in message.source:
+            name = received_name(message.source)
+            if name:
+                draft.file_names += ((row, fold_text(name)),)
+        if message.answer is not None or message.made in _REPLYING_ORIGINS:
+            draft.reply_notices = _extended(draft.reply_notices, [(row, message.answer, "")])
+        if message.once is not None:
+            draft.handover_keys = _extended(draft.handover_keys, [_handover_key(message, message.once)])
+        if message.made_messages:
+            add_messages(draft, message.made_messages, numbers, now, parent=row, root=root or row)
 
 
-def _handover_key(new: NewMessage, key: str) -> HandoverKey:
-    payload = new.body.sha256 or hashlib.sha256(new.body.data or b"").digest()
-    return HandoverKey(new.uid, new.route, new.caller, key, new.once_for, payload, new.duplicate, new.former_once)
+def _handover_key(message: NewMessage, key: str) -> HandoverKey:
+    payload = message.body.sha256 or hashlib.sha256(message.body.data or b"").digest()
+    return HandoverKey(
+        uid=message.uid,
+        route=message.route,
+        caller=message.caller,
+        key=key,
+        lifetime_s=message.once_for,
+        payload=payload,
+        duplicate=message.duplicate,
+        former_key=message.former_once,
+    )
 
 
 def _extended(items: list[T] | None, more: list[T]) -> list[T]:
+    """Extends a list of a draft that may still be None, and returns it."""
     if items is None:
         return more
     items += more
@@ -249,22 +286,33 @@ def add_deliveries(
     numbers: RowNumbers,
     now: float,
 ) -> tuple[int, int]:
-    """Adds the rows of a message's deliveries; returns how many wait, and the most severe end of the others."""
-    waiting = worst = 0
-    known: dict[int, int] = {}
-    alone = len(deliveries) == 1 and not message.stage
+    """Adds the rows of a message's deliveries. Returns how many wait, and the most severe end of the others.
+
+    `row` is the row of the message. A delivery without a body of its own sends `shared`, whose row is `body`.
+    """
+    waiting = 0
+    worst = 0
+    body_ids: dict[int, int] = {}  # by the identity of a body, which several deliveries may share
+    is_only = len(deliveries) == 1 and not message.stage
     accepted_at = message.accepted_at
-    ahead = accepted_at - now if accepted_at > now else 0.0  # it was accepted before the clock was set back
-    for new in deliveries:
-        number, own, state, key = new.row or numbers.next_delivery(), new.body, new.state, new.order_key
-        if own is None:
-            own, place = shared, body
-        elif alone:
-            place = add_body(draft, own, numbers)
-        elif not (place := known.get(id(own), 0)):
-            place = known[id(own)] = add_body(draft, own, numbers)
-        planned = new.due - ahead
-        due = planned if state == "due" and not new.target.startswith(ROUTE_PREFIX) else None
+    ahead_s = accepted_at - now if accepted_at > now else 0.0  # it was accepted before the clock was set back
+    for delivery in deliveries:
+        number = delivery.row or numbers.next_delivery()
+        content = delivery.body
+        state = delivery.state
+        key = delivery.order_key
+        if content is None:
+            content = shared
+            body_id = body
+        elif is_only:
+            body_id = add_body(draft, content, numbers)
+        elif id(content) in body_ids:
+            body_id = body_ids[id(content)]
+        else:
+            body_id = add_body(draft, content, numbers)
+            body_ids[id(content)] = body_id
+        planned_at = delivery.due - ahead_s
+        due = planned_at if state == "due" and not delivery.target.startswith(ROUTE_PREFIX) else None
         has_ended = state in END_SEVERITY
         if has_ended:
             worst = max(worst, END_SEVERITY[state])
@@ -272,56 +320,61 @@ def add_deliveries(
             waiting += 1
         if key is not None:
             draft.is_ordered = True
-            if new.former_order_key is not None:
-                draft.former_order_keys = _extended(draft.former_order_keys, [(number, new.former_order_key)])
-        media = new.media if new.media and new.media != own.media else None
-        has_params = new.values or new.headers is not None or media or new.head
+            if delivery.former_order_key is not None:
+                draft.former_order_keys = _extended(draft.former_order_keys, [(number, delivery.former_order_key)])
+        media = delivery.media if delivery.media and delivery.media != content.media else None
+        has_params = delivery.values or delivery.headers is not None or media or delivery.head
+        params = pack(DeliveryParams(delivery.values, delivery.headers, media, delivery.head)) if has_params else None
         draft.deliveries.append(
-            (
+            (  # in the order of DELIVERY_CELLS
                 number,
                 row,
-                new.target,
-                new.nr,
+                delivery.target,
+                delivery.nr,
                 state,
                 due,
                 key,
-                None,
-                None,
-                place,
-                own.size,
-                pack(DeliveryParams(new.values, new.headers, media, new.head)) if has_params else None,
-                new.expires,
-                new.reason,
-                fingerprint(new.reason) if state == "parked" else None,
-                now if has_ended else None,
-                planned if planned > now else None,
-                1 if new.maybe_sent else 0,
+                None,  # seq, which `ordering.assign_positions` sets
+                None,  # line, likewise
+                body_id,
+                content.size,
+                params,
+                delivery.expires,
+                delivery.reason,
+                fingerprint(delivery.reason) if state == "parked" else None,
+                now if has_ended else None,  # ended_at
+                planned_at if planned_at > now else None,  # since
+                1 if delivery.maybe_sent else 0,
             )
         )
         if due is not None and due <= now:
-            draft.rows.append(due_delivery(number, row, message, new, own, place, alone))
+            for_lane = due_delivery(number, row, message, new=delivery, body=content, body_id=body_id, alone=is_only)
+            draft.rows.append(for_lane)
     return waiting, worst
 
 
 def due_delivery(
     number: int, row: int, message: Any, new: NewDelivery, body: NewBody, body_id: int, alone: bool
 ) -> StoredDelivery:
-    """A new delivery as its lane uses it, bytes included. Keywords would take as long as all other work for a row."""
+    """Returns a new delivery as its lane uses it, bytes included.
+
+    The fields are given by position: so many keywords would take as long as all other work for a row.
+    """
     is_stop = new.order_key is not None and is_slip(new.order_key)
     return StoredDelivery(
-        number,
-        row,
+        number,  # row
+        row,  # message
         message.uid,
         message.route,
         new.target,
         new.nr,
-        0,
+        0,  # round
         message.made,
         message.accepted_at,
         new.due,
         None if is_stop else new.order_key,
-        0,
-        0,
+        0,  # attempts
+        0,  # crashes
         new.maybe_sent,
         new.expires,
         message.headers if new.headers is None else new.headers,
@@ -332,34 +385,36 @@ def due_delivery(
         body.data,
         body_id,
         body.file,
-        alone,
+        alone,  # is_only
         is_stop,
     )
 
 
 class DeliveryParams(Struct, frozen=True, array_like=True):
-    """A delivery's own values: the values of the target's `{CEL}` parts and the head; headers and media type where they
-    differ from the message's."""
+    """The cell `params` of a delivery."""
 
     values: Mapping[str, str] = {}
+    """The values of the target's `{CEL}` parts."""
     headers: Mapping[str, str] | None = None
+    """Set where they differ from the headers of the message."""
     media: str | None = None
+    """Set where it differs from the media type of the body."""
     head: int = 0
 
 
-_params = msgspec.msgpack.Decoder(DeliveryParams).decode
+_decode_params = msgspec.msgpack.Decoder(DeliveryParams).decode
 
 
 def read_params(params: bytes | None) -> DeliveryParams:
-    """Decodes the `params` of a delivery, also in an older esb."""
+    """Decodes the `params` of a delivery, also those that an older esb has stored."""
     try:
-        return DeliveryParams() if params is None else _decode(params, _params, _converted_params)
+        return DeliveryParams() if params is None else _decode(params, _decode_params, _converted_params)
     except DECODE_ERRORS as error:
         return DeliveryParams(unreadable("values", error))
 
 
-def _converted_params(found: Any) -> DeliveryParams:
-    values, headers, media, head = found
+def _converted_params(decoded: Any) -> DeliveryParams:
+    values, headers, media, head = decoded
     texts = None if headers is None else header_texts(headers)
     return msgspec.convert((values, texts, header_text(media) or None, head), DeliveryParams)
 
@@ -369,13 +424,16 @@ def unpack_response(packed: bytes, kind: type[Response]) -> Response:
     try:
         return msgspec.msgpack.decode(packed, type=kind)
     except msgspec.ValidationError:
-        found = _unpack(packed)
-        texts = {"headers": header_texts(found.get("headers")), "media_type": header_text(found.get("media_type"))}
-        return msgspec.msgpack.decode(pack(found | texts), type=kind)
+        decoded = _unpack(packed)
+        texts = {"headers": header_texts(decoded.get("headers")), "media_type": header_text(decoded.get("media_type"))}
+        return msgspec.msgpack.decode(pack(decoded | texts), type=kind)
 
 
 def _decode(packed: bytes, decode: Callable[[bytes], T], convert: Callable[[Any], T]) -> T:
-    """Releases up to 0.6 stored the values of plugins as they came: `convert` makes texts of them."""
+    """Decodes a cell, and converts it if it has other types than expected.
+
+    Releases up to 0.6 stored the values of plugins as they came: `convert` makes texts of them.
+    """
     try:
         return decode(packed)
     except msgspec.ValidationError:
@@ -385,30 +443,36 @@ def _decode(packed: bytes, decode: Callable[[bytes], T], convert: Callable[[Any]
 def _unpack_map(
     packed: bytes, name: str, decode: Callable[[bytes], dict[str, Any]], convert: Callable[[Any], dict[str, Any]]
 ) -> dict[str, Any]:
+    """Decodes a cell that holds a mapping. A damaged one gives the mark of `unreadable`."""
     try:
         return _decode(packed, decode, convert)
     except DECODE_ERRORS as error:
         return unreadable(name, error)
 
 
-def _with_text_names(found: Any) -> dict[str, Any]:
-    return {header_text(name): value for name, value in {**found}.items()}
+def _with_text_names(decoded: Any) -> dict[str, Any]:
+    return {header_text(name): value for name, value in {**decoded}.items()}
 
 
-def _with_texts(found: Any) -> dict[str, str]:
-    return header_texts({**found})
+def _with_texts(decoded: Any) -> dict[str, str]:
+    return header_texts({**decoded})
 
 
 def unreadable(name: str, error: Exception) -> dict[str, str]:
-    """Stands in for a damaged cell. An error would stop all rows that are read together with its row."""
+    """Returns the mapping that replaces a damaged cell.
+
+    An error would stop all rows that are read together with its row.
+    """
     return {UNREADABLE_KEY: f"damaged row: its {name} cannot be read ({error}); discard it, and send the message again"}
 
 
 def marking_damage(
     cursor: sqlite3.Cursor, columns: Columns | None = None, instead: bytes | None = None
 ) -> sqlite3.Cursor:
-    """Lets the cursor of an encrypted store give a row without its damaged cells. The `headers` among its
-    `columns` then say so. `instead` replaces damaged bytes."""
+    """Lets the cursor of an encrypted store give a row without its damaged cells.
+
+    The `headers` among its `columns` then say so. `instead` replaces damaged bytes.
+    """
     if cursor.row_factory is not None:
         cursor.row_factory = partial(_open_or_mark, cursor.row_factory, columns, instead)
     return cursor
@@ -417,6 +481,7 @@ def marking_damage(
 def _open_or_mark(
     open_row: Callable[..., Any], columns: Columns | None, instead: bytes | None, cursor: sqlite3.Cursor, cells: Any
 ) -> Any:
+    """Decrypts a row. If that fails, decrypts it cell by cell, and replaces the damaged cells."""
     try:
         return open_row(cursor, cells)
     except StoreCorrupt as error:
@@ -432,19 +497,23 @@ def _open_or_mark(
 
 def unpack_texts(packed: bytes | None) -> dict[str, str]:
     """Decodes the headers of a message."""
-    return {} if packed is None else _unpack_map(packed, "headers", _texts, _with_texts)
+    return {} if packed is None else _unpack_map(packed, "headers", _decode_texts, _with_texts)
 
 
 def unpack_keys(packed: bytes | None) -> BusinessKeys:
     """Decodes the business keys of a message."""
-    return {} if packed is None else _unpack_map(packed, "keys", _keys, _with_texts)
+    return {} if packed is None else _unpack_map(packed, "keys", _decode_keys, _with_texts)
 
 
 def keyed_rows(keys: BusinessKeys, message: int) -> list[tuple[str, str, int]]:
-    """The rows of the table `keyed`: one for each value, and for each item of a list."""
-    return [
-        (item, name, message) for name, value in keys.items() for item in ([value] if isinstance(value, str) else value)
-    ]
+    """Returns the rows of the table `keyed`: one for each value, and for each item of a list."""
+    rows = []
+    for name, value in keys.items():
+        if isinstance(value, str):
+            rows.append((value, name, message))
+        else:
+            rows += [(text, name, message) for text in value]
+    return rows
 
 
 def unpack_values(packed: bytes | None) -> dict[str, Any]:
@@ -453,8 +522,11 @@ def unpack_values(packed: bytes | None) -> dict[str, Any]:
 
 
 def part_line(trace: bytes | None) -> int | None:
-    """The line of a part in the whole input, from its decision log."""
-    _, _, _, line = unpack_values(trace).get("part") or (None,) * 4
+    """Returns the line of a part in the whole input, from its decision log."""
+    part = unpack_values(trace).get("part")
+    if not part:
+        return None
+    _, _, _, line = part
     return None if line is None else int(line)
 
 
@@ -465,9 +537,13 @@ _VARIES = re.compile(
 
 
 def fingerprint(reason: str, prefix: str = "") -> str:
-    """The part of a reason that similar errors share: numbers (except a status), ids, pseudonyms and quoted texts are
-    left out, and so are the value that broke a rule and the number of other broken rules. Of the words of a target
-    only a named cause counts."""
+    """Returns the part of a reason that similar errors share.
+
+    Numbers (except a status), ids, pseudonyms and quoted texts are left out, and so are the value that broke a rule and
+    the number of other broken rules. Of the words of a target only a named cause counts.
+    """
     short = without_words(reason).replace(f"{NO_REPLY}: quarantined: ", "")
-    alike = _VARIES.sub("#", _RULE.sub("", short[:300]))[:100].strip() + cause_mark(reason)
-    return f"{prefix} {alike}".strip() if prefix else alike
+    without_value = _RULE.sub("", short[:300])
+    pattern = _VARIES.sub("#", without_value)
+    common = pattern[:100].strip() + cause_mark(reason)
+    return f"{prefix} {common}".strip() if prefix else common

@@ -31,8 +31,14 @@ RULES: Final = {
 
 
 def find_broken_rules(db: sqlite3.Connection) -> list[str]:
-    """A line for each rule that the store breaks, with an example. It reads every row, so it is not for a busy bus.
-    Call it inside one transaction."""
-    found = [(rule, db.execute(f"{query} LIMIT 1").fetchone()) for rule, query in RULES.items()]
+    """Returns a line for each rule that the store breaks, with an example.
+
+    It reads every row, so it is not for a busy bus. Call it inside one transaction.
+    """
+    broken = []
+    for rule, query in RULES.items():
+        example = db.execute(f"{query} LIMIT 1").fetchone()
+        if example:
+            broken.append(f"not true for {example}: {rule}")
     totals = [] if totals_balance(db) else ["the running totals do not balance"]
-    return [*(f"not true for {row}: {rule}" for rule, row in found if row), *check_accounting(db).differences, *totals]
+    return [*broken, *check_accounting(db).differences, *totals]

@@ -40,11 +40,11 @@ from esb.message.topic_names import TOPIC_PREFIX
 
 _MESSAGE = BulkInsert(f"message ({MESSAGE_CELLS})")
 _DELIVERY = BulkInsert(f"delivery ({DELIVERY_CELLS})")
-_ID, _UID, _MADE, _ROUTE, _STATE = MESSAGE_CELLS.places("id", "uid", "made", "route", "state")
-_ACCEPTED_AT, _TRACE = MESSAGE_CELLS.places("accepted_at", "trace")
-_DELIVERY_ID, _OF_MESSAGE, _TARGET = DELIVERY_CELLS.places("id", "message", "target")
-_DELIVERY_STATE, _SIZE, _SINCE = DELIVERY_CELLS.places("state", "size", "since")
-_DUE, _LINE = DELIVERY_CELLS.places("due", "line")
+_ID, _UID, _MADE, _ROUTE, _STATE = MESSAGE_CELLS.positions("id", "uid", "made", "route", "state")
+_ACCEPTED_AT, _TRACE = MESSAGE_CELLS.positions("accepted_at", "trace")
+_DELIVERY_ID, _OF_MESSAGE, _TARGET = DELIVERY_CELLS.positions("id", "message", "target")
+_DELIVERY_STATE, _SIZE, _SINCE = DELIVERY_CELLS.positions("state", "size", "since")
+_DUE, _LINE = DELIVERY_CELLS.positions("due", "line")
 _FILE_NAME = BulkInsert("file_name (message, name)")
 _EVENT = "INSERT INTO event (topic, message, at) VALUES (?, ?, ?)"
 _KEYED = BulkInsert("keyed (value, name, message)", "ON CONFLICT DO NOTHING")
@@ -56,10 +56,16 @@ _READ = f"""SELECT {_STORED}
 FROM json_each(?) wanted CROSS JOIN delivery d ON d.id = wanted.value CROSS JOIN message m ON m.id = d.message
 LEFT JOIN body b ON b.id = coalesce(d.edited, d.body)"""
 """CROSS JOIN keeps the order of the wanted rows."""
+_UUID_VERSION = slice(14, 15)
+"""The digit of a uid that is 8 if the uid is made of a hash."""
 
 
 class Transaction:
-    """The state that the functions of one transaction share."""
+    """The state that the functions of one transaction share.
+
+    They write through `db`, and note in the other fields which work must follow at the end of the transaction, or after
+    its commit.
+    """
 
     __slots__ = (
         "absent_uids",
@@ -136,8 +142,9 @@ class Transaction:
         self.has_new_responses = False
         """Whether responses of targets wait to be planned."""
         self.new_turns: list[tuple[int, Turn]] = []
-        self.originals: list[tuple[int, Original]] = []  # with the rows of their corrections
-        """Messages that take a place in a line of their route, by row."""
+        """Messages that join a line of their route, each by its row."""
+        self.originals: list[tuple[int, Original]] = []
+        """The rows of corrected messages, each with the original that it replaces."""
         self.advanced: list[int] = []
         """Messages that have come further, so that a turn may be over."""
         self.may_end_any_turn = False
@@ -159,27 +166,29 @@ class Transaction:
         return expires <= self.now and not self.clock_unconfirmed
 
     def insert(self, drafts: Sequence[Draft], created: Mapping[int, float] = {}) -> None:
-        """Inserts all rows of these drafts in bulk. `created` are messages that are on disk already and get
-        deliveries."""
+        """Inserts all rows of these drafts in bulk, and adds them to the accounting.
+
+        `created` has the times of acceptance, by row, of messages that are on disk already and get deliveries.
+        """
         bodies: list[Row] = []
         messages: list[Row] = []
         deliveries: list[Row] = []
         file_names: list[Row] = []
         business_keys: list[Row] = []
-        for item in drafts:
-            bodies += item.bodies
-            messages += item.messages
-            deliveries += item.deliveries
-            self.originals += item.originals
-            if item.kept:
-                self.kept.update(item.kept)
-            if item.file_names or item.business_keys or item.body_files or item.reply_notices or item.turns:
-                self.new_turns += item.turns or ()
-                file_names += item.file_names
-                business_keys += item.business_keys or ()
-                self.named_files += item.body_files or ()
-                self.reply_notices += item.reply_notices or ()
-        hours = {row: hour_of(at) for row, at in created.items()}
+        for draft in drafts:
+            bodies += draft.bodies
+            messages += draft.messages
+            deliveries += draft.deliveries
+            self.originals += draft.originals
+            if draft.kept:
+                self.kept.update(draft.kept)
+            if draft.file_names or draft.business_keys or draft.body_files or draft.reply_notices or draft.turns:
+                self.new_turns += draft.turns or ()
+                file_names += draft.file_names
+                business_keys += draft.business_keys or ()
+                self.named_files += draft.body_files or ()
+                self.reply_notices += draft.reply_notices or ()
+        hours = {row: hour_of(accepted_at) for row, accepted_at in created.items()}
         self._count_messages(messages, hours)
         self._count_deliveries(deliveries, hours)
         self._insert(bodies, messages, deliveries)
@@ -187,7 +196,7 @@ class Transaction:
         _KEYED.insert(self.db, business_keys)
 
     def add_repaired(self, draft: Draft) -> None:
-        """Has the deliveries of this draft checked for newer values."""
+        """Notes the waiting deliveries of this draft for the check for newer values."""
         self.repaired += [row[_DELIVERY_ID] for row in draft.deliveries if row[_DELIVERY_STATE] in WAITING_STATES]
 
     def _count_messages(self, messages: Sequence[Row], hours: dict[int, int]) -> None:
@@ -214,12 +223,12 @@ class Transaction:
                 self.has_followers = True
             if row[_SINCE] is not None and row[_DELIVERY_STATE] in WAITING_STATES:
                 self.delayed_targets.add(row[_TARGET])
-        for (target, state, hour), alike in sizes.items():
-            self.entries.add_delivery(target, hour * HOUR_S, "planned", len(alike))
+        for (target, state, hour), group in sizes.items():
+            self.entries.add_delivery(target, hour * HOUR_S, "planned", len(group))
             if state in WAITING_STATES:
-                self.entries.add_waiting(target, len(alike), sum(alike))
+                self.entries.add_waiting(target, len(group), sum(group))
             else:
-                self.entries.add_delivery(target, hour * HOUR_S, state, len(alike))
+                self.entries.add_delivery(target, hour * HOUR_S, state, len(group))
 
     def _publish(self, message: int, route: str) -> None:
         """Numbers the event: subscribers get events in the order of the commits."""
@@ -227,17 +236,19 @@ class Transaction:
         self.has_new_events = True
 
     def _insert(self, bodies: list[Row], messages: list[Row], deliveries: list[Row]) -> None:
+        """Writes the rows, and advances `last_rows`."""
         body_table.insert(self.db, bodies)
-        message, delivery = self.last_rows
+        last_message, last_delivery = self.last_rows
         if messages:
-            if hashed := [row[_UID] for row in messages if row[_MADE] != "part" and row[_UID][14:15] == "8"]:
+            hashed = [row[_UID] for row in messages if row[_MADE] != "part" and row[_UID][_UUID_VERSION] == "8"]
+            if hashed:
                 self._check_new(hashed)
             _MESSAGE.insert(self.db, messages)
-            message = max(message, messages[-1][_ID])
+            last_message = max(last_message, messages[-1][_ID])
         if deliveries:
             _DELIVERY.insert(self.db, deliveries)
-            delivery = max(delivery, deliveries[-1][_DELIVERY_ID])
-        self.last_rows = (message, delivery)
+            last_delivery = max(last_delivery, deliveries[-1][_DELIVERY_ID])
+        self.last_rows = (last_message, last_delivery)
 
     def _check_new(self, hashed: Sequence[str]) -> None:
         """Raises IntegrityError, as a unique index does, unless these hashed uids are new and differ."""
@@ -248,7 +259,7 @@ class Transaction:
         self.uid_filter.add(hashed)
 
     def read_deliveries(self, numbers: Iterable[int]) -> list[StoredDelivery]:
-        """Delivery rows with their bytes, in the given order."""
+        """Reads delivery rows with their bytes, in the given order."""
         return read_deliveries(self.db, numbers)
 
 
@@ -265,7 +276,10 @@ def delete_keyed(db: sqlite3.Connection, rows: Iterable[tuple[str, str, int]]) -
 
 
 def read_deliveries(db: sqlite3.Connection, numbers: Iterable[int]) -> list[StoredDelivery]:
-    """Delivery rows with their bytes, in the given order. Rows that are gone are left out."""
+    """Reads delivery rows with their bytes, in the given order.
+
+    Rows that are gone are left out.
+    """
     return list(iter_deliveries(db, numbers))
 
 
@@ -276,8 +290,9 @@ def iter_deliveries(db: sqlite3.Connection, numbers: Iterable[int]) -> Generator
 
 
 def _delivery(cells: Row) -> StoredDelivery:
+    """Builds a delivery from the cells of `_STORED`."""
     row = _STORED.read(cells)
-    own = read_params(row.params)
+    params = read_params(row.params)
     headers = unpack_texts(row.headers)
     return StoredDelivery(
         row=row.id,
@@ -296,11 +311,11 @@ def _delivery(cells: Row) -> StoredDelivery:
         crashes=row.crashes,
         maybe_sent=bool(row.maybe_sent),
         expires=row.expires,
-        headers=headers if own.headers is None or UNREADABLE_KEY in headers else own.headers,
-        values=own.values,
-        media=own.media or row.media or "",
+        headers=headers if params.headers is None or UNREADABLE_KEY in headers else params.headers,
+        values=params.values,
+        media=params.media or row.media or "",
         size=row.size,
-        head=own.head,
+        head=params.head,
         content=row.data,
         body_id=row.body_id or 0,
         body_file=row.file,

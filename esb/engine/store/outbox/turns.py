@@ -1,6 +1,9 @@
-"""Order by key on a route: only the first message of a key runs. The others wait at the stage `turn:NEXT`, and have no
-deliveries yet. A turn ends when the message and all that was made of it have ended. The same transaction gives the next
-message its stage NEXT, or at once the deliveries of its kept plan."""
+"""Keeps the order of messages on a route with `order_by`: only the first message of a key has its turn.
+
+The others wait at the stage `turn:NEXT`, and have no deliveries yet. A turn ends when the message and all that was made
+of it have ended. The same transaction gives the next message its stage NEXT, or at once the deliveries of its kept
+plan.
+"""
 
 from __future__ import annotations
 
@@ -22,8 +25,8 @@ SWEPT_LINES = 200
 
 _JOIN = """INSERT INTO turn (line, key, message, mode) SELECT ?, ?, id, ? FROM message WHERE id = ?
 AND cause <> 'duplicate' AND (stage <> '' OR fingerprint IS NOT NULL) ON CONFLICT DO NOTHING"""
-"""The commit may have found that a message is a repeat. A released message keeps the place that it has."""
-_PLACED = "SELECT message FROM turn WHERE message IN (SELECT value FROM json_each(?))"
+"""The commit may have found that a message is a repeat. A released message keeps the position that it has."""
+_IN_A_LINE = "SELECT message FROM turn WHERE message IN (SELECT value FROM json_each(?))"
 _LEAVE_OTHER_LINE = "DELETE FROM turn WHERE message = ? AND (line <> ? OR key <> ?) RETURNING line, key"
 _LINES_OF = """WITH RECURSIVE up (id) AS (SELECT value FROM json_each(?)
 UNION SELECT m.parent FROM up CROSS JOIN message m ON m.id = up.id WHERE m.parent IS NOT NULL)
@@ -56,24 +59,29 @@ Line = tuple[str, str]
 
 
 class First(NamedTuple):
-    """The message whose turn it is. `is_busy` leaves out the messages that were made of it, its children."""
+    """The message whose turn it is."""
 
     row: int
     mode: str
+    """See `Turn.mode`."""
     stage: str
     is_busy: int | None
+    """The message itself is unfinished, whatever its children do."""
     has_children: int
+    """Other messages were made of it."""
 
 
 def has_any(db: sqlite3.Connection) -> bool:
-    """Whether any message has a place in a line."""
+    """Whether any message is in a line."""
     return db.execute("SELECT 1 FROM turn LIMIT 1").fetchone() is not None
 
 
 def advance(transaction: Transaction) -> None:
-    """Gives the new messages of a transaction their places, and lets each message begin whose turn has come."""
+    """Puts the new messages of a transaction into their lines, and lets each message begin whose turn has come."""
     db = transaction.db
-    lines = _join(db, transaction.new_turns) if transaction.new_turns else []
+    lines: list[Line] = []
+    if transaction.new_turns:
+        lines = _join(db, transaction.new_turns)
     if transaction.may_end_any_turn:
         lines += db.execute("SELECT DISTINCT line, key FROM turn")
     elif transaction.advanced:
@@ -88,7 +96,9 @@ def advance(transaction: Transaction) -> None:
 
 def advance_behind(transaction: Transaction, rows: Sequence[int]) -> None:
     """Ends the turns of these messages if their kept plans have left nothing to wait for."""
-    transaction.begun_stages.update(_advance_lines(transaction, _lines_of(transaction.db, rows)))
+    lines = _lines_of(transaction.db, rows)
+    begun = _advance_lines(transaction, lines)
+    transaction.begun_stages.update(begun)
 
 
 class Sweep:
@@ -103,23 +113,28 @@ class Sweep:
         transaction.advanced += rows
 
 
-def _join(db: sqlite3.Connection, new: Sequence[tuple[int, Turn]]) -> list[Line]:
-    """Returns the lines that have changed. A corrected message may have another key now."""
-    lines = [(turn.line, turn.key) for _, turn in new]
-    placed = {row for (row,) in db.execute(_PLACED, (msgspec.json.encode([row for row, _ in new]),))}
-    for row, turn in new:
-        if row in placed:
+def _join(db: sqlite3.Connection, new_turns: Sequence[tuple[int, Turn]]) -> list[Line]:
+    """Puts messages at the ends of their lines, and returns the lines that have changed.
+
+    A corrected message may have another key now, and then leaves its former line.
+    """
+    lines = [(turn.line, turn.key) for _, turn in new_turns]
+    rows = msgspec.json.encode([row for row, _ in new_turns])
+    in_a_line = {row for (row,) in db.execute(_IN_A_LINE, (rows,))}
+    for row, turn in new_turns:
+        if row in in_a_line:
             lines += db.execute(_LEAVE_OTHER_LINE, (row, turn.line, index_of(db, turn.key)))
-    db.executemany(_JOIN, [(turn.line, turn.key, turn.mode, row) for row, turn in new])
+    db.executemany(_JOIN, [(turn.line, turn.key, turn.mode, row) for row, turn in new_turns])
     return lines
 
 
 def _lines_of(db: sqlite3.Connection, rows: Sequence[int]) -> list[Line]:
+    """Returns the lines of these messages, and of the messages that they were made of."""
     return db.execute(_LINES_OF, (msgspec.json.encode(rows),)).fetchall()
 
 
 def _advance_lines(transaction: Transaction, lines: Iterable[Line]) -> dict[str, list[int]]:
-    """Returns the rows of the messages that begin, by their stage."""
+    """Advances each line once. Returns the rows of the messages that begin, by their stage."""
     begun: dict[str, list[int]] = {}
     for line in dict.fromkeys(lines):
         _advance_line(transaction, line, begun)
@@ -130,10 +145,14 @@ def _advance_line(transaction: Transaction, line: Line, begun: dict[str, list[in
     """Ends the turns that are over. Adds the row of a message that begins to `begun`, by its stage."""
     db = transaction.db
     has_ended = False
-    while (first := read_first(db, line)) is not None:
+    while True:
+        first = read_first(db, line)
+        if first is None:
+            return
         if first.stage.startswith(TURN_PREFIX):
             db.execute(_BEGIN, (first.row,))
-            begun.setdefault(first.stage.removeprefix(TURN_PREFIX), []).append(first.row)
+            next_stage = first.stage.removeprefix(TURN_PREFIX)
+            begun.setdefault(next_stage, []).append(first.row)
             transaction.has_passed_turn |= has_ended
         if _keeps_turn(db, first):
             return
@@ -142,6 +161,7 @@ def _advance_line(transaction: Transaction, line: Line, begun: dict[str, list[in
 
 
 def _keeps_turn(db: sqlite3.Connection, first: First) -> bool:
+    """Whether the next message of the line must still wait for this one."""
     if first.mode == "split":
         return bool(first.stage)
     if first.is_busy:
@@ -150,22 +170,24 @@ def _keeps_turn(db: sqlite3.Connection, first: First) -> bool:
 
 
 def read_first(db: sqlite3.Connection, line: Line) -> First | None:
-    """The message whose turn it is."""
+    """Returns the message whose turn it is."""
     name, key = line
-    found = db.execute(_FIRST, (name, index_of(db, key))).fetchone()
-    return None if found is None else First(*found)
+    cells = db.execute(_FIRST, (name, index_of(db, key))).fetchone()
+    return None if cells is None else First(*cells)
 
 
 def is_unfinished(db: sqlite3.Connection, row: int, *, blocks: bool) -> bool:
-    """Whether `find_busy` finds a message."""
+    """Whether this message, or one that was made of it, keeps the turn: see `find_busy`."""
     return any(db.execute(query, {"top": row, "blocks": blocks}).fetchone() for query in (_LAST_BUSY, _ANY_BUSY))
 
 
 def find_busy(db: sqlite3.Connection, row: int, *, blocks: bool) -> int | None:
-    """The row of a message that keeps the turn of this one: itself, or one that was made of it. With `blocks` a message
-    or a delivery that needs attention counts too."""
-    found: int | None = select_value(db, _ANY_BUSY, {"top": row, "blocks": blocks})
-    return found
+    """Returns the row of a message that keeps the turn of this one: itself, or one that was made of it.
+
+    With `blocks` a message or a delivery that needs attention counts too.
+    """
+    busy_row: int | None = select_value(db, _ANY_BUSY, {"top": row, "blocks": blocks})
+    return busy_row
 
 
 def has_running_up_to(db: sqlite3.Connection, route: str, accepted_at: float) -> bool:

@@ -12,9 +12,9 @@ from esb.engine.store.records import NewMessage
 from esb.engine.store.sqlite import cursor_table
 
 UNSAVED_BOOK = "not kept"
-"""Beside the accounting: their deliveries by route and target."""
+"""The book that counts the deliveries of such messages by route and target, beside the accounting."""
 LAST_REQUEST = "last request of "
-"""With the name of a route: the owner of the time of its last request in memory."""
+"""With the name of a route appended: the name under which the time of its last unsaved request is saved."""
 
 EndedRequest = tuple[str, int, str, tuple[tuple[str, str], ...]]
 """The route, hour and state of a request in memory, with the target and state of each delivery."""
@@ -25,27 +25,35 @@ def count_requests(
 ) -> None:
     """Accounts for requests in memory as if they had been stored and pruned. `last_times` are by route."""
     for (route, hour, state, deliveries), count in ended.items():
-        _add_pruned(transaction, ("messages", route, hour), ORIGIN_ENTRIES["source"], state, count)
+        _add_pruned(transaction, ("messages", route, hour), origin=ORIGIN_ENTRIES["source"], state=state, count=count)
         cursor_table.save(transaction.db, LAST_REQUEST + route, "", repr(last_times[route]).encode())
         for target, end in deliveries:
-            _add_pruned(transaction, ("deliveries", target, hour), "planned", end, count)
+            _add_pruned(transaction, ("deliveries", target, hour), origin="planned", state=end, count=count)
             transaction.entries.add((UNSAVED_BOOK, route, hour, target), count)
 
 
 def _add_pruned(transaction: Transaction, account: tuple[str, str, int], origin: str, state: str, count: int) -> None:
+    """Counts messages or deliveries as come in, ended and pruned. `account` has their book, name and hour."""
     for entry in (origin, state, PRUNED_PREFIX + state):
         transaction.entries.add((*account, entry), count)
 
 
 def count_unsaved(transaction: Transaction, messages: Sequence[NewMessage]) -> None:
-    """Accounts for delivered messages without rows as if they had been stored and pruned. They are of one route, and
-    were accepted together."""
-    entries, route, at = transaction.entries, messages[0].route, messages[0].accepted_at
-    _add_pruned(transaction, ("messages", route, hour_of(at)), ORIGIN_ENTRIES[messages[0].made], "done", len(messages))
-    for target, count in Counter([item.target for new in messages for item in new.deliveries]).items():
-        _add_pruned(transaction, ("deliveries", target, hour_of(at)), "planned", "delivered", count)
-        entries.add((UNSAVED_BOOK, route, hour_of(at), target), count)
-    traces = [new.trace for new in messages]
+    """Accounts for delivered messages without rows as if they had been stored and pruned.
+
+    They are of one route, and were accepted together.
+    """
+    entries = transaction.entries
+    route = messages[0].route
+    accepted_at = messages[0].accepted_at
+    hour = hour_of(accepted_at)
+    origin = ORIGIN_ENTRIES[messages[0].made]
+    _add_pruned(transaction, ("messages", route, hour), origin=origin, state="done", count=len(messages))
+    targets = [delivery.target for message in messages for delivery in message.deliveries]
+    for target, count in Counter(targets).items():
+        _add_pruned(transaction, ("deliveries", target, hour), origin="planned", state="delivered", count=count)
+        entries.add((UNSAVED_BOOK, route, hour, target), count)
+    traces = [message.trace for message in messages]
     if repairs.has_repairs(traces):
         for trace in traces:
-            repairs.count_repairs(entries, route, at, trace)
+            repairs.count_repairs(entries, route, accepted_at, trace)

@@ -13,7 +13,7 @@ from esb.engine.store.sqlite.bulk_insert import BulkInsert
 from esb.engine.store.sqlite.selects import Columns
 
 CELLS: Final = Columns("id, sha256, size, media, data, file")
-ID, SIZE, FILE = CELLS.places("id", "size", "file")
+ID, SIZE, FILE = CELLS.positions("id", "size", "file")
 insert: Final = BulkInsert(f"body ({CELLS})").insert
 
 

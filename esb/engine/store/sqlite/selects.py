@@ -38,7 +38,7 @@ class Columns:
         """The cells with some of them changed."""
         return msgspec.structs.astuple(msgspec.structs.replace(self._row_type(*cells), **changes))
 
-    def places(self, *names: str) -> list[int]:
+    def positions(self, *names: str) -> list[int]:
         """The indexes of these columns, for code that runs for each message: a plain tuple costs less than `read`."""
         return [self._names.index(name) for name in names]
 

@@ -141,7 +141,7 @@ def _add_message(transaction: Transaction, parent: int, new: NewMessage) -> list
     found = select_value(transaction.db, "SELECT root FROM message WHERE id = ?", (parent,))
     chunk = draft_parts([new], parent, found, transaction.numbers, transaction.now)
     idempotency.register_handovers(transaction, [chunk])
-    ordering.assign_places(transaction.db, [chunk])
+    ordering.assign_positions(transaction.db, [chunk])
     transaction.insert([chunk])
     if RELEASED_KEY in new.source:
         transaction.add_repaired(chunk)

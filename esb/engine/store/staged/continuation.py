@@ -121,7 +121,7 @@ def commit_progress(
         chunks.append(_chunk(transaction, item, parents.get(row), request_states.get(row, []), draft, row in served))
     drafts = [chunk.draft for chunk in chunks]
     notes = idempotency.register_handovers(transaction, drafts)
-    ordering.assign_places(transaction.db, drafts)
+    ordering.assign_positions(transaction.db, drafts)
     for chunk in chunks:
         if RELEASED_KEY in chunk.progress.message.source:
             transaction.add_repaired(chunk.draft)

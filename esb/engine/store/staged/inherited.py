@@ -28,7 +28,7 @@ _MARKED: Final = {
 HEADERS, CONFIG_HASH, SOURCE = (f"iif({mark}, {value}, m.{column})" for column, (mark, value) in _MARKED.items())
 
 _STORED: Final = "SELECT headers, table_hash, source FROM message WHERE id = ? AND made <> 'part'"
-_MADE, _HEADERS, _HASH, _SOURCE = MESSAGE_CELLS.places("made", "headers", "table_hash", "source")
+_MADE, _HEADERS, _HASH, _SOURCE = MESSAGE_CELLS.positions("made", "headers", "table_hash", "source")
 
 
 def mark_inherited(db: sqlite3.Connection, parent: int, chunk: Draft) -> None:
