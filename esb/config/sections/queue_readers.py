@@ -7,12 +7,13 @@ from msgspec.structs import replace
 from esb.config.model import Config, RouteSpec, SourceSpec, TopicSpec
 from esb.config.route_graph import RouteGraph
 from esb.config.sections.part_keys import has_order
-from esb.config.ways import BY_STEPS, OUTSIDE_TO, steps_of, targets_of
+from esb.config.ways import BY_TARGETS, targets_of
 
 
 def with_sole_readers(config: Config) -> Config:
     """The configuration in which these sources have `is_sole_reader`."""
-    routes, graph = dict(config.routes), RouteGraph(config.routes)
+    routes = dict(config.routes)
+    graph = RouteGraph(config.routes)
     for name, route in config.routes.items():
         if any(map(_competes, route.sources)) and any(_keeps_order(config, one) for one in graph.reached([name])):
             sources = tuple(replace(source, is_sole_reader=_competes(source)) for source in route.sources)
@@ -27,12 +28,9 @@ def _competes(source: SourceSpec) -> bool:
 
 
 def _keeps_order(config: Config, route: RouteSpec) -> bool:
-    asked = (name for step in steps_of(route, config.targets, without=BY_STEPS) for name in step.callees)
+    """A group has the order for its members, and a question is part of its delivery."""
     return (
         has_order(route)
-        or any(
-            target.keeps_order
-            for target in (*targets_of(config, [route], without=OUTSIDE_TO), *config.find_targets(asked))
-        )
+        or any(target.keeps_order for target in targets_of(config, [route], without=BY_TARGETS))
         or any(config.topics.get(to.topic or "", TopicSpec()).partition_by for to in route.recipients)
     )
