@@ -27,6 +27,9 @@ from esb.config.head import bus_time_zone
 from esb.config.model import Config
 from esb.config.policies.alerts import Alert, AlertSpec
 from esb.config.policies.opening_hours import OpeningHours
+from esb.config.route_graph import RouteGraph
+from esb.config.ways import targets_of
+from esb.config.writes import ONWARD_EDGES
 from esb.engine.store.outbox.accounting import HOUR_S
 from esb.features.alerts.figures import compared_hours
 from esb.features.alerts.records import HELD_QUEUES, Finding, FindingKey, Kind
@@ -84,15 +87,16 @@ Result = Symptom | Undecided
 def check_conditions(seen: Observation) -> tuple[list[Finding], set[FindingKey]]:
     """The findings of the alerts, and the keys of the findings that can be neither confirmed nor cleared."""
     members = {name: target.members for name, target in seen.config.targets.items()}
-    senders = group_pairs(
+    links = [
         (target, route["name"])
         for route in seen.status["routes"]
         for name in route.get("to", ())
         for target in (name, *members.get(name, ()))
-    )
+    ]
     findings: dict[FindingKey, Finding] = {}
     undecided: set[FindingKey] = set()
     for alert in seen.config.alerts.values():
+        senders = group_pairs(dict.fromkeys([*links, *_list_watched_targets(alert.spec, seen.config)]))
         for item in _check_alert(alert, seen, senders):
             key = (alert.name, item.subject, item.kind)
             if isinstance(item, Undecided):
@@ -117,6 +121,15 @@ def check_conditions(seen: Observation) -> tuple[list[Finding], set[FindingKey]]
             undecided.add(key)  # an earlier incident of the part is not over
             _move_to_connection(findings, key, outages[finding.subject])
     return list(findings.values()), {*undecided, *_list_undecided_connections(seen)}
+
+
+def _list_watched_targets(spec: AlertSpec, config: Config) -> Iterator[tuple[str, str]]:
+    """Each target that the work of an alert's `routes` needs, with the route.
+
+    A route does not depend on its subscribers, or on the route that gets copies of a target's dead letters."""
+    graph = RouteGraph(config.routes, ONWARD_EDGES)
+    for route in spec.routes:
+        yield from ((target.name, route) for target in targets_of(config, graph.reached([route])))
 
 
 def _move_to_connection(findings: dict[FindingKey, Finding], key: FindingKey, outage: Incident) -> None:
