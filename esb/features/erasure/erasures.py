@@ -20,7 +20,7 @@ from esb.config.model import Config, RouteSpec
 from esb.config.route_graph import RouteGraph
 from esb.config.sections.part_keys import find_split, part_keys
 from esb.config.sections.topics import local_subscriptions, remote_subscriptions
-from esb.config.ways import BY_STEPS, steps_of
+from esb.config.ways import steps_of
 from esb.engine.outbound import Outbound
 from esb.engine.peers import Peers
 from esb.engine.staged.staged_work import StagedWork
@@ -127,7 +127,7 @@ def _keys_behind_split(route: RouteSpec, reached: list[RouteSpec]) -> set[str]:
 
 
 def _makes_references(config: Config, route: RouteSpec) -> bool:
-    return any(step.effect.body == "reference" for step in steps_of(route, config.targets, without=BY_STEPS))
+    return any(step.effect.body == "reference" for step in steps_of(route, config.targets))
 
 
 class RunningParts(Struct, frozen=True):
