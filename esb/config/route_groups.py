@@ -1,4 +1,8 @@
-"""Finds the routes whose messages depend on each other, because they lead to one order, line or state."""
+"""Finds the routes whose messages depend on each other, because they lead to one order, line or state.
+
+A group is made in two rounds. The **main** resources are found through `to`, and name the group. The **side** resources
+are behind copies, requests and events. They may join groups, but never rename one: its name chooses its worker.
+"""
 
 from __future__ import annotations
 
@@ -12,27 +16,41 @@ from esb.config.sections.callable_routes import has_answers_step
 from esb.config.sections.overwrites import find_overwritten
 from esb.config.sections.part_keys import has_order, part_once
 from esb.config.sections.stateful import is_stateful
-from esb.config.ways import BY_STEPS, OUTSIDE_TO, steps_of, targets_of
+from esb.config.ways import BY_TARGETS, OUTSIDE_TO, requests_of, steps_of, targets_of
+from esb.config.writes import may_change
 from esb.plugin.remote_steps import requested_route
+
+Resources = Mapping[str, set[str]]
+"""The resources of each route."""
 
 
 class RouteGroup(Struct, frozen=True):
-    """Routes that belong together, and their shared resources, such as `target erp` or `route orders`. Both are sorted.
-    `node` is the machine that one of their sources names."""
+    """Routes that belong together."""
 
     routes: tuple[str, ...]
     resources: tuple[str, ...]
+    """Such as `target erp` or `route orders`, the main ones first. The first one is the name of the group."""
     node: str | None
+    """The machine that one of their sources names."""
 
 
-def group_routes(config: Config, *, by_overwrites: bool = True) -> Mapping[str, str]:
-    """The group of each route that shares a resource with others, by route name. `by_overwrites` counts the default
-    order of a target that overwrites."""
-    is_embedded = config.bus.broker == "embedded"
-    groups = find_home_groups(config) or _join(
-        config, lambda route: _shared_resources(config, route, by_overwrites, with_state=is_embedded)
-    )
+def group_routes(config: Config) -> Mapping[str, str]:
+    """The name of the group of each route whose messages must meet in one worker."""
+    groups = find_home_groups(config)
+    if not groups:
+        main = _main_resources(config, by_overwrites=True, with_state=_keeps_state_in_store(config))
+        groups = _join(config, main, _side_resources(config))
     return {route: group.resources[0] for route, group in groups.items()}
+
+
+def group_by_main_resources(config: Config, *, by_overwrites: bool = True) -> Mapping[str, str]:
+    """`group_routes` without the side resources. `by_overwrites` counts the default order of a target that
+    overwrites."""
+    if config.bus.has_homes:
+        main = _main_memory(config)
+    else:
+        main = _main_resources(config, by_overwrites=by_overwrites, with_state=_keeps_state_in_store(config))
+    return {route: group.resources[0] for route, group in _join(config, main, {}).items()}
 
 
 def find_home_groups(config: Config) -> Mapping[str, RouteGroup]:
@@ -41,8 +59,21 @@ def find_home_groups(config: Config) -> Mapping[str, RouteGroup]:
 
 
 def find_remembering(config: Config) -> Mapping[str, RouteGroup]:
-    """The group of each route whose result depends on earlier messages in its store."""
-    return _join(config, lambda route: _remembered_resources(config, route))
+    """The group of each route whose result depends on earlier messages in its store.
+
+    Side resources do not join routes whose sources name different nodes, because one source would have to stop."""
+    main = _main_memory(config)
+    side = _side_memory(config)
+    divided = {name for group in _find_divided(config, main, side) for name in group.routes}
+    return _join(config, main, {name: resources for name, resources in side.items() if name not in divided})
+
+
+def find_divided_groups(config: Config) -> list[RouteGroup]:
+    """The groups that `find_remembering` does not make, because their sources name different nodes."""
+    if len(set(_chosen_nodes(config, config.routes))) < 2:
+        return []
+    made = set(find_remembering(config).values())
+    return [group for group in _find_divided(config, _main_memory(config), _side_memory(config)) if group not in made]
 
 
 def chosen_node(source: SourceSpec) -> str | None:
@@ -57,65 +88,151 @@ def is_read_at_home(source: SourceSpec) -> bool:
     return source.runs_on_one_node or (source.placement is None and source.component.lag is not None)
 
 
-def _join(config: Config, resources_of: Callable[[RouteSpec], Iterable[str]]) -> Mapping[str, RouteGroup]:
-    resources = {name: set(resources_of(route)) for name, route in config.routes.items()}
-    for name in {thing for things in resources.values() for thing in things if thing.startswith("route ")}:
-        resources[name.removeprefix("route ")].add(name)
+def _find_divided(config: Config, main: Resources, side: Resources) -> list[RouteGroup]:
+    groups = dict.fromkeys(_join(config, main, side).values())
+    return [group for group in groups if len(set(_chosen_nodes(config, group.routes))) > 1]
+
+
+def _chosen_nodes(config: Config, routes: Iterable[str]) -> Iterator[str]:
+    return filter(None, (chosen_node(source) for name in routes for source in config.routes[name].sources))
+
+
+def _join(config: Config, main: Resources, side: Resources) -> Mapping[str, RouteGroup]:
+    """The group of each route that has a resource. Routes with a common resource are in one group."""
+    all_main = set[str]().union(*main.values())
+    resources = {name: main[name].union(side.get(name, ())) for name in config.routes}
+    for resource in all_main.union(*side.values()):
+        if resource.startswith("route "):
+            resources[resource.removeprefix("route ")].add(resource)
     groups_by_route: dict[str, RouteGroup] = {}
-    ungrouped = {name: things for name, things in resources.items() if things}
+    ungrouped = {name: own for name, own in resources.items() if own}
     while ungrouped:
         first, shared = ungrouped.popitem()
         members = {first}
-        while joined := {name for name, things in ungrouped.items() if things & shared}:
+        while joined := {name for name, own in ungrouped.items() if own & shared}:
             members |= joined
             shared = shared.union(*(ungrouped.pop(name) for name in joined))
         routes = tuple(sorted(members))
-        nodes = filter(None, (chosen_node(source) for name in routes for source in config.routes[name].sources))
-        groups_by_route |= dict.fromkeys(routes, RouteGroup(routes, tuple(sorted(shared)), next(nodes, None)))
+        ranked = (*sorted(shared & all_main), *sorted(shared - all_main))
+        group = RouteGroup(routes, ranked, node=next(_chosen_nodes(config, routes), None))
+        groups_by_route |= dict.fromkeys(routes, group)
     return groups_by_route
 
 
-def _remembered_resources(config: Config, route: RouteSpec) -> Iterator[str]:
-    """Follows topics too, because a subscriber reads an event in the store of its publisher."""
-    for here in RouteGraph(config.routes).reached([route.name]):
-        yield from _shared_resources(config, here, by_overwrites=True, with_state=True)
-        if here.once is not None or any(source.once is not None for source in here.sources):
-            yield f"route {here.name}"
-        targets = targets_of(config, [here], without=OUTSIDE_TO)
-        yield from (f"target {it.name}" for it in targets if not it.is_unordered and find_overwritten(config, it))
+def _collect(graph: RouteGraph, resources_of: Callable[[RouteSpec], Iterable[str]]) -> Resources:
+    """For each route the resources of all routes that its messages reach."""
+    own = {name: set(resources_of(route)) for name, route in graph.routes.items()}
+    return {name: {resource for other in graph.paths([name]) for resource in own[other]} for name in own}
 
 
-def _shared_resources(config: Config, route: RouteSpec, by_overwrites: bool, *, with_state: bool) -> Iterator[str]:
-    """The ordered targets and topics that a route's messages may reach, and the routes with idempotency keys that they
-    may enter. `with_state` adds the routes with state, which in a group without homes has an owner for each key."""
+def _main_resources(config: Config, *, by_overwrites: bool, with_state: bool) -> Resources:
+    """The orders and lines that a route's messages may reach, and the routes with idempotency keys that they may enter.
+
+    `with_state` adds the routes with state, which in a group without homes has an owner for each key."""
+    graph = RouteGraph(config.routes, without=("topic",))  # these lead to side resources
+
+    def of_route(route: RouteSpec) -> Iterator[str]:
+        targets = targets_of(config, [route], without=OUTSIDE_TO)
+        yield from _orders(config, route, (target for target in targets if by_overwrites or target.order_by))
+        yield from _lines(targets_of(config, [route], without=("question",)))
+        yield from _entered_routes(config, graph, route, with_state=with_state)
+
+    resources = _collect(graph, of_route)
+    for name, route in config.routes.items():
+        resources[name].update(_lines(route.sources), _awaited_routes(config, route))
+        if with_state and (_needs_one_store(route) or _splits_files(route)):
+            resources[name].add(f"route {name}")
+    return resources
+
+
+def _side_resources(config: Config) -> Resources:
+    """The resources of workers behind all links and edges.
+
+    A subscriber passes each event to its own worker, in the order of the publisher's store. So the publishers need
+    one worker, but not that of the subscriber, and the groups of subscribers stay apart."""
     graph = RouteGraph(config.routes, without=("topic",))
-    if with_state and (_needs_one_store(route) or _splits_files(route)):
+    orders = {
+        name: set(_orders(config, route, find_changed_targets(config, route))) for name, route in config.routes.items()
+    }
+    orders_behind = _collect(RouteGraph(config.routes), lambda route: orders[route.name])
+    topics = RouteGraph(config.routes, ("topic",))
+
+    def of_route(route: RouteSpec) -> Iterator[str]:
+        yield from orders[route.name]
+        yield from _lines(targets_of(config, [route]))
+        yield from _entered_routes(config, graph, route, with_state=_keeps_state_in_store(config))
+        for subscriber in topics.following(route.name):
+            yield from (f"events for {order}" for order in orders_behind[subscriber])
+
+    return _collect(graph, of_route)
+
+
+def _main_memory(config: Config) -> Resources:
+    """The main resources of homes. Topics count, because a subscriber reads an event at the node of its publisher."""
+    shared = _main_resources(config, by_overwrites=True, with_state=True)
+
+    def of_route(route: RouteSpec) -> set[str]:
+        return shared[route.name].union(_memory(config, route, targets_of(config, [route], without=OUTSIDE_TO)))
+
+    return _collect(RouteGraph(config.routes), of_route)
+
+
+def _side_memory(config: Config) -> Resources:
+    """The resources of homes behind all links and edges."""
+    graph = RouteGraph(config.routes)
+
+    def of_route(route: RouteSpec) -> Iterator[str]:
+        targets = find_changed_targets(config, route)
+        yield from _orders(config, route, targets)
+        yield from _memory(config, route, targets)
+        yield from _lines(targets_of(config, [route]))
+        yield from _entered_routes(config, graph, route, with_state=True)
+
+    return _collect(graph, of_route)
+
+
+def find_changed_targets(config: Config, route: RouteSpec) -> list[TargetSpec]:
+    """The targets at which the order of a route's messages can matter.
+
+    A group has the order for its members. A question only reads, and so do some requests."""
+    asked = config.find_targets(name for step, name in requests_of(route) if may_change(config, step, name))
+    return targets_of(config, [route], without=("request", *BY_TARGETS)) + asked
+
+
+def _orders(config: Config, route: RouteSpec, targets: Iterable[TargetSpec]) -> Iterator[str]:
+    """The orders of a route, of its topics and of these targets."""
+    if has_order(route):
         yield f"route {route.name}"
-    yield from (f"route {name}" for name in _awaited_routes(config, route))
-    yield from (f"line {source.main_value}" for source in route.sources if "line" in source.traits)
-    for here in graph.reached([route.name]):
-        if has_order(here):
-            yield f"route {here.name}"
-        yield from (f"line {target.main_value}" for target in _reached(config, here) if "line" in target.traits)
-        for to in here.recipients:
-            if to.topic is not None and config.topics.get(to.topic, TopicSpec()).partition_by is not None:
-                yield f"topic {to.topic}"
-            target = config.targets.get(to.target or "")
-            if target is not None and (target.keeps_order if by_overwrites else target.order_by is not None):
-                yield f"target {target.name}"
-        for following in (config.routes[name] for name in graph.following(here.name)):
-            if following.once is not None or (with_state and _needs_one_store(following)):
-                yield f"route {following.name}"
-            yield from (f"route {name}" for name in _awaited_routes(config, following))
+    for to in route.recipients:
+        if to.topic is not None and config.topics.get(to.topic, TopicSpec()).partition_by is not None:
+            yield f"topic {to.topic}"
+    yield from (f"target {target.name}" for target in targets if target.keeps_order)
 
 
-def _reached(config: Config, route: RouteSpec) -> Iterator[TargetSpec]:
-    """The targets that get messages or requests of this route, with the members of groups."""
-    steps = steps_of(route, config.targets, without=BY_STEPS)
-    of_steps = config.find_targets(name for step in steps for name in (*step.target_names, *step.callees))
-    for target in (*targets_of(config, [route], without=OUTSIDE_TO), *of_steps):
-        yield target
-        yield from config.find_targets(target.members)
+def _memory(config: Config, route: RouteSpec, targets: Iterable[TargetSpec]) -> Iterator[str]:
+    """The idempotency keys of a route, and the newest values of these targets."""
+    if route.once is not None or any(source.once is not None for source in route.sources):
+        yield f"route {route.name}"
+    for target in targets:
+        if not target.is_unordered and find_overwritten(config, target):
+            yield f"target {target.name}"
+
+
+def _lines(adapters: Iterable[SourceSpec | TargetSpec]) -> Iterator[str]:
+    return (f"line {adapter.main_value}" for adapter in adapters if "line" in adapter.traits)
+
+
+def _entered_routes(config: Config, graph: RouteGraph, route: RouteSpec, *, with_state: bool) -> Iterator[str]:
+    """The next routes that need all their messages in one store."""
+    for name in graph.following(route.name):
+        entered = graph.routes[name]
+        if entered.once is not None or (with_state and _needs_one_store(entered)):
+            yield f"route {name}"
+        yield from _awaited_routes(config, entered)
+
+
+def _keeps_state_in_store(config: Config) -> bool:
+    return config.bus.broker == "embedded"
 
 
 def _needs_one_store(route: RouteSpec) -> bool:
@@ -133,5 +250,5 @@ def _awaited_routes(config: Config, route: RouteSpec) -> Iterator[str]:
     """The routes whose messages complete the replies that this route's senders wait for."""
     for reply in (route.call_reply, *(source.reply for source in route.sources)):
         name = requested_route(reply.target or "") or ""
-        if name in config.routes and has_answers_step(steps_of(config.routes[name], config.targets, without=BY_STEPS)):
-            yield name
+        if name in config.routes and has_answers_step(steps_of(config.routes[name], config.targets)):
+            yield f"route {name}"

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from esb.config.model import Config
-from esb.config.route_groups import RouteGroup, chosen_node, find_remembering
+from esb.config.route_groups import RouteGroup, chosen_node, find_divided_groups, find_remembering
 from esb.config.toml.diagnostics import Diagnostics
 
 HOMES_HINT: Final = "write homes = true under [bus], or homes = false to accept that"
@@ -21,6 +21,10 @@ def check_homes(config: Config, diagnostics: Diagnostics) -> None:
                 message = f'route "{name}": another source makes "{group.node}" the home of {shared}'
                 hint = 'name one node, or add placement = "every node" to pass these messages to the home'
                 diagnostics.add((*source.place, "node"), "E319", message, hint)
+    for group in find_divided_groups(config) if config.bus.homes else ():
+        message = f"the routes {', '.join(group.routes)} share {', '.join(group.resources)}, but name different nodes"
+        hint = "name one node, or their messages can overtake each other"
+        diagnostics.warn(("bus", "homes"), "W318", message, hint, key=True)
 
 
 def describe_missing_homes(config: Config) -> str:

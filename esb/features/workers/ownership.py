@@ -16,6 +16,11 @@ def key_owner(key: str, count: int) -> int:
     return max(range(1, count + 1), key=lambda number: hashlib.sha256(f"{number} {key}".encode()).digest())
 
 
+def group_owner(group: str, count: int) -> int:
+    """The worker out of `count` that gets all messages of a group of routes."""
+    return key_owner(f"group {group}", count)
+
+
 def source_message_owner(source_id: str, count: int) -> int:
     """The worker out of `count` that handles the message with this source message id."""
     return int.from_bytes(hashlib.sha256(source_id.encode()).digest()[:8], "big") % count + 1
@@ -39,9 +44,7 @@ class Ownership:
     def apply(self, config: Config) -> None:
         """Computes the owners for this configuration."""
         self._with_idempotency_key = {name for name, route in config.routes.items() if route.once is not None}
-        self.group_owners = {
-            route: key_owner(f"group {group}", self._count) for route, group in group_routes(config).items()
-        }
+        self.group_owners = {route: group_owner(group, self._count) for route, group in group_routes(config).items()}
 
     def is_planned_first(self, route: str) -> bool:
         """Whether the owner of a route's messages is known only after the receiving worker has planned them."""

@@ -16,7 +16,9 @@ from msgspec.structs import replace
 
 from esb.config.model import Config, TopicSpec
 from esb.config.route_graph import RouteGraph
+from esb.config.route_groups import find_changed_targets
 from esb.config.sections.part_keys import has_order
+from esb.config.ways import OUTSIDE_TO, targets_of
 from esb.engine.bus import Bus
 from esb.engine.store.outbox.transaction import Transaction
 from esb.engine.store.records import NewMessage
@@ -93,7 +95,8 @@ def _keys_behind(config: Config, start: str, *, has_turn: bool = False) -> Itera
     is_partitioned = config.topics.get(start.removeprefix(TOPIC_PREFIX), TopicSpec()).partition_by is not None
     for route in graph.reached(firsts):
         has_keys = is_partitioned or (has_order(route) and not (has_turn and route.name == start))
-        targets = (config.targets[to.target] for to in route.recipients if to.target and to.target in config.targets)
-        yield from ((target.name, ANY_KEY) for target in targets if target.keeps_order or has_keys)
-        if has_keys:
+        targets = find_changed_targets(config, route)
+        yield from ((target.name, ANY_KEY) for target in targets if target.keeps_order)
+        if has_keys:  # not the targets of steps: a log that two routes tap would hold the messages of both
+            yield from ((target.name, ANY_KEY) for target in targets_of(config, [route], without=OUTSIDE_TO))
             yield f"route {route.name}", ANY_KEY

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from esb.config.durable_write import create_whole, fsync_folder
 from esb.config.model import Config, TargetSpec
-from esb.config.route_groups import group_routes
+from esb.config.route_groups import find_home_groups, group_by_main_resources
 from esb.config.sealed_files import DEAD_FRAMES_FOLDER, seal_for
 from esb.engine.cluster import Cluster, ClusterContext
 from esb.engine.delivery.batch_collector import BatchCollector
@@ -196,7 +196,7 @@ class GroupNode:
         self._services = services
         self._start_task = setup.tasks.start
         self._is_started = False
-        self._grouped_routes = group_routes(config, by_overwrites=False)
+        self._routes_with_own_keys = _find_routes_with_own_keys(config)
         self.broker.on_queues_lost = self._on_queues_lost
 
     @property
@@ -207,7 +207,7 @@ class GroupNode:
     def has_shared_keys(self, route: str) -> bool:
         """Whether other nodes, also forgotten ones, may own idempotency keys of a route. Messages with an `order_by`
         are exempt: one that waited for the decision would lose its place."""
-        return (self.has_other_nodes or self.lost_keys.may_exist(route)) and route not in self._grouped_routes
+        return (self.has_other_nodes or self.lost_keys.may_exist(route)) and route not in self._routes_with_own_keys
 
     def lane_source(self, spec: TargetSpec) -> LaneSource:
         """Provides the deliveries of a target from the broker. The origin node notifies the sender when the receipt
@@ -227,7 +227,7 @@ class GroupNode:
 
     def apply_config(self, config: Config) -> None:
         """Applies changed routes and targets to the messages and outcomes that arrive from now on."""
-        self._grouped_routes = group_routes(config, by_overwrites=False)
+        self._routes_with_own_keys = _find_routes_with_own_keys(config)
         self.sent_deliveries.targets = config.targets
         self._local_deliveries.apply_config(config)
         self.membership.apply_config(config)
@@ -534,3 +534,10 @@ class LostFrames:
         elif rows:
             until = now + MIN_WAIT_S + WAIT_TIMEOUTS * float(spec.timeout)
             self._suspects[queue] = Suspects(frozenset(rows), until)
+
+
+def _find_routes_with_own_keys(config: Config) -> set[str]:
+    """The routes that do not register their idempotency keys with the group.
+
+    Without homes, an order behind a copy, a request or an event is not worth a duplicate at another node."""
+    return set(find_home_groups(config) or group_by_main_resources(config, by_overwrites=False))

@@ -31,6 +31,7 @@ class LocalDeliveries:
     def apply_config(self, config: Config) -> None:
         self._free_targets = {name for name, target in config.targets.items() if not target.partitions}
         ordered = (name for name, route in config.routes.items() if has_order(route))
+        # The turn of a message does not wait for the subscribers of its events.
         self._ordered_routes = set(RouteGraph(config.routes, without=("topic",)).paths(ordered))
         self._overwriting = {name for name, target in config.targets.items() if find_overwritten(config, target)}
         self._home_resources = {resource for group in find_home_groups(config).values() for resource in group.resources}
