@@ -15,6 +15,7 @@ from esb.errors import MessageError
 from esb.message.config_format import ConfigFormat
 from esb.message.delivery_marks import source_fields
 from esb.message.exchange import Exchange
+from esb.message.guesses import note_guess
 from esb.message.header_texts import are_texts, header_text, header_texts
 from esb.message.item_scope import BodyScope
 from esb.message.tree import levels_of
@@ -295,6 +296,8 @@ class Message(Struct, frozen=True, kw_only=True):
         if not self.changed:
             if self.raw_is_json or "gathered" in self.source:  # the bus has written these bytes
                 refuse_misread_numbers(self.body)
+            elif hasattr(self.codec, "has_other_form"):
+                self._note_other_form()
             return self.raw
         if self.codec is None:
             raise MessageError("a mapped body has no format", code="M221", place="write")
@@ -302,6 +305,13 @@ class Message(Struct, frozen=True, kw_only=True):
             refuse_misread_numbers(self.body)
         data: bytes = self.codec.encode(tree_for(self.codec, self.untyped_body()), self.memory)
         return data
+
+    def _note_other_form(self) -> None:
+        """Gives a notice for bytes whose delimiter, encoding or title the read has found by itself."""
+        has_found_mark = self.origin is not None and self.origin.found_mark
+        if has_found_mark or self.codec.has_other_form(self.raw):
+            remedy = 'add { write = "csv" } to send one form, or name that form in the read'
+            note_guess("CSV is sent on with its sender's delimiter, encoding or title", remedy, is_information=True)
 
     def with_header(self, name: str, value: object) -> Message:
         """The same message with one header set. A value that is no text becomes one; None removes the header."""

@@ -228,3 +228,13 @@ def test_a_long_returned_file_gets_its_commas_back_and_late_thousands_are_refuse
     assert {part.raw for part in reader.parts([start], "rows")} == {b"sku,price\nA1,5\n"}
     with pytest.raises(DecodeError, match="write delimiter"):
         list(reader.parts([start, b"A2;1.250;3;line 3: x\n"], "rows"))
+
+
+@pytest.mark.parametrize("split", ["", ', { split = "rows" }'])
+@pytest.mark.parametrize("write", ["", ', { write = "csv" }'])
+@pytest.mark.parametrize("form", ["comma", "sep"])
+async def test_a_found_form_reaches_a_target_only_with_a_notice(form, write, split, caplog) -> None:
+    caplog.set_level("INFO")
+    [body] = await sent(READ + split + write, TEXTS[form].encode())
+    assert (b";" in body) == (form == "sep" and not write)
+    assert (b";" in body) == ("CSV is sent on" in caplog.text)

@@ -77,6 +77,7 @@ CAUSES = {
     "`enrich` or `ask`": ["a list only when it repeats"],
     "a batch of HL7": ["without BTS"],
     'with `short = "pad"`': ["a short last line"],
+    "CSV in a found form": ["CSV is sent on"],
     "a narrow line": ["a title above the header"],
     "a row above": ["a line above the header"],
     "a line of totals": [

@@ -26,9 +26,11 @@ _THOUSANDS: Final = re.compile(r"(?<![\w.,])[1-9]\d{0,2}\.\d{3}(?![\w.,])")
 def find_returned_form(start: bytes, options: ReadOptions) -> ReadOptions | None:
     """The options that read a returned file with this beginning; None for any other file."""
     encoding = HeaderRule.find_encoding(start) or options.encoding
-    text = start[:SAMPLE_BYTES].decode(encoding, "replace").replace("\0", "")
-    if b"line" not in text.encode(errors="replace").lower():  # `str.lower` is slow beyond ASCII
+    sample = start[:SAMPLE_BYTES]
+    in_utf8 = sample if encoding == "utf-8" else sample.decode(encoding, "replace").encode(errors="replace")
+    if b"line" not in in_utf8.replace(b"\0", b"").lower():  # `str.lower` is slow beyond ASCII
         return None
+    text = sample.decode(encoding, "replace").replace("\0", "")
     found = (_HEADER_END if options.header else _ROW_END).search(text)
     if found is None or found[1] not in f",;\t|{options.dialect.delimiter}":
         return None
